@@ -19,17 +19,17 @@ from __future__ import annotations
 
 import logging
 import random as random_module
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 
 from raftlog import guards
+from raftlog.at_work import AtWork
 from raftlog.barriers import BarrierPassed, LeaderBarriers, LocalBarriers
 from raftlog.config import Identity, RaftConfig
 from raftlog.connection_numbers import ConnectionNumbers
 from raftlog.core import Core, Hooks
 from raftlog.disk import Disk
 from raftlog.envelope import decode
-from raftlog.errors import CommandTooLarge, LogBroken, LogOverloaded, MessageRefused
+from raftlog.errors import LogBroken, LogOverloaded
 from raftlog.interface import Applied, Applier, LogStatus, Proposal
 from raftlog.journal import Entry, LmdbJournal
 from raftlog.meta import MetaStore
@@ -46,9 +46,6 @@ TIMER_SLACK_S = 0.001
 """The library's timers fire strictly after their time."""
 INCARNATIONS_SKIPPED = 1000
 """Starts of a store that was lost which may have proposed something that no state shows yet, as a generous bound."""
-
-_REFUSALS = (CommandTooLarge, LogOverloaded, MessageRefused)
-"""Errors that leave the node as it was."""
 
 
 class RaftNode:
@@ -82,7 +79,6 @@ class RaftNode:
         self._results: list[Result] = []
         self._events: list[AppliedEvents] = []
         self._connections = ConnectionNumbers()
-        self._broken = False
         self._stepped = False
         self._commit_seconds = 0.0
         try:
@@ -91,6 +87,7 @@ class RaftNode:
         except BaseException:
             disk.abort()
             raise
+        self._at_work = AtWork(self._seams, self.close)
         self._core.committed()
         self._barriers = LocalBarriers(config, self._incarnation)
         self._status = self._current_status()
@@ -132,14 +129,14 @@ class RaftNode:
     def peer_connected(self, peer: str) -> int:
         """A connection to a node was established, in the place of any older one. Returns its number, to be named in
         `receive` and `peer_disconnected`. Who is no member is a learner."""
-        with self._at_work():
+        with self._at_work:
             number = self._connections.open(peer)
             self._core.peer_connected(peer)
             return number
 
     def peer_disconnected(self, peer: str, *, connection: int) -> None:
         """The connection was lost: messages of it are dropped from now on. Ignored if a newer one has replaced it."""
-        with self._at_work():
+        with self._at_work:
             if self._connections.close(peer, connection):
                 self._core.peer_disconnected(peer)
 
@@ -147,7 +144,7 @@ class RaftNode:
         """Take in one message, in the order of the connection. Dropped silently if the connection is not open.
 
         Raises MessageRefused (nothing of it was used) for what no member of this version sends."""
-        with self._at_work():
+        with self._at_work:
             if self._connections.is_open(peer, connection):
                 guards.check_message(message, self._config, from_member=peer in self._identity.members)
                 _RECEIVERS.get(message["type"], RaftNode._receive_consensus)(self, peer, message)
@@ -157,7 +154,7 @@ class RaftNode:
         its result comes in a Ready or it is cancelled. Repeating a pending one does nothing.
 
         Raises CommandTooLarge or LogOverloaded (`proposals_pending_max`); both definite: it was not taken in."""
-        with self._at_work():
+        with self._at_work:
             if proposal.node != self._identity.node:
                 raise LogBroken(f"node {self._identity.node} proposes in the name of {proposal.node}")
             self._check_named()
@@ -170,7 +167,7 @@ class RaftNode:
     def barrier(self, barrier_id: int) -> None:
         """Ask for a read barrier; answered by a BarrierPassed in some later Ready, or never.
         `barrier_id` is the caller's, unique among the pending ones. Raises LogOverloaded (`barriers_pending_max`)."""
-        with self._at_work():
+        with self._at_work:
             self._check_named()
             self._barriers.add(barrier_id)
 
@@ -178,14 +175,14 @@ class RaftNode:
         """Hand the leadership to another member: `peer`, or the one that has most of the log. Meanwhile this leader
         appends nothing, for the shortest election timeout at most; if nobody else leads by then it goes on. Does
         nothing if this node does not lead, or if there is no such member that answers. The status tells the end."""
-        with self._at_work():
+        with self._at_work:
             self._core.hand_over(peer)
 
     # A tick.
 
     def step(self) -> Ready:
         """Process the inputs, elect, replicate, apply a slice. Must be followed by `commit()`."""
-        with self._at_work():
+        with self._at_work:
             if self._stepped:
                 raise LogBroken("a step without the commit of the one before")
             self._stepped = True
@@ -202,7 +199,7 @@ class RaftNode:
         if not self._stepped:
             raise LogBroken("a commit without a step")
         self._stepped = False
-        with self._at_work():
+        with self._at_work:
             began = self._clock()
             if self._disk.commit():
                 self._commit_seconds = self._core.last_commit_s = self._clock() - began
@@ -221,7 +218,7 @@ class RaftNode:
 
     def close(self) -> None:
         """Abort an open transaction and refuse further calls. The disk stays open: it is its opener's."""
-        self._broken = True
+        self._at_work.is_over = True
         self._core.snapshots_out.close()
         self._disk.abort()
 
@@ -371,21 +368,6 @@ class RaftNode:
             snapshots_sent=self._core.snapshots_out.installed,
             snapshots_received=self._core.snapshots_received,
         )
-
-    @contextmanager
-    def _at_work(self) -> Iterator[None]:
-        """Every call that can change anything. An exception in the middle leaves half a tick behind: the transaction is
-        aborted and the node refuses to go on (trap 8)."""
-        if self._broken:
-            raise LogBroken("the log is closed, or an earlier error has broken it")
-        try:
-            with self._seams:
-                yield
-        except _REFUSALS:
-            raise
-        except BaseException:
-            self.close()
-            raise
 
 
 _RECEIVERS: dict[str, Callable[[RaftNode, str, Message], None]] = {
