@@ -46,6 +46,9 @@ class ClockSkews:
         self._node = node
         self._heard: dict[str, _Heard] = {}
         self._others_ms: list[int] = []
+        self._near_all_ms = range(0)
+        """Where this node's clock, as an offset, is so near to each of the others' that it is followed whatever their
+        median: asked with every look at the time."""
         self._agreed_ms: int | None = None
         """The cluster's clock in the state, as an offset too: which of two clocks is right."""
         self._followed = True
@@ -66,6 +69,7 @@ class ClockSkews:
             for other, heard in self._heard.items()
             if other != self._node and now_s - heard.at_s < HEARD_FOR_S
         ]
+        self._near_all_ms = _near_all(self._others_ms)
         self._maybe_tell()
 
     def caught_up(self, clock_ms: int | None) -> None:
@@ -92,6 +96,8 @@ class ClockSkews:
 
     def _time_ms(self, own_ms: int) -> int:
         boot_ms = _milliseconds(self._clock.boottime())
+        if own_ms - boot_ms in self._near_all_ms:
+            return own_ms
         if self._others_ms:
             offset_ms = median_ms([own_ms - boot_ms, *self._others_ms], self._agreed_ms, NEAR_MS)
             assert offset_ms is not None, "there are readings"
@@ -133,6 +139,12 @@ class SteadyClock:
 
     def wall_ms(self) -> int:
         return self._skews.time_ms()
+
+
+def _near_all(readings_ms: Collection[int]) -> range:
+    if not readings_ms:
+        return range(0)
+    return range(max(readings_ms) - TRUSTED_MS, min(readings_ms) + TRUSTED_MS + 1)
 
 
 def _milliseconds(seconds: float) -> int:

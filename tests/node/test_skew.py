@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from node.interface import JobDraft, NoopTarget, RunState
 from node.skew import HEARD_FOR_S, HEARD_KEPT, TRUSTED_MS, ClockSkews, SteadyClock
@@ -225,3 +227,18 @@ async def test_a_claim_ahead_of_its_time_is_not_shown_as_running(live: LiveNode)
 
     running, held = await live.wait_until(held_and_renewed)
     assert running == 0 < held
+
+
+near = st.integers(-3 * TRUSTED_MS, 3 * TRUSTED_MS)
+
+
+@given(own=near, others=st.lists(near, min_size=1, max_size=4), agreed=near)
+def test_a_clock_that_is_near_to_all_others_needs_no_median(own: int, others: list[int], agreed: int) -> None:
+    clock = SetClock()
+    skews = ClockSkews(clock, "n1")
+    for number, off_ms in enumerate(others, 2):
+        skews.heard(f"n{number}", clock.right_ms() + off_ms, clock.right_ms() + agreed)
+    clock.off_ms = own
+    quickly = skews.time_ms()
+    skews._near_all_ms = range(0)
+    assert skews.time_ms() == quickly
