@@ -5,7 +5,8 @@ from __future__ import annotations
 import gc
 import shutil
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -20,6 +21,8 @@ MEMORY_DISK = Path("/dev/shm")
 FAULT_KINDS = tuple(KINDS)
 NOT_JUDGED = "broken"
 """The promise under which a seed fails whose simulation did not come to an end."""
+COLLECTED_AFTER = 50_000
+"""Objects more, at which garbage is looked for while a seed runs."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -81,7 +84,8 @@ def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> S
     root = Path(tempfile.mkdtemp(prefix="horae-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None))
     cluster = SimulatedCluster(seed, plan, root)
     try:
-        history = cluster.run()
+        with _rarely_collecting():
+            history = cluster.run()
     finally:
         cluster.close()
         shutil.rmtree(root, ignore_errors=True)
@@ -109,6 +113,17 @@ def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> S
         replay=about.command,
         history=replace(history, about=about) if campaign.keep_history else None,
     )
+
+
+@contextmanager
+def _rarely_collecting() -> Iterator[None]:
+    """A run keeps most of what it makes, as its history: to look for garbage among it takes a twentieth of the time."""
+    usual = gc.get_threshold()
+    gc.set_threshold(COLLECTED_AFTER, *usual[1:])
+    try:
+        yield
+    finally:
+        gc.set_threshold(*usual)
 
 
 def failed_seed(seed: int, campaign: Campaign, why: str) -> SeedVerdict:
