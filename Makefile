@@ -5,6 +5,9 @@ SHORT_NEMESES := kill,pause,partition,one-way,isolate-leader,transfer,reset,rest
 
 DIST := dist/horae
 
+# Tests start hundreds of processes; where this is set, each would compile the whole program anew.
+unexport PYTHONDONTWRITEBYTECODE
+
 .PHONY: demo test check test-long chaos chaos-short dist dist-test chaos-tools container-tools s3-tools browser-tools \
 	deploy-tools clean
 
@@ -23,7 +26,7 @@ check: $(STAMP)  ## lint, types, tidiness
 	$(VENV)/bin/python -m pytest tests/test_tidy.py
 
 test-long: $(STAMP)  ## what takes minutes: property walks, simulations
-	$(VENV)/bin/python -m pytest -m long
+	$(VENV)/bin/python -m pytest -m long -o faulthandler_timeout=0
 
 chaos: $(STAMP) chaos-tools  ## simulated clusters and a real one under faults (docs/chaos.md); ten minutes
 	$(VENV)/bin/horae chaos sim --seeds 150

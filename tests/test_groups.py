@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import pytest
 
+TESTS = 8
+_ran_here: list[int] = []
+
 
 @pytest.mark.cluster
-def test_those_with_real_nodes_are_kept_together(request: pytest.FixtureRequest) -> None:
+@pytest.mark.parametrize("number", range(TESTS))
+def test_those_with_real_nodes_are_kept_together(request: pytest.FixtureRequest, number: int) -> None:
     if not getattr(request.config.option, "loadgroup", False):  # as `make test` has it
         pytest.skip("tests are not shared out among workers")
-    assert request.node.nodeid.endswith("@test_groups")
+    _ran_here.append(number)
+    assert _ran_here == list(range(number + 1))

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import msgspec
 
-from chaos.history import CalendarSet, History, Redriven
+from chaos.history import CalendarSet, Fired, History, Redriven
 from node.interface import RunKind, RunState
 from tests.chaos.mutating import Mutation, instead, pick, runs_of, with_run, without_run
 
@@ -52,9 +52,12 @@ def give_up_what_was_to_be_made_good(history: History, dice: random.Random) -> H
 
 
 def exclude_every_day(history: History, dice: random.Random) -> History:
-    """The calendars had always said so."""
-    closed = [replace(one, spans=[(1, 3_000_000)]) if isinstance(one, CalendarSet) else one for one in history.truth]
-    return replace(history, truth=closed)
+    """A job that has run had always had a calendar that says so."""
+    job_id = pick(dice, [one.job_id for one in history.truth if isinstance(one, Fired) and one.runs_ms])
+    job = msgspec.structs.replace(history.states[0].jobs[job_id], exclude_calendars=("always",))
+    always = CalendarSet(index=0, at_s=0.0, name="always", version=1, tz="UTC", spans=[(1, 3_000_000)])
+    states = [replace(state, jobs={**state.jobs, job_id: job}) for state in history.states]
+    return replace(history, truth=[always, *history.truth], states=states)
 
 
 def make_a_run_too_many(history: History, dice: random.Random) -> History:
