@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from types import TracebackType
 
-from raftlog.errors import CommandTooLarge, LogBroken, LogOverloaded, MessageRefused
+from raftlog.errors import CommandTooLarge, LogBroken, LogOverloaded, MembersBusy, MembersRefused, MessageRefused
 from raftlog.pysyncobj_bindings import Seams
 
-REFUSALS = (CommandTooLarge, LogOverloaded, MessageRefused)
+REFUSALS = (CommandTooLarge, LogOverloaded, MembersBusy, MembersRefused, MessageRefused)
 """Errors that leave the node as it was."""
 
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Final, cast
@@ -30,7 +31,8 @@ SHAPES: Final[dict[str, tuple[type, ...]]] = {
     local.REPLY: (int, list),
     local.REFUSED: (int, str, str),
     local.BARRIER: (int, int),
-    local.NO_BARRIER: (int,),
+    local.NO_BARRIER: (int, str),
+    local.MEMBER: (str, str),
     local.EVENTS: (int, str, list),
     local.STATUS: (dict,),
 }
@@ -59,6 +61,7 @@ class LogClient(asyncio.Protocol):
         self._listeners: defaultdict[str, list[EventListener]] = defaultdict(list)
         self._status_listeners: list[StatusListener] = []
         self._barriers: dict[int, asyncio.Future[int]] = {}
+        self._member_verdicts: deque[asyncio.Future[None]] = deque()
         self._last_barrier = 0
         self._next_barrier: asyncio.Future[int] | None = None
         self._after_close: Callable[[], Awaitable[str]] | None = None
@@ -128,6 +131,31 @@ class LogClient(asyncio.Protocol):
             await self._wait_status(lambda status: status.leader not in (None, status.node), timeout_s)
             self._check_open()
         return self.status.role is not Role.LEADER
+
+    async def change_member(self, node: str, address: str | None, *, timeout_s: float = 5.0) -> None:
+        """See `Log.change_member`."""
+
+        def is_so(status: LogStatus) -> bool:
+            return (node in status.members) == (address is not None)
+
+        self._check_open()
+        verdict = self._loop.create_future()
+        self._member_verdicts.append(verdict)
+        self._send(local.MEMBER, node, address or "")
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await verdict
+                if not is_so(self.status):
+                    await self._wait_status(is_so, timeout_s)
+        if not is_so(self.status):
+            raise OutcomeUnknown(f"the change of members was not committed within {timeout_s:g} s")
+
+    def _member_judged(self, error_name: str, reason: str) -> None:
+        verdict = self._member_verdicts.popleft()
+        if error_name:
+            _fail([verdict], lambda: getattr(errors, error_name)(reason))
+        elif not verdict.done():
+            verdict.set_result(None)
 
     async def _wait_status(self, is_wanted: Callable[[LogStatus], bool], timeout_s: float) -> None:
         """Until such a status is told, or the time or the log process is over."""
@@ -229,9 +257,9 @@ class LogClient(asyncio.Protocol):
             asked.set_result(index)
         self._ask_barrier()
 
-    def _barrier_refused(self, barrier_id: int) -> None:
+    def _barrier_refused(self, barrier_id: int, reason: str) -> None:
         if (asked := self._barriers.pop(barrier_id, None)) is not None:
-            _fail([asked], lambda: NoQuorum("too many read barriers are pending"))
+            _fail([asked], lambda: NoQuorum(reason))
         self._ask_barrier()
 
     # --- what the log process says -----------------------------------------------------------------------------------
@@ -284,7 +312,7 @@ class LogClient(asyncio.Protocol):
         unsent, sent = self._grouping.take_all()
         barriers = [*self._barriers.values(), self._next_barrier, self._hello]
         _fail([waiting.slot for waiting in unsent], lambda: LogClosed(reason))
-        _fail([waiting.slot for waiting in sent], lambda: OutcomeUnknown(reason))
+        _fail([*(waiting.slot for waiting in sent), *self._member_verdicts], lambda: OutcomeUnknown(reason))
         _fail([barrier for barrier in barriers if barrier is not None], lambda: LogClosed(reason))
         self._barriers.clear()
 
@@ -306,6 +334,7 @@ _HANDLERS: Final[dict[str, Callable[..., None]]] = {
     local.REFUSED: LogClient._refused,
     local.BARRIER: LogClient._barrier_passed,
     local.NO_BARRIER: LogClient._barrier_refused,
+    local.MEMBER: LogClient._member_judged,
     local.EVENTS: LogClient._events,
     local.STATUS: LogClient._status_told,
 }

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 
 MIB = 1024 * 1024
 
@@ -154,8 +155,11 @@ class Identity:
 
     node: str
     members: tuple[str, ...]
-    """Ids of all voting nodes: this one among them, unless it is a learner."""
+    """Ids of the nodes that it is started with: this one among them, unless it is a learner. They are the members of a
+    new cluster; from then on the log says who is."""
     cluster_id: str
+    addresses: Mapping[str, str] = field(default_factory=dict)
+    """host:port of those, where there is a network."""
     bootstrap: bool = False
     """This node belongs to the cluster's first start. An empty store without it neither votes nor stands, nor
     does it count, until it has caught up with a leader that a majority of the others confirms: under its old id it may
@@ -178,7 +182,3 @@ class Identity:
             raise ValueError("two members carry the same id")
         if not self.cluster_id:
             raise ValueError("the cluster id is empty")
-
-    @property
-    def majority(self) -> int:
-        return len(self.members) // 2 + 1

@@ -1,6 +1,6 @@
 """The library's consensus with its losses closed: what is overridden, and the plain names under which the rest is read.
 
-All uses of the library's private names are in this file, elections.py and state_copies.py;
+All uses of the library's private names are in this file, elections.py, state_copies.py and member_changes.py;
 pysyncobj_bindings.verify_library checks each at start-up.
 No properties here: the library's constructor reads every attribute of the object before this class is set up (trap 9).
 """
@@ -17,11 +17,11 @@ from raftlog.disk import Disk
 from raftlog.errors import LogBroken, MessageRefused
 from raftlog.interface import Applier
 from raftlog.journal import Entry, LmdbJournal
+from raftlog.member_changes import MemberChanges
 from raftlog.meta import MetaStore
 from raftlog.outbox import Message, Outbox
 from raftlog.pysyncobj_bindings import REGULAR, PeerNode, Seams
 from raftlog.replication import Answer, Answers, Follower, is_reset_to_act_upon
-from raftlog.state_copies import StateCopies
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -34,7 +34,7 @@ class Hooks:
     """Envelopes for this node, the leader, to append."""
 
 
-class Core(StateCopies):
+class Core(MemberChanges):
     """One member's consensus. Every call must happen inside `with seams`."""
 
     def __init__(
@@ -80,16 +80,11 @@ class Core(StateCopies):
     def has_backlog(self) -> bool:
         """Whether another step, without any input, has something to apply or to commit."""
         alone = self._majority == 1 and self.is_leader()
-        waits = self.snapshots_out.has_more or self._snapshots_in.waits_for_room()
+        waits = self.snapshots_out.has_more or self._snapshots_in.waits_for_room() or self._wanted is not None
         commits = alone and self.commit_index() < self.durable_index
         return waits or commits or self.applied_index() < self.commit_index()
 
     # Read barriers.
-
-    def has_applied_own_term(self) -> bool:
-        """Whether this leader's own no-op is applied: only then does its commit index cover all that was
-        acknowledged."""
-        return self.is_leader() and self.applied_index() >= int(self._SyncObj__noopIDx)
 
     def next_append_seq(self) -> int:
         """The number of the next append_entries: an echo of it or a later one proves leadership after now."""
@@ -107,36 +102,9 @@ class Core(StateCopies):
 
     # Inputs.
 
-    def peer_connected(self, peer: str) -> None:
-        self.snapshots_out.connected(peer)
-        if peer not in self._known:
-            self._learner_connected(peer)
-        elif self._known[peer] in self._peers:
-            self._outbox._onNodeConnected(self._known[peer])
-        self._followers[peer].forget_in_flight()
-
-    def peer_disconnected(self, peer: str) -> None:
-        if self._known[peer] in self._peers:
-            self._outbox._onNodeDisconnected(self._known[peer])
-        else:
-            self._learner_disconnected(peer)
-
     def receive(self, peer: str, message: Message) -> None:
         self._outbox._onMessageReceived(self._known[peer], message)
-
-    def _learner_connected(self, peer: str) -> None:
-        """It is sent what members are sent, and is counted nowhere: the library calls such a node read-only."""
-        self._known[peer] = PeerNode(peer)
-        self._followers[peer] = Follower(reset_floor=self._append_seq)
-        self._outbox._onReadonlyNodeConnected(self._known[peer])
-
-    def _learner_disconnected(self, peer: str) -> None:
-        """Nothing is kept for one that has gone: it may never come back, or under another name."""
-        node = self._known.pop(peer)
-        del self._followers[peer]
-        self._catching_up.pop(peer, None)
-        self._SyncObj__lastResponseTime.pop(node, None)
-        self._outbox._onReadonlyNodeDisconnected(node)
+        self._follow_roster()
 
     def tick(self) -> None:
         """Elect, commit, apply a slice, append what the node has."""
@@ -188,6 +156,8 @@ class Core(StateCopies):
         if message["term"] == term and (self.is_leader() or self.leader() not in (None, node.id)):
             raise LogBroken(f"two leaders in term {term}: {node.id} and {self.leader()}")
         self._assert_committed_prefix(node, message)
+        if "founders" in message and not self._joining.has_joined():
+            self._journal.roster.heard_founders(message["founders"])
         self._pass_on(node, guards.bounded_append(message))
         self._pre_votes.forget()
         self._heard_leader_at = self._clock()
@@ -263,6 +233,7 @@ class Core(StateCopies):
     def _checkCommandsToApply(self) -> None:  # noqa: N802
         """Append the node's envelopes. The library's own queue, its forwarding and its callbacks are not used: they
         lose track of a command across a lost connection or a change of leader (trap 16)."""
+        self._maybe_append_change()
         if self.is_leader() and not self.is_handing_over():
             for envelope in self._hooks.take_envelopes():
                 self._journal.add(REGULAR + envelope, self._journal.last_index + 1, self.term())
@@ -282,7 +253,7 @@ class Core(StateCopies):
     def _may_send_entries(self, peer: PeerNode, follower: Follower) -> bool:
         room = follower.in_flight_bytes < self._config.in_flight_bytes_max
         lacks = self._SyncObj__raftNextIndex[peer] <= self._journal.last_index
-        return bool(room and lacks and not self._needs_snapshot(peer))
+        return bool(room and lacks and not self._needs_snapshot(peer) and not self._must_wait(peer))
 
     def _send_one_append(self, peer: PeerNode, follower: Follower) -> None:
         next_index = self._next_index(peer)
@@ -291,7 +262,10 @@ class Core(StateCopies):
             entries = self._journal.batch(next_index, self._config.append_batch_bytes)
             self._SyncObj__raftNextIndex[peer] = next_index + len(entries)
         self._append_seq += 1
-        self._outbox.put(peer.id, self._append_message(next_index - 1, entries))
+        message = self._append_message(next_index - 1, entries)
+        if not follower.has_joined:
+            message["founders"] = self._journal.roster.founders
+        self._outbox.put(peer.id, message)
         follower.sent(self._append_seq, sum(len(entry[0]) for entry in entries), self.commit_index())
 
     def _next_index(self, peer: PeerNode) -> int:

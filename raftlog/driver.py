@@ -53,6 +53,7 @@ class Driver:
         self._send(ready.held)
         self._server.deliver(self._space.completed(ready))
         self._send(self._space.turn())
+        self._peers.reach(self._node.to_reach())
         self._peers.stand_aside(self._space.stands_aside())
 
     def _wait_s(self) -> float:

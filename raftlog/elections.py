@@ -15,6 +15,7 @@ from raftlog.handover import Handover
 from raftlog.interface import Role
 from raftlog.joining import Joining
 from raftlog.journal import LmdbJournal
+from raftlog.members import majority_of
 from raftlog.outbox import Message, Outbox
 from raftlog.pre_votes import PreVotes
 from raftlog.pysyncobj_bindings import PeerNode, Seams, library_settings
@@ -46,14 +47,16 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         self._journal = journal
         self._joining = joining
         self._outbox = outbox
-        self._majority = identity.majority
+        self._node = identity.node
+        self._members = journal.roster.members
+        self._majority = majority_of(self._members)
         self._ballots = Ballots()
-        self._pre_votes = PreVotes(majority=identity.majority, round_s=config.election_max_s)
+        self._pre_votes = PreVotes(majority=self._majority, round_s=config.election_max_s)
         self._handover = Handover()
         self._told_to_stand = False
         self._heard_leader_at = float("-inf")
         self._is_learner = identity.learner
-        self._peers = [PeerNode(peer) for peer in sorted(identity.members) if peer != identity.node]
+        self._peers = [PeerNode(peer) for peer in sorted(self._members) if peer != identity.node]
         self._known = {peer.id: peer for peer in self._peers}
         """The other members, and the learners that are connected."""
         super().__init__(PeerNode(identity.node), self._peers, library_settings(config), transport=outbox)
@@ -96,7 +99,7 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
 
     def _may_stand(self) -> bool:
         """Whether standing makes sense: with the votes of a majority within reach."""
-        if self._is_learner or not self._joining.has_joined():
+        if self._is_learner or self._node not in self._members or not self._joining.has_joined():
             return False
         return 1 + sum(self.is_connected(peer.id) for peer in self._peers) >= self._majority
 
@@ -175,8 +178,11 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         self._pre_votes.forget()
         self._pass_on(node, message)
 
+    def _counts(self, voter: PeerNode) -> bool:
+        return voter.id in self._members
+
     def _on_vote(self, node: PeerNode, message: Message) -> None:
-        if message["term"] == self.term() and self._ballots.is_first(message["term"], node.id):
+        if self._counts(node) and message["term"] == self.term() and self._ballots.is_first(message["term"], node.id):
             self._pass_on(node, message)
 
     def _on_pre_vote(self, node: PeerNode, message: Message) -> None:
@@ -196,7 +202,7 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         if message["term"] > self.term():
             self._pre_votes.forget()
             self._step_down(message["term"])
-        elif message["granted"]:
+        elif message["granted"] and self._counts(node):
             self._pre_votes.grant(node.id, message["round"], self._clock())
             if self._pre_votes.is_won():
                 self._SyncObj__raftElectionDeadline = float("-inf")

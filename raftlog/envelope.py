@@ -11,6 +11,8 @@ from typing import Any
 import msgpack
 
 from raftlog.interface import Proposal
+from raftlog.members import CHANGE
+from raftlog.pysyncobj_bindings import NO_OP, REGULAR
 
 ENVELOPE_VERSION = 1
 NUMBER_MAX = 2**63 - 1
@@ -47,6 +49,11 @@ def decode(envelope: bytes) -> Proposal:
     if type(commands) is not list or not all(type(command) is bytes for command in commands):
         raise EnvelopeMalformed("commands that are not bytes")
     return Proposal(node=node, incarnation=incarnation, seq=seq, acknowledged=acknowledged, commands=commands)
+
+
+def proposal_in(payload: bytes) -> Proposal | None:
+    """Of an entry of the log; None for one without commands: a new leader's first, or a change of members."""
+    return None if payload == NO_OP or payload.startswith(CHANGE) else decode(payload[len(REGULAR) :])
 
 
 def _unpacked(envelope: bytes) -> Any:

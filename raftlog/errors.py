@@ -29,6 +29,14 @@ class NoQuorum(LogError):
     """No majority confirmed the read barrier in time; nothing was read."""
 
 
+class MembersRefused(LogError):
+    """The members are not changed so: the message says why, and what to do first."""
+
+
+class MembersBusy(LogError):
+    """The members cannot be changed here at this moment: this node does not lead, or a change is under way."""
+
+
 class OutcomeUnknown(LogError):
     """No result in time: the command may have been committed, or may be yet."""
 

@@ -13,6 +13,7 @@ from raftlog.config import RaftConfig
 from raftlog.envelope import NUMBER_MAX, EnvelopeMalformed, decode
 from raftlog.errors import MessageRefused
 from raftlog.interface import Proposal
+from raftlog.members import decode_change, is_members
 from raftlog.pysyncobj_bindings import NO_OP, REGULAR
 
 Message = dict[str, Any]
@@ -36,17 +37,11 @@ _NUMBERS: Final[dict[str, tuple[str, ...]]] = {
 """Every message type that is not refused, and its numbers (S16: the library's other verbs are not offered)."""
 
 
-_OF_LEARNERS: Final = frozenset({"next_node_idx", "snapshot_answer", "propose", "barrier"})
-"""What a learner may say: it follows and asks, but neither leads nor votes."""
-
-
-def check_message(message: Message, config: RaftConfig, *, from_member: bool = True) -> None:
+def check_message(message: Message, config: RaftConfig) -> None:
     """Raises MessageRefused for what no node of this version sends, before anything of it is used."""
     kind = message.get("type")
     if not isinstance(kind, str) or kind not in _NUMBERS:
         raise MessageRefused(f"message of type {kind!r}")
-    if not from_member and kind not in _OF_LEARNERS:
-        raise MessageRefused(f"{kind} from a node that is no member")
     for name in _NUMBERS[kind]:
         number = message.get(name)
         if type(number) is not int or not 0 <= number <= NUMBER_MAX:
@@ -60,6 +55,8 @@ def _check_append(message: Message, config: RaftConfig) -> None:
     entries = message.get("entries")
     if not isinstance(entries, list) or message["prevLogTerm"] > message["term"]:
         raise MessageRefused("append_entries without entries, or from the future")
+    if "founders" in message and not is_members(message["founders"]):
+        raise MessageRefused("append_entries with founders that are no members")
     index, term = message["prevLogIdx"], message["prevLogTerm"]
     for entry in entries:
         index += 1
@@ -77,7 +74,9 @@ def _is_entry(entry: Any, index: int, config: RaftConfig) -> bool:
 
 
 def is_payload(payload: bytes, config: RaftConfig) -> bool:
-    return payload == NO_OP or (payload[:1] == REGULAR and len(payload) <= config.envelope_bytes_max + len(REGULAR))
+    if len(payload) > config.envelope_bytes_max + len(REGULAR):
+        return False
+    return payload[:1] == REGULAR or payload == NO_OP or decode_change(payload) is not None
 
 
 def _check_answer(message: Message, config: RaftConfig) -> None:
@@ -112,6 +111,8 @@ def _check_propose(message: Message, config: RaftConfig) -> None:
 def _check_offer(message: Message, config: RaftConfig) -> None:
     if message["index"] < 1 or message["index_term"] > message["term"]:
         raise MessageRefused("snapshot_offer of nothing, or from the future")
+    if message.get("members") is not None and not is_members(message["members"]):
+        raise MessageRefused("snapshot_offer with members that are none")
 
 
 def _check_chunk(message: Message, config: RaftConfig) -> None:

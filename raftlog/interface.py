@@ -101,7 +101,7 @@ class Applier(Protocol):
 
     def apply(self, transaction: Transaction, *, index: int, proposal: Proposal | None) -> Applied:
         """Apply the entry at `index`, which must be applied_index + 1. None is an entry without commands
-        (a new leader's no-op): it only moves the index."""
+        (a new leader's no-op, a change of members): it only moves the index."""
         ...
 
     def copy_state(self) -> StateCopy:
@@ -136,6 +136,7 @@ class LogStatus:
     quorum: bool
     """Leader: a majority answered within the fallback timeout. Follower: a live leader was heard within it."""
     members: tuple[str, ...]
+    """As far as it is committed."""
     proposals_pending: int = 0
     commit_seconds: float = 0.0
     """Duration of the last LMDB commit (fsync included)."""
@@ -195,13 +196,20 @@ class Log(Protocol):
         ValueError if `to` is not another member, LogClosed."""
         ...
 
+    async def change_member(self, node: str, address: str | None, *, timeout_s: float = 5.0) -> None:
+        """If this node leads, make a node that follows its log a member, reached at `address`; or, with None, a member
+        none. Returns when that is committed; what is so already is no change.
+
+        Raises MembersRefused, MembersBusy, LogClosed (definite) or OutcomeUnknown."""
+        ...
+
     def subscribe(self, topic: str, listener: EventListener) -> None:
         """Hear the events of a topic. An event may be lost with a process: rebuild from the state at start."""
         ...
 
     def on_status(self, listener: StatusListener) -> None:
-        """Hear every change of role, leader, term, quorum or snapshots_received (other changes are sampled, at least
-        once a second)."""
+        """Hear every change of role, leader, term, quorum, members or snapshots_received (other changes are sampled,
+        at least once a second)."""
         ...
 
     async def close(self) -> None: ...

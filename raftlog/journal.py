@@ -23,6 +23,7 @@ from raftlog import guards, stored_entries
 from raftlog.disk import Disk
 from raftlog.errors import LogBroken, LogRefused
 from raftlog.meta import MetaStore
+from raftlog.roster import Roster
 
 Entry = stored_entries.Entry
 
@@ -50,6 +51,7 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
         """Cached are the entries from here to the last."""
         self._term, self._vote = meta.ballot()
         self._commit_index = self._stored_commit_index()
+        self.roster = Roster(meta)
 
     # What raftlog asks.
 
@@ -109,6 +111,7 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
                 self._cache_bytes -= len(entry[0]) if entry else 0
         self._cache_first = max(self._cache_first, first_index)
         self._first = self.entry(first_index)
+        self.roster.trimmed(first_index)
 
     def install(self, index: int, term: int) -> None:
         """Begin behind a copy of the state that stands at this entry of the leader's log. If this log has the same one
@@ -118,6 +121,7 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
         held_term = self.entry(index)[2] if self.first_index <= index <= self.last_index else None
         if not guards.keeps_log(held_term, term):
             self._disk.transaction.drop(self._database, delete=False)
+            self.roster.truncated(index)
             self._cache.clear()
             self._cache_bytes, self._cache_first = 0, index
             self._first = self._last = _NOTHING
@@ -222,11 +226,13 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
             self._cache_bytes -= len(entry[0]) if entry else 0
         self._cache_first = min(self._cache_first, index)
         self._last = self.entry(index - 1)
+        self.roster.truncated(index)
 
     def _append(self, entry: Entry) -> None:
         command, index, _ = entry
         self._disk.transaction.put(_KEY.pack(index), stored_entries.stored(entry), append=True, db=self._database)
         self._last = entry
+        self.roster.appended(index, command)
         if self._first is _NOTHING:
             self._first = entry
         self._cache[index] = entry

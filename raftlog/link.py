@@ -11,16 +11,18 @@ PING_PERIOD_S = 1.0
 """Two followers have nothing to say to each other; this keeps their connection known to live."""
 BACKOFF_MIN_S = 0.05
 BACKOFF_MAX_S = 1.0
+DEFERENCE_S = 2 * BACKOFF_MAX_S
+"""How long the node whose turn it is not waits for the other's call: that may not know of it, or where it is."""
 
 
 @dataclass(kw_only=True, slots=True)
 class Link:
-    """`dials`: this node makes the connection, the peer accepts it."""
+    """`dials`: it is this node's turn to make the connection."""
 
     peer: str
     dials: bool
-    address: Address | None = None
-    """Where to dial it; None for a peer that dials."""
+    addresses: tuple[Address, ...] = ()
+    """Where it is said to be, tried in turn; none for a learner, which is not dialled."""
     connection: Connection | None = None
     """Established, or being dialled."""
     epoch: int | None = None
@@ -38,8 +40,16 @@ class Link:
         connection = self.connection
         return connection if connection and connection.session and not connection.is_closed else None
 
+    @property
+    def address(self) -> Address:
+        """Of this attempt."""
+        return self.addresses[self.attempts % len(self.addresses)]
+
+    def dial_after(self, earliest_s: float) -> None:
+        self.dial_at_s = earliest_s if self.dials else earliest_s + DEFERENCE_S
+
     def may_dial(self, now_s: float) -> bool:
-        return self.dials and self.connection is None and not self.resolving and now_s >= self.dial_at_s
+        return bool(self.addresses) and self.connection is None and not self.resolving and now_s >= self.dial_at_s
 
     def established(self, connection: Connection, epoch: int) -> None:
         self.connection = connection
@@ -55,12 +65,12 @@ class Link:
         self.failure = reason
         backoff_s = min(BACKOFF_MAX_S, BACKOFF_MIN_S * 2 ** min(self.attempts, 10))
         self.attempts += 1
-        self.dial_at_s = now_s + backoff_s * (0.5 + jitter / 2)
+        self.dial_after(now_s + backoff_s * (0.5 + jitter / 2))
 
     def next_turn_s(self, timeout_s: float) -> float:
         """When this link needs attention though nothing comes in."""
         connection = self.connection
         if connection is None:
-            return self.dial_at_s if self.dials and not self.resolving else float("inf")
+            return self.dial_at_s if self.addresses and not self.resolving else float("inf")
         dies_at_s = connection.dies_at_s(timeout_s)
         return min(dies_at_s, connection.sent_s + PING_PERIOD_S) if connection.session else dies_at_s

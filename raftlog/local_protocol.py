@@ -7,8 +7,10 @@
                                           ◀─       reply, seq, replies   |   refused, seq, error name, reason
     cancel, seq                           ─▶       (no reply is wanted any more)
     barrier, id                           ─▶
-                                          ◀─       barrier, id, index    |   no_barrier, id
+                                          ◀─       barrier, id, index    |   no_barrier, id, reason
     transfer, node id or ""               ─▶       (the leadership; the status tells the end)
+    member, node id, address or ""        ─▶       (to be one, or no more; the status tells the end)
+                                          ◀─       member, error name or "", reason
     subscribe, topic                      ─▶
                                           ◀─       events, applied index, topic, bodies
                                           ◀─       status, status
@@ -37,6 +39,7 @@ CANCEL: Final = "cancel"
 BARRIER: Final = "barrier"
 NO_BARRIER: Final = "no_barrier"
 TRANSFER: Final = "transfer"
+MEMBER: Final = "member"
 SUBSCRIBE: Final = "subscribe"
 EVENTS: Final = "events"
 STATUS: Final = "status"

@@ -13,9 +13,8 @@ import msgpack
 
 from raftlog import stored_entries
 from raftlog.disk import DATABASES_MAX, MAP_BYTES, READERS_MAX
-from raftlog.envelope import decode
+from raftlog.envelope import proposal_in
 from raftlog.interface import Proposal
-from raftlog.pysyncobj_bindings import NO_OP, REGULAR
 
 _KEY = struct.Struct(">Q")
 
@@ -39,7 +38,7 @@ class LoggedEntry:
     @property
     def proposal(self) -> Proposal | None:
         """None for an entry without commands."""
-        return None if self.payload == NO_OP else decode(self.payload[len(REGULAR) :])
+        return proposal_in(self.payload)
 
 
 class Committed(NamedTuple):

@@ -7,7 +7,7 @@ from collections import defaultdict
 
 from raftlog.config import RaftConfig
 from raftlog.disk import Disk
-from raftlog.errors import LogClosed, OutcomeUnknown
+from raftlog.errors import LogClosed, MembersRefused, OutcomeUnknown
 from raftlog.grouping import Group, Grouping
 from raftlog.handover import check_successor
 from raftlog.interface import Applied, Applier, EventListener, Lane, LogStatus, Proposal, Role, StatusListener
@@ -79,6 +79,12 @@ class MemoryLog:
         self._check_open()
         check_successor(self.status, to)
         return False
+
+    async def change_member(self, node: str, address: str | None, *, timeout_s: float = 5.0) -> None:
+        """See `Log.change_member`. There is nobody else."""
+        self._check_open()
+        if (node == self._node) != (address is not None):
+            raise MembersRefused(f"node {self._node} leads, and nobody follows it")
 
     def subscribe(self, topic: str, listener: EventListener) -> None:
         self._listeners[topic].append(listener)

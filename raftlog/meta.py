@@ -9,6 +9,7 @@ import msgpack
 from raftlog.config import Identity
 from raftlog.disk import Disk
 from raftlog.errors import LogRefused
+from raftlog.members import Members
 
 FORMAT_VERSION = 2
 """Of everything in `raft/log` and `raft/meta`."""
@@ -17,6 +18,8 @@ _FORMAT = b"format"
 _CLUSTER = b"cluster_id"
 _NODE = b"node"
 _MEMBERS = b"members"
+_FOUNDERS = b"founders"
+_MEMBER_CHANGES = b"member_changes"
 _INCARNATION = b"incarnation"
 _BALLOT = b"term_and_vote"
 _COMMIT_INDEX = b"commit_index"
@@ -61,11 +64,26 @@ class MetaStore:
     def put_receiving(self, fields: list[Any] | None) -> None:
         self._put(_RECEIVING, fields)
 
+    def founders(self) -> Members:
+        """The members before any change: those that this store was first started with, unless a leader knew better."""
+        founders: Members = self._get(_FOUNDERS, None) or dict.fromkeys(self._get(_MEMBERS, ()), "")
+        return founders
+
+    def put_founders(self, founders: Members) -> None:
+        self._put(_FOUNDERS, founders)
+
+    def member_changes(self) -> list[tuple[int, Members]]:
+        """See `roster.py`."""
+        return [(index, members) for index, members in self._get(_MEMBER_CHANGES, ())]
+
+    def put_member_changes(self, changes: list[tuple[int, Members]]) -> None:
+        self._put(_MEMBER_CHANGES, changes)
+
     def open(self, identity: Identity) -> int:
         """Check that the store is this node's, or make a new one its own; count the start. Returns the incarnation.
 
-        Raises LogRefused for a store of another format, cluster or node, or of a cluster of other members: two nodes
-        that count their majorities among different ones may both have one. The caller commits."""
+        Raises LogRefused for a store of another format, cluster or node; and for other peers than at its first start
+        while it knows of no change of members: whoever gives them expects what will not be. The caller commits."""
         stored_format = self._get(_FORMAT, None)
         if stored_format is None:
             self._found(identity)
@@ -96,10 +114,10 @@ class MetaStore:
             raise LogRefused(f"the data directory belongs to node {node!r}, this is {identity.node!r}")
         given = sorted(identity.members)
         members = self._get(_MEMBERS, given)
-        if members != given:
+        if members != given and not self.member_changes():
             raise LogRefused(
                 f"the data directory belongs to a cluster of {', '.join(members)}, but the peers given now are "
-                f"{', '.join(given)}; the members of a cluster cannot be changed yet"
+                f"{', '.join(given)}; give the former ones, and change members by `horae cluster add` and `remove`"
             )
 
     def _get(self, key: bytes, default: Any) -> Any:

@@ -28,14 +28,15 @@ from raftlog.config import Identity, RaftConfig
 from raftlog.connection_numbers import ConnectionNumbers
 from raftlog.core import Core, Hooks
 from raftlog.disk import Disk
-from raftlog.envelope import decode
+from raftlog.envelope import proposal_in
 from raftlog.errors import LogBroken, LogOverloaded
 from raftlog.interface import Applied, Applier, LogStatus, Proposal
 from raftlog.journal import Entry, LmdbJournal
+from raftlog.members import Members
 from raftlog.meta import MetaStore
 from raftlog.outbox import Message, Outbox, Outgoing
 from raftlog.proposals import LeaderProposals, LocalProposals, Result, Route, name_of
-from raftlog.pysyncobj_bindings import NO_OP, REGULAR, Seams, verify_library
+from raftlog.pysyncobj_bindings import Seams, verify_library
 from raftlog.ready import AppliedEvents, Ready, grouped
 
 __all__ = ["AppliedEvents", "BarrierPassed", "Message", "Outgoing", "RaftNode", "Ready", "Result"]
@@ -96,6 +97,7 @@ class RaftNode:
         meta = MetaStore(self._disk)
         self._journal = LmdbJournal(self._disk, meta, cache_bytes=self._config.journal_cache_bytes)
         self._incarnation = meta.open(self._identity)
+        self._journal.roster.open(self._identity)
         self._meta = meta
         self._is_nameless = not meta.joined()
         self._seams = Seams(clock=self._clock, random=random, journal=self._journal)
@@ -124,6 +126,11 @@ class RaftNode:
         """As of the last step."""
         return self._status
 
+    def to_reach(self) -> Members:
+        """Whom this node needs links to. Until it is a member what it knows of them may be long past."""
+        members = self._journal.roster.members
+        return members if self._core.is_member() else {**self._identity.addresses, **members}
+
     # Inputs.
 
     def peer_connected(self, peer: str) -> int:
@@ -146,7 +153,7 @@ class RaftNode:
         Raises MessageRefused (nothing of it was used) for what no member of this version sends."""
         with self._at_work:
             if self._connections.is_open(peer, connection):
-                guards.check_message(message, self._config, from_member=peer in self._identity.members)
+                guards.check_message(message, self._config)
                 _RECEIVERS.get(message["type"], RaftNode._receive_consensus)(self, peer, message)
 
     def propose(self, proposal: Proposal) -> None:
@@ -177,6 +184,12 @@ class RaftNode:
         nothing if this node does not lead, or if there is no such member that answers. The status tells the end."""
         with self._at_work:
             self._core.hand_over(peer)
+
+    def change_member(self, node: str, address: str | None) -> None:
+        """Have the next step make a learner a member, reached at `address`; or, with None, a member a learner. The
+        status tells when that is committed. Raises MembersBusy or MembersRefused; both definite."""
+        with self._at_work:
+            self._core.change_member(node, address)
 
     # A tick.
 
@@ -309,7 +322,7 @@ class RaftNode:
 
     def _apply_entry(self, entry: Entry) -> None:
         payload, index, _ = entry
-        proposal = None if payload == NO_OP else decode(payload[len(REGULAR) :])
+        proposal = proposal_in(payload)
         applied = self._applier.apply(self._disk.transaction, index=index, proposal=proposal)
         self._events.extend(grouped(index, applied.events))
         if proposal is not None:
@@ -360,7 +373,7 @@ class RaftNode:
             applied_index=self._core.applied_index(),
             last_index=self._journal.last_index,
             quorum=self._core.has_quorum(),
-            members=self._identity.members,
+            members=self._core.committed_members(),
             proposals_pending=len(self._proposals),
             commit_seconds=self._commit_seconds,
             first_index=self._journal.first_index,
@@ -379,4 +392,4 @@ _RECEIVERS: dict[str, Callable[[RaftNode, str, Message], None]] = {
 
 
 def _standing(status: LogStatus) -> tuple[object, ...]:
-    return status.role, status.leader, status.term, status.quorum, status.snapshots_received
+    return status.role, status.leader, status.term, status.quorum, status.members, status.snapshots_received

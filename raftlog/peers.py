@@ -1,8 +1,8 @@
 """The links to the other nodes: one connection a peer, the old one closed before the new one counts (hole S14).
 
-Of two nodes the one with the smaller id dials, so two connections between them never compete. Only what comes on a
-peer's newest established connection is delivered, under the number that the Raft node gave it: Raft may rely on first
-in, first out between two `peer_connected` calls.
+Of two nodes the one with the smaller id dials; the other only when no call has come for a while, as when it is new to
+the cluster. Only what comes on a peer's newest established connection is delivered, under the number that the Raft node
+gave it: Raft may rely on first in, first out between two `peer_connected` calls.
 
 Everything runs on the caller's thread: `turn` and the selector's callbacks take input, `send` and `flush` give output.
 A connection that fails while sending is announced by the next `turn`, never from within `send`.
@@ -16,11 +16,12 @@ import socket
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
-from raftlog.addresses import Address, Resolved, Resolver, Target, numeric_target, stream_socket
+from raftlog.addresses import Address, Resolved, Resolver, Target, numeric_target, parse_address, stream_socket
 from raftlog.auth import NODE_ID_LENGTH_MAX, NONCE_BYTES, AcceptorHandshake, Credentials, DialerHandshake
 from raftlog.connection import Connection, Message
 from raftlog.link import PING_PERIOD_S, Link
 from raftlog.listener import Listener
+from raftlog.members import Members
 from raftlog.refusals import RefusalLog
 from raftlog.tls import RaftTls
 from raftlog.wire import FrameTooLarge, WireError
@@ -46,7 +47,7 @@ class PeerInput(Protocol):
 
 class Peers:
     """All links of this node. `random` gives [0, 1) for the jitter of reconnects, `nonce` that many fresh random bytes.
-    `addresses` are the members'. A node that listens for nobody is a learner: it dials them all.
+    `addresses` are those that it was started with. A node that listens for nobody is a learner: it dials all members.
 
     A connection that brought nothing, or did not finish its handshake, in `timeout_s` is dead.
     Raises OSError if the address to listen on is taken."""
@@ -76,12 +77,11 @@ class Peers:
         self._stopping = False
         self._aside = False
         self._refusals = RefusalLog(logger, clock)
-        self._links = {
-            peer: Link(peer=peer, address=address, dials=listen is None or credentials.node < peer)
-            for peer, address in sorted(addresses.items())
-            if peer != credentials.node
-        }
-        self._members = frozenset(self._links)
+        self._listens = listen is not None
+        self._given = addresses
+        self._reached: Members = {}
+        self._links: dict[str, Link] = {}
+        self.reach(dict.fromkeys(addresses, ""))
         self._unproven: dict[Connection, None] = {}
         self._listeners = [Listener(listen, selector, clock, self._refusals, self._accepted)] if listen else []
         self._resolver = Resolver()
@@ -95,6 +95,31 @@ class Peers:
     def connected(self) -> list[str]:
         """The peers that messages can be sent to now."""
         return [peer for peer, link in self._links.items() if link.live]
+
+    def reach(self, members: Members) -> None:
+        """Keep links to these from now on. Whoever else is connected stays so, as a learner."""
+        if members == self._reached:
+            return
+        self._reached = members
+        for peer in sorted((members.keys() | self._links.keys()) - {self._credentials.node}):
+            link = self._link_to(peer)
+            link.addresses = self._addresses_of(peer, members[peer]) if peer in members else ()
+            self._maybe_forget(link)
+
+    def _link_to(self, peer: str) -> Link:
+        if peer not in self._links:
+            self._links[peer] = Link(peer=peer, dials=not self._listens or self._credentials.node < peer)
+            self._links[peer].dial_after(self._clock())
+        return self._links[peer]
+
+    def _addresses_of(self, peer: str, logged: str) -> tuple[Address, ...]:
+        """Either may be the newer one: what this node was started with, or what the log says."""
+        said = (self._given.get(peer), parse_address(logged) if logged else None)
+        return tuple(dict.fromkeys(address for address in said if address is not None))
+
+    def _maybe_forget(self, link: Link) -> None:
+        if link.peer not in self._reached and link.connection is None and link.epoch is None and not link.resolving:
+            del self._links[link.peer]
 
     # --- output ------------------------------------------------------------------------------------------------------
 
@@ -125,6 +150,7 @@ class Peers:
         for link in [*self._links.values()]:
             self._keep_alive(link, now_s)
             self._announce_loss(link)
+            self._maybe_forget(link)
             if link.may_dial(now_s) and not self._aside:
                 self._find_and_dial(link)
         for connection in [*self._unproven]:
@@ -163,7 +189,7 @@ class Peers:
 
     def established(self, connection: Connection) -> None:
         assert connection.peer is not None
-        link = self._links.setdefault(connection.peer, Link(peer=connection.peer, dials=False))
+        link = self._link_to(connection.peer)
         self._unproven.pop(connection, None)
         if link.connection is not None and link.connection is not connection:
             link.connection.close("replaced by a newer connection")
@@ -193,8 +219,6 @@ class Peers:
         if link.epoch is not None and link.live is None:
             epoch, link.epoch = link.epoch, None
             self._node.peer_disconnected(link.peer, connection=epoch)
-            if link.peer not in self._members and link.connection is None:
-                del self._links[link.peer]
 
     def _keep_alive(self, link: Link, now_s: float) -> None:
         connection = link.connection
@@ -211,7 +235,6 @@ class Peers:
     # --- making connections ------------------------------------------------------------------------------------------
 
     def _find_and_dial(self, link: Link) -> None:
-        assert link.address is not None, "who dials knows where to"
         if target := numeric_target(link.address):
             self._dial(link, target)
         else:
@@ -224,8 +247,10 @@ class Peers:
 
     def _resolved(self, link: Link, resolved: Resolved) -> None:
         link.resolving = False
+        if link.connection is not None or not link.addresses:
+            return  # it has called meanwhile, or is wanted no more
         if resolved.targets and not self._aside:
-            self._dial(link, resolved.targets[link.attempts % len(resolved.targets)])
+            self._dial(link, resolved.targets[link.attempts // len(link.addresses) % len(resolved.targets)])
         else:
             self._not_dialled(link, resolved.failure)
 
@@ -238,7 +263,6 @@ class Peers:
             return
         sock.connect_ex(target.address)
         handshake = DialerHandshake(self._credentials, link.peer, self._nonce(NONCE_BYTES))
-        assert link.address is not None, "who dials knows where to"
         layer = None if self._tls is None else self._tls.dialing(link.address.host)
         link.connection = Connection(
             sock, self._selector, handshake, self, self._clock, remote=str(link.address), layer=layer
@@ -250,10 +274,11 @@ class Peers:
         link.failed(reason, self._clock(), self._random())
 
     def _may_dial(self, node: str) -> bool:
-        """Of two members one dials; whoever else knows the secret is a learner."""
-        if node in self._members:
-            return not self._links[node].dials
-        learners = self._links.keys() - self._members
+        """A call out of turn replaces no connection that works; whoever else knows the secret is a learner."""
+        link = self._links.get(node)
+        if link is not None and node in self._reached:
+            return not link.dials or link.live is None
+        learners = self._links.keys() - self._reached.keys()
         is_another = 0 < len(node) <= NODE_ID_LENGTH_MAX and node != self._credentials.node
         return is_another and (node in learners or len(learners) < LEARNERS_MAX)
 

@@ -10,7 +10,7 @@ class PreVotes:
     Grants bind nobody and need not be durable: they decide when to stand, never who leads."""
 
     def __init__(self, *, majority: int, round_s: float) -> None:
-        self._majority = majority
+        self.majority = majority
         self._round_s = round_s
         self._round = 0
         self._ends_at = float("-inf")
@@ -30,7 +30,7 @@ class PreVotes:
             self._granted.add(voter)
 
     def is_won(self) -> bool:
-        return 1 + len(self._granted) >= self._majority
+        return 1 + len(self._granted) >= self.majority
 
     def forget(self) -> None:
         """The round is over: this node stands, has heard a leader, or was asked to vote for another."""

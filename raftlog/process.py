@@ -79,6 +79,7 @@ class LogSettings:
             node=self.node,
             members=tuple(sorted(self.peers)),
             cluster_id=cluster_id_of(self.secret),
+            addresses=self.peers,
             bootstrap=self.bootstrap,
             learner=self.listen is None,
         )

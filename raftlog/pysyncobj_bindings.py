@@ -23,7 +23,7 @@ from raftlog.errors import LogBroken, LogRefused
 PINNED_VERSION: Final = "0.3.17"
 REGULAR: Final = b"\x00"
 NO_OP: Final = b"\x01"
-"""The type bytes that a log entry may begin with; the library's others change members or code, by pickle."""
+"""The library's type bytes that a log entry may begin with; its others change members or code, by pickle."""
 
 _P: Final = "_SyncObj"
 OVERRIDDEN: Final = {
@@ -52,6 +52,7 @@ ATTRIBUTES: Final = (
     f"{_P}__lastResponseTime",
     f"{_P}__newAppendEntriesTime",
     f"{_P}__noopIDx",
+    f"{_P}__otherNodes",
     f"{_P}__raftCommitIndex",
     f"{_P}__raftElectionDeadline",
     f"{_P}__raftLastApplied",
@@ -59,6 +60,7 @@ ATTRIBUTES: Final = (
     f"{_P}__raftMatchIndex",
     f"{_P}__raftNextIndex",
     f"{_P}__raftState",
+    f"{_P}__readonlyNodes",
 )
 SEAMS: Final = ("monotonicTime", "random", "time", "createPoller", "createJournal", "Serializer", "pickle", "logger")
 

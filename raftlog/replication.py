@@ -25,6 +25,12 @@ class Follower:
     """Of a member that has joined: an empty store's answers say nothing about who leads."""
     reset_floor: int = 0
     """Rejections of what was sent before the last rejection was acted upon say nothing new."""
+    has_joined: bool = False
+    """As it last said on this connection; see joining.py."""
+
+    def connected(self) -> None:
+        self.has_joined = False
+        self.forget_in_flight()
 
     def sent(self, seq: int, size: int, commit_index: int) -> None:
         self.sent_seq, self.sent_commit_index = seq, commit_index
@@ -33,6 +39,7 @@ class Follower:
             self.in_flight_bytes += size
 
     def echoed(self, seq: int, *, joined: bool) -> None:
+        self.has_joined = joined
         if joined:
             self.echoed_seq = max(self.echoed_seq, seq)
         while self.in_flight and self.in_flight[0][0] <= seq:

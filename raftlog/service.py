@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from raftlog import local_protocol as local
-from raftlog.errors import CommandTooLarge, DiskFull, LogOverloaded
+from raftlog.errors import CommandTooLarge, DiskFull, LogOverloaded, MembersBusy, MembersRefused
 from raftlog.interface import LogStatus, Proposal, Role
 from raftlog.ready import Ready
 from raftlog.wire import WireError, pack
@@ -28,6 +28,7 @@ SHAPES: Final[dict[str, tuple[type, ...]]] = {
     local.CANCEL: (int,),
     local.BARRIER: (int,),
     local.TRANSFER: (str,),
+    local.MEMBER: (str, str),
     local.SUBSCRIBE: (str,),
 }
 
@@ -48,6 +49,8 @@ class LogNode(Protocol):
     def barrier(self, barrier_id: int) -> None: ...
 
     def transfer(self, peer: str | None = None) -> None: ...
+
+    def change_member(self, node: str, address: str | None) -> None: ...
 
 
 class Carrier(Protocol):
@@ -150,11 +153,19 @@ class LogService:
     def _barrier(self, barrier_id: int) -> None:
         try:
             self._node.barrier(barrier_id)
-        except LogOverloaded:
-            self._send(local.NO_BARRIER, barrier_id)
+        except LogOverloaded as error:
+            self._send(local.NO_BARRIER, barrier_id, str(error))
 
     def _transfer(self, to: str) -> None:
         self._node.transfer(to or None)
+
+    def _change_member(self, node: str, address: str) -> None:
+        try:
+            self._node.change_member(node, address or None)
+        except (MembersBusy, MembersRefused) as error:
+            self._send(local.MEMBER, type(error).__name__, str(error))
+        else:
+            self._send(local.MEMBER, "", "")
 
     def _subscribe(self, topic: str) -> None:
         self._topics.add(topic)
@@ -166,5 +177,6 @@ _HANDLERS: Final[dict[str, Callable[..., None]]] = {
     local.CANCEL: LogService._cancel,
     local.BARRIER: LogService._barrier,
     local.TRANSFER: LogService._transfer,
+    local.MEMBER: LogService._change_member,
     local.SUBSCRIBE: LogService._subscribe,
 }

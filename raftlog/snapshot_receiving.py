@@ -13,6 +13,7 @@ from dataclasses import astuple, dataclass, replace
 from raftlog import guards
 from raftlog.disk import Disk
 from raftlog.interface import Applier
+from raftlog.members import Members
 from raftlog.meta import MetaStore
 from raftlog.outbox import Message
 
@@ -33,6 +34,8 @@ class Receiving:
     """The next one; those before it are here."""
     digest: bytes = b""
     """Of those."""
+    members: Members | None = None
+    """At its index; None: the founders."""
 
     def is_of(self, message: Message) -> bool:
         return (self.term, self.snapshot) == (message["term"], message["snapshot"])
@@ -65,7 +68,8 @@ class SnapshotReceiver:
             self._say(peer, message, chunk=self._receiving.chunk, ready=True)
         else:
             self._drop()
-            self._offer = peer, Receiving(*(message[name] for name in ("term", "snapshot", "index", "index_term")))
+            named = {name: message[name] for name in ("term", "snapshot", "index", "index_term")}
+            self._offer = peer, Receiving(**named, members=message.get("members"))
             self._say(peer, message, ready=False)
 
     def received(self, peer: str, message: Message, commit_index: int) -> Receiving | None:

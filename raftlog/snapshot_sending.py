@@ -15,6 +15,7 @@ from raftlog import guards
 from raftlog.config import RaftConfig
 from raftlog.errors import MessageRefused
 from raftlog.interface import Applier, StateCopy
+from raftlog.members import Members
 from raftlog.outbox import Message, Outbox
 
 logger = logging.getLogger(__name__)
@@ -31,6 +32,8 @@ class Copy:
     number: int
     state: StateCopy
     index_term: int
+    members: Members | None
+    """At its index; None: the founders."""
     chunk_bytes: int
     dies_at: float
     positions: list[bytes] = field(default_factory=lambda: [b""])
@@ -117,6 +120,7 @@ class SnapshotSender:
         connected: Collection[str],
         first_index: int,
         term_of: Callable[[int], int],
+        members_at: Callable[[int], Members | None],
     ) -> None:
         """Send what may be sent now. `behind` are the followers that need a copy."""
         now = self._clock()
@@ -128,7 +132,7 @@ class SnapshotSender:
             self.close()
             return
         if self._copy is None:
-            self._copy = self._open(now, term_of)
+            self._copy = self._open(now, term_of, members_at)
         self._send(term, self._copy, connected, now)
 
     def answered(self, peer: str, message: Message) -> int | None:
@@ -168,7 +172,7 @@ class SnapshotSender:
             logger.warning("the copy of the state at %d is given up: too old", copy.state.index)
             self.close()
 
-    def _open(self, now: float, term_of: Callable[[int], int]) -> Copy:
+    def _open(self, now: float, term_of: Callable[[int], int], members_at: Callable[[int], Members | None]) -> Copy:
         self._copies += 1
         state = self._applier.copy_state()
         logger.info("a copy of the state at %d is sent to %s", state.index, ", ".join(self._transfers))
@@ -176,6 +180,7 @@ class SnapshotSender:
             number=self._copies,
             state=state,
             index_term=term_of(state.index),
+            members=members_at(state.index),
             chunk_bytes=self._config.snapshot_chunk_bytes,
             dies_at=now + self._config.snapshot_life_s,
         )
@@ -192,7 +197,7 @@ class SnapshotSender:
             if not transfer.is_ready and now >= transfer.offered_at + self._config.retry_s:
                 transfer.offered_at = now
                 offer = {"type": "snapshot_offer", "index": copy.state.index, "index_term": copy.index_term}
-                self._outbox.put(peer, offer | named)
+                self._outbox.put(peer, offer | named | {"members": copy.members})
             while transfer.is_ready and self._may_send(transfer, copy):
                 if self._clock() >= now + self._config.snapshot_slice_s:
                     self.has_more = True

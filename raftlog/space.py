@@ -109,6 +109,8 @@ class WatchedNode(Protocol):
 
     def transfer(self, peer: str | None = None) -> None: ...
 
+    def change_member(self, node: str, address: str | None) -> None: ...
+
 
 class SpaceWatch:
     """Stands between a Raft node and whoever talks to it: its peers (a PeerInput) and its node process (a LogNode).
@@ -125,7 +127,7 @@ class SpaceWatch:
         self._limits = limits
         self._connections: dict[str, int] = {}
         self._low: dict[str, bool] = {}
-        """What the connected members said of their disks."""
+        """What the connected nodes said of their disks."""
         self._told: dict[str, bool] = {}
         """What they were told of this one."""
         self._level = Level.ENOUGH
@@ -172,7 +174,7 @@ class SpaceWatch:
         return self._node.status.role is Role.LEADER
 
     def _successors(self) -> list[str]:
-        return sorted(peer for peer, low in self._low.items() if not low)
+        return sorted(peer for peer, low in self._low.items() if not low and peer in self._node.status.members)
 
     def _hand_over(self, now_s: float) -> None:
         """To each in turn: the first one may lag behind."""
@@ -206,7 +208,7 @@ class SpaceWatch:
             self._node.receive(peer, message, connection=connection)
         elif message.keys() != {"type", "low"} or type(message["low"]) is not bool:
             raise MessageRefused("a disk message with wrong fields")
-        elif self._connections.get(peer) == connection and peer in self._node.status.members:
+        elif self._connections.get(peer) == connection:
             self._low[peer] = message["low"]
 
     def _forget(self, peer: str) -> None:
@@ -231,7 +233,7 @@ class SpaceWatch:
         return replace(ready, status=status, status_changed=changed)
 
     def _completed(self, status: LogStatus) -> LogStatus:
-        low = [peer for peer, is_low in self._low.items() if is_low]
+        low = [peer for peer, is_low in self._low.items() if is_low and peer in status.members]
         if self.is_low:
             low.append(status.node)
         return replace(
@@ -259,6 +261,9 @@ class SpaceWatch:
 
     def transfer(self, peer: str | None = None) -> None:
         self._node.transfer(peer)
+
+    def change_member(self, node: str, address: str | None) -> None:
+        self._node.change_member(node, address)
 
 
 def _line(level: Level, free_bytes: int) -> tuple[int, str, float]:

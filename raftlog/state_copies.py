@@ -46,7 +46,7 @@ class StateCopies(Elections):
         outbox: Outbox,
     ) -> None:
         self._append_seq = 0
-        self._followers = {peer: Follower() for peer in sorted(identity.members) if peer != identity.node}
+        self._followers = {peer: Follower() for peer in sorted(journal.roster.members) if peer != identity.node}
         self._trimming = Trimming(config, journal)
         self._catching_up: dict[str, int] = {}
         """Followers that have installed a copy, and how far they must come until they are like the others."""
@@ -89,6 +89,7 @@ class StateCopies(Elections):
             connected=[peer for peer in self._known if self.is_connected(peer)],
             first_index=self._journal.first_index,
             term_of=lambda index: self._journal.entry(index)[2],
+            members_at=self._journal.roster.changed_at,
         )
 
     # Messages.
@@ -103,6 +104,7 @@ class StateCopies(Elections):
         installed = self._snapshots_in.received(node.id, message, self.commit_index())
         if installed is not None:
             self._install(node, message, installed.index, installed.index_term)
+            self._journal.roster.installed(installed.index, installed.members)
 
     def _hears(self, node: PeerNode, message: Message) -> bool:
         """Whether this is the leader in office. Chunks may delay its heartbeats on a slow line, so they count as

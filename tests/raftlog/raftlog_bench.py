@@ -67,17 +67,18 @@ class Bench:
         for member in self.members if started is None else started:
             self.start(member)
 
-    def start(self, name: str, *, bootstrap: bool | None = None) -> RaftNode:
+    def start(self, name: str, *, bootstrap: bool | None = None, peers: tuple[str, ...] = ()) -> RaftNode:
+        peers = peers or self.members
         disk = LmdbDisk(self.root / name, map_bytes=MAP_BYTES, synchronous=False)
         self.disks[name] = disk
         self.appliers[name] = self.make_applier(disk)
         self.nodes[name] = RaftNode(
             identity=Identity(
                 node=name,
-                members=self.members,
+                members=peers,
                 cluster_id="bench",
                 bootstrap=self.bootstrap if bootstrap is None else bootstrap,
-                learner=name not in self.members,
+                learner=name not in peers,
             ),
             config=self.config,
             disk=disk,

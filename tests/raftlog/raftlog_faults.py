@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import TYPE_CHECKING
 
 from raftlog_machine import BEFORE_COMMIT, DOOMS, NOW
+
+from raftlog.errors import MembersBusy, MembersRefused
 
 if TYPE_CHECKING:
     from raftlog_simulator import Simulator
@@ -14,9 +17,25 @@ class Faults:
     def __init__(self, simulator: Simulator) -> None:
         self._simulator = simulator
         self._dice = simulator.fault_dice
+        self.member_changes = 0
 
     def start(self) -> None:
         self._simulator.after(self._dice.expovariate(1 / self._simulator.plan.fault_every_s), self.inject)
+        self.change_member()
+
+    def change_member(self) -> None:
+        """Every node is asked, each for something else: whoever takes itself for the leader may try."""
+        simulator = self._simulator
+        if simulator.healing or simulator.plan.member_every_s is None:
+            return
+        simulator.after(self._dice.expovariate(1 / simulator.plan.member_every_s), self.change_member)
+        for machine in simulator.machines.values():
+            if machine.node is not None and not machine.stepping:
+                name = self._dice.choice(simulator.members)
+                with contextlib.suppress(MembersBusy, MembersRefused):
+                    machine.node.change_member(name, None if name in machine.node.status.members else f"{name}:1")
+                    self.member_changes += 1
+                    simulator.wake(machine)
 
     def inject(self) -> None:
         if self._simulator.healing:

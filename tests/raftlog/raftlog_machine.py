@@ -44,6 +44,8 @@ class Plan:
     keep_entries: int
     """The log is trimmed beyond so many: a few, and nodes that were away need copies of the state."""
     chunk_bytes: int
+    member_every_s: float | None = None
+    """How often a member is to be removed, or one that was is to be added again; None: never."""
 
     @classmethod
     def draw(cls, seed: int, duration_s: float) -> Plan:

@@ -240,6 +240,8 @@ class Simulator:
             assert not machine.barrier_floors, f"{machine.name} still waits for barriers"
             digests[machine.name] = machine.applier_view().digest(machine.disk.transaction)
         assert len(set(digests.values())) == 1, f"replicas differ: {digests}"
+        members = {machine.node.status.members for machine in self.machines.values() if machine.node is not None}
+        assert len(members) == 1, f"nodes count different members: {members}"
 
     def close(self) -> None:
         for machine in self.machines.values():

@@ -70,7 +70,13 @@ def test_every_private_name_in_use_is_on_the_list() -> None:
 
 def test_only_core_elections_and_the_bindings_touch_private_names() -> None:
     for path in PACKAGE.glob("*.py"):
-        if path.name not in ("core.py", "elections.py", "state_copies.py", "pysyncobj_bindings.py"):
+        if path.name not in (
+            "core.py",
+            "elections.py",
+            "state_copies.py",
+            "member_changes.py",
+            "pysyncobj_bindings.py",
+        ):
             assert "_SyncObj__" not in path.read_text(), path.name
 
 

@@ -244,7 +244,7 @@ class TestBarriers:
     async def test_a_refused_barrier_is_no_quorum(self, client: LogClient, process: FakeLogProcess) -> None:
         reading = asyncio.create_task(client.read_barrier())
         await process.hears()
-        process.say(local.NO_BARRIER, 1)
+        process.say(local.NO_BARRIER, 1, "full")
         assert await outcome(reading) is NoQuorum
 
 

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from raftlog.config import Identity, RaftConfig
+from raftlog.members import majority_of
 from raftlog.pysyncobj_bindings import library_settings
 
 
@@ -69,4 +70,4 @@ def test_ids_are_distinct_and_the_cluster_is_named() -> None:
 @pytest.mark.parametrize(("size", "majority"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3)])
 def test_a_majority_is_more_than_half(size: int, majority: int) -> None:
     members = tuple(f"n{number}" for number in range(size))
-    assert Identity(node="n0", members=members, cluster_id="c").majority == majority
+    assert majority_of(members) == majority

@@ -75,6 +75,12 @@ class Script:
     def flush(self) -> None:
         self.call("flush")
 
+    def to_reach(self) -> dict[str, str]:
+        return {"n2": ""}
+
+    def reach(self, members: dict[str, str]) -> None:
+        self.call(f"reach {', '.join(members)}")
+
     def stand_aside(self, aside: bool) -> None:
         self.call(f"stand aside: {aside}")
 
@@ -126,7 +132,7 @@ def test_what_is_held_leaves_after_the_commit_and_results_last(script: Script) -
     assert script.driver.run() == "done"
     assert script.calls == [
         "peers turn", "server turn", "step", "send 1", "flush", "commit", "send 2", "flush", "deliver",
-        "space turn", "stand aside: False",
+        "space turn", "reach n2", "stand aside: False",
     ]  # fmt: skip
 
 

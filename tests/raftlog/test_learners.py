@@ -8,25 +8,13 @@ from typing import Any
 
 import pytest
 from log_cluster import LogCluster
-from raftlog_bench import Bench, must_raise
+from raftlog_bench import Bench
 
-from raftlog import guards
 from raftlog.config import Identity, RaftConfig
 from raftlog.core import Core
 from raftlog.elections import Elections
-from raftlog.errors import LogRefused, MessageRefused, NoQuorum
+from raftlog.errors import LogRefused, NoQuorum
 from raftlog.interface import Role
-
-VOTES = [
-    {"type": "request_vote", "term": 9, "last_log_index": 9, "last_log_term": 9, "transfer": True},
-    {"type": "response_vote", "term": 1},
-    {"type": "pre_vote", "term": 9, "round": 1, "last_log_index": 9, "last_log_term": 9},
-    {"type": "pre_vote_answer", "term": 9, "round": 1, "granted": True},
-    {"type": "timeout_now", "term": 1},
-    {"type": "append_entries", "term": 9, "commit_index": 0, "entries": [], "prevLogIdx": 1, "prevLogTerm": 0}
-    | {"seq": 1, "last_index": 1, "confirmed_seq": 0},
-]
-"""What only members say."""
 
 
 def with_learner(bench: Bench, *more: str) -> Bench:
@@ -139,12 +127,25 @@ def test_a_learner_never_stands(bench: Bench, guard: Any) -> None:
         assert ready.status.role is Role.FOLLOWER
 
 
-@pytest.mark.parametrize("message", VOTES, ids=lambda message: message["type"])
-def test_what_only_members_say_is_refused_from_a_learner(bench: Bench, guard: Any, message: Any) -> None:
-    guard.remove(guards, "_OF_LEARNERS", frozenset(guards._NUMBERS))
+def test_a_learners_vote_elects_nobody(bench: Bench, guard: Any) -> None:
+    guard.remove(Elections, "_counts", lambda self, voter: True)
     with_learner(bench)
-    with guard.verdict(), must_raise(MessageRefused):
-        bench.nodes["n1"].receive("w1", message, connection=bench.connections["w1", "n1"])
+    bench.stand("n2")
+    vote = {"type": "response_vote", "term": bench.step("n2").status.term}
+    bench.nodes["n2"].receive("w1", vote, connection=bench.connections["w1", "n2"])
+    with guard.verdict():
+        assert bench.step("n2").status.role is Role.CANDIDATE
+
+
+def test_a_learners_grant_makes_nobody_stand(bench: Bench, guard: Any) -> None:
+    guard.remove(Elections, "_counts", lambda self, voter: True)
+    with_learner(bench)
+    bench.lose_patience("n2")
+    asked = bench.step("n2").immediate[0].message
+    grant = {"type": "pre_vote_answer", "term": asked["term"], "round": asked["round"], "granted": True}
+    bench.nodes["n2"].receive("w1", grant, connection=bench.connections["w1", "n2"])
+    with guard.verdict():
+        assert bench.step("n2").status.role is Role.FOLLOWER
 
 
 def test_the_leadership_is_not_handed_to_a_learner(bench: Bench) -> None:
@@ -205,7 +206,7 @@ def test_the_disk_of_a_member_does_not_become_a_learners(bench: Bench) -> None:
     """What it promised as a member it would not keep."""
     bench.crash("n3")
     bench.members = ("n1", "n2")
-    with pytest.raises(LogRefused, match="the members of a cluster cannot be changed"):
+    with pytest.raises(LogRefused, match="a cluster of n1, n2, n3"):
         bench.start("n3", bootstrap=False)
 
 

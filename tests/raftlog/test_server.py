@@ -169,7 +169,7 @@ def test_barriers_are_asked_and_answered_or_refused(setup: Setup) -> None:
     setup.node.refusal = LogOverloaded("full")
     setup.say(sock, local.BARRIER, 2)
     setup.server.deliver(ready())
-    assert setup.hear(sock) == [local.NO_BARRIER, 2]
+    assert setup.hear(sock) == [local.NO_BARRIER, 2, "full"]
 
 
 def test_a_cancelled_proposal_is_cancelled_in_the_node(setup: Setup) -> None:

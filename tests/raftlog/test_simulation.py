@@ -7,9 +7,11 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from raftlog_machine import Plan
 from raftlog_simulator import Simulator
 
 from raftlog import outbox
@@ -29,16 +31,16 @@ SEEDS_A_TEST = 6
 
 
 @contextmanager
-def simulated(seed: int, root: Path) -> Iterator[Simulator]:
-    simulator = Simulator(seed, root)
+def simulated(seed: int, root: Path, plan: Plan | None = None) -> Iterator[Simulator]:
+    simulator = Simulator(seed, root, plan=plan)
     try:
         yield simulator
     finally:
         simulator.close()
 
 
-def run(seed: int, root: Path) -> Simulator:
-    with simulated(seed, root) as simulator:
+def run(seed: int, root: Path, plan: Plan | None = None) -> Simulator:
+    with simulated(seed, root, plan) as simulator:
         try:
             simulator.run()
         except (AssertionError, LogBroken, MessageRefused) as error:
@@ -61,6 +63,20 @@ def test_nothing_acknowledged_is_lost(tmp_path: Path, first_seed: int) -> None:
 def test_nothing_acknowledged_is_lost_in_many_more_runs(tmp_path: Path, first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 20):
         run(seed, tmp_path / str(seed))
+
+
+def with_changing_members(seed: int, root: Path) -> Simulator:
+    plan = replace(Plan.draw(seed, 20.0), size=3 + seed % 3, member_every_s=(0.05, 0.5)[seed % 2], propose_every_s=0.1)
+    return run(seed, root / str(seed), plan)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "first_seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(12, 600, 12))]
+)
+def test_nothing_acknowledged_is_lost_while_members_change(tmp_path: Path, first_seed: int) -> None:
+    runs = [with_changing_members(seed, tmp_path) for seed in range(first_seed, first_seed + 12)]
+    assert sum(one.faults.member_changes for one in runs) > 2 * len(runs)
 
 
 @pytest.mark.slow
