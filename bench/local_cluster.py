@@ -55,7 +55,7 @@ class NodePlace:
 class LocalCluster:
     """A cluster of `size` nodes below `root`, and `workers` w1, w2, … beside its members. `flags` go to every `horae
     serve`; with `ca`, they make the nodes speak TLS, and it vouches for them. Use as an async context manager: it
-    enters with all nodes ready."""
+    enters with all nodes ready. `learners` are further nodes that could be made members."""
 
     def __init__(
         self,
@@ -63,15 +63,17 @@ class LocalCluster:
         *,
         size: int = 3,
         workers: int = 0,
+        learners: int = 0,
         flags: Sequence[str] = (),
         environment: Mapping[str, str] | None = None,
         clock: Clock | None = None,
         ca: Path | None = None,
     ) -> None:
         self._tls = None if ca is None else ssl.create_default_context(cafile=ca)
-        self._ports = PortBlock(2 * (size + workers))
+        self._ports = PortBlock(2 * (size + learners + workers))
         self._members = [f"n{number}" for number in range(1, size + 1)]
-        names = [*self._members, *(f"w{number}" for number in range(1, workers + 1))]
+        self._learners = [f"n{number}" for number in range(size + 1, size + learners + 1)]
+        names = [*self._members, *self._learners, *(f"w{number}" for number in range(1, workers + 1))]
         self.places = _places(root, names, self._ports.ports, "http" if ca is None else "https")
         self._secret = root / "secret"
         self._flags = tuple(flags)
@@ -177,13 +179,14 @@ class LocalCluster:
         self._ports.release()
 
     def _arguments(self, place: NodePlace) -> Iterable[str]:
-        peers = ",".join(f"{name}={self.places[name].raft}" for name in self._members)
+        named = [*self._members, place.name] if place.name in self._learners else self._members
+        peers = ",".join(f"{name}={self.places[name].raft}" for name in named)
         yield from ("serve", "--data-dir", str(place.data_dir), "--node-id", place.name)
         yield from ("--http", place.http, "--raft", place.raft, "--peers", peers)
         yield from ("--cluster-secret-file", str(self._secret))
-        if place.name not in self._members:
+        if place.name not in named:
             yield "--worker"
-        elif place.name not in self._started:
+        elif place.name in self._members and place.name not in self._started:
             yield "--bootstrap"
         yield from self._flags
 

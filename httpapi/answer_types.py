@@ -333,6 +333,12 @@ class ClusterAnswer(AnswerType, frozen=True, kw_only=True):
     nodes: list[NodeAnswer]
 
 
+class MembersAnswer(AnswerType, frozen=True, kw_only=True):
+    """Who the members are now."""
+
+    members: list[str]
+
+
 class LeaderAnswer(AnswerType, frozen=True, kw_only=True):
     """Who leads now."""
 

@@ -25,6 +25,7 @@ from httpapi.routes_events import EventRoutes
 from httpapi.routes_job_changes import JobChangeRoutes
 from httpapi.routes_jobs import JobRoutes
 from httpapi.routes_log import LogRoutes
+from httpapi.routes_members import MemberRoutes
 from httpapi.routes_runs import RunRoutes
 from httpapi.routes_secrets import SecretRoutes
 from httpapi.routes_teams import TeamRoutes
@@ -79,6 +80,7 @@ def build_app(
     app.add_routes(UpcomingRoutes(scheduler).table())
     app.add_routes(EventRoutes(scheduler, streams=streams).table())
     app.add_routes(ClusterRoutes(scheduler, peers=peers, more_metrics=more_metrics).table())
+    app.add_routes(MemberRoutes(scheduler, peers=peers).table())
     app.add_routes(DocsRoutes(version=version).table())
     app.add_routes(UiRoutes().table())
     app.on_response_prepare.append(harden)

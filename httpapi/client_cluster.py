@@ -21,13 +21,13 @@ class ClusterCalls(Calls):
         """Let a node (the one that answers, if none is named) take no more claims and buckets, or again; answers it."""
         return await self._json("POST", "/v1/cluster:drain", body={"node": node, "undo": undo})
 
-    async def add_member(self, node: str, *, raft: str) -> None:
-        """Make a node a member. Refused with 409 by every version so far: the answer says what to do instead."""
-        await self._transport.send("POST", "/v1/cluster/members", body={"node": node, "raft": raft})
+    async def add_member(self, node: str, *, raft: str) -> Json:
+        """Give a vote to a node that runs, listens on `raft` and has caught up; answers the `members` then."""
+        return await self._json("POST", "/v1/cluster/members", body={"node": node, "raft": raft})
 
-    async def remove_member(self, node: str) -> None:
-        """Make a member none. Refused with 409 like `add_member`."""
-        await self._transport.send("DELETE", "/v1/cluster/members", query=query_of(node=node))
+    async def remove_member(self, node: str) -> Json:
+        """Take the vote from a node, dead or alive; answers the `members` then."""
+        return await self._json("DELETE", "/v1/cluster/members", query=query_of(node=node))
 
     def backup(self) -> AsyncIterator[bytes]:
         """The bytes of a backup (`horae cluster backup`)."""

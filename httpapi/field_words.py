@@ -210,7 +210,8 @@ WORDS: Mapping[str, str] = {
     "nodes": "Every node that ever had a session.",
     "http": "Where its API is.",
     "raft": "Where the other members reach it.",
-    "role": "leader, follower, candidate or worker.",
+    "role": "leader, follower, worker, or learner: one that is not yet a member, or no longer.",
+    "members": "Ids of the nodes that vote.",
     "live": "Whether its session is open.",
     "buckets": "Buckets of jobs that it fires.",
     "running": "Attempts under way.",
@@ -222,7 +223,7 @@ WORDS: Mapping[str, str] = {
     "undo": "As ever again.",
     "DrainBody.node": "Which node; absent: the one that is asked.",
     "MemberBody.node": "The node's id.",
-    "MemberBody.raft": "Where the other members would reach it.",
+    "MemberBody.raft": "Where the other members reach it: its --raft.",
     "disk_low": "Whether its disk is nearly full.",
     # what will start
     "UpcomingAnswer.at": "When it may start: behind the job's jitter, or the wait before a retry.",

@@ -13,7 +13,7 @@ import aiohttp
 import msgspec
 from aiohttp import web
 
-from httpapi.problem import PeerUnreachable
+from httpapi.problem import PeerFellSilent, PeerUnreachable
 from node.interface import CALLER, NotFound
 
 FORWARDED_HEADER = "Horae-Forwarded-By"
@@ -60,7 +60,7 @@ class Peers:
             ):
                 return await _passed_on(answer, kept_headers)
         except (TimeoutError, aiohttp.ClientError, ValueError) as fault:
-            raise PeerUnreachable(_said(unreachable, fault)) from fault
+            raise (PeerUnreachable if method == "GET" else PeerFellSilent)(_said(unreachable, fault)) from fault
 
     async def stream(
         self, address: str, path: str, *, unreachable: str, params: Mapping[str, str], headers: Mapping[str, str]

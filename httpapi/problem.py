@@ -81,6 +81,12 @@ class PeerUnreachable(HoraeError):
     status = 502
 
 
+class PeerFellSilent(PeerUnreachable):
+    """The node that was asked in the caller's name did not answer; it may have done what it was asked for."""
+
+    definite = False
+
+
 def unreadable_body(fault: Exception) -> Malformed:
     """For a body that does not unpack, or whose sender has gone; aiohttp says on the last line what it was."""
     reason = str(fault).strip().splitlines()[-1:]

@@ -15,7 +15,6 @@ from httpapi.forwarding import FORWARDED_HEADER, Peers
 from httpapi.operations import TEXT, Answer, Operation, describes
 from httpapi.parameters import (
     CONSISTENCY,
-    NODE,
     PREVIEW_COUNT,
     PREVIEW_FROM,
     PREVIEW_JOB,
@@ -24,9 +23,9 @@ from httpapi.parameters import (
     ZONE,
     ZONE_LENGTH_MAX,
 )
-from httpapi.parsing import IDENTIFIER_LENGTH_MAX, read_json, read_json_or_empty
+from httpapi.parsing import IDENTIFIER_LENGTH_MAX, read_json_or_empty
 from httpapi.query import Query
-from node.interface import PREVIEW_TICKS_MAX, SCHEDULES_MAX, Conflict, NotFound, Scheduler, Unavailable
+from node.interface import PREVIEW_TICKS_MAX, SCHEDULES_MAX, NotFound, Scheduler, Unavailable
 
 
 class TransferBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -42,21 +41,6 @@ class DrainBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     undo: bool = False
 
 
-class MemberBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The body of POST /v1/cluster/members."""
-
-    node: str
-    raft: str
-
-
-MEMBERS_ARE_FIXED = (
-    "The members of a cluster are fixed when it is founded; this version cannot add or remove one. A machine that was "
-    "lost is replaced by starting its node id anew with an empty data directory (serve without --bootstrap); more "
-    "machines to run jobs on come and go as workers (serve --worker); other members are a new cluster, made of a "
-    "backup (cluster backup, cluster restore)."
-)
-
-
 class ClusterRoutes:
     def __init__(self, scheduler: Scheduler, *, peers: Peers, more_metrics: Callable[[], bytes]) -> None:
         self._scheduler = scheduler
@@ -68,8 +52,6 @@ class ClusterRoutes:
             web.get("/v1/cluster", self.cluster),
             web.post("/v1/cluster:transfer", self.transfer),
             web.post("/v1/cluster:drain", self.drain),
-            web.post("/v1/cluster/members", self.add_member),
-            web.delete("/v1/cluster/members", self.remove_member),
             web.get("/v1/schedules:preview", self.preview),
             web.get("/healthz", self.healthz),
             web.get("/readyz", self.readyz),
@@ -149,39 +131,6 @@ class ClusterRoutes:
             body=msgspec.json.encode(body),
             unreachable=f"Node {body.node} does not answer.",
         )
-
-    @describes(
-        Operation(
-            summary="Add a member",
-            description=f"Always refused. {MEMBERS_ARE_FIXED}",
-            tag="cluster",
-            body=MemberBody,
-            answers={},
-            errors=(409,),
-            example={"node": "n4", "raft": "10.0.0.4:7101"},
-        )
-    )
-    async def add_member(self, request: web.Request) -> web.Response:
-        Query(request).done()
-        await read_json(request, MemberBody)
-        raise Conflict(MEMBERS_ARE_FIXED)
-
-    @describes(
-        Operation(
-            summary="Remove a member",
-            description=f"Always refused. {MEMBERS_ARE_FIXED}",
-            tag="cluster",
-            parameters=(NODE,),
-            answers={},
-            errors=(409,),
-        )
-    )
-    async def remove_member(self, request: web.Request) -> web.Response:
-        query = Query(request)
-        if query.text("node", length_max=IDENTIFIER_LENGTH_MAX) is None:
-            query.refuse("node", "is required: the member's id")
-        query.done()
-        raise Conflict(MEMBERS_ARE_FIXED)
 
     @describes(
         Operation(

@@ -7,7 +7,7 @@ is read at most."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import replace
 
 from httpapi.problem import Forbidden
@@ -141,6 +141,14 @@ class ScopedScheduler(ScopedJobs, ScopedRuns, ScopedBackfills, ScopedSecrets):
     async def transfer_leadership(self, *, to: str | None = None) -> str:
         self._check_all_teams("The cluster is")
         return await self.inner.transfer_leadership(to=to)
+
+    async def add_member(self, node: str, *, raft: str) -> Sequence[str]:
+        self._check_all_teams("The cluster is")
+        return await self.inner.add_member(node, raft=raft)
+
+    async def remove_member(self, node: str) -> Sequence[str]:
+        self._check_all_teams("The cluster is")
+        return await self.inner.remove_member(node)
 
     async def drain(self, *, undo: bool = False) -> NodeView:
         self._check_all_teams("The cluster is")

@@ -95,37 +95,44 @@ def drain(node: str, server: str, output: str | None, undo: bool) -> None:
 
 @cluster.command()
 @click.argument("node")
-@click.option("--raft", required=True, metavar="HOST:PORT", help="Where the other members would reach it.")
+@click.option("--raft", required=True, metavar="HOST:PORT", help="Where the other members reach it: its --raft.")
 @server_option
-def add(node: str, server: str, raft: str) -> None:
-    """Make NODE a member. Clusters of this version refuse it, and say what to do instead: members are fixed.
+@output_option
+def add(node: str, server: str, output: str | None, raft: str) -> None:
+    """Make NODE a member: give it a vote.
 
-    More machines to run jobs on need not be members: `horae serve --worker`.
+    Start it first, with the members and itself as --peers and without --bootstrap, and let it get ready. More machines
+    to run jobs on need not be members: `horae serve --worker`.
 
     \b
     Example:
       horae cluster add n4 --raft 10.0.0.4:7101
     """
-    call(server, lambda client: client.add_member(node, raft=raft))
-    click.echo(f"{clean(node)} is a member", err=True)
+    show(call(server, lambda client: client.add_member(node, raft=raft)), output, _members)
 
 
 @cluster.command()
 @click.argument("node", shell_complete=complete_nodes)
 @server_option
-def remove(node: str, server: str) -> None:
-    """Make NODE a member no more. Clusters of this version refuse it, and say what to do instead: members are fixed.
+@output_option
+def remove(node: str, server: str, output: str | None) -> None:
+    """Make NODE a member no more, whether it runs or is lost.
+
+    If it leads it hands over first. It works on without a vote until you stop it.
 
     \b
     Example:
       horae cluster remove n3
     """
-    call(server, lambda client: client.remove_member(node))
-    click.echo(f"{clean(node)} is no member any more", err=True)
+    show(call(server, lambda client: client.remove_member(node)), output, _members)
 
 
 cluster.add_command(backup)
 cluster.add_command(restore)
+
+
+def _members(answer: Json) -> str:
+    return clean(f"the members are {', '.join(answer['members'])}")
 
 
 def _cluster(view: Json) -> str:

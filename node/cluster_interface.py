@@ -65,3 +65,12 @@ class ClusterScheduler(Protocol):
         then; naming the node that leads already changes nothing. Unavailable when another node leads, or when nobody
         could take over: then this node goes on."""
         ...
+
+    async def add_member(self, node: str, *, raft: str) -> Sequence[str]:
+        """Give a vote to a node that runs, listens on `raft` and has caught up; answers the members then. Only the
+        leader can: Unavailable elsewhere, and while another change is under way. Conflict says what to do first."""
+        ...
+
+    async def remove_member(self, node: str) -> Sequence[str]:
+        """Take the vote from another node, dead or alive; as `add_member`. NotFound: there never was such a node."""
+        ...

@@ -7,9 +7,10 @@ from raftlog.interface import LogStatus
 from statemachine.records import Session
 
 
-def role_of(node: str, status: LogStatus) -> str:
+def role_of(node: str, status: LogStatus, *, listens: bool) -> str:
+    """`listens`: for other nodes, so it could be a member."""
     if node not in status.members:
-        return "worker"
+        return "learner" if listens else "worker"
     return "leader" if node == status.leader else "follower"
 
 

@@ -49,6 +49,7 @@ from node.interface import (
     UpcomingPage,
 )
 from node.kept_log import KeptLog
+from node.membership import Membership
 from node.metrics import Metrics
 from node.node_views import never_seen, node_view, role_of
 from node.plans import closed_days_of
@@ -131,6 +132,7 @@ class Service(Reads, ServiceParts):
         self._metrics = metrics
         self._not_ready = not_ready
         self._draining = Draining(node=identity.node, reads=self, log=log, rest=rest)
+        self._membership = Membership(reads=self, writes=self._writes, log=log)
         self._skews = skews
 
     async def create_job(self, draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated:
@@ -343,14 +345,16 @@ class Service(Reads, ServiceParts):
         return preview(_as_of_job(spec, job), from_ms=start_ms, count=count, job=job, closed=closed)
 
     def _node_views(self, status: LogStatus, snapshot: Snapshot) -> list[NodeView]:
-        """Every member, and every other node that ever had a session."""
-        sessions = {session.node: session for session in snapshot.sessions()}
+        """Every member, every worker that ever had a session, and the learners that run."""
+        sessions = {
+            one.node: one for one in snapshot.sessions() if one.node in status.members or one.live or not one.raft
+        }
         buckets = Counter(owner.node for owner in snapshot.buckets())
         skews_s = self._skews.skews_s([session.node for session in sessions.values() if session.live])
         return [
             node_view(
                 sessions.get(node) or never_seen(node, self._identity.raft_addresses.get(node, "")),
-                role=role_of(node, status),
+                role=role_of(node, status, listens=node in sessions and bool(sessions[node].raft)),
                 buckets=buckets[node],
                 disk_low=node in status.low_disks,
                 skew_s=skews_s.get(node),

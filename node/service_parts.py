@@ -1,8 +1,9 @@
-"""The parts of the scheduler that need nothing of the rest: backfills, calendars, teams, tokens, secrets. Each by its
-class."""
+"""The parts of the scheduler that need nothing of the rest: backfills, calendars, teams, tokens, secrets, members.
+Each by its class."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from node.backfills import Backfills
@@ -32,6 +33,7 @@ from node.interface import (
     TokenDraft,
     TokenPage,
 )
+from node.membership import Membership
 from node.team_secrets import TeamSecrets
 from node.teams import Teams
 from node.tokens import Tokens
@@ -45,6 +47,7 @@ class ServiceParts:
     _teams: Teams
     _tokens: Tokens
     _secrets: TeamSecrets
+    _membership: Membership
 
     async def plan_backfill(self, job_id: str, *, from_ms: int, to_ms: int) -> BackfillPlan:
         return await self._backfills.plan(job_id, from_ms=from_ms, to_ms=to_ms)
@@ -172,3 +175,9 @@ class ServiceParts:
 
     async def delete_secret(self, name: str, *, team: str | None = None, expected_version: int | None = None) -> None:
         await self._secrets.delete(name, team=team, expected_version=expected_version)
+
+    async def add_member(self, node: str, *, raft: str) -> Sequence[str]:
+        return await self._membership.add(node, raft=raft)
+
+    async def remove_member(self, node: str) -> Sequence[str]:
+        return await self._membership.remove(node)

@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient
 
-from httpapi.client import Client, Refused, Unreachable
+from httpapi.client import Client, Unreachable
 from tests.httpapi.test_audit import entry
 from tests.httpapi.test_client import DRAFT, foreign, node
 from tests.httpapi.twin import Twin
@@ -51,14 +51,6 @@ async def test_what_answers_something_else_is_not_believed(text: str) -> None:
         with pytest.raises(Unreachable) as silence:
             await client.create_jobs([DRAFT])
     assert not silence.value.definite
-
-
-async def test_members_are_refused_with_what_to_do(client: Client) -> None:
-    for asked in (client.add_member("n4", raft="10.0.0.4:7101"), client.remove_member("n3")):
-        with pytest.raises(Refused, match="serve --worker") as refusal:
-            await asked
-        assert refusal.value.status == 409
-        assert refusal.value.definite
 
 
 async def test_changes_are_found_page_after_page() -> None:

@@ -1,6 +1,8 @@
-"""Nodes that rest, and members that cannot be changed."""
+"""Nodes that rest."""
 
 from __future__ import annotations
+
+import asyncio
 
 import pytest
 from aiohttp.test_utils import TestClient
@@ -28,14 +30,22 @@ async def test_a_node_that_is_none(twin_api: TestClient) -> None:
     assert answer.status == 404
 
 
-async def test_members_are_fixed_and_it_says_what_to_do(twin_api: TestClient) -> None:
-    for answer in (
-        await twin_api.post("/v1/cluster/members", json={"node": "n4", "raft": "10.0.0.4:7101"}),
-        await twin_api.delete("/v1/cluster/members?node=n1"),
-    ):
-        assert answer.status == 409
-        problem = await answer.json()
-        assert problem["outcome"] == "definite"
-        assert "serve --worker" in problem["detail"]
-    assert (await twin_api.post("/v1/cluster/members", json={"node": "n4"})).status == 422
-    assert (await twin_api.delete("/v1/cluster/members")).status == 400
+@pytest.mark.parametrize(
+    ("method", "path", "body"),
+    [
+        ("POST", "/v1/cluster:drain", {"node": "n2"}),
+        ("POST", "/v1/cluster:transfer", {}),
+        ("DELETE", "/v1/cluster/members?node=n3", None),
+    ],
+)
+async def test_what_was_passed_on_and_not_answered_may_have_been_done(
+    twin: Twin, twin_api: TestClient, method: str, path: str, body: object
+) -> None:
+    async def hang_up(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readline()
+        writer.close()
+
+    async with await asyncio.start_server(hang_up, "127.0.0.1", 0) as server:
+        twin.leader, twin.addresses["n2"] = "n2", f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        answer = await twin_api.request(method, path, json=body)
+    assert (answer.status, (await answer.json())["outcome"]) == (502, "indefinite")

@@ -1,5 +1,4 @@
-"""Every verb that people look for is there; members can be asked for, and the answer says what to do; colours are for
-terminals."""
+"""Every verb that people look for is there; colours are for terminals."""
 
 from __future__ import annotations
 
@@ -32,13 +31,6 @@ def test_every_verb_is_there() -> None:
     found = {" ".join(path) for path, _ in commands(main)}
     wanted = {f"{group} {verb}".strip() for group, verbs in VERBS.items() for verb in verbs.split()}
     assert wanted - found == set()
-
-
-@pytest.mark.parametrize("words", [("add", "n4", "--raft", "10.0.0.4:7101"), ("remove", "n3")])
-def test_members_are_fixed_and_the_answer_says_what_to_do(horae: Horae, words: tuple[str, ...]) -> None:
-    result = horae("cluster", *words, exit_code=1)
-    assert "The members of a cluster are fixed" in result.stderr
-    assert "serve --worker" in result.stderr
 
 
 # --- colours
