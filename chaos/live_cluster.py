@@ -32,7 +32,7 @@ LOOK_EVERY_S = 0.2
 """How late an applied entry may be noticed: every check of an instant against the log is so lenient."""
 STATUS_EVERY_S = 0.3
 STATUS_S = 1.0
-TRANSFER_S = 10.0
+ORDER_S = 10.0
 SAMPLE_EVERY_S = 5.0
 POLL_EVERY_S = 0.1
 HTTP_PORT, RAFT_PORT, SINK_PORT = 8101, 7101, 8080
@@ -318,12 +318,12 @@ class LiveCluster:
         except (aiohttp.ClientError, OSError, TimeoutError):
             return None
 
-    async def transfer(self, name: str, to: str | None) -> bool:
-        """Ask a node to have the leadership handed over; whether somebody new leads."""
+    async def order(self, name: str, method: str, path: str, body: dict[str, str] | None = None) -> bool:
+        """Ask a node for something that operators do to a cluster; whether it was done."""
         assert self._session is not None
-        url, body = self.nodes[name].place.url + "/v1/cluster:transfer", {} if to is None else {"to": to}
+        url = self.nodes[name].place.url + path
         try:
-            async with asyncio.timeout(TRANSFER_S), self._session.post(url, json=body) as response:
+            async with asyncio.timeout(ORDER_S), self._session.request(method, url, json=body) as response:
                 return response.status == 200
         except (aiohttp.ClientError, OSError, TimeoutError):
             return False

@@ -29,6 +29,7 @@ KINDS = (
     "rolling",
     "transfer",
     "wipe",
+    "members",
 )
 ALONE = ("wipe", "rolling")
 """Nothing else goes wrong meanwhile: a wiped disk is only survived while a majority has its own, and what a rolling

@@ -22,6 +22,7 @@ AT_ONCE_MAX = 2
 READY_S = 30.0
 """From a start until a node is ready, when nothing else is wrong."""
 REJOIN_S = 60.0
+ASK_AGAIN_S = 0.5
 EXCUSED_S = 5.0
 """So long after a fault of this kind a node may end by itself, because of it."""
 
@@ -323,9 +324,25 @@ async def _handing_over(cluster: LiveCluster, planned: Planned, dice: random.Ran
     names = list(cluster.nodes)
     while True:
         asked, to = dice.choice(names), dice.choice(names) if planned.coin else None
-        if await cluster.transfer(asked, to):
+        if await cluster.order(asked, "POST", "/v1/cluster:transfer", {} if to is None else {"to": to}):
             cluster.handovers += 1
         await asyncio.sleep(planned.amount)
+
+
+@asynccontextmanager
+async def members(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+    """A node loses its vote, and is given it again. The fault lasts until then, so no disk is wiped meanwhile; if the
+    end comes first, the cluster is judged with the members that it has."""
+    [node] = victims_of(cluster, planned, dice)[:1]
+    names, path = list(cluster.nodes), "/v1/cluster/members"
+    removed = await cluster.order(dice.choice(names), "DELETE", f"{path}?node={node.name}")
+    yield f"{node.name} {'out' if removed else 'perhaps out'} for {planned.lasts_s:.1f} s"
+    until_s = cluster.now() + REJOIN_S
+    while not await cluster.order(dice.choice(names), "POST", path, {"node": node.name, "raft": node.place.raft}):
+        if cluster.now() > until_s:
+            cluster.broken.append(f"{node.name} could not be made a member again within {REJOIN_S:g} s")
+            return
+        await asyncio.sleep(ASK_AGAIN_S)
 
 
 NEMESES: dict[str, Callable[[LiveCluster, Planned, random.Random], AbstractAsyncContextManager[str]]] = {
@@ -343,4 +360,5 @@ NEMESES: dict[str, Callable[[LiveCluster, Planned, random.Random], AbstractAsync
     "rolling": rolling,
     "transfer": transfer,
     "wipe": wipe,
+    "members": members,
 }

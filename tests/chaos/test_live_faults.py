@@ -78,13 +78,13 @@ async def test_leaders_hand_over_again_and_again_until_the_fault_is_over(named: 
     asked: list[tuple[str, str | None]] = []
     enough = asyncio.Event()
 
-    async def transfer(name: str, to: str | None) -> bool:
-        asked.append((name, to))
+    async def order(name: str, method: str, path: str, body: dict[str, str]) -> bool:
+        asked.append((name, body.get("to")))
         if len(asked) == 6:
             enough.set()
         return len(asked) % 3 > 0
 
-    cluster = SimpleNamespace(nodes=dict.fromkeys(FIVE), transfer=transfer, handovers=0)
+    cluster = SimpleNamespace(nodes=dict.fromkeys(FIVE), order=order, handovers=0)
     planned = Planned(number=1, at_s=0.0, kind="transfer", lasts_s=1.0, who="any", part="both", amount=0.0, coin=named)
     async with NEMESES["transfer"](cast(Any, cluster), planned, random.Random(1)):
         await enough.wait()
