@@ -1,7 +1,7 @@
 """What follows the end of a run for its job: one that dies too often may be paused, one whose last run is over deleted.
 
 Judged when an end is settled, a second or two after it, never on the tick's path; and when a backfill ends, since until
-then there may be more to run.
+then there may be more to run. A change that leaves a job no tick is settled like an end.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from statemachine.keys import row_prefix, row_run_id
 from statemachine.limits import COMPLETED_SCAN_MAX
 from statemachine.pausing import pause
 from statemachine.records import FINAL_STATES, Job, Run
-from statemachine.ticks import first_unrecorded, rows_before
+from statemachine.ticks import next_tick, rows_before
 from statemachine.work import Work
 
 
@@ -49,8 +49,10 @@ def _maybe_pause(work: Work, job: Job, failures_max: int, stats: JobStats) -> Jo
 
 def _is_completed(work: Work, job: Job) -> bool:
     """Whether the job has no tick to come, no backfill under way and no run that is not over, as far as its newest
-    runs say."""
-    if first_unrecorded(work.transaction, work.tables, job) is not None or _is_backfilled(work, job):
+    runs say. Never while it is paused: a resume may take up last ticks that the pause withdrew."""
+    if job.paused_ms is not None:
+        return False
+    if next_tick(work.transaction, work.tables, job) is not None or _is_backfilled(work, job):
         return False
     return all(run.state in FINAL_STATES for run in _newest_runs(work, job))
 

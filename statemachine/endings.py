@@ -1,6 +1,7 @@
 """Notes what ends, for settling.py: in order, so that the tick's path writes nothing by job.
 
-lifecycle.py calls `note_birth` and `note_change` for every run that begins or changes, lateness.py `note_waiting`.
+lifecycle.py calls `note_birth` and `note_change` for every run that begins or changes, lateness.py `note_waiting`;
+an update and a resume call `maybe_note_spent`.
 """
 
 from __future__ import annotations
@@ -8,8 +9,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from statemachine.history_records import Ending, EndingKind
+from statemachine.keys import run_id_of
 from statemachine.limits import LATE_NOTED_MS
-from statemachine.records import FINAL_STATES, Run, RunState
+from statemachine.records import FINAL_STATES, Job, Run, RunState
 from statemachine.work import Work
 
 WAITING = "waiting"
@@ -39,6 +41,13 @@ def note_change(work: Work, before: Run, run: Run) -> None:
 def note_waiting(work: Work, run: Run, late_ms: int) -> None:
     """A run that waits is late already."""
     _note(work, replace(run, reason=WAITING), "waiting", late_ms=late_ms)
+
+
+def maybe_note_spent(work: Work, job: Job) -> None:
+    """A change has left no tick to a job that goes when it is over: there may be no run either whose end would tell."""
+    if job.after_completion == "delete" and job.first_due_ms is None:
+        no_run = run_id_of(job.job_id, 0)
+        work.note_ending(Ending(run_id=no_run, kind="spent", state=RunState.SCHEDULED, at_ms=work.now_ms))
 
 
 def _note(work: Work, run: Run, kind: EndingKind, late_ms: int | None = None) -> None:

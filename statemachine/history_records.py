@@ -8,7 +8,7 @@ import msgspec
 
 from statemachine.records import NotifyEvent, Record, RunState
 
-EndingKind = Literal["ended", "reopened", "retried", "started", "waiting"]
+EndingKind = Literal["ended", "reopened", "retried", "started", "waiting", "spent"]
 
 
 class Ending(Record, frozen=True, kw_only=True):
@@ -18,7 +18,8 @@ class Ending(Record, frozen=True, kw_only=True):
     run_id: str
     kind: EndingKind
     """ended: it became final. reopened: it was final, in `state`, and is not any more. retried: an attempt failed and
-    there are more. started: late, and lasting. waiting: late, and not begun."""
+    there are more. started: late, and lasting. waiting: late, and not begun. spent: a change left the job no tick;
+    this is of no run, and `run_id` only names the job."""
     state: RunState
     at_ms: int
     reason: str | None = None

@@ -9,6 +9,7 @@ from statemachine.commands import DeleteJob, JobDeleted, JobReply, JobUpdated, P
 from statemachine.concurrency import is_judged
 from statemachine.definition import flaw_of
 from statemachine.definitions import archive, remember_job, repeated
+from statemachine.endings import maybe_note_spent
 from statemachine.keys import pack_row, pair_key, team_prefix
 from statemachine.overlap import mark_active_runs
 from statemachine.records import Job
@@ -99,6 +100,7 @@ def _replace(work: Work, command: PutJob) -> JobReply:
     _unlist(work, before)
     archive(work, before)
     _settle(work, job)
+    maybe_note_spent(work, job)
     if is_judged(job) and not is_judged(before):
         mark_active_runs(work, job)
     remember_job(work, job, command)

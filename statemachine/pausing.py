@@ -10,6 +10,7 @@ import msgspec
 
 from statemachine.commands import JobReply, JobUpdated, PauseJob, ResumeJob
 from statemachine.definitions import archive, remember_job, repeated
+from statemachine.endings import maybe_note_spent
 from statemachine.keys import pack_row
 from statemachine.records import Job
 from statemachine.skips import is_settled, is_whole_skip, record_skip
@@ -74,6 +75,7 @@ def _resume(work: Work, job: Job, command: ResumeJob) -> Job:
     if due_ms is not None:
         stand_at(work, resumed, due_ms)
         tell_owner(work, job.job_id, due_ms)
+    maybe_note_spent(work, resumed)
     return resumed
 
 

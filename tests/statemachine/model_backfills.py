@@ -95,7 +95,7 @@ class ModelBackfills(ModelState):
 
     def maybe_remove(self, job: Job) -> bool:
         """Delete a job that is over, if it wants that: no tick to come, no backfill, no run that is not over."""
-        has_ticks = job.job_id in self.due or (job.paused_ms is not None and job.first_due_ms is not None)
+        has_ticks = job.job_id in self.due or job.paused_ms is not None
         fills = any(one.job_id == job.job_id and one.state == "running" for one in self.backfills.values())
         is_over = not has_ticks and not fills and all(run.state in FINAL for run in self.runs_of(job.job_id))
         if job.after_completion != "delete" or not is_over:

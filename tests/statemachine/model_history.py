@@ -42,6 +42,13 @@ class ModelHistory:
         """Places of changes that are none: a run waited, and was late by so much."""
         self.answered: dict[str, tuple[str | None, int]] = {}
         """By job: how many failures since which success it was paused for."""
+        self.spent: set[str] = set()
+        self.spent_noted: set[str] = set()
+        """Jobs that go when they are over, and that a change left no tick: in this apply, and before it."""
+
+    def job_changed(self, job: Job) -> None:
+        if job.after_completion == "delete" and job.first_due_ms is None:
+            self.spent.add(job.job_id)
 
     def forget(self, job_id: str) -> None:
         self.forgotten[job_id] = len(self.changes)
@@ -58,6 +65,8 @@ class ModelHistory:
 
     def begin_apply(self) -> None:
         self.noted = len(self.changes)
+        self.spent_noted |= self.spent
+        self.spent.clear()
 
     def settle(self, jobs: Mapping[str, Job], now_ms: int) -> None:
         """Tell what has happened since, job by job."""

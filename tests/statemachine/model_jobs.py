@@ -85,6 +85,7 @@ class ModelJobs(ModelCalendars):
             self.counts["jobs"] += 1
             return
         self.events.append(("*", c.JobUpdated(job_id=job.job_id, version=job.version)))
+        self.history.job_changed(job)
         if self.is_judged(job) and not self.is_judged(before):
             self.mark_active(job)
 
@@ -133,6 +134,7 @@ class ModelJobs(ModelCalendars):
         self.next_version(job, {"paused_ms": None, "pause_reason": None, "first_due_ms": command.first_due_ms})
         if command.skip is not None:
             self.fire_skip(self.jobs[job.job_id], command.skip)
+        self.history.job_changed(self.jobs[job.job_id])
         self.tell_owner(job.job_id, command.first_due_ms)
         return None
 

@@ -19,6 +19,8 @@ class OutboxModel(ModelState):
         self.history.settle(self.deleted | self.jobs, self.now_ms)
         self.outbox |= dict.fromkeys(range(told, len(self.history.told)), (self.now_ms, 0))
         fresh = {self.history.changes[place].run.job_id for place in range(settled, self.history.settled)}
+        fresh |= self.history.spent_noted
+        self.history.spent_noted.clear()
         for job_id in sorted(fresh & {*self.jobs}):
             job = self.jobs[job_id]
             if not self.maybe_remove(job) and job.pause_on_failure is not None:
