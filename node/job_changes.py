@@ -134,7 +134,7 @@ class JobChanges(Proposing):
 
     async def _changed(self, job_id: str, version: int) -> JobChanged:
         effective = await self._effect.wait(job_id, version)
-        view, _ = await self._reads.job(job_id)
+        view = await self._reads.job_as_last(job_id)  # the change may have ended a job that goes when it is over
         return JobChanged(view=view, effective=effective)
 
     def _put(self, draft: JobDraft, before: Before) -> PutJob | None:

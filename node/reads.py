@@ -49,6 +49,14 @@ class Reads:
         with self.open_at(index) as (snapshot, read):
             return _view(snapshot, live_job(snapshot, job_id)), read
 
+    async def job_as_last(self, job_id: str) -> JobView:
+        """A deleted one, too."""
+        with self.open_at(await self.stand_at()) as (snapshot, _):
+            job = snapshot.job(job_id)
+            if job is None:
+                raise NotFound(f"There is no job {job_id}.")
+            return _view(snapshot, job)
+
     async def jobs(
         self,
         *,

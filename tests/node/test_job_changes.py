@@ -11,7 +11,17 @@ from msgspec.structs import replace
 from node.interface import Conflict, Invalid, JobDraft, NoopTarget, NotFound, PreconditionFailed, RunState, Unavailable
 from node.work import rfc3339
 from statemachine.codec import encode_command
-from statemachine.commands import ExpireSession, Fire, FireItem, FireRun, FireSkip, OpenSession, PutJob, Withdraw
+from statemachine.commands import (
+    DeleteJob,
+    ExpireSession,
+    Fire,
+    FireItem,
+    FireRun,
+    FireSkip,
+    OpenSession,
+    PutJob,
+    Withdraw,
+)
 from statemachine.records import BUCKETS, Job, SkipReason
 from tests.node.conftest import LiveNode
 from tests.node.test_service import draft, session_of
@@ -119,6 +129,19 @@ async def test_a_change_waits_for_every_claim_however_long_it_has_waited(
     idle.log.apply([encode_command(command)])
     changed = await asyncio.wait_for(pause, 5)
     assert changed.effective
+
+
+async def test_a_change_is_answered_although_its_job_went_before_it_was_effective(idle: LiveNode) -> None:
+    """As one does that goes when it is over, if the change left it no tick."""
+    held = await held_elsewhere(idle)
+    pause = asyncio.create_task(idle.service.pause_job(held.job_id))
+    done, _ = await asyncio.wait({pause}, timeout=0.1)
+    assert not done
+    now_ms = idle.clock.wall_ms()
+    withdraw = Withdraw(now_ms=now_ms, run_id=held.run_id, token=held.token, reason="superseded")
+    idle.log.apply([encode_command(withdraw), encode_command(DeleteJob(now_ms=now_ms, job_id=held.job_id))])
+    changed = await asyncio.wait_for(pause, 5)
+    assert (changed.effective, changed.view.job.version, changed.view.next_run_ms) == (True, 2, None)
 
 
 @pytest.mark.parametrize("change", ["pause", "update", "delete"])
