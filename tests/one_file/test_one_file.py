@@ -207,13 +207,21 @@ def test_a_supervisor_hears_the_node_and_so_does_its_watchdog(one_file: OneFile)
             told += receiver.recv(4096).decode() + "\n"
 
 
-@pytest.mark.xfail(strict=False, reason="open: a log process that begins as its node is killed may stay (seen at 1.0)")
 @pytest.mark.parametrize("after_s", [0.05, 0.2, 0.3, 0.4, 0.5, 0.7, 1.0])
 def test_nothing_outlives_the_process_that_was_started_whenever_that_is_killed(
     one_file: OneFile, after_s: float
 ) -> None:
     one_file.run(f'exec "$0" dev --data-dir data --http {one_file.urls["n1"].removeprefix("http://")}')
     time.sleep(after_s)
+    one_file.kill(RUN)
+    one_file.wait_until("nothing is left", lambda: one_file.processes_left() == [])
+
+
+@pytest.mark.parametrize("begun", [2, 3], ids=["the node", "its log process"])
+def test_nor_does_a_process_that_has_begun_and_is_not_yet_bound_to_its_parent(one_file: OneFile, begun: int) -> None:
+    """It comes to itself as a child of the system's first process, whose program it may not be allowed to see."""
+    one_file.run(f'exec "$0" dev --data-dir data --http {one_file.urls["n1"].removeprefix("http://")}')
+    one_file.wait_until("it has begun", lambda: len(one_file.processes_left()) >= begun)
     one_file.kill(RUN)
     one_file.wait_until("nothing is left", lambda: one_file.processes_left() == [])
 
