@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Walks through what can be decided about runs, on a node of its own on loopback: pausing, overlap, misfires, retries and redriving, deadlines,
-# cancelling, backfills, quotas, ends. Takes half a minute, leaves nothing behind, and ends with an error as soon as something is not as it says.
+# cancelling, backfills, calendars, quotas, ends. Takes a minute or two, leaves nothing behind, and ends with an error as soon as something is not as it says.
 #
 #   make .venv/.installed && PATH="$PWD/.venv/bin:$PATH" docs/policies.sh
 set -euo pipefail
@@ -26,6 +26,12 @@ within() {
 
 runs() { horae run list "$1" -o table; }
 latest() { horae run list "$1" -o json | python3 -c 'import json, sys; print(json.load(sys.stdin)["items"][0]["run_id"])'; }
+count() { echo "$(runs "$1" | grep -c "$2") $2"; }
+instant() { python3 -c 'import sys, time; print(time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(int(sys.argv[1]))))' "$1"; }
+ticks() {
+    horae job show "$1" -o json | python3 -c 'import json, sys
+print("{name}: {stats[runs][succeeded]} ran, {stats[ticks_skipped]} skipped".format(**json.load(sys.stdin)))'
+}
 
 within 20 ready curl -s "$HORAE_URL/readyz"
 
@@ -57,6 +63,12 @@ within 10 running runs careful
 say "overlap: replace ends what is active"
 horae job run careful --overlap-policy replace -o json >/dev/null
 within 10 'cancelled.*replaced' runs careful
+
+say "overlap: queue_all keeps every one, and allow runs beside what is active"
+within 10 running runs careful
+for policy in queue_all queue_all allow; do horae job run careful --overlap-policy $policy -o json >/dev/null; done
+within 10 '^2 queued' count careful queued
+within 10 '^2 running' count careful running
 horae job delete careful
 
 say "retries: attempts used up is dead; dead runs are listed and redriven"
@@ -73,18 +85,43 @@ horae job create --name slow --schedule '@every 1d' --command 'sleep 30' --run-t
 horae job run slow -o json >/dev/null
 within 15 'dead.*run_timeout' runs slow
 
-say "misfire: what was missed is judged, here after a pause, by run_once: the latest runs, the others are one record"
-horae job create --name report --schedule '@every 1s' --noop --misfire-policy run_once -o json >/dev/null
-within 10 succeeded runs report
-horae job pause report -o json >/dev/null
-sleep 2
-horae job resume report --from paused_at -o table
-within 10 succeeded runs report
-horae job delete report
+say "deadlines: a run that cannot begin in time is skipped; here no node has the tag that it asks for"
+horae job create --name choosy --schedule '@every 1d' --noop --run-on zone=moon --start-deadline 1 -o json >/dev/null
+horae job run choosy -o json >/dev/null
+within 15 'skipped.*deadline' runs choosy
+
+say "misfire: three jobs miss the same three ticks in a pause, and are resumed from where they were paused"
+first=$(($(date +%s) + 15))
+for policy in skip run_once catch_up; do
+    horae job create -f - -o json >/dev/null <<JOB
+{"name": "$policy", "schedule": "@every 1s", "starts_at": "$(instant $first)", "ends_at": "$(instant $((first + 2)))",
+ "target": {"type": "noop"}, "misfire_policy": "$policy", "misfire_grace_s": 1}
+JOB
+    horae job pause $policy -o json >/dev/null
+done
+until [ "$(date +%s)" -gt $((first + 4)) ]; do sleep 0.2; done
+for policy in skip run_once catch_up; do horae job resume $policy --from paused_at -o json >/dev/null; done
+within 15 'skip: 0 ran, 3 skipped' ticks skip
+within 15 'run_once: 1 ran, 2 skipped' ticks run_once
+within 15 'catch_up: 3 ran, 0 skipped' ticks catch_up
+
+say "calendars: a tick on an excluded day is recorded as skipped"
+horae calendar set holidays --day "$(instant $first | cut -c-10)/$(instant $((first + 86400)) | cut -c-10)" --tz UTC -o json >/dev/null
+horae job create --name idle --schedule '@every 1s' --noop --exclude-calendar holidays -o json >/dev/null
+within 15 'skipped.*calendar' runs idle
+horae job delete idle
+
+say "pause on failure: a job that dies again and again stops"
+horae job create --name hopeless --schedule '@every 1s' --command false --max-retries 0 --pause-on-failure 2 -o json >/dev/null
+within 15 'dead runs in a row' horae job show hopeless -o yaml
 
 say "ends: after so many ticks there are no more"
 horae job create --name thrice --schedule '@every 1s' --noop --max-runs 3 -o json >/dev/null
 within 15 '3 succeeded|succeeded.*3' horae job show thrice -o table
+
+say "ends: a job may go when it is over"
+id=$(horae job create --name mayfly --schedule '@every 1s' --noop --max-runs 1 --after-completion delete -o yaml | awk '$1 == "job_id:" {print $2}')
+within 15 'There is no job' curl -s "$HORAE_URL/v1/jobs/$id"
 
 say "backfill: a range that is past; first how much that is"
 horae job create --name daily --schedule '@daily' --tz UTC --noop -o json >/dev/null
