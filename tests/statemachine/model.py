@@ -89,7 +89,8 @@ class Model(
         self.jobs[job.job_id] = self.versions[job.job_id, job.version] = replace(job, first_due_ms=None)
         end_ms = new[left] if len(new) > left else 2**47
         runs = tuple(tick for tick in item.runs if tick.due_ms < end_ms)
-        return replace(item, runs=runs, skips=tuple(ticks for ticks in item.skips if ticks.until_ms < end_ms))
+        skips = tuple(ticks for ticks in item.skips if ticks.until_ms < end_ms)
+        return replace(item, runs=runs, skips=skips, next_ms=None)
 
     def fire_run(self, job: Job, tick: c.FireRun) -> None:
         run_id = f"{tick.due_ms:012x}-{job.job_id}"

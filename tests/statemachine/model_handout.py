@@ -8,8 +8,9 @@ from statemachine import commands as c
 from statemachine.records import Run, RunState, Session
 from tests.statemachine.model_state import HELD, SECOND, ModelState
 
-Need = tuple[str, frozenset[tuple[str, str]], int | None]
-"""The kind of a run's target, the tags that it wants, and the group of slow targets that it is in."""
+Need = tuple[str, frozenset[tuple[str, str]], int | None, bool]
+"""The kind of a run's target, the tags that it wants, the group of slow targets that it is in, and whether it has
+aged: what has waits in lanes of its own."""
 
 
 class ModelHandOut(ModelState):
@@ -73,7 +74,7 @@ class ModelHandOut(ModelState):
     def need_of(self, run: Run) -> Need:
         job = self.definition_of(run)
         kind = str(job.target.__struct_config__.tag)
-        return kind, frozenset(job.run_on.items()), self.groups.get(run.run_id)
+        return kind, frozenset(job.run_on.items()), self.groups.get(run.run_id), run.run_id in self.aged
 
     def has_share(self, group: int) -> bool:
         """A slow target's runs hold a quarter of the slots at most, and all such runs a half."""
@@ -143,7 +144,7 @@ class ModelHandOut(ModelState):
 
     def room(self, run: Run, *, due: bool) -> dict[str, int]:
         """What each session that has the run's tags can still take of its kind."""
-        kind, tags, _ = self.need_of(run)
+        kind, tags, *_ = self.need_of(run)
         rooms = {}
         for node, session in self.sessions.items():
             if self.takes_claims(session) and tags <= session.tags.items() and kind not in session.down:

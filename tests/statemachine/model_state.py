@@ -97,8 +97,8 @@ class ModelState:
             self.skip(run, self.why_gone(run))
 
     def why_gone(self, run: Run) -> str:
-        """What came after the run's definition."""
-        after = self.versions.get((run.job_id, run.job_version + 1))
+        """What came after the run's definition; if nothing has, that itself."""
+        after = self.versions.get((run.job_id, run.job_version + 1), self.jobs.get(run.job_id))
         return (
             "paused" if after is not None and after.paused_ms is not None and run.job_id in self.jobs else "superseded"
         )

@@ -75,7 +75,7 @@ class Promises:
     def is_over(self, driver: Driver, item: c.FireItem) -> bool:
         """The job had all the runs that it may have: later ticks are none of its."""
         with driver.snapshot() as snapshot:
-            job = snapshot.job(item.job_id)
+            job = snapshot.job_version(item.job_id, item.version)
         return job is not None and job.max_runs is not None and job.first_due_ms is None
 
 
