@@ -5,8 +5,11 @@ import { element, freshId } from "./dom.js";
 /** A text that is no value of its field; said at the field. */
 export class FieldFault extends Error {}
 
+const AS_JSON = { kind: "json", rows: 6, hint: "As JSON, since a value is empty, or has line breaks or blanks at its ends." };
+
 export class FormField {
-  constructor(spec, value) {
+  constructor(wanted, value) {
+    const spec = isLostInLines(wanted, value) ? { ...wanted, ...AS_JSON } : wanted;
     this.spec = spec;
     const id = freshId(spec.path.replaceAll(".", "-"));
     this.control = controlOf(spec, id, value ?? spec.fallback ?? null);
@@ -38,6 +41,14 @@ export class FormField {
     if (words === null) this.control.removeAttribute("aria-invalid");
     else this.control.setAttribute("aria-invalid", "true");
   }
+}
+
+/** Whether a list or map, written an entry a line, would be read back as another. */
+function isLostInLines(spec, value) {
+  const breaks = (text) => /[\r\n]/.test(text);
+  if (spec.isList) return (value ?? []).some((one) => one === "" || breaks(one));
+  if (spec.kind !== "pairs") return false;
+  return Object.entries(value ?? {}).some((pair) => pair[0].includes("=") || pair.some((one) => one !== one.trim() || breaks(one)));
 }
 
 function controlOf(spec, id, value) {

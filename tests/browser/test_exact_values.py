@@ -1,0 +1,32 @@
+"""Values with blanks, line breaks or nothing in them are shown, and saved again, as they are."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.browser.node_process import NodeProcess
+from tests.browser.screen import Screen
+
+
+@pytest.mark.parametrize(
+    ("name", "label", "before", "after"),
+    [
+        ("script", "Program and arguments", {"argv": ["sh", "-c", "cd /\nold"]}, {"argv": ["sh", "-c", "cd /\nnew"]}),
+        ("empty", "Program and arguments", {"argv": ["grep", "", "old"]}, {"argv": ["grep", "", "new"]}),
+        ("return", "Program and arguments", {"argv": ["tr", "a\rb", "old"]}, {"argv": ["tr", "a\rb", "new"]}),
+        ("lines", "Environment", {"env": {"KEY": "a\nb", "AGE": "old"}}, {"env": {"KEY": "a\nb", "AGE": "new"}}),
+        ("blanks", "Environment", {"env": {"PROMPT": "old> "}}, {"env": {"PROMPT": "new> "}}),
+    ],
+)
+def test_to_change_a_word_of_a_field_changes_nothing_else_in_it(
+    screen: Screen, node: NodeProcess, name: str, label: str, before: dict[str, Any], after: dict[str, Any]
+) -> None:
+    job_id = node.create(f"exact-{name}", target={"type": "command", "argv": ["true"], **before})
+    target = node.call("GET", f"/v1/jobs/{job_id}")["target"]
+    screen.open(f"/ui/jobs/{job_id}/edit")
+    screen.fill(label, str(screen.field(label).get_property("value")).replace("old", "new"))
+    screen.press("Save")
+    screen.see("Saved.")
+    assert node.call("GET", f"/v1/jobs/{job_id}")["target"] == target | after
