@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
@@ -113,8 +114,8 @@ def _row(one: Imported) -> Sequence[Any]:
 
 def _runs(target: Json) -> str:
     words = target.get("argv") or [target.get("image"), *target.get("entrypoint", ()), *target.get("command", ())]
-    words = words[2:] if words[1:2] == ["-c"] else words
-    text = cell(" ".join(map(str, words)))
+    is_script = words[1:-1] == ["-c"]
+    text = cell(words[-1] if is_script else shlex.join(map(str, words)))
     return text if len(text) <= RUNS_LENGTH_MAX else text[: RUNS_LENGTH_MAX - 1] + "…"
 
 

@@ -9,7 +9,7 @@ import { liveRuns } from "./live.js";
 import { previewOf } from "./preview.js";
 import { badge } from "./states.js";
 import { empty, failed, loading, place, staleness } from "./view.js";
-import { count, countdown, refreshCountdowns, scheduleLines, timeElement } from "./words.js";
+import { commandLine, count, countdown, refreshCountdowns, scheduleLines, timeElement } from "./words.js";
 
 const GATHER_MS = 500;
 const SETTLE_MS = 2500; // what the job's history adds up to follows its runs by a second or two
@@ -111,7 +111,7 @@ function settingsOf(job, open) {
 }
 
 function targetWords(target) {
-  const words = { http: `${target.method} ${target.url}`, container: target.image, command: target.argv?.join(" "), noop: "does nothing" };
+  const words = { http: `${target.method} ${target.url}`, container: target.image, command: commandLine(target.argv ?? []), noop: "does nothing" };
   return element("span", {}, `${target.type}: `, element("code", {}, words[target.type] ?? ""));
 }
 

@@ -87,12 +87,18 @@ export function scheduleLines(job) {
   return lines.map((line) => element("code", { class: "below" }, line));
 }
 
+/** A program and its arguments as a shell would take them, so that one sees where each ends. */
+export function commandLine(argv) {
+  return argv.map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'"'"'`)}'`)).join(" ");
+}
+
 /** How late a run's first attempt began, in ms; null where that is not known. */
 export function latenessOf(run) {
   const began = run.attempts[0]?.started_at ?? (run.attempts.length ? null : run.started_at);
   return began === null ? null : Math.max(Date.parse(began) - Date.parse(run.release_at), 0);
 }
 
-/** How long a run's last attempt, or this attempt, took in ms; null where that is not known. */export function durationOf(run) {
+/** How long a run's last attempt, or this attempt, took in ms; null where that is not known. */
+export function durationOf(run) {
   return run.started_at === null || run.finished_at === null ? null : Date.parse(run.finished_at) - Date.parse(run.started_at);
 }

@@ -77,6 +77,12 @@ def test_a_change_of_what_somebody_else_changed_is_refused(screen: Screen, node:
     assert node.call("GET", f"/v1/jobs/{job_id}")["max_retries"] == 3
 
 
+def test_a_command_is_shown_as_a_shell_would_take_it(screen: Screen, node: NodeProcess) -> None:
+    argv = ["/bin/sh", "-c", "echo it's $HOME", ""]
+    screen.open(f"/ui/jobs/{node.create('quoted', target={'type': 'command', 'argv': argv})}")
+    assert screen.find("dd code", "/bin/sh").text == shlex.join(argv)
+
+
 def test_a_running_log_is_seen_live(screen: Screen, node: NodeProcess, tmp_path: Path) -> None:
     go_on = shlex.quote(str(tmp_path / "go-on"))
     script = f"echo '{HOSTILE}'; until test -e {go_on}; do sleep 0.05; done; echo the end"

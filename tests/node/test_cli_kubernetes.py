@@ -53,3 +53,8 @@ def test_what_the_cluster_would_refuse_is_refused_before(horae: Horae) -> None:
 def test_a_file_that_cannot_be_read_is_wrong_usage(horae: Horae) -> None:
     assert "this is not YAML" in horae("k8s", "import", "-", input="a: [", exit_code=2).stderr
     assert "nothing to import" in horae("k8s", "import", "-", input="kind: Secret\n").stderr
+
+
+def test_the_preview_shows_where_each_argument_ends(horae: Horae) -> None:
+    manifests = text(cron_job(container={"args": ["rm", "old files"]}))
+    assert "a:1 rm 'old files'" in horae("k8s", "import", "-", "--dry-run", "-o", "table", input=manifests).stdout
