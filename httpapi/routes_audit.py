@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import get_args
 
 from aiohttp import web
 
@@ -14,11 +15,15 @@ from httpapi.parameters import FROM, PAGE, TEAM
 from httpapi.parameters import UNTIL as DUE_UNTIL
 from httpapi.parsing import IDENTIFIER_LENGTH_MAX
 from httpapi.query import Query
-from node.interface import AuditFilter, Scheduler
+from node.interface import AuditFilter, AuditVerb, Scheduler
 
 _WORD = {"type": "string", "minLength": 1, "maxLength": IDENTIFIER_LENGTH_MAX}
 CALLER_ID = Parameter(name="caller", description="Only what this caller did: an id, as it is shown.", schema=_WORD)
-VERB = Parameter(name="verb", description="Only changes of this kind, such as `delete_job`.", schema=_WORD)
+VERB = Parameter(
+    name="verb",
+    description="Only changes of this kind; `put_job` creates or changes one.",
+    schema={"type": "string", "enum": list(get_args(AuditVerb))},
+)
 ABOUT = Parameter(name="about", description="Only changes of the thing with this id or name.", schema=_WORD)
 
 SINCE = replace(FROM, description="Changed at this time or later (RFC 3339 with an offset).")
@@ -54,7 +59,7 @@ class AuditRoutes:
         where = AuditFilter(
             team=query.team(),
             caller_id=query.text("caller", length_max=IDENTIFIER_LENGTH_MAX),
-            verb=query.text("verb", length_max=IDENTIFIER_LENGTH_MAX),
+            verb=query.choice("verb", AuditVerb),
             about=query.text("about", length_max=IDENTIFIER_LENGTH_MAX),
             from_ms=from_ms,
             to_ms=to_ms,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import Literal, Protocol
 
 import msgspec
 
@@ -33,6 +33,31 @@ class TokenCreated:
 
 
 TokenPage = Page[Token]
+
+AuditVerb = Literal[
+    "put_job",
+    "delete_job",
+    "pause_job",
+    "resume_job",
+    "run_now",
+    "start_backfill",
+    "cancel_backfill",
+    "cancel_run",
+    "redrive",
+    "put_team",
+    "delete_team",
+    "put_calendar",
+    "delete_calendar",
+    "create_token",
+    "revoke_token",
+    "put_secret",
+    "delete_secret",
+    "backup",
+    "drain",
+    "undrain",
+    "transfer_leadership",
+]
+"""What callers ask for: the tags of their commands, then what is done beside the log."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

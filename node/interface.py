@@ -11,6 +11,7 @@ from node.access_interface import ANY_CHANGE as ANY_CHANGE
 from node.access_interface import AccessScheduler
 from node.access_interface import AuditFilter as AuditFilter
 from node.access_interface import AuditPage as AuditPage
+from node.access_interface import AuditVerb as AuditVerb
 from node.access_interface import TokenCreated as TokenCreated
 from node.access_interface import TokenDraft as TokenDraft
 from node.access_interface import TokenPage as TokenPage

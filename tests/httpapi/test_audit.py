@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import inspect
+import re
 from collections.abc import Awaitable, Callable
 
 from aiohttp.test_utils import TestClient, TestServer
@@ -9,6 +11,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from httpapi.app import build_app
 from httpapi.authorization import Access
 from node.interface import AuditEntry
+from statemachine import audit, commands
 from tests.httpapi.test_authorization import shown
 from tests.httpapi.twin import NOW_MS, Twin
 
@@ -37,7 +40,7 @@ async def test_a_change_over_http_is_somebodys(api_of: Callable[[str], Awaitable
         "version_after": 1,
         "outcome": "ok",
     }
-    for nothing in ("caller=T9", "verb=x", "about=blue", "team=blue", "to=2020-01-01T00:00:00Z"):
+    for nothing in ("caller=T9", "verb=delete_team", "about=blue", "team=blue", "to=2020-01-01T00:00:00Z"):
         assert (await (await api.get(f"/v1/audit?{nothing}")).json())["items"] == []
 
 
@@ -50,3 +53,19 @@ async def test_changes_are_the_teams(twin: Twin) -> None:
             seen[team] = [one["number"] for one in (await answer.json())["items"]]
         assert seen == {"blue": [2], None: [3, 2, 1]}
         assert (await api.get("/v1/audit", headers=await shown(twin, "editor"))).status == 403
+
+
+async def test_a_misspelt_verb_is_not_answered_with_nobody_did_that(twin_api: TestClient) -> None:
+    answer = await twin_api.get("/v1/audit?verb=delete_jobs")
+    assert answer.status == 400
+    [error] = (await answer.json())["errors"]
+    assert error["path"] == "verb"
+    assert error["message"].endswith('did you mean "delete_job"?')
+
+
+async def test_each_command_that_records_tell_about_can_be_asked_for(twin_api: TestClient) -> None:
+    names = set(re.findall(r"\bc\.(\w+)\(\)(?=:| \|)", inspect.getsource(audit))) - {"NoteAction"}
+    assert {"PutJob", "PauseJob"} < names
+    for name in names:
+        verb = getattr(commands, name).__struct_config__.tag
+        assert (await twin_api.get(f"/v1/audit?verb={verb}")).status == 200, verb
