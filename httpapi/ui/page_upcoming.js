@@ -64,7 +64,7 @@ function drawn({ starts, lanes, from, until, isCut, staleSeconds }) {
   return [
     stale,
     element("section", { "aria-label": "Timeline" }, figure),
-    isCut ? element("p", { class: "notice" }, `So much starts that this shows only the first ${count(starts.length, "start")}, until ${instantWords(starts.at(-1).at)}.`) : null,
+    isCut ? element("p", { class: "notice" }, `Only the first ${count(starts.length, "start")} are shown, until ${instantWords(starts.at(-1).at)}.`) : null,
     lanes.length > LANES_MAX ? element("p", { class: "soft" }, `The first ${LANES_MAX} of ${count(lanes.length, "job")} are shown.`) : null,
     list(starts),
   ].filter(Boolean);
