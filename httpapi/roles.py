@@ -17,7 +17,7 @@ Need = Role | Literal["nothing", "probe", "attempt"]
 """`nothing`: it tells nothing of what is here. `probe`: as the node was told for this path (authorization.py).
 `attempt`: the token that the target of an attempt was handed for it, or the role of an operator."""
 
-_PAGES: Mapping[str, Need] = {f"GET {path}": "nothing" for path in (*PAGE_PATHS, "/ui/assets/{name}")}
+_PAGES: Mapping[str, Need] = {f"GET {path}": "nothing" for path in ("/", *PAGE_PATHS, "/ui/assets/{name}")}
 NEEDS: Mapping[str, Need] = {
     **_PAGES,
     "GET /v1/jobs": "viewer",

@@ -35,7 +35,11 @@ class UiRoutes:
 
     def table(self) -> list[web.RouteDef]:
         pages = [web.get(path, self.page) for path in PAGE_PATHS]
-        return [*pages, web.get("/ui/assets/{name:[a-z_]+[.][a-z]+}", self.asset)]
+        return [web.get("/", self.root), *pages, web.get("/ui/assets/{name:[a-z_]+[.][a-z]+}", self.asset)]
+
+    async def root(self, request: web.Request) -> web.Response:
+        """A node prints its bare address, and that is what people open."""
+        return web.Response(status=302, headers={"Location": "/ui"})
 
     async def page(self, request: web.Request) -> web.Response:
         return _answer(request, PAGE_FILE)

@@ -17,7 +17,7 @@ from httpapi.operations import operation_of
 from tests.httpapi.described import DIALECT
 from tests.httpapi.twin import Twin
 
-FOR_BROWSERS = re.compile(r"/docs/|/ui\b")
+FOR_BROWSERS = re.compile(r"/$|/docs/|/ui\b")
 """Paths that serve pages and what belongs to them."""
 
 

@@ -172,7 +172,7 @@ async def test_a_write_takes_no_query(api: TestClient) -> None:
 
 
 @pytest.mark.parametrize(
-    "path", ["/", "/v1", "/v1/jobs/", "/v1/job", "/v1/jobs/a:fly", "/v1/jobs/a/runs/b", "/v2/jobs"]
+    "path", ["/jobs", "/v1", "/v1/jobs/", "/v1/job", "/v1/jobs/a:fly", "/v1/jobs/a/runs/b", "/v2/jobs"]
 )
 async def test_an_unknown_path_is_not_found(api: TestClient, path: str) -> None:
     await problem_of(await api.get(path), 404)

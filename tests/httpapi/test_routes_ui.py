@@ -9,9 +9,12 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from aiohttp.test_utils import TestClient
+from aiohttp.test_utils import TestClient, TestServer
 
+from httpapi.app import build_app
+from httpapi.authorization import Access
 from httpapi.routes_ui import CONTENT_TYPES, PAGE_PATHS
+from tests.httpapi.twin import Twin
 
 FOLDER = Path(__file__).parent.parent.parent / "httpapi" / "ui"
 MARKUP_SINKS = re.compile(r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|\beval\(|new Function")
@@ -99,3 +102,9 @@ def test_the_files_go_with_the_package() -> None:
     patterns = settings["tool"]["setuptools"]["package-data"]["httpapi"]
     found = {path for pattern in patterns for path in FOLDER.parent.glob(pattern)}
     assert {path for path in FOLDER.iterdir() if path.suffix[1:] in CONTENT_TYPES} <= found
+
+
+async def test_the_address_of_a_node_leads_to_the_page_without_a_token(twin: Twin) -> None:
+    async with TestClient(TestServer(build_app(twin, access=Access(asks_tokens=True)))) as api:
+        answer = await api.get("/")
+        assert (answer.status, answer.url.path) == (200, "/ui")
