@@ -56,6 +56,8 @@ AuditVerb = Literal[
     "drain",
     "undrain",
     "transfer_leadership",
+    "add_member",
+    "remove_member",
 ]
 """What callers ask for: the tags of their commands, then what is done beside the log."""
 
