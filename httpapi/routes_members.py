@@ -17,6 +17,8 @@ from httpapi.query import Query
 from node.interface import Scheduler, Unavailable
 
 PATH = "/v1/cluster/members"
+ADDRESS_LENGTH_MAX = 259
+"""The longest name of a host, a colon and a port."""
 MEMBERS = {200: Answer(description="The members now.", content=MembersAnswer)}
 
 
@@ -24,7 +26,7 @@ class MemberBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     """The body of POST /v1/cluster/members."""
 
     node: Annotated[str, msgspec.Meta(max_length=IDENTIFIER_LENGTH_MAX)]
-    raft: str
+    raft: Annotated[str, msgspec.Meta(min_length=1, max_length=ADDRESS_LENGTH_MAX)]
 
 
 class MemberRoutes:

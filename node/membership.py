@@ -20,7 +20,9 @@ class Membership:
         self._log = log
 
     async def add(self, node: str, *, raft: str) -> tuple[str, ...]:
-        _check_newcomer(node, raft, await self._session_of(node))
+        session = await self._session_of(node)
+        if node not in self._log.status.members:
+            _check_newcomer(node, raft, session)
         await self._writes.note("add_member", node)
         return await self._change(node, raft)
 
@@ -39,10 +41,10 @@ class Membership:
         try:
             await self._log.change_member(node, raft)
         except MembersRefused as error:
-            raise Conflict(f"Nothing was changed: {error}.") from error
+            raise Conflict(f"The members were not changed: {error}.") from error
         except LogError as error:
             if error.definite:
-                raise Unavailable(f"Nothing was changed: {error}. Ask again.") from error
+                raise Unavailable(f"The members were not changed: {error}. Ask again.") from error
             raise OutcomeUnknown("No majority has confirmed it in time, and may yet; asking again is safe.") from error
         return self._log.status.members
 

@@ -139,6 +139,7 @@ class LogClient(asyncio.Protocol):
             return (node in status.members) == (address is not None)
 
         self._check_open()
+        assert address != "", "on the socket that stands for a removal"
         verdict = self._loop.create_future()
         self._member_verdicts.append(verdict)
         self._send(local.MEMBER, node, address or "")

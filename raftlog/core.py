@@ -103,6 +103,8 @@ class Core(MemberChanges):
     # Inputs.
 
     def receive(self, peer: str, message: Message) -> None:
+        if "founders" in message:
+            self._check_founders(peer, message["founders"])
         self._outbox._onMessageReceived(self._known[peer], message)
         self._follow_roster()
 
@@ -210,7 +212,7 @@ class Core(MemberChanges):
         """A rejection names the entry after the commit index, which always fits the leader's log: the library's own
         guesses step back one entry a round trip, or jump ahead (trap 14)."""
         next_index = self.commit_index() + 1 if reset else nextNodeIdx or self._journal.last_index + 1
-        joined = self._joining.has_joined()
+        joined = self._may_count()
         if not joined:
             # What it says it has, it helps to commit: nothing, beyond what is committed without it (S5).
             next_index = min(next_index, self.commit_index() + 1)
@@ -317,6 +319,7 @@ _HANDLERS: dict[str, Callable[[Core, PeerNode, Message], None]] = {
     "response_vote": Core._on_vote,
     "pre_vote": Core._on_pre_vote,
     "pre_vote_answer": Core._on_pre_vote_answer,
+    "members": Core._on_members,
     "timeout_now": Core._on_timeout_now,
     "snapshot_offer": Core._on_snapshot_offer,
     "snapshot_chunk": Core._on_snapshot_chunk,

@@ -130,6 +130,7 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
                     "type": "pre_vote",
                     "term": self.term(),
                     "round": round_number,
+                    "founders": self._journal.roster.founders,
                     "last_log_index": last_index,
                     "last_log_term": last_term,
                 },

@@ -29,6 +29,7 @@ _NUMBERS: Final[dict[str, tuple[str, ...]]] = {
     "snapshot_offer": ("term", "snapshot", "index", "index_term"),
     "snapshot_chunk": ("term", "snapshot", "chunk"),
     "snapshot_answer": ("term", "snapshot", "chunk", "next_index"),
+    "members": (),
     "propose": (),
     "result": ("incarnation", "seq"),
     "barrier": ("id",),
@@ -46,6 +47,8 @@ def check_message(message: Message, config: RaftConfig) -> None:
         number = message.get(name)
         if type(number) is not int or not 0 <= number <= NUMBER_MAX:
             raise MessageRefused(f"{kind} with {name} {number!r}")
+    if "founders" in message and not is_members(message["founders"]):
+        raise MessageRefused(f"{kind} with founders that are no members")
     check_content = _CONTENTS.get(kind)
     if check_content is not None:
         check_content(message, config)
@@ -55,8 +58,6 @@ def _check_append(message: Message, config: RaftConfig) -> None:
     entries = message.get("entries")
     if not isinstance(entries, list) or message["prevLogTerm"] > message["term"]:
         raise MessageRefused("append_entries without entries, or from the future")
-    if "founders" in message and not is_members(message["founders"]):
-        raise MessageRefused("append_entries with founders that are no members")
     index, term = message["prevLogIdx"], message["prevLogTerm"]
     for entry in entries:
         index += 1
@@ -111,8 +112,13 @@ def _check_propose(message: Message, config: RaftConfig) -> None:
 def _check_offer(message: Message, config: RaftConfig) -> None:
     if message["index"] < 1 or message["index_term"] > message["term"]:
         raise MessageRefused("snapshot_offer of nothing, or from the future")
-    if message.get("members") is not None and not is_members(message["members"]):
-        raise MessageRefused("snapshot_offer with members that are none")
+    if message.get("members") is not None:
+        _check_members(message, config)
+
+
+def _check_members(message: Message, config: RaftConfig) -> None:
+    if not is_members(message.get("members")):
+        raise MessageRefused(f"{message['type']} with members that are none")
 
 
 def _check_chunk(message: Message, config: RaftConfig) -> None:
@@ -136,6 +142,7 @@ _CONTENTS: Final[dict[str, Callable[[Message, RaftConfig], None]]] = {
     "snapshot_offer": _check_offer,
     "snapshot_chunk": _check_chunk,
     "snapshot_answer": _check_snapshot_answer,
+    "members": _check_members,
     "propose": _check_propose,
     "result": _check_result,
 }

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import logging
 
-from raftlog.errors import MembersBusy, MembersRefused
+from raftlog import guards
+from raftlog.errors import MembersBusy, MembersRefused, MessageRefused
 from raftlog.members import MEMBERS_MAX, Members, encode_change, is_members, majority_of
+from raftlog.outbox import Message
 from raftlog.pysyncobj_bindings import PeerNode
 from raftlog.replication import Follower
 from raftlog.state_copies import StateCopies
@@ -33,23 +35,26 @@ class MemberChanges(StateCopies):
 
     def committed_members(self) -> tuple[str, ...]:
         roster = self._journal.roster
-        return tuple(roster.changed_at(self.commit_index()) or roster.founders)
+        return tuple(roster.changed_members_at(self.commit_index()) or roster.founders)
 
-    def is_member(self) -> bool:
-        """Whether this node counts, as far as it knows."""
-        return self._joining.has_joined() and self._node in self._members
+    def rumoured_members(self) -> Members:
+        """Whom the connected nodes take for members: worth a call, and nothing more."""
+        return {node: address for one in self._followers.values() for node, address in one.members.items()}
 
     def change_member(self, node: str, address: str | None) -> None:
         """See `RaftNode.change_member`."""
         # Before an entry of its own is committed, a change of an earlier leader's may be under way unknown to this one.
         if not self.has_applied_own_term() or self.is_handing_over():
             raise MembersBusy(f"node {self._node} does not lead, or only just does")
+        if (node in (self._wanted[1] if self._wanted else self._members)) == (address is not None):
+            return  # it is so, or on its way
         if self._wanted is not None or self._is_changing():
             raise MembersBusy("another change of members is under way")
-        if (node in self._members) != (address is not None):
-            members = self._without(node) if address is None else self._with(node, address)
-            self._check_majority(members)
-            self._wanted = self.term(), members
+        members = self._without(node) if address is None else self._with(node, address)
+        if not self._could_commit(members):
+            silent = ", ".join(member for member in members if not self._keeps_up(member))
+            raise MembersRefused(f"no majority would be left without {silent}; start or remove that first")
+        self._wanted = self.term(), members
 
     def _is_changing(self) -> bool:
         return self._journal.roster.changes_after(self.commit_index())
@@ -69,17 +74,16 @@ class MemberChanges(StateCopies):
             raise MembersRefused(f"node {node} leads; hand the leadership over first")
         return {member: address for member, address in self._members.items() if member != node}
 
-    def _check_majority(self, members: Members) -> None:
+    def _could_commit(self, members: Members) -> bool:
         """A change that its own majority cannot commit would stop the cluster, and could not be taken back."""
-        silent = [member for member in members if member != self._node and not self._keeps_up(member)]
-        if len(members) - len(silent) < majority_of(members):
-            raise MembersRefused(f"no majority would be left without {', '.join(silent)}; start or remove that first")
+        return sum(map(self._keeps_up, members)) >= majority_of(members)
 
     def _keeps_up(self, node: str) -> bool:
         if not self.is_connected(node) or not self._followers[node].has_joined:
-            return False
+            return node == self._node
         peer, oldest = self._known[node], self._clock() - self._config.leader_fallback_s
-        return self._answered_since(peer, oldest) and not self._needs_snapshot(peer)
+        was_sent_all = guards.may_succeed(self._SyncObj__raftNextIndex[peer], self._journal.last_index)
+        return was_sent_all and self._answered_since(peer, oldest)
 
     # Inputs.
 
@@ -90,6 +94,7 @@ class MemberChanges(StateCopies):
         elif self._known[peer] in self._peers:
             self._outbox._onNodeConnected(self._known[peer])
         self._followers[peer].connected()
+        self._maybe_tell_members(peer)
 
     def peer_disconnected(self, peer: str) -> None:
         if self._known[peer] in self._peers:
@@ -111,11 +116,35 @@ class MemberChanges(StateCopies):
         self._SyncObj__lastResponseTime.pop(node, None)
         self._outbox._onReadonlyNodeDisconnected(node)
 
+    def _maybe_tell_members(self, peer: str) -> None:
+        """Only the leader sends entries, and nobody calls a learner: one that missed the leader's being added would
+        never find it."""
+        if self._journal.roster.changes_after(0) and self.is_connected(peer):
+            self._outbox.put(peer, {"type": "members", "members": self._members})
+
+    def _on_members(self, node: PeerNode, message: Message) -> None:
+        self._followers[node.id].members = message["members"]
+
+    def _check_founders(self, peer: str, founders: Members) -> None:
+        """Two stores that were bootstrapped with different peers may each find a majority of its own."""
+        own = self._journal.roster.founders
+        if self._joining.has_joined() and founders.keys() != own.keys():
+            raise MessageRefused(
+                f"the cluster of {peer} was founded by {', '.join(founders)}, this node's by {', '.join(own)}; "
+                "whichever is new must start with an empty data directory, and without --bootstrap"
+            )
+
+    def _may_count(self) -> bool:
+        """A worker under a member's id never stands: what it helped to commit, nobody might be left to lead."""
+        return self._joining.has_joined() and not (self._is_learner and self._node in self._members)
+
     # In a tick.
 
     def _maybe_append_change(self) -> None:
         wanted, self._wanted = self._wanted, None
-        if wanted is not None and wanted[0] == self.term() and self.is_leader() and not self.is_handing_over():
+        if wanted is None or wanted[0] != self.term() or not self.is_leader():
+            return
+        if not self.is_handing_over() and self._could_commit(wanted[1]):
             self._journal.add(encode_change(wanted[1]), self._journal.last_index + 1, self.term())
             self._follow_roster()
 
@@ -136,9 +165,11 @@ class MemberChanges(StateCopies):
             self._promote(self._known.setdefault(node, PeerNode(node)))
         self._majority = self._pre_votes.majority = majority_of(self._members)
         self._pre_votes.forget()
+        for peer in self._known:
+            self._maybe_tell_members(peer)
 
     def _promote(self, peer: PeerNode) -> None:
-        """A leader may have lost it between the wish and this tick, and all that it knew of it."""
+        """What is known of it as a learner stays; of one that is not connected nothing is."""
         self._peers.append(peer)
         self._SyncObj__readonlyNodes.discard(peer)
         self._SyncObj__otherNodes.add(peer)

@@ -82,8 +82,7 @@ class MetaStore:
     def open(self, identity: Identity) -> int:
         """Check that the store is this node's, or make a new one its own; count the start. Returns the incarnation.
 
-        Raises LogRefused for a store of another format, cluster or node; and for other peers than at its first start
-        while it knows of no change of members: whoever gives them expects what will not be. The caller commits."""
+        Raises LogRefused for a store of another format, cluster or node. The caller commits."""
         stored_format = self._get(_FORMAT, None)
         if stored_format is None:
             self._found(identity)
@@ -112,13 +111,6 @@ class MetaStore:
             raise LogRefused("the data directory belongs to another cluster (or the cluster secret was changed)")
         if node != identity.node:
             raise LogRefused(f"the data directory belongs to node {node!r}, this is {identity.node!r}")
-        given = sorted(identity.members)
-        members = self._get(_MEMBERS, given)
-        if members != given and not self.member_changes():
-            raise LogRefused(
-                f"the data directory belongs to a cluster of {', '.join(members)}, but the peers given now are "
-                f"{', '.join(given)}; give the former ones, and change members by `horae cluster add` and `remove`"
-            )
 
     def _get(self, key: bytes, default: Any) -> Any:
         stored = self._disk.transaction.get(key, db=self._database)

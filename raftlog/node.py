@@ -127,9 +127,11 @@ class RaftNode:
         return self._status
 
     def to_reach(self) -> Members:
-        """Whom this node needs links to. Until it is a member what it knows of them may be long past."""
+        """Whom this node needs links to. While it hears no leader, what it knows of the members may be long past."""
         members = self._journal.roster.members
-        return members if self._core.is_member() else {**self._identity.addresses, **members}
+        return (
+            members if self._status.quorum else {**self._identity.addresses, **members, **self._core.rumoured_members()}
+        )
 
     # Inputs.
 

@@ -13,7 +13,7 @@ Message = dict[str, Any]
 IMMEDIATE: Final = frozenset(
     {
         *("append_entries", "pre_vote", "pre_vote_answer", "timeout_now", "propose", "barrier", "barrier_result"),
-        *("snapshot_offer", "snapshot_chunk"),
+        *("snapshot_offer", "snapshot_chunk", "members"),
     }
 )
 """They promise nothing about this node's disk: entries are counted by their receiver's acknowledgement only, a

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from raftlog import guards
+from raftlog.members import Members
 
 Message = dict[str, Any]
 
@@ -27,6 +28,8 @@ class Follower:
     """Rejections of what was sent before the last rejection was acted upon say nothing new."""
     has_joined: bool = False
     """As it last said on this connection; see joining.py."""
+    members: Members = field(default_factory=dict)
+    """Whom it last said that it takes for the members; followers keep that of one another, too."""
 
     def connected(self) -> None:
         self.has_joined = False

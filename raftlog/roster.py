@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import logging
+
 from raftlog.config import Identity
 from raftlog.errors import LogRefused
 from raftlog.members import Members, decode_change
 from raftlog.meta import MetaStore
+
+logger = logging.getLogger(__name__)
 
 
 class Roster:
@@ -23,14 +27,20 @@ class Roster:
         """After the store was opened. Raises LogRefused for a member's store that is to be a learner's."""
         self.founders = {node: identity.addresses.get(node, kept) for node, kept in self._meta.founders().items()}
         if identity.learner and self._meta.joined() and identity.node in self.members:
-            raise LogRefused(f"the data directory is that of member {identity.node}; remove it from the cluster first")
+            raise LogRefused(
+                f"by its data directory {identity.node} is a member; a worker needs another id and an empty directory"
+            )
+        if not self.members.keys() <= {*identity.members} <= {*self.members, identity.node}:
+            logger.warning(
+                "the members are %s, whatever --peers says; see `horae cluster add`", ", ".join(self.members)
+            )
 
     @property
     def members(self) -> Members:
         """Those among whom majorities are counted now."""
         return self._changes[-1][1] if self._changes else self.founders
 
-    def changed_at(self, index: int) -> Members | None:
+    def changed_members_at(self, index: int) -> Members | None:
         """The members at an index that is in the log; None if they are the founders still."""
         for changed_index, members in reversed(self._changes):
             if changed_index <= index:
@@ -58,7 +68,7 @@ class Roster:
         self._keep(self._changes[max(before - 1, 0) :])
 
     def installed(self, index: int, members: Members | None) -> None:
-        """A copy of the state stands for all up to `index`; `members` is its sender's `changed_at`."""
+        """A copy of the state stands for all up to `index`; `members` is its sender's `changed_members_at`."""
         later = [change for change in self._changes if change[0] > index]
         self._keep(later if members is None else [(index, members), *later])
 

@@ -89,7 +89,7 @@ class StateCopies(Elections):
             connected=[peer for peer in self._known if self.is_connected(peer)],
             first_index=self._journal.first_index,
             term_of=lambda index: self._journal.entry(index)[2],
-            members_at=self._journal.roster.changed_at,
+            members_at=self._journal.roster.changed_members_at,
         )
 
     # Messages.

@@ -206,7 +206,7 @@ def test_the_disk_of_a_member_does_not_become_a_learners(bench: Bench) -> None:
     """What it promised as a member it would not keep."""
     bench.crash("n3")
     bench.members = ("n1", "n2")
-    with pytest.raises(LogRefused, match="a cluster of n1, n2, n3"):
+    with pytest.raises(LogRefused, match="n3 is a member"):
         bench.start("n3", bootstrap=False)
 
 

@@ -4,6 +4,7 @@ A test that takes `guard` runs again with its guard removed, and must fail then.
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -15,7 +16,7 @@ from raftlog_bench import Bench, must_raise
 from raftlog import guards, member_changes
 from raftlog.config import RaftConfig
 from raftlog.core import Core
-from raftlog.errors import LogRefused, MembersBusy, MembersRefused
+from raftlog.errors import LogRefused, MembersBusy, MembersRefused, MessageRefused
 from raftlog.interface import Role
 from raftlog.members import CHANGE
 from raftlog.roster import Roster
@@ -58,6 +59,7 @@ def outlast_the_log(bench: Bench) -> None:
 
 def test_naming_itself_makes_nobody_a_member(bench: Bench, guard: Any) -> None:
     guard.remove(Roster, "heard_founders", lambda self, founders: None)
+    guard.remove(Core, "_check_founders", lambda self, peer, founders: None)
     bench.elect("n1")
     for _ in ("first start", "restart"):
         bench.start("n4", bootstrap=False, peers=("n1", "n4"))
@@ -107,6 +109,7 @@ def test_what_is_so_already_is_no_entry(led: Bench) -> None:
 def test_trap_12_a_change_counts_from_its_append(led: Bench, guard: Any) -> None:
     guard.remove(Core, "_follow_roster", lambda self: None)
     led.nodes["n1"].change_member("n4", "n4:1")
+    led.step("n1")
     led.crash("n3")
     led.crash("n4")
     led.settle()
@@ -197,7 +200,7 @@ def test_only_who_was_removed_may_come_back_as_a_worker(led: Bench) -> None:
     led.crash("n3")
     led.start("n3", bootstrap=False, peers=("n1", "n2"))
     led.crash("n2")
-    with pytest.raises(LogRefused, match="remove it from the cluster first"):
+    with pytest.raises(LogRefused, match="n2 is a member"):
         led.start("n2", bootstrap=False, peers=("n1",))
 
 
@@ -215,6 +218,66 @@ def test_what_would_stop_the_cluster_is_refused(led: Bench, node: str, address: 
     with pytest.raises(MembersRefused, match=reason):
         led.nodes["n1"].change_member(node, address)
     assert commits(led, "n1")
+
+
+def test_a_node_that_names_itself_alone_is_no_majority(led: Bench, caplog: pytest.LogCaptureFixture) -> None:
+    led.crash("n2")
+    led.start("n2", peers=("n2",))
+    assert not commits(led, "n2")
+    assert "the members are n1, n2, n3, whatever --peers says" in caplog.text
+
+
+@pytest.mark.parametrize(("source", "target"), [("n1", "n5"), ("n5", "n1")])
+def test_who_was_bootstrapped_with_other_peers_is_refused(led: Bench, guard: Any, source: str, target: str) -> None:
+    """Two such and one true member would be a majority of five, beside the other two of three."""
+    guard.remove(Core, "_check_founders", lambda self, peer, founders: None)
+    led.start("n5", bootstrap=True, peers=(*FOUR, "n5"))
+    led.connect_all()
+    led.lose_patience("n5")
+    led.step(source)
+    with guard.verdict(), must_raise(MessageRefused):
+        led.deliver(source, target)
+
+
+def test_who_missed_the_leaders_being_added_is_told_where_to_call(led: Bench) -> None:
+    change(led, "n4", "n4:1")
+    led.elect("n4")
+    worker = led.start("w1", bootstrap=False)
+    led.connect("w1", "n2")
+    led.run(0.3)
+    assert worker.to_reach()["n4"] == "n4:1"
+
+
+def test_a_worker_under_a_members_id_helps_to_commit_nothing(led: Bench) -> None:
+    led.crash("n3")
+    shutil.rmtree(led.root / "n3")
+    led.start("n3", bootstrap=False, peers=("n1", "n2"))
+    led.connect_all()
+    led.run(1.0)
+    led.crash("n2")
+    assert not commits(led, "n1")
+
+
+def test_who_is_far_behind_is_not_added(led: Bench) -> None:
+    for seq in range(1, 40):
+        led.propose("n1", seq, bytes(200_000))
+        led.step("n1")
+    with pytest.raises(MembersRefused, match="has not caught up"):
+        led.nodes["n1"].change_member("n4", "n4:1")
+
+
+def test_a_change_is_dropped_whose_majority_goes_before_the_tick(led: Bench) -> None:
+    led.nodes["n1"].change_member("n3", None)
+    led.crash("n2")
+    assert commits(led, "n1")
+
+
+def test_asking_again_for_what_is_under_way_is_no_refusal(led: Bench) -> None:
+    for _ in range(2):
+        led.nodes["n1"].change_member("n4", "n4:1")
+        led.step("n1")
+    led.settle()
+    assert members_of_all(led) == {FOUR}
 
 
 def test_members_have_a_limit(led: Bench, monkeypatch: pytest.MonkeyPatch) -> None:

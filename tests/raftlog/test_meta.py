@@ -49,12 +49,12 @@ def test_another_nodes_store_is_refused(disk: LmdbDisk) -> None:
 
 
 @pytest.mark.parametrize("members", [("n1",), ("n1", "n2"), ("n1", "n2", "n4"), ("n1", "n2", "n3", "n4")])
-def test_other_members_are_refused(disk: LmdbDisk, members: tuple[str, ...]) -> None:
+def test_other_peers_make_no_other_members(disk: LmdbDisk, members: tuple[str, ...]) -> None:
     """A node started with fewer peers than before would be a majority of its own beside that of the others."""
     meta = MetaStore(disk)
     meta.open(identity())
-    with pytest.raises(LogRefused, match="a cluster of n1, n2, n3"):
-        meta.open(Identity(node="n1", members=members, cluster_id="horae", bootstrap=True))
+    meta.open(Identity(node="n1", members=members, cluster_id="horae", bootstrap=True))
+    assert tuple(meta.founders()) == MEMBERS
 
 
 def test_the_order_of_the_members_means_nothing(disk: LmdbDisk) -> None:
