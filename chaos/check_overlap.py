@@ -26,19 +26,21 @@ REASONS = frozenset(reason.value for reason in SkipReason)
 
 def no_two_at_once(history: History) -> Iterator[Violation]:
     """I7: of a job whose runs may not overlap, none is handed out between another's first claim and its last: one that
-    waits for its next attempt is under way too. What was asked for by hand with `allow` may."""
+    waits for its next attempt is under way too. What was asked for by hand with `allow` may; released no
+    earlier than another, it may also be the first of the two to be handed out."""
     allowed = _allowed(history)
     by_job: defaultdict[str, list[Span]] = defaultdict(list)
     for span in spans_of(history, exclusive_jobs(history)):
         by_job[span.job_id].append(span)
     for job_id, spans in sorted(by_job.items()):
-        longest: Span | None = None
+        under_way: list[Span] = []
         for span in sorted(spans):
-            if longest is not None and span.first < longest.last and span.run_id not in allowed:
-                what = f"job {job_id}: run {span.run_id} was handed out while {longest.run_id} was under way"
+            under_way = [other for other in under_way if other.last > span.first]
+            before = [one for one in under_way if one.run_id not in allowed or one.release_ms < span.release_ms]
+            if before and span.run_id not in allowed:
+                what = f"job {job_id}: run {span.run_id} was handed out while {before[0].run_id} was under way"
                 yield Violation(promise="I7", what=what)
-            if longest is None or span.last > longest.last:
-                longest = span
+            under_way.append(span)
 
 
 class Span(NamedTuple):
@@ -49,6 +51,7 @@ class Span(NamedTuple):
     last: int
     run_id: str
     job_id: str
+    release_ms: int
 
 
 def spans_of(history: History, job_ids: Container[str]) -> Iterator[Span]:
@@ -58,7 +61,8 @@ def spans_of(history: History, job_ids: Container[str]) -> Iterator[Span]:
     for place, entry in enumerate(history.truth):
         match entry:
             case Claimed(run_id=run_id, job_id=job_id) if job_id in job_ids:
-                spans[run_id] = spans.get(run_id, Span(place, place, run_id, job_id))._replace(last=place)
+                begun = spans.get(run_id, Span(place, place, run_id, job_id, entry.release_ms))
+                spans[run_id] = begun._replace(last=place)
             case Finished(code="ok", run_id=run_id) if run_id in spans:
                 spans[run_id] = spans[run_id]._replace(last=place)
             case Completed(code="ok", run_id=run_id) if run_id in spans and (run_id, entry.token) not in completed:

@@ -43,10 +43,15 @@ def _flaw_of(run: Run, job: Job | None, runs: Sequence[Run], now_ms: int) -> str
         return f"it was over for {since_ms / 1000:.1f} s"
     if since_ms > _keep_ms(job):
         return None
-    newer = sum(other.due_ms > run.due_ms and other.created_ms <= now_ms for other in runs)
+    newer = _newer(run, runs, now_ms)
     if job is None or job.keep_runs is None or newer < job.keep_runs:
         return f"it was over for {since_ms / 1000:.1f} s, of {_keep_ms(job) / 1000:.1f}, and {newer} were newer"
     return None
+
+
+def _newer(run: Run, runs: Sequence[Run], now_ms: int) -> int:
+    """In the order of a job's history: a backfill's run of a tick comes after the tick's own."""
+    return sum((one.due_ms, one.run_id) > (run.due_ms, run.run_id) and one.created_ms <= now_ms for one in runs)
 
 
 def _keep_ms(job: Job | None) -> float:
@@ -99,7 +104,7 @@ def _must_be_gone(run: Run, job: Job, runs: Sequence[Run], now_ms: int) -> bool:
         if is_needed:
             return False
     is_aged = job.keep_days is not None and _ended_ms(run) < now_ms - _keep_ms(job)
-    newer = sum(other.due_ms > run.due_ms and other.created_ms <= now_ms for other in runs)
+    newer = _newer(run, runs, now_ms)
     return is_aged or (job.keep_runs is not None and newer >= job.keep_runs)
 
 

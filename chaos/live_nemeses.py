@@ -221,8 +221,8 @@ async def clock(cluster: LiveCluster, planned: Planned, dice: random.Random) -> 
 
 @asynccontextmanager
 async def _cut(cluster: LiveCluster, cuts: list[Cut], what: str) -> AsyncIterator[str]:
-    await cluster.cut(cuts)
     try:
+        await cluster.cut(cuts)
         yield what
     finally:
         await cluster.mend(cuts)

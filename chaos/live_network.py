@@ -87,7 +87,7 @@ class BridgedNetwork:
         self._stations = tuple(stations)
         self._tag = f"h{os.getpid()}"
         self.addresses: dict[str, str] = {}
-        self.cuts: list[Cut] = []
+        self._in_order = asyncio.Lock()
 
     async def open(self) -> None:
         """Raises NetworkFailed."""
@@ -126,27 +126,25 @@ class BridgedNetwork:
         return enter
 
     async def cut(self, cuts: Iterable[Cut]) -> None:
-        cuts = list(cuts)
-        self.cuts += cuts
-        for station, rule in rules_of(cuts, self.addresses):
-            await self._iptables(station, "-A", rule)
+        """All of them, also if the caller is cancelled meanwhile; and so is `mend`: half of either would leave a rule
+        that nobody takes away."""
+        await asyncio.shield(self._change("-A", cuts))
 
     async def mend(self, cuts: Iterable[Cut]) -> None:
-        cuts = list(cuts)
-        for cut in cuts:
-            self.cuts.remove(cut)
-        for station, rule in rules_of(cuts, self.addresses):
-            await self._iptables(station, "-D", rule)
+        await asyncio.shield(self._change("-D", cuts))
 
     async def close(self) -> None:
         """Only what this run made: by its tag."""
-        for station in self._stations:
-            if (NAMESPACES / self.namespace(station)).exists():
-                await command("ip", "netns", "del", self.namespace(station), check=False)
-        await command("ip", "link", "del", f"{self._tag}b", check=False)
+        async with self._in_order:
+            for station in self._stations:
+                if (NAMESPACES / self.namespace(station)).exists():
+                    await command("ip", "netns", "del", self.namespace(station), check=False)
+            await command("ip", "link", "del", f"{self._tag}b", check=False)
 
-    async def _iptables(self, station: str, action: str, rule: Sequence[str]) -> None:
-        await command("ip", "netns", "exec", self.namespace(station), "iptables", "-w", action, *rule)
+    async def _change(self, action: str, cuts: Iterable[Cut]) -> None:
+        async with self._in_order:
+            for station, rule in rules_of(cuts, self.addresses):
+                await command("ip", "netns", "exec", self.namespace(station), "iptables", "-w", action, *rule)
 
 
 async def command(*words: str, check: bool = True) -> str:

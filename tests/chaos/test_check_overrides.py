@@ -142,3 +142,12 @@ def test_a_bad_history_is_caught(checker: Checker, bad: History, says: str) -> N
 @pytest.mark.parametrize(("checker", "good"), GOOD_ONES.values(), ids=GOOD_ONES)
 def test_what_is_right_or_excused_passes(checker: Checker, good: History) -> None:
     assert [str(violation) for violation in checker(good)] == []
+
+
+@pytest.mark.parametrize(("earlier_ms", "is_caught"), [(0, False), (1, True)])
+def test_an_allowed_run_may_pass_a_tick_only_if_it_was_not_there_before(earlier_ms: int, is_caught: bool) -> None:
+    """Seeds 167 and 327: one apply let a tick go, then a backfill, and handed them out by their ids."""
+    tick = claimed(6)
+    allowed = replace(tick, run_id=RUN_ID, release_ms=tick.release_ms - earlier_ms)
+    history = called(None, by_hand(), truth=(allowed, tick, *BESIDE[2:]))
+    assert any(no_two_at_once(history)) == is_caught

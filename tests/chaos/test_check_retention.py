@@ -117,3 +117,9 @@ def test_a_bad_history_is_caught(checker: Checker, bad: History, says: str) -> N
 @pytest.mark.parametrize(("checker", "good"), GOOD_ONES.values(), ids=GOOD_ONES)
 def test_what_is_right_passes(checker: Checker, good: History) -> None:
     assert [str(violation) for violation in checker(good)] == []
+
+
+def test_a_backfill_of_the_same_tick_is_a_newer_run() -> None:
+    """Seed 314."""
+    filled = ended(6, run_id=f"6-{JOB}-bF1", kind=RunKind.BACKFILL)
+    assert list(SOON(kept(*FOUR, filled, gone=(pruned(6, 90.0),), keeps=KEEP_TWO))) == []

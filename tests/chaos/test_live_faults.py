@@ -10,6 +10,7 @@ from typing import Any, cast
 
 import pytest
 
+from chaos import live_network
 from chaos.live_faults import FIRST_S, KINDS, LASTS_IN_SHORT_RUN_S, Planned, draw_schedule
 from chaos.live_nemeses import NEMESES
 from chaos.live_network import Cut, both_ways, ring_cuts, rules_of
@@ -94,3 +95,27 @@ async def test_leaders_hand_over_again_and_again_until_the_fault_is_over(named: 
     assert cluster.handovers >= 4
     assert all((to is not None) == named for _, to in asked)
     assert len({name for name, _ in asked}) > 1
+
+
+@pytest.mark.parametrize("ended_at", range(1, 9))
+async def test_a_cable_is_in_whenever_its_flapping_ends(monkeypatch: pytest.MonkeyPatch, ended_at: int) -> None:
+    """Found live, seed 11: ended between two calls of iptables, it left two nodes apart for good."""
+    actions: list[str] = []
+    is_time = asyncio.Event()
+
+    async def command(*words: str) -> None:
+        actions.append(words[words.index("-w") + 1])
+        if len(actions) == ended_at:
+            is_time.set()
+        await asyncio.sleep(0)
+
+    monkeypatch.setattr(live_network, "command", command)
+    network = live_network.BridgedNetwork(FIVE[:3])
+    network.addresses = dict(ADDRESSES)
+    nodes = {name: SimpleNamespace(name=name) for name in FIVE[:3]}
+    cluster = SimpleNamespace(nodes=nodes, leader=None, cut=network.cut, mend=network.mend)
+    planned = Planned(number=1, at_s=0.0, kind="flap", lasts_s=1.0, who="any", part="both", amount=0.0, coin=False)
+    async with NEMESES["flap"](cast(Any, cluster), planned, random.Random(1)):
+        await is_time.wait()
+    await network.mend([])
+    assert actions.count("-A") == actions.count("-D")
