@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Walks through what can be decided about runs, on a node of its own on loopback: pausing, overlap, misfires, retries and redriving, deadlines,
-# cancelling, backfills, calendars, quotas, ends. Takes a minute or two, leaves nothing behind, and ends with an error as soon as something is not as it says.
+# cancelling, backfills, calendars, quotas, ends, jitter, priorities, notifications, retention.
+# Takes two minutes, leaves nothing behind, and ends with an error as soon as something is not as it says.
 #
 #   make .venv/.installed && PATH="$PWD/.venv/bin:$PATH" docs/policies.sh
 set -euo pipefail
@@ -10,7 +11,7 @@ home=$(mktemp -d)
 export HORAE_URL=http://127.0.0.1:$port
 horae dev --data-dir "$home" --http "127.0.0.1:$port" --allow-commands >"$home/log" 2>&1 &
 node=$!
-trap 'kill $node 2>/dev/null; wait $node 2>/dev/null || true; rm -rf "$home"' EXIT
+trap 'kill $(jobs -p) 2>/dev/null; wait $node 2>/dev/null || true; rm -rf "$home"' EXIT
 
 say() { printf '\n--- %s\n' "$*"; }
 
@@ -28,12 +29,20 @@ runs() { horae run list "$1" -o table; }
 latest() { horae run list "$1" -o json | python3 -c 'import json, sys; print(json.load(sys.stdin)["items"][0]["run_id"])'; }
 count() { echo "$(runs "$1" | grep -c "$2") $2"; }
 instant() { python3 -c 'import sys, time; print(time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(int(sys.argv[1]))))' "$1"; }
+cancel_running() {
+    horae run list "$1" -o json | python3 -c 'import json, sys
+print(*(run["run_id"] for run in json.load(sys.stdin)["items"] if run["state"] == "running"))' | xargs horae run cancel -o table
+}
 ticks() {
     horae job show "$1" -o json | python3 -c 'import json, sys
 print("{name}: {stats[runs][succeeded]} ran, {stats[ticks_skipped]} skipped".format(**json.load(sys.stdin)))'
 }
 
 within 20 ready curl -s "$HORAE_URL/readyz"
+
+say "retention: this job keeps one of its three runs; what is over stays for a minute, so we look at the end"
+horae job create --name forgetful --schedule '@every 1s' --noop --max-runs 3 --keep-runs 1 -o json >/dev/null
+within 15 '^3 succeeded' count forgetful succeeded
 
 say "pause: what is not started is withdrawn; resume: one record for all that was due meanwhile"
 horae job create --name beat --schedule '@every 1s' --noop -o json >/dev/null
@@ -56,8 +65,7 @@ horae job run careful --overlap-policy queue_one -o json >/dev/null
 within 5 queued runs careful
 
 say "cancel: the attempt is killed, nothing follows; the one that waited begins"
-horae run list careful -o json | python3 -c 'import json, sys
-print(*(run["run_id"] for run in json.load(sys.stdin)["items"] if run["state"] == "running"))' | xargs horae run cancel -o table
+cancel_running careful
 within 10 running runs careful
 
 say "overlap: replace ends what is active"
@@ -136,5 +144,36 @@ horae job run invoice --team billing -o json >/dev/null
 horae job run invoice --team billing -o json >/dev/null
 within 10 'queued.*waits' runs invoice
 within 10 running runs invoice
+
+say "priorities: of those that wait for the team's one place, the higher one gets it, though it came later"
+horae job create --name urgent --team billing --schedule '@every 1d' --command 'sleep 30' --priority high -o json >/dev/null
+horae job run urgent --team billing -o json >/dev/null
+cancel_running invoice
+within 10 running runs urgent
+within 5 queued runs invoice
+
+say "jitter and H: a job has a minute and an offset of its own, always the same"
+id=$(echo '{"name": "spread", "schedule": "H * * * *", "tz": "UTC", "jitter_s": 30, "target": {"type": "noop"}}' |
+    horae job create -f - -o yaml | awk '$1 == "job_id:" {print $2}')
+within 5 jitter_s curl -s "$HORAE_URL/v1/schedules:preview?job_id=$id&n=3"
+
+say "notifications: somebody is told of a dead run"
+python3 -u -c 'from http.server import BaseHTTPRequestHandler, HTTPServer
+class Receiver(BaseHTTPRequestHandler):
+    def do_POST(self):
+        print(self.rfile.read(int(self.headers["Content-Length"])).decode())
+        self.send_response(204)
+        self.end_headers()
+server = HTTPServer(("127.0.0.1", 0), Receiver)
+print(f"http://127.0.0.1:{server.server_port}/")
+server.serve_forever()' >"$home/told" 2>/dev/null &
+horae job create --name watched --schedule '@every 1d' --command false --max-retries 0 --notify-url "$(within 10 ^http cat "$home/told")" -o json >/dev/null
+horae job run watched -o json >/dev/null
+within 15 run.dead cat "$home/told"
+
+say "retention: one run is left of the first job, and all three still count"
+until [ $SECONDS -ge 120 ]; do sleep 1; done
+within 80 '^1 succeeded' count forgetful succeeded
+within 5 '3 ran' ticks forgetful
 
 say "all of it as it should be"
