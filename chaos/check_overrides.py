@@ -3,13 +3,13 @@ it was asked for."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 
 from chaos.check_backfills import backfill_of
 from chaos.history import History, Violation
 from chaos.history_questions import latest_state, redriven_runs
-from node.interface import Job, OverlapPolicy, Run, RunState, SkipReason
+from node.interface import Job, Run, RunState, SkipReason
 
 
 def targets_are_handed_the_args(history: History) -> Iterator[Violation]:
@@ -64,8 +64,9 @@ def allowed_is_not_dropped(history: History) -> Iterator[Violation]:
     that is so if nobody said otherwise. (`replace` drops what waits, whatever that is.)"""
     latest = latest_state(history)
     jobs, runs = latest.jobs, latest.runs
-    redriven = redriven_runs(history)
-    replacing = {run.run_id for run in runs.values() if _policy_of(run, jobs, redriven) == "replace"}
+    asked = {one.subject: one.overlap_policy for one in history.operations if one.kind in ("run_now", "backfill")}
+    before = {run_id: asked.get(backfill_of(run_id) or run_id) for run_id in redriven_runs(history)}
+    replacing = {run.run_id for run in runs.values() if _policy_of(run, jobs, before) == "replace"}
     for run in runs.values():
         word, _, cause = (run.reason or "").partition(": ")
         if run.state is not RunState.SKIPPED or word != SkipReason.OVERLAP or cause in replacing:
@@ -74,8 +75,8 @@ def allowed_is_not_dropped(history: History) -> Iterator[Violation]:
             yield Violation(promise="I7", what=f"run {run.run_id} may wait ({run.overlap_policy}) and is {run.reason}")
 
 
-def _policy_of(run: Run, jobs: Mapping[str, Job], redriven: Set[str]) -> OverlapPolicy | None:
+def _policy_of(run: Run, jobs: Mapping[str, Job], before_redrive: Mapping[str, str | None]) -> str | None:
     """Before it was redriven, if it was: after that it waits."""
     job = jobs.get(run.job_id)
-    own = None if run.run_id in redriven else run.overlap_policy
+    own = before_redrive.get(run.run_id, run.overlap_policy)
     return own or (None if job is None else job.overlap_policy)

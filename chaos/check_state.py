@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from chaos.history import FinalState, History, Operation, Violation
+from chaos.history_questions import redriven_runs
 from node.interface import FINAL_STATES, RunState
 
 SETTLED_S = 35.0
@@ -23,11 +24,13 @@ def nothing_broke(history: History) -> Iterator[Violation]:
 
 
 def nothing_rests(history: History) -> Iterator[Violation]:
-    """I4: no run rests in a state that is not final. What is held back by another run of its job rests with that."""
+    """I4: no run rests in a state that is not final. What is held back by another run of its job rests with that;
+    what was redriven backs off for longer, and is judged by check_redrives.py."""
+    redriven = redriven_runs(history)
     for state in history.states:
         active = {run.job_id for run in state.runs.values() if run.exclusive and run.state not in FINAL_STATES}
         for run in state.runs.values():
-            if run.state in FINAL_STATES or (run.parked and run.job_id in active):
+            if run.state in FINAL_STATES or run.run_id in redriven or (run.parked and run.job_id in active):
                 continue
             since_ms = max(run.release_ms, history.wall_ms(history.healed_s))
             rests_s = (history.wall_ms(history.end_s) - since_ms) / 1000

@@ -151,3 +151,14 @@ def test_an_allowed_run_may_pass_a_tick_only_if_it_was_not_there_before(earlier_
     allowed = replace(tick, run_id=RUN_ID, release_ms=tick.release_ms - earlier_ms)
     history = called(None, by_hand(), truth=(allowed, tick, *BESIDE[2:]))
     assert any(no_two_at_once(history)) == is_caught
+
+
+@pytest.mark.parametrize(("policy", "is_caught"), [("replace", False), ("skip", True)])
+def test_a_redriven_run_had_the_policy_that_was_asked_for(policy: str, is_caught: bool) -> None:
+    """Seed 500."""
+    dropped = run(6, RunState.SKIPPED, overlap_policy="queue_all", reason=f"overlap: {RUN_ID}")
+    again = Redriven(index=40, at_s=40.0, run_id=RUN_ID)
+    history = called(
+        None, by_hand(overlap_policy="queue_all"), dropped, operation=asked(overlap_policy=policy), truth=[again]
+    )
+    assert any(allowed_is_not_dropped(history)) == is_caught

@@ -17,6 +17,7 @@ from chaos.check_redrives import (
     redriven_is_over,
     redrives_are_kept,
 )
+from chaos.check_state import nothing_rests
 from chaos.history import History, Operation, Redriven, Seen
 from chaos.verdict import Checker
 from node.interface import Attempt, AttemptOutcome, Run, RunState
@@ -154,3 +155,10 @@ def test_a_bad_history_is_caught(checker: Checker, bad: History, says: str) -> N
 @pytest.mark.parametrize(("checker", "good"), GOOD_ONES.values(), ids=GOOD_ONES)
 def test_what_is_right_or_excused_passes(checker: Checker, good: History) -> None:
     assert [str(violation) for violation in checker(good)] == []
+
+
+def test_the_longer_back_offs_of_a_redriven_run_are_no_rest() -> None:
+    """Seed 735."""
+    retrying = run(4, RunState.RETRYING, attempts=(LATE,), retry_at_ms=EPOCH_MS + 106_000)
+    assert any(nothing_rests(redriven(FIRST, found=retrying)))
+    assert not any(nothing_rests(redriven(FIRST, AGAIN, found=retrying)))
