@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from chaos.history import Effect, History, Operation, Violation
+from chaos.history import Completed, Effect, History, Operation, Violation
 from node.interface import RunState
 
 KILLED_S = 0.1
@@ -27,11 +27,13 @@ def cancels_are_kept(history: History) -> Iterator[Violation]:
 
 def cancelled_is_over(history: History) -> Iterator[Violation]:
     """I8: once a cancel is effective, no attempt of the run begins, and the one that was under way has been killed. A
-    node that is stopped kills when it wakes; what a killed node had sent cannot be taken back."""
+    node that is stopped kills when it wakes; what a killed node had sent cannot be taken back. An attempt that its
+    target has completed is over, though the 202 may be on its way still."""
     effects: defaultdict[str, list[Effect]] = defaultdict(list)
     for effect in history.effects:
         effects[effect.run_id].append(effect)
     ends = {(end.run_id, end.token, end.node): end.at_s for end in history.effect_ends}
+    completed = {(one.run_id, one.token) for one in history.truth if isinstance(one, Completed) and one.code == "ok"}
     for cancel in _acknowledged(history):
         if not cancel.effective:
             continue
@@ -40,6 +42,8 @@ def cancelled_is_over(history: History) -> Iterator[Violation]:
             if effect.at_s > cancel.ended_s:
                 what = f"run {effect.run_id} started at {effect.at_s:.3f}, it was cancelled by {cancel.ended_s:.3f}"
                 yield Violation(promise="I8", what=what)
+            elif (effect.run_id, effect.token) in completed:
+                continue
             elif ended_s > _must_end_s(history, cancel, effect) and not history.went_down(
                 effect.node, effect.at_s, ended_s
             ):

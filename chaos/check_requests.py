@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from http import HTTPStatus
 
 from chaos.history import History, Violation
 
@@ -23,9 +24,10 @@ def keys_answer_once(history: History) -> Iterator[Violation]:
 
 
 def repeats_are_not_refused(history: History) -> Iterator[Violation]:
-    """I5: nor is such a repeat refused, however late it comes and whatever became of the job."""
+    """I5: nor is such a repeat refused, however late it comes and whatever became of the job. A node whose disk is full
+    refuses every create, without a look at its key."""
     for operation in history.operations:
-        if operation.kind == "repeat" and operation.refusal is not None:
+        if operation.kind == "repeat" and operation.refusal not in (None, HTTPStatus.INSUFFICIENT_STORAGE):
             what = f"a repeat of the create of {operation.earlier} was refused: {operation.refusal} {operation.detail}"
             yield Violation(promise="I5", what=what)
 

@@ -65,14 +65,26 @@ Line = Call | CallEnd | Heard
 
 
 class Record:
-    """The file that outlives everything: a line an event, on the disk when `write` returns."""
+    """The file that outlives everything: a line an event."""
 
     def __init__(self, path: Path) -> None:
         self._descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
+        self._written = self._synced = 0
+        self._syncing = asyncio.Lock()
 
     def write(self, line: Line) -> None:
         os.write(self._descriptor, msgspec.json.encode(line) + b"\n")
-        os.fdatasync(self._descriptor)
+        self._written += 1
+
+    async def wait_on_disk(self) -> None:
+        """All that was written. Beside the loop, and once for all who wait: a witness that waits for its disk stamps
+        the calls of a burst a second after they came."""
+        wanted = self._written
+        async with self._syncing:
+            if self._synced < wanted:
+                written = self._written
+                await asyncio.to_thread(os.fdatasync, self._descriptor)
+                self._synced = written
 
 
 def read_record(path: Path) -> Iterator[Line]:
@@ -116,6 +128,7 @@ class Sink:
                 taken=which >= REFUSED,
             )
         )
+        await self._record.wait_on_disk()
         return web.Response(status=FAILED if which < REFUSED + LOST else SUCCEEDED)
 
     async def handle(self, request: web.Request) -> web.Response:
@@ -139,6 +152,7 @@ class Sink:
             how = await self._act(request, random.Random(f"{self._seed} {run} {token}"))
         finally:
             self._record.write(CallEnd(at=self._clock.monotonic(), peer=peer, run=run, token=token, how=how))
+        await self._record.wait_on_disk()
         return web.Response(status=SUCCEEDED if how == "succeeded" else FAILED)
 
     async def _act(self, request: web.Request, dice: random.Random) -> Literal["succeeded", "failed"]:

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from chaos.check_cancels import cancelled_is_over, cancels_are_kept
-from chaos.history import Absence, History, Operation
+from chaos.history import Absence, Completed, History, Operation
 from chaos.verdict import Checker
 from node.interface import RunState
 from tests.chaos.histories import GOOD, effect, effect_end, run, state
@@ -58,6 +58,12 @@ BAD: list[tuple[str, Checker, History, str]] = [
     ),
 ]
 GOOD_ONES: dict[str, tuple[Checker, History]] = {
+    "a slow 202 of what is completed": (
+        cancelled_is_over,
+        replace(
+            cancelled(ended_s=12.0), truth=[Completed(index=4, run_id=RUN_ID, token=1, outcome="failed", code="ok")]
+        ),
+    ),
     "a cancel that was kept": (cancels_are_kept, cancelled()),
     "an attempt that was killed": (cancelled_is_over, cancelled()),
     "one that is not effective yet": (cancelled_is_over, cancelled(effective=False, ended_s=12.0)),

@@ -32,6 +32,7 @@ GOOD_ONES: dict[str, tuple[Checker, History]] = {
     "no answer": (keys_answer_once, asked("repeat", answer="info")),
     "a misuse that is refused": (keys_answer_once, asked("misuse", answer="fail", refusal=409)),
     "a repeat that is answered": (repeats_are_not_refused, asked("repeat", subject=JOB)),
+    "a repeat at a full disk": (repeats_are_not_refused, asked("repeat", answer="fail", refusal=507)),
     "a repeat that nobody answered": (repeats_are_not_refused, asked("repeat", answer="fail")),
     "too much that is refused": (excess_is_refused, asked("excess", answer="fail", refusal=422)),
     "too much that nobody answered": (excess_is_refused, asked("excess", answer="fail")),

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
+import threading
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -59,6 +61,25 @@ async def test_a_call_is_on_the_disk_before_it_is_answered(waiting: tuple[Waitin
     assert isinstance(end, CallEnd)
     assert (end.run, end.token, end.how) == ("r1", 5, "succeeded")
     assert end.at >= call.at
+
+
+async def test_a_slow_disk_delays_answers_and_no_stamp(
+    waiting: tuple[Waiting, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Found live, seed 11: a run seemed to start after its job was deleted."""
+    sink, url = waiting
+    synced = threading.Event()
+    monkeypatch.setattr(os, "fdatasync", lambda descriptor: synced.wait(5))
+    sink.answer.set()
+    async with aiohttp.ClientSession() as session:
+        asking = []
+        for _ in range(3):
+            sink.called.clear()
+            asking.append(asyncio.create_task(_post(session, url)))
+            await sink.called.wait()
+        assert not asking[0].done()
+        synced.set()
+        assert await asyncio.gather(*asking) == [200] * 3
 
 
 async def test_a_caller_that_hangs_up_shows_as_killed(waiting: tuple[Waiting, str], tmp_path: Path) -> None:
