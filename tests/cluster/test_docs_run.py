@@ -25,6 +25,7 @@ ELSEWHERE = {
     "docs/migrate-from-dkron.md": "tests/node/test_migration_docs.py",
     "docs/migrate-from-kubernetes.md": "tests/node/test_migration_docs.py",
     "docs/migrate-from-crontab.md": "tests/node/test_migration_docs.py",
+    "docs/members.md": "tests/cluster/test_members.py",
     "docs/schedules.md": "tests/node/test_schedule_docs.py",
     "docs/chaos.md": "tests/chaos/: they take minutes",
     "docs/cli.md": "tests/node/test_cli_examples.py: they are the commands' own examples",
