@@ -97,7 +97,7 @@ class Core(MemberChanges):
 
     def _confirmed_seq(self) -> int:
         """The last append_entries of which that is true."""
-        echoed = sorted((self._followers[peer.id].echoed_seq for peer in self._peers), reverse=True)
+        echoed = sorted([self._followers[peer.id].echoed_seq for peer in self._peers], reverse=True)
         return self._append_seq if self._majority == 1 else echoed[self._majority - 2]
 
     # Inputs.
@@ -133,7 +133,7 @@ class Core(MemberChanges):
         for peer in self._known.values():
             follower = self._followers[peer.id]
             behind = self._may_send_entries(peer, follower) or follower.sent_commit_index < self.commit_index()
-            if self.is_connected(peer.id) and (behind or follower.sent_seq < barrier_seq):
+            if (behind or follower.sent_seq < barrier_seq) and self.is_connected(peer.id):
                 self._send_append(peer, follower)
 
     def flush_answers(self) -> None:
@@ -291,6 +291,8 @@ class Core(MemberChanges):
     def _SyncObj__applyLogEntries(self) -> bool:  # noqa: N802
         """Apply for one slice of time. Nothing is swallowed and nobody is called back: a raising callback made the
         library apply the same entry again, on that node alone (S13)."""
+        if self.applied_index() == self.commit_index():
+            return False
         slice_s = min(max(self._config.apply_slice_s, self.last_commit_s), self._config.apply_slice_max_s)
         slice_end = self._clock() + slice_s
         while self.applied_index() < self.commit_index():

@@ -7,6 +7,8 @@ hands over. Together: who is merely deaf, or was away, cannot depose a leader th
 
 from __future__ import annotations
 
+from math import inf
+
 from pysyncobj import syncobj
 
 from raftlog import guards
@@ -21,15 +23,20 @@ from raftlog.pre_votes import PreVotes
 from raftlog.pysyncobj_bindings import PeerNode, Seams, library_settings
 from raftlog.replication import Ballots
 
+_LEADER: int = syncobj._RAFT_STATE.LEADER
 _ROLES = {
     syncobj._RAFT_STATE.FOLLOWER: Role.FOLLOWER,
     syncobj._RAFT_STATE.CANDIDATE: Role.CANDIDATE,
-    syncobj._RAFT_STATE.LEADER: Role.LEADER,
+    _LEADER: Role.LEADER,
 }
 
 
 class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untyped
     """See the module's head. No properties: the library's constructor reads every attribute (trap 9)."""
+
+    _SyncObj__raftState: int
+    _SyncObj__raftCurrentTerm: int
+    _SyncObj__raftLeader: PeerNode | None
 
     def __init__(
         self,
@@ -54,7 +61,7 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         self._pre_votes = PreVotes(majority=self._majority, round_s=config.election_max_s)
         self._handover = Handover()
         self._told_to_stand = False
-        self._heard_leader_at = float("-inf")
+        self._heard_leader_at = -inf
         self._is_learner = identity.learner
         self._peers = [PeerNode(peer) for peer in sorted(self._members) if peer != identity.node]
         self._known = {peer.id: peer for peer in self._peers}
@@ -67,14 +74,14 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         return _ROLES[self._SyncObj__raftState]
 
     def is_leader(self) -> bool:
-        return bool(self._isLeader())
+        return self._SyncObj__raftState == _LEADER
 
     def leader(self) -> str | None:
-        leader = self._getLeader()
-        return None if leader is None else str(leader.id)
+        leader = self._SyncObj__raftLeader
+        return None if leader is None else leader.id
 
     def term(self) -> int:
-        return int(self._getTerm())
+        return self._SyncObj__raftCurrentTerm
 
     def is_connected(self, peer: str) -> bool:
         return peer in self._known and self._known[peer] in self._SyncObj__connectedNodes
@@ -90,10 +97,10 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         """When the library's timers, or a handover, are next due; infinity if none is."""
         if self.is_leader():
             return min(float(self._SyncObj__newAppendEntriesTime), self._handover.ends_at)
-        return float(self._SyncObj__raftElectionDeadline) if self._may_stand() else float("inf")
+        return float(self._SyncObj__raftElectionDeadline) if self._may_stand() else inf
 
     def _answered_since(self, peer: PeerNode, oldest: float) -> bool:
-        return bool(self._SyncObj__lastResponseTime.get(peer, float("-inf")) > oldest)
+        return bool(self._SyncObj__lastResponseTime.get(peer, -inf) > oldest)
 
     # Standing.
 
@@ -143,7 +150,7 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
     def _stand_if_told(self) -> None:
         """Before the tick: at once, whatever the election timer says."""
         if self._told_to_stand and self._may_stand():
-            self._SyncObj__raftElectionDeadline = float("-inf")
+            self._SyncObj__raftElectionDeadline = -inf
 
     def _has_stood_if_told(self) -> None:
         """After the tick: in this tick or not at all."""
@@ -151,7 +158,7 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
 
     def _SyncObj__setState(self, newState: int) -> None:  # noqa: N802, N803
         """A leader that steps down waits like everybody else before it stands again: its own deadline is long past."""
-        if self.is_leader() and newState != syncobj._RAFT_STATE.LEADER:
+        if self.is_leader() and newState != _LEADER:
             self._SyncObj__raftElectionDeadline = self._clock() + self._SyncObj__generateRaftTimeout()
         super()._SyncObj__setState(newState)
 
@@ -206,7 +213,7 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         elif message["granted"] and self._counts(node):
             self._pre_votes.grant(node.id, message["round"], self._clock())
             if self._pre_votes.is_won():
-                self._SyncObj__raftElectionDeadline = float("-inf")
+                self._SyncObj__raftElectionDeadline = -inf
 
     # Handing over.
 

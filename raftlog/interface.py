@@ -11,6 +11,8 @@ from dataclasses import dataclass, field
 from enum import IntEnum, StrEnum
 from typing import Any, NamedTuple, Protocol
 
+from msgspec import Struct
+
 Transaction = Any
 """An open LMDB write transaction; opaque to everybody but the journal and the applier."""
 
@@ -122,8 +124,7 @@ class Applier(Protocol):
         ...
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class LogStatus:
+class LogStatus(Struct, frozen=True, kw_only=True):
     """A snapshot of this node's view; may be stale the moment it is read."""
 
     node: str

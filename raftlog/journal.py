@@ -59,7 +59,7 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
     def first_index(self) -> int:
         """Of the entries that are kept. Unless it is 1 the first one serves for its term only: it may have come without
         its content, with a copy of the state."""
-        return max(1, self._first[1])
+        return self._first[1] or 1
 
     @property
     def last_index(self) -> int:
@@ -183,12 +183,12 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
     @overload
     def __getitem__(self, item: slice) -> list[Entry] | Tail: ...
     def __getitem__(self, item: int | slice) -> Entry | list[Entry] | Tail:
+        if self._first is not _NOTHING and item in (0, -1):
+            return self._last if item else self._first  # the library asks for these before every look at the log
         if isinstance(item, slice):
             start, stop, _ = item.indices(len(self))
             tail = Tail(self, self.first_index + start)
             return tail if item.stop is None else tail[: max(0, stop - start)]
-        if item == 0 and self._first is not _NOTHING:
-            return self._first  # the library asks for it before every look at the log
         index = self.first_index + item if item >= 0 else self.last_index + 1 + item
         if not self.first_index <= index <= self.last_index:
             raise IndexError(item)

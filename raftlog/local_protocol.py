@@ -20,9 +20,10 @@ Either side closing its end is the end of both processes' work together; there i
 
 from __future__ import annotations
 
-from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec.structs import asdict
 
 from raftlog.interface import LogStatus, Role
 from raftlog.wire import WireError, unpack

@@ -20,6 +20,7 @@ from __future__ import annotations
 import logging
 import random as random_module
 from collections.abc import Callable, Sequence
+from math import inf
 
 from raftlog import guards
 from raftlog.at_work import AtWork
@@ -225,7 +226,7 @@ class RaftNode:
         now = self._clock()
         if self._core.has_backlog() or (self._leader_proposals.waits and not self._core.is_handing_over()):
             return now
-        routed = float("inf")
+        routed = inf
         if self._route() is not None:
             routed = min(self._proposals.next_deadline(), self._barriers.next_deadline())
         timer = self._core.next_deadline() + TIMER_SLACK_S

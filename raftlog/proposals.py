@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
+from math import inf
 from typing import NamedTuple
 
 from raftlog.config import RaftConfig
@@ -81,10 +82,10 @@ class LocalProposals:
 
     def next_deadline(self) -> float:
         """When something is due next, given a route."""
-        return min((self._due_at(pending) for pending in self._pending.values()), default=float("inf"))
+        return min(map(self._due_at, self._pending.values())) if self._pending else inf
 
     def _due_at(self, pending: Pending) -> float:
-        return float("-inf") if pending.sent_at is None else pending.sent_at + self._config.retry_s
+        return -inf if pending.sent_at is None else pending.sent_at + self._config.retry_s
 
     def _sized_envelope(self, proposal: Proposal) -> bytes:
         largest = max(map(len, proposal.commands), default=0)

@@ -43,9 +43,6 @@ CALLED: Final = (
     f"{_P}__setCurrentTerm",
     f"{_P}__generateRaftTimeout",
     "_onTick",
-    "_isLeader",
-    "_getLeader",
-    "_getTerm",
 )
 ATTRIBUTES: Final = (
     f"{_P}__connectedNodes",
@@ -57,6 +54,7 @@ ATTRIBUTES: Final = (
     f"{_P}__raftElectionDeadline",
     f"{_P}__raftLastApplied",
     f"{_P}__raftLeader",
+    f"{_P}__raftCurrentTerm",
     f"{_P}__raftMatchIndex",
     f"{_P}__raftNextIndex",
     f"{_P}__raftState",
@@ -99,12 +97,14 @@ def _names_in(function: Any) -> frozenset[str]:
 class PeerNode(pysyncobj.node.Node):  # type: ignore[misc]  # the library is untyped
     """A member, by id. Its hash is the same in every process: the library's sets iterate in a repeatable order."""
 
+    id: str
+
     def __init__(self, node_id: str) -> None:
         super().__init__(node_id)
         self._hash = int.from_bytes(node_id.encode(), "big") % (2**61 - 1)
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, PeerNode) and bool(self.id == other.id)
+        return isinstance(other, PeerNode) and self.id == other.id
 
     def __hash__(self) -> int:
         return self._hash

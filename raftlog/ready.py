@@ -25,8 +25,9 @@ Members and founders are {node id: address}. All integers are >= 0 and < 2**63. 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from raftlog.barriers import BarrierPassed
 from raftlog.interface import Event, LogStatus
@@ -42,8 +43,7 @@ class AppliedEvents(NamedTuple):
     bodies: Sequence[bytes]
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Ready:
+class Ready(Struct, frozen=True, kw_only=True):
     """What one step wants done; see the module's head for the order."""
 
     immediate: Sequence[Outgoing]

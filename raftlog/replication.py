@@ -84,7 +84,7 @@ class Answers:
         self._pending: dict[str, list[Answer]] = {}
 
     def add(self, peer: str, answer: Answer) -> None:
-        self._pending[peer] = _merged(self._pending.get(peer, []), answer)
+        self._pending[peer] = _merged(self._pending[peer], answer) if peer in self._pending else [answer]
 
     def take(self) -> list[tuple[str, Message]]:
         """(leader, message), and begin anew."""

@@ -104,6 +104,10 @@ class SnapshotSender:
         if transfer is not None:
             transfer.is_ready, transfer.offered_at = False, float("-inf")
 
+    def is_idle(self) -> bool:
+        """Whether no copy is open, and nobody waits for one."""
+        return self._copy is None and not self._transfers
+
     def close(self) -> None:
         """The leadership is over, or the node."""
         self._transfers.clear()

@@ -33,6 +33,9 @@ from raftlog.trimming import Trimming
 class StateCopies(Elections):
     """See the module's head. No properties: the library's constructor reads every attribute (trap 9)."""
 
+    _SyncObj__raftCommitIndex: int
+    _SyncObj__raftLastApplied: int
+
     def __init__(
         self,
         *,
@@ -61,10 +64,10 @@ class StateCopies(Elections):
     # What the node asks.
 
     def commit_index(self) -> int:
-        return int(self._SyncObj__raftCommitIndex)
+        return self._SyncObj__raftCommitIndex
 
     def applied_index(self) -> int:
-        return int(self._SyncObj__raftLastApplied)
+        return self._SyncObj__raftLastApplied
 
     def log_bytes(self) -> int:
         return self._trimming.log_bytes
@@ -83,9 +86,12 @@ class StateCopies(Elections):
             self.snapshots_out.close()
             self._catching_up.clear()
             return
+        behind = [peer.id for peer in self._known.values() if self._needs_snapshot(peer)]
+        if not behind and self.snapshots_out.is_idle():
+            return
         self.snapshots_out.step(
             term=self.term(),
-            behind=[peer.id for peer in self._known.values() if self._needs_snapshot(peer)],
+            behind=behind,
             connected=[peer for peer in self._known if self.is_connected(peer)],
             first_index=self._journal.first_index,
             term_of=lambda index: self._journal.entry(index)[2],

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 from fake_log_process import INCARNATION, FakeLogProcess
+from msgspec.structs import replace
 from sample_status import STATUS
 
 from raftlog import local_protocol as local

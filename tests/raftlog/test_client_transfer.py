@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from fake_log_process import FakeLogProcess
+from msgspec.structs import replace
 from sample_status import STATUS
 
 from raftlog import local_protocol as local

@@ -6,11 +6,12 @@ import selectors
 import socket
 import stat
 from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from sample_status import STATUS
 
 from raftlog import local_protocol as local

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import subprocess
 import sys
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from raftlog_bench import Bench
 from sample_status import STATUS
 
@@ -300,7 +301,7 @@ def test_trap_11_nodes_do_not_all_stop_at_the_same_index(bench: Bench, guard: An
                     bench.propose(name, seq, bytes(1000))
             bench.settle()
             assert all(watch._room().free_bytes > limits.stop_bytes for watch in watches.values()), "a commit fails"
-        watches["n2"].propose(replace(PROPOSAL, node="n2", seq=1000))
+        watches["n2"].propose(dataclasses.replace(PROPOSAL, node="n2", seq=1000))
         bench.settle()
         assert bench.results["n2"][-1].seq == 1000, "the node's own work goes on"
 
