@@ -49,6 +49,8 @@ def median_ms(readings_ms: Collection[int], last_ms: int | None, near_ms: int = 
 
 def _agreeing(ordered_ms: Sequence[int], near_ms: int) -> Sequence[int]:
     """Those that belong to a majority of which no two are further apart than that."""
+    if ordered_ms[-1] - ordered_ms[0] <= near_ms:
+        return ordered_ms
     others = len(ordered_ms) // 2  # beside any one of them, these make a majority
     firsts = range(len(ordered_ms) - others)
     agree = [first for first in firsts if ordered_ms[first + others] - ordered_ms[first] <= near_ms]

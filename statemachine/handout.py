@@ -13,7 +13,7 @@ from collections import deque
 from statemachine.commands import RunClaimed
 from statemachine.deadlines import end_by_fields, is_late_to_begin
 from statemachine.keys import LANE_SLOW, SEPARATOR, U64
-from statemachine.lanes import CLASSES, lane_now
+from statemachine.lanes import lane_now
 from statemachine.lifecycle import change, move_lane, skip
 from statemachine.limits import FULL_TEAMS_MAX, HANDOUT_MAX
 from statemachine.records import Run, SkipReason
@@ -30,7 +30,7 @@ def hand_out(work: Work) -> None:
         return
     short: set[bytes] = set()
     due = _Pass(work, HANDOUT_MAX, short, ahead=False)
-    if due.serve() and (due.rooms or not short):
+    if due.serve() and work.waiting and (due.rooms or not short):
         _Pass(work, due.left, short, ahead=True).serve()
 
 
@@ -50,12 +50,10 @@ class _Pass:
         """False: it stopped with eligible runs still waiting."""
         if self._ahead and not self.rooms:
             return False
-        return all(self._serve_class(class_) for class_ in range(CLASSES))
+        return all(map(self._serve_class, self._work.waiting.classes()))
 
     def _serve_class(self, number: int) -> bool:
         """Let the teams of a class take turns."""
-        if not self._work.waiting.may_have(number):
-            return True
         class_ = bytes((number,))
         needs = needs_in(self._work.waiting, class_)
         unseen = teams_in_turn(self._work.waiting, class_, needs, self._closed, self._work.turn(number))

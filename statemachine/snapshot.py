@@ -279,14 +279,12 @@ class Snapshot(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
 
     def buckets(self) -> list[BucketOwner]:
         """The owner of every bucket, by bucket."""
-        owners = [NOBODY] * BUCKETS
-        decoded: dict[bytes, BucketOwner] = {}
-        for key, value in self._transaction.cursor(db=self._tables.buckets):
-            owner = decoded.get(value)
-            if owner is None:
-                owner = decoded[value] = decode_bucket(value)
-            owners[U16.unpack(key)[0]] = owner
-        return owners
+        cursor = self._transaction.cursor(db=self._tables.buckets)
+        values = list(cursor.iternext(keys=False))
+        decoded = {value: decode_bucket(value) for value in dict.fromkeys(values)}
+        if len(values) == BUCKETS:  # from the first assignment on: the keys say nothing then
+            return [decoded[value] for value in values]
+        return [decoded.get(cursor.get(U16.pack(bucket)), NOBODY) for bucket in range(BUCKETS)]
 
     def clock_ms(self) -> int | None:
         """The cluster's clock as of the last command; None before the first session."""

@@ -71,7 +71,8 @@ class TeamQueries:
     def _under(self, table: Any, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Entries whose keys begin with the prefix, in order, from the key `start`."""
         cursor = self._transaction.cursor(db=table)
-        found = cursor.set_range(max(prefix, start))
-        while found and cursor.key().startswith(prefix):
-            yield cursor.item()
-            found = cursor.next()
+        if cursor.set_range(max(prefix, start)):
+            for entry in cursor:
+                if not entry[0].startswith(prefix):
+                    return
+                yield entry

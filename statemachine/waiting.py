@@ -7,6 +7,7 @@ written; `first_from` merges both, so that nobody else has to know.
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Iterator
 from typing import Any
 
 from statemachine.codec import decode_depth, encode
@@ -31,11 +32,12 @@ class WaitingQueue:
     def __len__(self) -> int:
         return self._stored + len(self._fresh)
 
-    def may_have(self, class_: int) -> bool:
-        """Whether something can be waiting in the class of this number (0 is that of priority 9): of its own priority,
-        or one below that has aged."""
-        priority = 9 - class_
-        return self._depth[priority] > 0 or (priority > 0 and self._depth[priority - 1] > 0)
+    def classes(self) -> Iterator[int]:
+        """The numbers of the classes (0 is that of priority 9) in which something can be waiting by the time each is
+        reached: of its own priority, or one below that has aged."""
+        for priority in reversed(range(PRIORITIES)):
+            if self._depth[priority] > 0 or (priority > 0 and self._depth[priority - 1] > 0):
+                yield PRIORITIES - 1 - priority
 
     def add(self, key: bytes, priority: int) -> None:
         self._fresh.append(key)

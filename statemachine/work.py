@@ -361,6 +361,8 @@ class Work:
 
 
 def _sum(counts: dict[str, int], changes: dict[str, int]) -> dict[str, int]:
+    if not changes:
+        return counts
     return {name: counts.get(name, 0) + changes.get(name, 0) for name in sorted(counts.keys() | changes.keys())}
 
 
