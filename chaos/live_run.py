@@ -23,7 +23,7 @@ from chaos.live_faults import KINDS, draw_schedule
 from chaos.live_nemeses import READY_S, Nemeses
 from chaos.receiving import told_of
 from chaos.replica_replay import Replayed, replay
-from chaos.replica_state import final_state, unfinished
+from chaos.replica_state import Leftovers, final_state
 from chaos.requests import Call
 from chaos.verdict import violations_of
 
@@ -201,7 +201,7 @@ class LiveRun:
         if reader is None:
             return False
         with reader.snapshot() as snapshot:
-            return unfinished(snapshot, self._job_ids(), before_ms) == 0
+            return Leftovers().are_gone(snapshot, self._job_ids(), before_ms)
 
     def _job_ids(self) -> set[str]:
         operations = [operation for client in self._clients for operation in client.operations]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from typing import Protocol
 
@@ -47,11 +47,26 @@ def runs_of(snapshot: Snapshot, job_id: str) -> list[Run]:
     return runs
 
 
-def unfinished(snapshot: Snapshot, job_ids: Iterable[str], released_before_ms: int) -> int:
-    """How many runs that were released before then are not final; and how many backfills make runs still."""
-    known = {*job_ids, *(job.job_id for job in snapshot.jobs(limit=JOBS_MAX))}
-    return sum(1 for _ in snapshot.active_backfills()) + sum(
-        run.state not in FINAL_STATES and run.release_ms < released_before_ms
-        for job_id in known
-        for run in runs_of(snapshot, job_id)
-    )
+def _unfinished(snapshot: Snapshot, job_ids: Iterable[str], released_before_ms: int) -> Iterator[Run]:
+    """The runs that were released before then and are not final."""
+    for job_id in sorted({*job_ids, *(job.job_id for job in snapshot.jobs(limit=JOBS_MAX))}):
+        yield from (run for run in runs_of(snapshot, job_id) if _is_unfinished(run, released_before_ms))
+
+
+def _is_unfinished(run: Run | None, released_before_ms: int) -> bool:
+    return run is not None and run.state not in FINAL_STATES and run.release_ms < released_before_ms
+
+
+class Leftovers:
+    """What the end of a run of chaos waits for. It is asked often, so it looks first at what it found last."""
+
+    def __init__(self) -> None:
+        self._found: Run | None = None
+
+    def are_gone(self, snapshot: Snapshot, job_ids: Iterable[str], released_before_ms: int) -> bool:
+        """Whether every run that was released before then is final, and no backfill makes runs still."""
+        if any(snapshot.active_backfills()):
+            return False
+        if self._found is None or not _is_unfinished(snapshot.run(self._found.run_id), released_before_ms):
+            self._found = next(_unfinished(snapshot, job_ids, released_before_ms), None)
+        return self._found is None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import logging
 import signal
 from collections import deque
@@ -80,6 +81,7 @@ def _workers(jobs: int) -> Iterator[ProcessPoolExecutor]:
 def _begin() -> None:
     """Between two seeds a Ctrl-C is the parent's business. Killed, it takes its workers along."""
     logging.disable(logging.CRITICAL)
+    gc.freeze()  # the modules: or they are searched for garbage after every seed
     if (die_with_parent := death_signal()) is not None:
         die_with_parent()
     signal.signal(signal.SIGINT, signal.SIG_IGN)

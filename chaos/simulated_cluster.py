@@ -15,7 +15,7 @@ from typing import Any
 
 from chaos.check_lateness import RECOVERED_S
 from chaos.history import History, LeaderSeen, Pruned
-from chaos.replica_state import final_state, unfinished
+from chaos.replica_state import Leftovers, final_state
 from chaos.requests import Call, Requests
 from chaos.simulated_absences import Absences
 from chaos.simulated_executor import Witness
@@ -82,6 +82,7 @@ class SimulatedCluster:
         self._leaders: dict[int, str] = {}
         self._leaders_seen: list[LeaderSeen] = []
         self._absences = Absences()
+        self._leftovers = Leftovers()
         self._callbacks = 0
         self._healed_s: float | None = None
         self._leader_again_s: float | None = None
@@ -145,8 +146,8 @@ class SimulatedCluster:
             return False
         states = [node.look(Snapshot.applied_index) for node in present]
         before_ms = self.plan.epoch_ms + round(1000 * (self._healed_s or 0.0) + 1000 * RECOVERED_S)
-        job_ids, one = self._job_ids(), present[0]
-        return len(set(states)) == 1 and not one.look(lambda snapshot: unfinished(snapshot, job_ids, before_ms))
+        are_gone = partial(self._leftovers.are_gone, job_ids=self._job_ids(), released_before_ms=before_ms)
+        return len(set(states)) == 1 and present[0].look(are_gone)
 
     def _present(self) -> list[SimulatedNode]:
         """The nodes that are there, or come back."""

@@ -11,8 +11,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import deque
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from contextvars import Context
 from typing import Any, NamedTuple, cast
 
@@ -92,8 +91,6 @@ class LogProcess:
         self._inbox: deque[tuple[str, int, Message]] = deque()
         self._stepping = False
         self._committing: tuple[VirtualHandle, Ready] | None = None
-        self._finished = False
-        """It has crashed by itself."""
         self._wake_s = float("inf")
         self._machine = machine
         self._applied_index = self._last_index = 0
@@ -140,7 +137,7 @@ class LogProcess:
     # --- the order of a tick -----------------------------------------------------------------------------------------
 
     def wake(self) -> None:
-        self.wake_at(self._loop.time())
+        self.wake_at(self._loop.now_s)
 
     def wake_at(self, at_s: float) -> None:
         if at_s < self._wake_s and not self._stepping:  # its commit will see to the next step
@@ -153,14 +150,14 @@ class LogProcess:
         self._wake_s = float("inf")
         if self._stepping:
             return  # its commit will see to the next step
-        ready = None
-        with self._on_disk():
+        try:
             while self._inbox:
                 source, number, message = self._inbox.popleft()
                 self.node.receive(source, message, connection=number)
             self._charged_s = 0.0
             ready = self.node.step()
-        if ready is None:
+        except Exception as error:
+            self._end_by_disk(error)
             return
         self._stepping = True
         self._network.send(self.name, ready.immediate)
@@ -179,20 +176,16 @@ class LogProcess:
             self._committing = self._commit_in(0.0, ready), ready
         self.slow_s = 0.0
 
-    @contextmanager
-    def _on_disk(self) -> Iterator[None]:
+    def _end_by_disk(self, error: Exception) -> None:
         """What raises while the disk is at fault ends the process in order; nothing else may raise."""
-        try:
-            yield
-        except Exception as error:
-            if not self._machine.excuses():
-                raise
-            self._end(f"by its disk: {type(error).__name__}")
+        if not self._machine.excuses():
+            raise error
+        self._end(f"by its disk: {type(error).__name__}")
 
     def _end(self, why: str) -> None:
         """Nothing that was due for it before the node is told runs any more: a pause may have held back much."""
         self.process.alive = False
-        self._finished = self._stepping = True
+        self._stepping = True
         self._ended(why)
 
     def _commit(self, ready: Ready) -> None:
@@ -201,9 +194,10 @@ class LogProcess:
         if doomed and self._crash_at(BEFORE_COMMIT):
             return
         self._charged_s = 0.0
-        with self._on_disk():
+        try:
             self.node.commit()
-        if self._finished:
+        except Exception as error:
+            self._end_by_disk(error)
             return
         self._stepping = False
         if doomed and self._crash_at(AFTER_COMMIT):
@@ -216,7 +210,7 @@ class LogProcess:
         self._service.deliver(ready)
         if self._inbox:
             self.wake()
-        self.wake_at(self._loop.time() + max(self.node.next_deadline() - self._clock(), 0.0))
+        self.wake_at(self._loop.now_s + max(self.node.next_deadline() - self._clock(), 0.0))
 
     def _crash_at(self, moment: str) -> bool:
         assert self.doom is not None

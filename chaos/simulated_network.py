@@ -11,7 +11,7 @@ from contextvars import Context
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol
 
-import msgpack
+from msgspec import msgpack
 
 from chaos.history import VoteSent
 from chaos.simulated_plan import Plan
@@ -148,11 +148,11 @@ class Network:
     def send(self, source: str, messages: Iterable[tuple[str, Message]]) -> None:
         for peer, message in messages:
             if message["type"] in VOTES:
-                self.votes.append(VoteSent(at_s=self._loop.time(), node=source, what=message["type"]))
-            connection = self.connections.get((min(source, peer), max(source, peer)))
+                self.votes.append(VoteSent(at_s=self._loop.now_s, node=source, what=message["type"]))
+            connection = self.connections.get((source, peer) if source < peer else (peer, source))
             if connection is None or connection.numbers[source] is None:
                 continue
-            packed = msgpack.packb(message, use_bin_type=True)
+            packed = msgpack.encode(message)
             if (source, peer) in self._cuts:
                 connection.stalled[peer].append(_unpacked(packed))
             elif connection.alive:
@@ -163,8 +163,8 @@ class Network:
         if self._dice.random() < 0.02:
             delay_s += self._dice.uniform(0.0, self._plan.delay_tail_s)
         link = (connection.other(target), target)
-        now_s = self._loop.time()
-        delay_s += self._lag_s[link]
+        now_s = self._loop.now_s
+        delay_s += self._lag_s.get(link, 0.0)
         unhindered_s = max(now_s + delay_s, connection.unhindered_s.get(target, 0.0))
         delay_s += self._queued_s(connection, link, size)
         arrival_s = max(now_s + delay_s, connection.arrival.get(target, 0.0))
@@ -179,7 +179,7 @@ class Network:
         rate = self._bytes_per_s.get(link)
         if rate is None:
             return 0.0
-        now_s = self._loop.time()
+        now_s = self._loop.now_s
         begins_s = max(now_s, connection.busy_until_s.get(link[1], 0.0))
         connection.busy_until_s[link[1]] = begins_s + size / rate
         if (begins_s - now_s) * rate > BACKLOG_BYTES_MAX:
@@ -303,7 +303,7 @@ class Network:
 
     def _hurry(self, connection: Connection, target: str) -> None:
         """What waited for the narrow link goes on its way at once, in order."""
-        now_s = self._loop.time()
+        now_s = self._loop.now_s
         connection.busy_until_s.pop(target, None)
         for handle, due_s, unhindered_s, message in connection.queued.pop(target, ()):
             if due_s > now_s:
@@ -326,5 +326,5 @@ class Network:
 
 def _unpacked(packed: bytes) -> Message:
     """As the receiver gets it: lists for tuples, and nothing shared with the sender."""
-    message: Message = msgpack.unpackb(packed, raw=False)
+    message: Message = msgpack.decode(packed)
     return message

@@ -78,15 +78,14 @@ class SimulatedClock:
         """The right time at which the wall has stopped."""
 
     def wall_ms(self) -> int:
-        now_s = self._loop.time() if self.frozen_s is None else self.frozen_s
-        strobe_s = self.strobe_s if int(self._loop.time() / STROBE_S) % 2 else 0.0
+        now_s = self._loop.now_s if self.frozen_s is None else self.frozen_s
+        strobe_s = self.strobe_s if self.strobe_s and int(self._loop.now_s / STROBE_S) % 2 else 0.0
         return self._epoch_ms + int((now_s + self.offset_s + strobe_s) * 1000)
 
     def monotonic(self) -> float:
-        return self._booted_s + self._loop.time() * self.rate
+        return self._booted_s + self._loop.now_s * self.rate
 
-    def boottime(self) -> float:
-        return self.monotonic()
+    boottime = monotonic
 
     def repair(self) -> None:
         """The wall shows the right time again."""

@@ -101,7 +101,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     """`run_until` moves the time. An error that no code handles is raised from there."""
 
     def __init__(self) -> None:
-        self._now_s = 0.0
+        self.now_s = 0.0
         self._ready: deque[VirtualHandle] = deque()
         self._timers: list[tuple[float, int, VirtualHandle]] = []
         self._numbers = 0
@@ -121,7 +121,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         events._set_running_loop(self)
         try:
             while self._error is None:
-                handle = self._next_handle(end_s)
+                handle = self._ready.popleft() if self._ready else self._next_timer(end_s)
                 if handle is None:
                     break
                 if not handle.dropped:
@@ -131,18 +131,16 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         if self._error is not None:
             error, self._error = self._error, None
             raise error
-        self._now_s = max(self._now_s, end_s)
+        self.now_s = max(self.now_s, end_s)
 
-    def _next_handle(self, end_s: float) -> VirtualHandle | None:
-        if self._ready:
-            return self._ready.popleft()
+    def _next_timer(self, end_s: float) -> VirtualHandle | None:
         if self._pausing:
             self._pause_those_to_be()
         if not self._timers or self._timers[0][0] > end_s:
             return None
         when_s, _, handle = heapq.heappop(self._timers)
-        if when_s > self._now_s:
-            self._now_s = when_s
+        if when_s > self.now_s:
+            self.now_s = when_s
         return handle
 
     def _run(self, handle: VirtualHandle) -> None:
@@ -162,7 +160,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         except BaseException as error:
             self.call_exception_handler({"exception": error})
         self._running = None
-        self._now_s += CALLBACK_S
+        self.now_s += CALLBACK_S
 
     def busiest(self) -> str:
         """Whose turn is next."""
@@ -199,7 +197,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     # --- asyncio's side ----------------------------------------------------------------------------------------------
 
     def time(self) -> float:
-        return self._now_s
+        return self.now_s
 
     def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> VirtualHandle:  # type: ignore[override]
         handle = VirtualHandle(callback, args, copy_context() if context is None else context)
@@ -209,14 +207,19 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     def call_later(  # type: ignore[override]
         self, delay: float, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> VirtualHandle:
-        return self.call_at(self._now_s + delay, callback, *args, context=context)
+        return self._set_timer(self.now_s + delay, callback, args, context)
 
     def call_at(  # type: ignore[override]
         self, when: float, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> VirtualHandle:
+        return self._set_timer(when, callback, args, context)
+
+    def _set_timer(
+        self, when: float, callback: Callable[..., object], args: tuple[Any, ...], context: Context | None
+    ) -> VirtualHandle:
         handle = VirtualHandle(callback, args, copy_context() if context is None else context)
         if handle.process is not None:
-            when = self._now_s + (when - self._now_s) / handle.process.rate
+            when = self.now_s + (when - self.now_s) / handle.process.rate
         self._numbers += 1
         heapq.heappush(self._timers, (when, self._numbers, handle))
         return handle
