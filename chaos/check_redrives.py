@@ -7,12 +7,10 @@ from collections.abc import Iterator, Mapping
 
 from chaos.history import Claimed, History, Operation, Redriven, Violation
 from chaos.history_questions import latest_state
-from node.interface import FINAL_STATES, Run, RunState
+from node.interface import FINAL_STATES, Job, Run, RunState
 
 SETTLED_S = 35.0
 """As of any run (check_state.py)."""
-BACKOFF_MS = 15_000
-"""No back-off of the workload's jobs is longer: what waits until later waits for a time that is wrong."""
 SEEN_LATE_S = 1.0
 """When an entry was applied is known (of real nodes) so much too late at most."""
 
@@ -75,12 +73,18 @@ def nothing_is_redriven_unasked(history: History) -> Iterator[Violation]:
             yield Violation(promise="I4", what=what)
 
 
-def _moved_s(history: History, run: Run) -> float:
+def _backoff_ms_max(job: Job, run: Run) -> int:
+    """Back-offs go on growing after a redrive. What waits for longer waits for a time that is wrong."""
+    backoff_s = min(job.backoff_base_s * job.backoff_multiplier ** (len(run.attempts) - 1), job.backoff_max_s)
+    return round(1000 * backoff_s * (1 + job.backoff_jitter))
+
+
+def _moved_s(history: History, job: Job, run: Run) -> float:
     """When it last went on, or is to: one that waited for others of its job begins later."""
     ended_ms = max((one.finished_ms or 0 for one in run.attempts), default=0)
     moved_ms = max(run.release_ms, run.claimed_ms or 0, run.finished_ms or 0, ended_ms)
     if run.retry_at_ms is not None:
-        moved_ms = max(moved_ms, min(run.retry_at_ms, moved_ms + BACKOFF_MS))
+        moved_ms = max(moved_ms, min(run.retry_at_ms, moved_ms + _backoff_ms_max(job, run)))
     return (moved_ms - history.wall_ms(0.0)) / 1000
 
 
@@ -93,7 +97,7 @@ def redriven_is_over(history: History) -> Iterator[Violation]:
             run = state.runs.get(run_id)
             if run is None or run.state in FINAL_STATES or (run.parked and run.job_id in active):
                 continue
-            rests_s = history.end_s - max(at_s, history.healed_s, _moved_s(history, run))
+            rests_s = history.end_s - max(at_s, history.healed_s, _moved_s(history, state.jobs[run.job_id], run))
             if rests_s > SETTLED_S:
                 what = f"{state.node}: run {run_id} is {run.state.value} {rests_s:.0f} s after it was redriven"
                 yield Violation(promise="I4", what=what)

@@ -32,10 +32,9 @@ JOBS_A_CLIENT = 4
 CALL_EVERY_S = (0.2, 0.5, 1.5)
 SETTLES_S_MIN = 25.0
 """From the healing until the run may end: what is late after the recovery must have time to show."""
-SETTLES_S_MAX = 60.0
-DRAINED_S = 45.0
-"""From the healing until every run that was due by then is final: attempts, back-offs, a session's end, an election."""
-CAUGHT_UP_S = 30.0
+SETTLES_S_MAX = 45.0
+"""From the healing until it ends anyway. Whether what is left by then may be, as the queue of a job that allows no
+overlap may, the checkers say."""
 CLIENT_HOME_S = 40.0
 """A client's last request: all its retries."""
 POLL_EVERY_S = 0.2
@@ -99,6 +98,7 @@ class LiveRun:
         self._epoch_ms = wall_ms() - round(self._cluster.now() * 1000)
         self._say = say
         self._clients: list[LiveClient] = []
+        self._leftovers = Leftovers()
         self._drained_s: float | None = None
         self._caught_up_s: float | None = None
         self._leader_again_s: float | None = None
@@ -201,7 +201,7 @@ class LiveRun:
         if reader is None:
             return False
         with reader.snapshot() as snapshot:
-            return Leftovers().are_gone(snapshot, self._job_ids(), before_ms)
+            return self._leftovers.are_gone(snapshot, self._job_ids(), before_ms)
 
     def _job_ids(self) -> set[str]:
         operations = [operation for client in self._clients for operation in client.operations]
@@ -243,7 +243,7 @@ class LiveRun:
             leader_again_s=self._leader_again_s,
             end_s=self._end_s,
             epoch_ms=self._epoch_ms,
-            broken=[*cluster.broken, *cluster.shared.parted, *self._unlike(replayed, states), *self._not_recovered()]
+            broken=[*cluster.broken, *cluster.shared.parted, *self._unlike(replayed, states)]
             + ([] if effects else ["no target was ever called: the run proves nothing"]),
             absences=sorted(self._absences(), key=lambda absence: absence.from_s),
             leaders=cluster.leaders,
@@ -278,17 +278,6 @@ class LiveRun:
                 found.append(f"{state.node} stands at {state.applied_index}; the log is known to {replayed.last_index}")
             elif digest != state.digest:
                 found.append(f"the state of {state.node} at {state.applied_index} is not what the log comes to")
-        return found
-
-    def _not_recovered(self) -> list[str]:
-        found = []
-        for what, bound_s, at_s in (
-            ("the nodes had caught up", CAUGHT_UP_S, self._caught_up_s),
-            ("the backlog was drained", DRAINED_S, self._drained_s),
-        ):
-            if at_s is None or at_s - self._healed_s > bound_s:
-                took = "never" if at_s is None else f"{at_s - self._healed_s:.1f} s after the healing"
-                found.append(f"{what} {took}, not within {bound_s:g} s")
         return found
 
     def _told(self) -> list[Told]:

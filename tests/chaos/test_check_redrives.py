@@ -162,3 +162,20 @@ def test_the_longer_back_offs_of_a_redriven_run_are_no_rest() -> None:
     retrying = run(4, RunState.RETRYING, attempts=(LATE,), retry_at_ms=EPOCH_MS + 106_000)
     assert any(nothing_rests(redriven(FIRST, found=retrying)))
     assert not any(nothing_rests(redriven(FIRST, AGAIN, found=retrying)))
+
+
+@pytest.mark.parametrize(("failures", "rests"), [(2, True), (7, False)])
+def test_a_back_off_excuses_as_long_as_the_attempts_so_far_make_it(failures: int, rests: bool) -> None:
+    failed = Attempt(attempt=1, node="n1", outcome=AttemptOutcome.FAILED, finished_ms=EPOCH_MS + 41_000)
+    retrying = run(4, RunState.RETRYING, attempts=(failed,) * failures, retry_at_ms=EPOCH_MS + 105_000)
+    states = [state([retrying], jobs={JOB: job(backoff_base_s=1.0)})]
+    assert any(redriven_is_over(replace(redriven(FIRST, AGAIN), states=states))) == rests
+
+
+@pytest.mark.parametrize(("head", "rests"), [(RunState.RETRYING, False), (RunState.DEAD, True)])
+def test_a_queue_may_outlast_the_healing_while_its_head_is_under_way(head: RunState, rests: bool) -> None:
+    """Live, seed 11: redriven runs of 25 s each, one after another, and a tick every 5 s behind them."""
+    queue = [run(due_s, RunState.QUEUED, parked=True) for due_s in (4, 6)]
+    first = run(2, head, exclusive=True, release_ms=EPOCH_MS + 90_000)
+    history = replace(redriven(FIRST, AGAIN), states=[state([first, *queue])])
+    assert any(nothing_rests(history)) == any(redriven_is_over(history)) == rests
