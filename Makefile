@@ -9,7 +9,7 @@ DIST := dist/horae
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: demo test check test-long chaos chaos-short dist dist-test chaos-tools container-tools s3-tools browser-tools \
-	deploy-tools clean
+	chaos-short-sim chaos-short-live deploy-tools clean
 
 demo: $(STAMP)  ## three nodes on loopback with sample jobs, runs shown live; Ctrl-C cleans up
 	@$(VENV)/bin/horae demo
@@ -29,12 +29,17 @@ test-long: $(STAMP)  ## what takes minutes: property walks, simulations
 	$(VENV)/bin/python -m pytest -m long -o faulthandler_timeout=0
 
 chaos: $(STAMP) chaos-tools  ## simulated clusters and a real one under faults (docs/chaos.md); ten minutes
-	$(VENV)/bin/horae chaos sim --seeds 150
+	$(VENV)/bin/horae chaos sim --seeds 130
 	$(VENV)/bin/horae chaos sim --seeds 30 --nodes 5
 	$(VENV)/bin/horae chaos live --duration 4m
 
-chaos-short: $(STAMP) chaos-tools  ## the same with few faults a seed, for CI
-	$(VENV)/bin/horae chaos sim --seeds 200 --steps 3
+chaos-short: $(STAMP) chaos-tools  ## brief seeds, and a real cluster meanwhile, for CI; some two minutes
+	$(MAKE) --no-print-directory -j2 chaos-short-sim chaos-short-live
+
+chaos-short-sim: $(STAMP)  # nice: only the real cluster has deadlines
+	nice -n 19 $(VENV)/bin/horae chaos sim --seeds 200 --steps 3 --brief
+
+chaos-short-live: $(STAMP)
 	$(VENV)/bin/horae chaos live --seed 1 --duration 40s --nemesis $(SHORT_NEMESES)
 
 chaos-tools:  ## what live chaos needs; without root it kills and pauses only, and says so

@@ -39,6 +39,8 @@ class Campaign:
     keep_history: bool = False
     only: tuple[int, ...] | None = None
     """Numbers of the faults that are injected, of 1 to `steps`; None: all."""
+    brief: bool = False
+    """See `Plan.brief`."""
 
     @property
     def numbers(self) -> tuple[int, ...]:
@@ -50,7 +52,8 @@ class Campaign:
         """What runs one of its seeds again."""
         chosen = "" if self.faults == FAULT_KINDS else f" --faults {','.join(self.faults)}"
         only = "" if self.only is None else f" --only {','.join(map(str, self.numbers)) or 'none'}"
-        return f"horae chaos sim --seed {seed} --nodes {self.nodes} --steps {self.steps}{chosen}{only}"
+        brief = " --brief" if self.brief else ""
+        return f"horae chaos sim --seed {seed} --nodes {self.nodes} --steps {self.steps}{brief}{chosen}{only}"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -82,7 +85,7 @@ def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> S
         seed, nodes=campaign.nodes, steps=campaign.steps, faults=campaign.faults, only=frozenset(campaign.numbers)
     )
     root = Path(tempfile.mkdtemp(prefix="horae-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None))
-    cluster = SimulatedCluster(seed, plan, root)
+    cluster = SimulatedCluster(seed, plan.brief() if campaign.brief else plan, root)
     try:
         with _rarely_collecting():
             history = cluster.run()

@@ -113,6 +113,11 @@ class Plan:
         )
         return plan._long() if forgets else plan
 
+    def brief(self) -> Plan:
+        """The same faults in quick succession, under the least work that is drawn, and no waiting for what comes
+        late."""
+        return replace(self, fault_every_s=0.5, calm_s=CALM_S, jobs=3, call_every_s=2.0)
+
     def _long(self) -> Plan:
         """The same, but it lasts until history goes; with less work, which costs as much time."""
         changes = {"fault_every_s": FORGETFUL_EVERY_S, "calm_s": FORGETS_S, "jobs": FORGETFUL_JOBS, "call_every_s": 2.0}

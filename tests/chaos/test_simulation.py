@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import time
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,7 @@ from chaos.campaign import FAULT_KINDS, Campaign, SeedVerdict, run_seed
 from chaos.check_lateness import RECOVERED_S, lateness_of
 from chaos.history import History
 from chaos.simulated_cluster import SimulatedCluster
-from chaos.simulated_plan import CALM_S, HEAL_S, Plan
+from chaos.simulated_plan import CALM_S, FORGETS_S, HEAL_S, Plan
 from node.clock import SystemClock
 from node.config import ClusterSettings
 from node.interface import FINAL_STATES
@@ -65,6 +66,26 @@ def test_three_nodes_keep_every_promise_in_many_more_runs(first_seed: int) -> No
 def test_five_nodes_keep_every_promise_in_many_more_runs(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_A_TEST):
         must_hold(run(seed, nodes=5))
+
+
+@pytest.mark.slow
+def test_a_brief_seed_does_not_wait_for_what_comes_late_and_is_replayed_as_brief() -> None:
+    seed = next(seed for seed in range(100) if Plan.draw(seed, nodes=3, steps=3, faults=FAULT_KINDS).calm_s > HEAL_S)
+    verdict = run_seed(seed, Campaign(first_seed=seed, seeds=1, nodes=3, steps=3, brief=True), SystemClock().monotonic)
+    must_hold(verdict)
+    assert len(verdict.faults) == 3
+    assert verdict.virtual_s < FORGETS_S
+    assert verdict.replay.endswith(" --brief")
+
+
+@pytest.mark.long
+def test_one_processor_simulates_three_nodes_at_moderate_load_twenty_times_as_fast_as_they_live() -> None:
+    """Moderate is the middle one of the loads that seeds draw."""
+    plans = {seed: Plan.draw(seed, nodes=3, steps=12, faults=FAULT_KINDS) for seed in range(60)}
+    campaign = Campaign(first_seed=0, seeds=len(plans), nodes=3, steps=12)
+    seeds = [seed for seed, plan in plans.items() if plan.jobs == 8 and not plan.has_worker]
+    verdicts = [run_seed(seed, campaign, time.process_time) for seed in seeds]
+    assert sum(one.virtual_s for one in verdicts) / sum(one.real_s for one in verdicts) >= 20
 
 
 @pytest.mark.slow
