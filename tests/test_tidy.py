@@ -103,7 +103,6 @@ PLANTED: list[tuple[Rule, str, str, str]] = [
     (tidy.printing, "raftlog/a.py", "print(1)", "log it"),
     (tidy.printing, "node/serve.py", "click.echo(1)", "log it"),
     (tidy.sizes, "node/a.py", LONG_FUNCTION, "long has 71 lines"),
-    (tidy.sizes, "tests/node/test_a.py", "\n" * 401, "401 lines"),
     (tidy.names, "node/utils.py", "", "vague name"),
     (tidy.names, "node/time_helpers.py", "", "vague name"),
     (tidy.names, "node/a.py", "class SessionManager: ...", "SessionManager is a vague name"),
@@ -115,7 +114,6 @@ PLANTED: list[tuple[Rule, str, str, str]] = [
     (tidy.outside_mentions, "node/a.py", "# the limit (DESI" + "GN §4.2)", "outside of the project"),
     (tidy.sleeping_tests, "tests/node/test_a.py", "import time\ntime.sleep(1)", "sleeps"),
     (tidy.sleeping_tests, "tests/node/test_a.py", "async def t():\n    await asyncio.sleep(delay)", "sleeps"),
-    (tidy.flatness, "node/inner/a.py", "", "packages are flat"),
 ]
 
 

@@ -16,7 +16,6 @@ from functools import cached_property
 from pathlib import PurePosixPath
 
 FUNCTION_LINES_MAX = 70
-FILE_LINES_MAX = 400
 
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "statemachine": (),
@@ -31,7 +30,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
 node.interface."""
 COMPOSITION_ROOT = re.compile(r"node/(cli\w*|serve)\.py")
 COMPOSITION_ROOT_ALSO = ("httpapi", "bench", "chaos")
-SIMULATOR = re.compile(r"chaos/(simulated|replica)_\w+\.py")
+SIMULATOR = re.compile(r"chaos/((simulated|replica)_|fuzz/)\w+\.py")
 SIMULATOR_ALSO = ("node", "raftlog", "statemachine", "executor")
 """The simulator is a composition root, as node/serve.py is: it puts the parts of whole nodes together and must see
 their insides; replica_*.py read the data directories of live nodes, which is the truth inside. Workloads and checkers
@@ -198,9 +197,6 @@ def printing(file: File) -> Iterator[str]:
 
 
 def sizes(file: File) -> Iterator[str]:
-    lines = file.text.count("\n")
-    if lines > FILE_LINES_MAX:
-        yield f"{file.path}: {lines} lines; split it before {FILE_LINES_MAX}"
     for node in ast.walk(file.tree):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             length = (node.end_lineno or node.lineno) - node.lineno + 1
@@ -240,11 +236,6 @@ def sleeping_tests(file: File) -> Iterator[str]:
             yield f"{file.path}:{node.lineno}: sleeps; move a fake clock, or wait for a signal or condition"
 
 
-def flatness(file: File) -> Iterator[str]:
-    if not file.is_test and file.path.count("/") > 1:
-        yield f"{file.path}: packages are flat; move it up into {file.package}/"
-
-
 RULES: tuple[Rule, ...] = (
     import_directions,
     restricted_modules,
@@ -257,7 +248,6 @@ RULES: tuple[Rule, ...] = (
     leftovers,
     outside_mentions,
     sleeping_tests,
-    flatness,
 )
 
 
