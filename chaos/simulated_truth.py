@@ -29,6 +29,7 @@ from statemachine import commands as c
 from statemachine.codec import decode_command, decode_event, decode_reply
 from statemachine.machine import Machine
 from statemachine.records import Job
+from statemachine.recovery import ApplyFailure
 
 REPORTS_KEPT = 200
 
@@ -197,12 +198,17 @@ def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Seq
     return ()
 
 
+def _fail_run(failure: ApplyFailure) -> None:
+    """Production contains a bug in apply. A chaos run must report it."""
+    raise failure.error
+
+
 class WitnessedMachine:
     """The state machine of one node, under observation. `charge` is told of each apply: it takes time."""
 
     def __init__(self, node: str, environment: Any, log: TruthLog, charge: Callable[[], None]) -> None:
         self._node = node
-        self._own = Machine(environment)
+        self._own = Machine(environment, _fail_run)
         self._machine = cast(Applier, self._own)
         self._log = log
         self._charge = charge

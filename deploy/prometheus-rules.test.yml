@@ -67,3 +67,16 @@ tests:
             exp_annotations:
               summary: The raft-tls-ca of b has expired
               description: New connections are refused. Put a new certificate into its file; it is used without a restart.
+  - interval: 15s
+    input_series:
+      - {series: 'horae_jobs_quarantined{job="horae", instance="a"}', values: "0x3 1x3 0x3"}
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: HoraeJobsQuarantined
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: Jobs are quarantined after an internal error and do not run
+      - eval_time: 150s
+        alertname: HoraeJobsQuarantined
+        exp_alerts: []

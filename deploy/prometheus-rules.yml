@@ -134,6 +134,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Notifications were given up
+      - alert: HoraeJobsQuarantined
+        expr: max(horae_jobs_quarantined{job="horae"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Jobs are quarantined after an internal error and do not run
+      - alert: HoraeInternalErrors
+        expr: max by (component) (increase(horae_internal_errors_total{job="horae"}[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Internal errors in {{ $labels.component }}"
       - alert: HoraeRunsHealed
         expr: max by (what) (increase(horae_runs_healed_total{job="horae"}[1h])) > 0
         labels: {severity: info}

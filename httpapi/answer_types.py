@@ -12,6 +12,7 @@ from msgspec import UNSET, UnsetType
 from node.interface import (
     AfterCompletion,
     AttemptOutcome,
+    JobState,
     MisfirePolicy,
     Notify,
     OverlapPolicy,
@@ -124,9 +125,11 @@ class JobAnswer(AnswerType, frozen=True, kw_only=True):
     after_completion: AfterCompletion
     keep_runs: int | None
     keep_days: float | None
-    state: Literal["active", "paused"]
+    state: JobState
     paused_at: Instant | None
     pause_reason: str | None
+    quarantined_at: Instant | None
+    quarantine_reason: str | None
     version: int
     next_run_at: Instant | None
     created_at: Instant

@@ -123,6 +123,10 @@ class Client(BatchCalls, AuditCalls, ListingCalls, ClusterCalls, CalendarCalls, 
         key = {"Idempotency-Key": idempotency_key or _new_key()}
         return await self._change("POST", job_id, ":pause", version=version, headers=key, body={"reason": reason})
 
+    async def release_job(self, job_id: str) -> Json:
+        """Release a job from quarantine and return the job. Requires the admin role."""
+        return await self._change("POST", job_id, ":release", version=None, body={})
+
     async def resume_job(
         self,
         job_id: str,

@@ -88,6 +88,8 @@ WORDS: Mapping[str, str] = {
     "JobChangedAnswer.state": "Whether the schedule makes runs.",
     "paused_at": "Since when it is paused.",
     "pause_reason": "Why, as whoever paused it said.",
+    "quarantined_at": "Time at which the job was quarantined; null if it is not quarantined.",
+    "quarantine_reason": "The internal error that caused the quarantine: its type, operation and log index.",
     "version": "Rises with every change; the `ETag`.",
     "NodeAnswer.version": "Of the program.",
     "next_run_at": "When it runs next, near runs that are made already among it; null: nothing is to come.",

@@ -31,6 +31,7 @@ from node.interface import (
     TeamView,
     Token,
     Upcoming,
+    job_state,
 )
 
 Json = dict[str, Any]
@@ -65,9 +66,11 @@ def job(view: JobView) -> Json:
     return {
         "job_id": record.job_id,
         **job_definition(record),
-        "state": "active" if record.paused_ms is None else "paused",
+        "state": job_state(record),
         "paused_at": instant_or_null(record.paused_ms),
         "pause_reason": record.pause_reason,
+        "quarantined_at": None if record.quarantine is None else instant(record.quarantine.since_ms),
+        "quarantine_reason": None if record.quarantine is None else record.quarantine.reason,
         "version": record.version,
         "next_run_at": instant_or_null(view.next_run_ms),
         "created_at": instant(record.created_ms),

@@ -56,6 +56,7 @@ NEEDS: Mapping[str, Need] = {
     "DELETE /v1/secrets/{secret}": "editor",
     "PUT /v1/teams/{team}": "admin",
     "DELETE /v1/teams/{team}": "admin",
+    "POST /v1/jobs/{job_id}:release": "admin",
     "GET /v1/audit": "admin",
     "GET /v1/tokens": "admin",
     "POST /v1/tokens": "admin",

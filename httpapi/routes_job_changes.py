@@ -6,7 +6,7 @@ import msgspec
 from aiohttp import web
 
 from httpapi import examples, render
-from httpapi.answer_types import JobChangedAnswer, JobDeletedAnswer
+from httpapi.answer_types import JobAnswer, JobChangedAnswer, JobDeletedAnswer
 from httpapi.answers import json_response
 from httpapi.fields import build
 from httpapi.merge_patch import merged
@@ -59,6 +59,7 @@ class JobChangeRoutes:
             web.delete("/v1/jobs/{job_id:[^/:]+}", self.delete),
             web.post("/v1/jobs/{job_id:[^/:]+}:pause", self.pause),
             web.post("/v1/jobs/{job_id:[^/:]+}:resume", self.resume),
+            web.post("/v1/jobs/{job_id:[^/:]+}:release", self.release),
         ]
 
     @describes(
@@ -178,6 +179,21 @@ class JobChangeRoutes:
             idempotency_key=idempotency_key(request),
         )
         return _changed(changed)
+
+    @describes(
+        Operation(
+            summary="Release a job from quarantine",
+            description="The job's misfire policy applies to the ticks that it missed. Releasing a job that is not "
+            "quarantined changes nothing.",
+            tag="jobs",
+            answers={200: Answer(description="The job.", content=JobAnswer)},
+        )
+    )
+    async def release(self, request: web.Request) -> web.Response:
+        """Return 200 and the job."""
+        Query(request).done()
+        view = await self._scheduler.release_quarantine(identifier(request, "job_id", "job"))
+        return json_response(render.job(view))
 
 
 def _changed(changed: JobChanged) -> web.Response:

@@ -88,6 +88,10 @@ class ScopedJobs(TeamScope):
             job_id, reason=reason, expected_version=expected_version, idempotency_key=idempotency_key
         )
 
+    async def release_quarantine(self, job_id: str) -> JobView:
+        await self.check_job(job_id)
+        return await self.inner.release_quarantine(job_id)
+
     async def resume_job(
         self,
         job_id: str,

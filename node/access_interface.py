@@ -39,6 +39,7 @@ AuditVerb = Literal[
     "delete_job",
     "pause_job",
     "resume_job",
+    "release_quarantine",
     "run_now",
     "start_backfill",
     "cancel_backfill",

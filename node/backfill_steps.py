@@ -5,11 +5,11 @@ Like the ticker: what it proposes is a compare-and-set, and an answer that was l
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from node.isolation import contain
 from node.misfire import next_open
 from node.plans import JobSource, Plan, PlanCache
 from statemachine.commands import StepBackfill
@@ -23,8 +23,6 @@ BACKLOG_MS = 1_000
 """How long one whose step was refused, or not answered, is left alone."""
 POISON_MS = 60_000
 """How long one whose ticks cannot be computed is left alone."""
-
-logger = logging.getLogger(__name__)
 
 
 class BackfillView(JobSource, Protocol):
@@ -81,8 +79,8 @@ class BackfillSteps:
             return None
         try:
             due_ms, next_ms, version = self._next(view, backfill)
-        except Exception:
-            logger.exception("backfill %s: its ticks cannot be computed", backfill.backfill_id)
+        except Exception as error:
+            contain("backfill", f"backfill {backfill.backfill_id}", error)
             self._waits[backfill.backfill_id] = now_ms + POISON_MS
             return None
         if next_ms == backfill.next_ms and not (

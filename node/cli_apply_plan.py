@@ -18,7 +18,18 @@ from node.interface import FieldError, Invalid, JobDraft
 Json = Mapping[str, Any]
 
 SHOWN_ONLY = frozenset(
-    {"job_id", "paused_at", "version", "next_run_at", "created_at", "updated_at", "stats", "effective"}
+    {
+        "job_id",
+        "paused_at",
+        "quarantined_at",
+        "quarantine_reason",
+        "version",
+        "next_run_at",
+        "created_at",
+        "updated_at",
+        "stats",
+        "effective",
+    }
 )
 """Fields of a job that the cluster sets: a file that was made with `-o yaml` has them, and they are passed over."""
 STATES = ("active", "paused")

@@ -14,7 +14,7 @@ from node.cli_complete import complete_jobs
 from node.cli_draft import build_draft, draft_options, parse_json
 from node.cli_job_batch import batch
 from node.cli_job_list import list_jobs
-from node.cli_job_turns import pause, resume, team_option, warn_if_not_effective
+from node.cli_job_turns import pause, release, resume, team_option, warn_if_not_effective
 from node.cli_output import Json, cell, fields, output_option, show
 from node.cli_watch import answer_or_watch, watch_option
 
@@ -138,6 +138,7 @@ job.add_command(batch)
 job.add_command(apply)
 job.add_command(pause)
 job.add_command(resume)
+job.add_command(release)
 job.add_command(backfill_job)
 
 

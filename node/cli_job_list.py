@@ -19,7 +19,7 @@ from node.cli_watch import answer_or_watch, watch_option
 @click.option("--name", help="Only jobs of this name.")
 @click.option("-q", "--search", "q", help="Only jobs with this text in their name.")
 @click.option("-l", "--label", metavar="NAME[=VALUE]", help="Only jobs with this label.")
-@click.option("--state", type=click.Choice(["active", "paused"]), help="Only jobs in this state.")
+@click.option("--state", type=click.Choice(["active", "paused", "quarantined"]), help="Only jobs in this state.")
 @click.option("--target", type=click.Choice(["http", "container", "command", "noop"]), help="Only of this kind.")
 @click.option("--sort", type=click.Choice(["name", "next_run_at"]), help="By what. [default: name]")
 @page_options()

@@ -1,4 +1,4 @@
-"""`horae job pause` and `horae job resume`."""
+"""`horae job pause`, `horae job resume` and `horae job release`."""
 
 from __future__ import annotations
 
@@ -70,6 +70,26 @@ def resume(server: str, output: str | None, team: str | None, job: str, from_: A
         return await client.resume_job(found["job_id"], from_=from_, **_given(options))
 
     _show(call(server, work), output, "resumed")
+
+
+@click.command()
+@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@team_option
+@server_option
+@output_option
+def release(server: str, output: str | None, team: str | None, job: str) -> None:
+    """Release a job from quarantine. Requires the admin role.
+
+    \b
+    Example:
+      horae job release nightly-report
+    """
+
+    async def work(client: Client) -> Json:
+        found = await find_job(client, job, team)
+        return await client.release_job(found["job_id"])
+
+    show(call(server, work), output, lambda job: f"{cell(job['name'])} is {job['state']}")
 
 
 def warn_if_not_effective(changed: Json) -> None:

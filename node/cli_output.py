@@ -30,6 +30,7 @@ STATE_COLORS = {
     "retrying": "yellow",
     "skipped": "yellow",
     "paused": "yellow",
+    "quarantined": "red",
     "cancelled": "yellow",
     "running": "cyan",
     "claimed": "cyan",

@@ -75,6 +75,10 @@ class Fenced(Conflict):
     """The attempt of this fencing token is over, or has not begun: what is said of it does not count."""
 
 
+class Quarantined(Conflict):
+    """The job is quarantined after an internal error. Delete it, or ask an admin to run `horae job release`."""
+
+
 class PreconditionFailed(HoraeError):
     """The object has changed since the version that If-Match names."""
 

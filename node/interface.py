@@ -43,6 +43,7 @@ from node.errors import NotFound as NotFound
 from node.errors import OutcomeUnknown as OutcomeUnknown
 from node.errors import Overloaded as Overloaded
 from node.errors import PreconditionFailed as PreconditionFailed
+from node.errors import Quarantined as Quarantined
 from node.errors import TooLarge as TooLarge
 from node.errors import Unauthorized as Unauthorized
 from node.errors import Unavailable as Unavailable
@@ -67,6 +68,7 @@ from node.listing_interface import ListingScheduler
 from node.listing_interface import TargetKind as TargetKind
 from node.listing_interface import Upcoming as Upcoming
 from node.listing_interface import UpcomingPage as UpcomingPage
+from node.listing_interface import job_state as job_state
 from node.log_values import LogPiece as LogPiece
 from node.log_values import RunLog as RunLog
 from node.read_values import LIST_LIMIT_DEFAULT as LIST_LIMIT_DEFAULT
@@ -242,6 +244,10 @@ class Scheduler(
         idempotency_key: str | None = None,
     ) -> JobChanged:
         """Stop the job's schedule; what was not attempted ends skipped(paused). A paused job stays as it is."""
+        ...
+
+    async def release_quarantine(self, job_id: str) -> JobView:
+        """Return a quarantined job to service. Idempotent. Raises NotFound."""
         ...
 
     async def resume_job(

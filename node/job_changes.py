@@ -18,8 +18,10 @@ from node.interface import (
     Conflict,
     JobChanged,
     JobDraft,
+    JobView,
     NotFound,
     PreconditionFailed,
+    Quarantined,
     ResumeFrom,
     Unavailable,
 )
@@ -27,7 +29,17 @@ from node.passing import GoesOn, goes_on_now, goes_on_where_paused, passed_over
 from node.proposing import Proposing, Sources, expect_ok, other_body, unknown_calendar
 from node.reads import Reads, live_job
 from raftlog.interface import Log
-from statemachine.commands import AnyReply, Command, DeleteJob, FireSkip, JobReply, PauseJob, PutJob, ResumeJob
+from statemachine.commands import (
+    AnyReply,
+    Command,
+    DeleteJob,
+    FireSkip,
+    JobReply,
+    PauseJob,
+    PutJob,
+    ReleaseQuarantine,
+    ResumeJob,
+)
 from statemachine.records import Job, SkipReason
 
 TRIES_MAX = 5
@@ -93,6 +105,11 @@ class JobChanges(Proposing):
 
         return await self._change(job_id, expected_version, command, "The job is resumed")
 
+    async def release_quarantine(self, job_id: str) -> JobView:
+        command = ReleaseQuarantine(now_ms=self._sources.clock.wall_ms(), job_id=job_id)
+        _version_of(job_id, await self.propose(command))
+        return await seen_afterwards("The job is released", self._reads.job_as_last(job_id))
+
     async def delete_job(self, job_id: str, *, expected_version: int | None = None) -> bool:
         command = DeleteJob(now_ms=self._sources.clock.wall_ms(), job_id=job_id, expected_version=expected_version)
         reply = await self.propose(command, lane=self._lane_of_what_makes_room())
@@ -126,8 +143,11 @@ class JobChanges(Proposing):
         """The job as it is; `refused_ms` is where it was refused to go on."""
         index = await self._reads.stand_at()
         with self._reads.open_at(index) as (snapshot, _):
+            job = live_job(snapshot, job_id)
+            if job.quarantine is not None:
+                raise Quarantined
             return Before(
-                job=live_job(snapshot, job_id),
+                job=job,
                 unrecorded_ms=snapshot.first_unrecorded_ms(job_id),
                 settled_ms=None if refused_ms is None else snapshot.settled_until_ms(job_id, refused_ms),
             )

@@ -57,6 +57,8 @@ async def find_jobs(snapshot: Snapshot, where: JobFilter, sort: JobSort | None, 
         return await _by_name(snapshot, where, place, limit)
     if sort == "next_run_at":
         return await _by_tick(snapshot, where, place, limit)
+    if where.state == "quarantined":
+        return await _take(snapshot.quarantined_jobs(place), where, lambda job: job.job_id, limit)
     return await _take(snapshot.jobs_after(where.team, where.name, place), where, lambda job: job.job_id, limit)
 
 

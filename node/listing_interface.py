@@ -10,9 +10,16 @@ from statemachine.history_records import JobStats
 from statemachine.records import Job, Run
 
 JobSort = Literal["name", "next_run_at"]
-JobState = Literal["active", "paused"]
+JobState = Literal["active", "paused", "quarantined"]
 TargetKind = Literal["http", "container", "command", "noop"]
 LABEL_FILTERS_MAX = 8
+
+
+def job_state(job: Job) -> JobState:
+    """Return the state that the API reports. Quarantine takes precedence over a pause."""
+    if job.quarantine is not None:
+        return "quarantined"
+    return "active" if job.paused_ms is None else "paused"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -36,7 +43,7 @@ class JobFilter:
             and self.name in (None, job.name)
             and (self.text is None or self.text.casefold() in job.name.casefold())
             and all(name in job.labels and value in (None, job.labels[name]) for name, value in self.labels)
-            and (self.state is None or (job.paused_ms is None) == (self.state == "active"))
+            and self.state in (None, job_state(job))
             and self.target in (None, job.target.__struct_config__.tag)
         )
 

@@ -16,6 +16,7 @@ import msgspec
 
 from node.clock import SystemClock
 from node.config import read_secret
+from node.isolation import contain
 from node.log_records import set_up_logging
 from node.serve_settings import ServeSettings
 from raftlog.config import MIB, RaftConfig
@@ -23,6 +24,7 @@ from raftlog.interface import Applier
 from raftlog.process import LogSettings, run_log_process
 from raftlog.tls import RaftTlsFiles
 from statemachine.machine import Machine
+from statemachine.recovery import ApplyFailure
 
 COLLECTIONS = (50_000, 20, 100)
 """Thresholds of Python's garbage collector, for both processes: they make many short-lived values and hardly a cycle,
@@ -92,7 +94,14 @@ def main(text: str) -> int:
 
 def _applier(environment: Any) -> Applier:
     # The state machine knows no raftlog: it has the Applier's shape, with values of its own that have the same fields.
-    return cast(Applier, Machine(environment))
+    return cast(Applier, Machine(environment, _log_failure))
+
+
+def _log_failure(failure: ApplyFailure) -> None:
+    subject = f"{failure.operation} at log index {failure.log_index} was rolled back"
+    if failure.job_id is not None:
+        subject += f"; job {failure.job_id} is quarantined"
+    contain("apply", subject, failure.error)
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Histogram, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
+from node.isolation import error_counts
 from node.runlogs import LogFigures
 from raftlog.interface import LogStatus, Role
 from statemachine.counter_records import Counters
@@ -151,6 +152,11 @@ def _counted(counters: Counters) -> Iterable[Metric]:
     dead = counters.dead_by_team
     yield _labelled(CounterMetricFamily, "horae_dead_runs", "Runs whose attempts were used up.", "team", dead)
     yield GaugeMetricFamily("horae_jobs", "Jobs that are defined.", value=counters.jobs)
+    text = "Jobs that were taken out of service after triggering an internal error."
+    yield GaugeMetricFamily("horae_jobs_quarantined", text, value=counters.jobs_quarantined)
+    text = "Unexpected exceptions that were contained. `apply` is cluster-wide; the other components are per node."
+    errors = {**error_counts, "apply": counters.commands_failed}
+    yield _labelled(CounterMetricFamily, "horae_internal_errors", text, "component", errors)
 
 
 def _state(figures: StateFigures) -> Iterable[Metric]:

@@ -17,6 +17,7 @@ from node.interface import (
     Invalid,
     OutcomeUnknown,
     Overloaded,
+    Quarantined,
     TooLarge,
     Unavailable,
 )
@@ -63,9 +64,12 @@ class Proposing:
     async def propose(self, command: Command, *, lane: Lane = Lane.CLIENT) -> AnyReply:
         try:
             data = encode_command(with_caller(command))
-            return decode_reply(await self._log.propose(data, lane=lane, timeout_s=WRITE_TIMEOUT_S))
+            reply = decode_reply(await self._log.propose(data, lane=lane, timeout_s=WRITE_TIMEOUT_S))
         except log_errors.LogError as error:
             raise _translated(error) from error
+        if reply.code == "internal_error":
+            raise HoraeError("The request caused an internal error and was rolled back. See the node's log.")
+        return reply
 
 
 def other_body() -> Conflict:
@@ -83,6 +87,8 @@ def expect_ok(reply: AnyReply) -> None:
         raise Invalid(reply.detail)
     if reply.code == "clock_off":
         raise Unavailable("Nothing was done: the clock of this node is far from the others', which may be starting.")
+    if reply.code == "quarantined":
+        raise Quarantined
     if reply.code != "ok":
         raise HoraeError(f"The cluster refused the change: {reply.code}.")
 

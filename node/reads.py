@@ -25,6 +25,7 @@ from node.interface import (
     RunPage,
     Unavailable,
 )
+from node.isolation import contain
 from node.job_listing import cursor_of, find_jobs, place_of
 from node.misfire import next_open
 from node.plans import closed_days_of
@@ -149,7 +150,12 @@ def live_job(snapshot: Snapshot, job_id: str) -> Job:
 
 
 def _view(snapshot: Snapshot, job: Job) -> JobView:
-    return JobView(job=job, next_run_ms=_next_run_ms(snapshot, job), stats=snapshot.job_stats(job.job_id))
+    try:
+        next_run_ms = _next_run_ms(snapshot, job)
+    except Exception as error:  # One broken job must not fail every list that contains it.
+        contain("schedule", f"job {job.job_id}", error)
+        next_run_ms = None
+    return JobView(job=job, next_run_ms=next_run_ms, stats=snapshot.job_stats(job.job_id))
 
 
 def _next_run_ms(snapshot: Snapshot, job: Job) -> int | None:

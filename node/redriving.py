@@ -9,6 +9,7 @@ from node.afterwards import seen_afterwards
 from node.clock import Clock
 from node.cursors import decode_cursor, encode_cursor, redrivable_of
 from node.interface import Conflict, FieldError, Invalid, NotFound, Redriven, Run
+from node.proposing import expect_ok
 from node.reads import Reads
 from statemachine.commands import AnyReply, Redrive
 
@@ -37,6 +38,7 @@ class Redriving:
             raise Conflict(f"Run {run_id} cannot be redriven now: too many runs of its job wait already.")
         if reply.code == "illegal_state":
             raise Conflict(f"Run {run_id} is {reply.detail}; only dead runs are redriven.")
+        expect_ok(reply)
         return (await seen_afterwards("The run is redriven", self._reads.run(run_id)))[0]
 
     async def many(self, *, team: str | None, job_id: str | None, cursor: str | None = None) -> Redriven:

@@ -11,8 +11,10 @@ from node.backfill_steps import BackfillSteps
 from node.clock import Clock
 from node.config import NodeConfig
 from node.delivery import DeliveryLoop, Sender
+from node.divergence import check_replica
 from node.duty_loop import DutyLoop
 from node.freshness import QuorumProbe
+from node.isolation import supervise
 from node.look_ahead import LookAhead
 from node.loop_lag import LoopLag
 from node.metrics import Metrics
@@ -47,6 +49,7 @@ from statemachine.commands import (
 from statemachine.limits import INT_MAX
 from statemachine.records import Job, Session
 
+REPLICA_CHECK_EVERY_S = 0.5
 PRUNE_EVERY_S = 600.0
 UPLOAD_REST_S = 0.5
 """What logs that wait for the log store get of a leaving node's time; they are not lost, but wait for its return."""
@@ -155,17 +158,18 @@ class Runtime:
             loops = [
                 group.create_task(loop)
                 for loop in (
+                    self._watch_replica(),
                     self.worker.run(),
                     self.worker.reconciliation.run(),
                     self._ticks.run(),
                     self._duties.run(),
-                    self._delivery.run(),
-                    self._retention.run(),
+                    supervise("notification", self._delivery.run),
+                    supervise("retention", self._retention.run),
                     self.probe.run(),
                     self.loop_lag.run(),
-                    self.reaper.run(),
+                    supervise("reaper", self.reaper.run),
                     self._prune_forever(),
-                    self._logs.upload(),
+                    supervise("run_logs", self._logs.upload),
                 )
             ]
             await self._stopping.wait()
@@ -275,10 +279,16 @@ class Runtime:
                 *(session.node, session.tzdata, self._tzdata),
             )
 
+    async def _watch_replica(self) -> None:
+        while True:
+            with self._source.view() as view:
+                check_replica(view, self._config.node)
+            await asyncio.sleep(REPLICA_CHECK_EVERY_S)
+
     async def _prune_forever(self) -> None:
         await self._logs.start()
         while True:
-            await self._prune()
+            await supervise("run_logs", self._prune)
             await asyncio.sleep(PRUNE_EVERY_S)
 
     async def _prune(self) -> None:

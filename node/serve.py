@@ -33,6 +33,7 @@ from httpapi.server import BACKLOG, serving
 from node.clock import SystemClock
 from node.composition import Node, Surroundings, compose
 from node.config import read_secret, split_address
+from node.divergence import ReplicaDiverged
 from node.listening import open_probes
 from node.log_folder import LogFolder
 from node.log_process import COLLECTIONS, command_line
@@ -159,6 +160,10 @@ async def _work(node: Node, log: LogClient, told_to_stop: asyncio.Event, supervi
         if work.cancelled():
             raise NodeBroken("an error that nobody caught; see above")
         work.result()
+    except ExceptionGroup as group:
+        if (diverged := group.subgroup(ReplicaDiverged)) is not None:
+            raise NodeBroken(str(diverged.exceptions[0])) from None
+        raise
     finally:
         leaving.cancel()
         work.cancel()

@@ -32,6 +32,7 @@ from node.interface import (
     JobChanged,
     JobCreated,
     JobDraft,
+    JobView,
     LogElsewhere,
     LogPiece,
     NodeView,
@@ -155,6 +156,9 @@ class Service(Reads, ServiceParts):
         return await self._writes.pause_job(
             job_id, reason=reason, expected_version=expected_version, idempotency_key=idempotency_key
         )
+
+    async def release_quarantine(self, job_id: str) -> JobView:
+        return await self._writes.release_quarantine(job_id)
 
     async def resume_job(
         self,

@@ -111,6 +111,7 @@ class SessionCalls:
     async def _renew(self, action: Renew, tell: Tell) -> None:
         with self._source.view() as view:
             applied_index = view.applied_index
+            commands_failed = view.commands_failed_at(applied_index) or 0
         command = RenewSession(
             now_ms=self._clock.wall_ms(),
             node=self._config.node,
@@ -119,6 +120,7 @@ class SessionCalls:
             draining=action.draining,
             applied_index=applied_index,
             running=self._running(),
+            commands_failed=commands_failed,
             down=self._down_now(),
         )
         try:

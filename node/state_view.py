@@ -108,6 +108,9 @@ class SnapshotView:
     def sessions(self) -> Sequence[Session]:
         return self.snapshot.sessions()
 
+    def commands_failed_at(self, index: int) -> int | None:
+        return self.snapshot.commands_failed_at(index)
+
     def clock_ms(self) -> int | None:
         return self.snapshot.clock_ms()
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
+from node.isolation import contain
 from statemachine.history_commands import PruneItem
 from statemachine.limits import DAY_S, PRUNED_RUNS_MAX
 from statemachine.records import Job, Team
@@ -52,7 +53,7 @@ class Sweep:
         room, cost = PRUNED_RUNS_MAX, 0
         while not self.is_over and room > 0 and cost < STEP_COST_MAX:
             for job in self._next_jobs(view):
-                found = view.forgettable(job, self._keep_of(view, job, now_ms), now_ms, room)
+                found = self._prunable(view, job, now_ms, room)
                 cost += JOB_COST + found.looked_at
                 if found.item is not None:
                     items.append(found.item)
@@ -63,6 +64,13 @@ class Sweep:
                 if cost >= STEP_COST_MAX:
                     break
         return items
+
+    def _prunable(self, view: RetentionView, job: Job, now_ms: int, room: int) -> Forgettable:
+        try:
+            return view.forgettable(job, self._keep_of(view, job, now_ms), now_ms, room)
+        except Exception as error:
+            contain("retention", f"job {job.job_id}", error)
+            return Forgettable(None, 0)
 
     def _next_jobs(self, view: RetentionView) -> Sequence[Job]:
         read = view.deleted_jobs if self._among_deleted else view.live_jobs

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
 from node.config import COVER_MS
+from node.isolation import contain
 from node.look_ahead import DueCount, LookAhead
 from node.misfire import Account, Closed, Ticks, account_ticks
 from node.plans import JobSource, Plan, PlanCache
@@ -258,8 +259,8 @@ class Ticker:
                 self._pending[tick.job_id, tick.due_ms] = now_ms + SETTLE_MS
                 return None
             account = _account(plan, tick.due_ms, self._past_ms, horizon_ms + COVER_MS, memo)
-        except Exception:
-            logger.exception("job %s: its schedule cannot be computed", tick.job_id)
+        except Exception as error:
+            contain("schedule", f"job {tick.job_id}", error)
             self._pending[tick.job_id, tick.due_ms] = now_ms + POISON_MS
             return None
         if any(run.catch_up for run in account.runs):

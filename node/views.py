@@ -71,6 +71,10 @@ class StateView(
         """The node's last session, live or not."""
         ...
 
+    def commands_failed_at(self, index: int) -> int | None:
+        """Return the number of commands rolled back up to a log index, or None if it is no longer known."""
+        ...
+
     def owned_buckets(self, node: str) -> Mapping[int, int]:
         """The buckets of a node, and their epochs."""
         ...

@@ -50,7 +50,7 @@ def _maybe_pause(work: Work, job: Job, failures_max: int, stats: JobStats) -> Jo
 def _is_completed(work: Work, job: Job) -> bool:
     """Whether the job has no tick to come, no backfill under way and no run that is not over, as far as its newest
     runs say. Never while it is paused: a resume may take up last ticks that the pause withdrew."""
-    if job.paused_ms is not None:
+    if job.paused_ms is not None or job.quarantine is not None:
         return False
     if next_tick(work.transaction, work.tables, job) is not None or _is_backfilled(work, job):
         return False

@@ -90,7 +90,7 @@ def _subject(work: Work, command: c.Command) -> _Subject:
     match command:
         case c.PutJob():
             return _job(work, command.job.job_id, name=command.job.name, team=command.job.team)
-        case c.DeleteJob() | c.PauseJob() | c.ResumeJob() | c.RunNow():
+        case c.DeleteJob() | c.PauseJob() | c.ResumeJob() | c.ReleaseQuarantine() | c.RunNow():
             return _job(work, command.job_id)
         case c.StartBackfill():
             return _job(work, command.job_id)._replace(about=command.backfill_id)

@@ -21,6 +21,7 @@ from statemachine.lifecycle import create
 from statemachine.limits import BACKFILL_OUTSTANDING_MAX, BACKFILLS_ACTIVE_MAX
 from statemachine.overlap import judge
 from statemachine.policy_records import Backfill, BackfillState
+from statemachine.quarantine import QUARANTINED
 from statemachine.records import Job, Run, RunKind, RunState
 from statemachine.repeat_records import IdempotencyEntry
 from statemachine.stopping import CANCELLED, stop
@@ -55,6 +56,7 @@ def step_backfill(work: Work, command: StepBackfill) -> BackfillReply:
     backfill = _backfill(work, command.backfill_id)
     if backfill is None or backfill.state != "running" or backfill.next_ms != command.expected_ms:
         return BackfillReply(code="not_due")
+    work.subject = backfill.job_id
     owner = work.owner(backfill.job_id)
     if (owner.node, owner.epoch) != (command.node, command.epoch):
         return BackfillReply(code="stale_epoch")
@@ -62,6 +64,8 @@ def step_backfill(work: Work, command: StepBackfill) -> BackfillReply:
     if job is None:
         _end(work, backfill, "cancelled", "the job was deleted")
         return BackfillReply()
+    if job.quarantine is not None:
+        return BackfillReply(code=QUARANTINED)
     if job.version != command.job_version:
         return BackfillReply(code="stale_version")
     if not _is_wellformed(backfill, command):
@@ -86,6 +90,7 @@ def cancel_backfill(work: Work, command: CancelBackfill) -> BackfillReply:
     if backfill.state == "completed":
         return BackfillReply(code="illegal_state", detail=backfill.state)
     if backfill.state == "running":
+        work.subject = backfill.job_id
         _end(work, backfill, "cancelled", command.reason)
         for run_id in outstanding(work, backfill.backfill_id, BACKFILL_OUTSTANDING_MAX):
             run = work.run(run_id)

@@ -51,7 +51,7 @@ def decoder_of(kind: Any) -> Callable[[bytes], Any]:
             raise Undecodable(f"format version {data[:1].hex() or 'missing'}, not {FORMAT_VERSION}")
         try:
             return decode(data[1:])
-        except msgspec.DecodeError as error:
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise Undecodable(str(error)) from error
 
     return decode_checked

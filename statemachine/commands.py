@@ -41,6 +41,7 @@ from statemachine.definition_commands import DeleteJob as DeleteJob
 from statemachine.definition_commands import FireSkip as FireSkip
 from statemachine.definition_commands import PauseJob as PauseJob
 from statemachine.definition_commands import PutJob as PutJob
+from statemachine.definition_commands import ReleaseQuarantine as ReleaseQuarantine
 from statemachine.definition_commands import ResumeJob as ResumeJob
 from statemachine.events import BucketsMoved as BucketsMoved
 from statemachine.events import DueChanged as DueChanged
@@ -181,6 +182,8 @@ class RenewSession(Command, frozen=True, kw_only=True, tag="renew_session"):
     """Where the node's own state stood when it sent this: shown to people, decides nothing."""
     running: Count = 0
     """Attempts under way on the node then: likewise."""
+    commands_failed: Count = 0
+    """The node's `Counters.commands_failed` at `applied_index`. Other nodes compare it with their own."""
     down: Down = ()
 
 
@@ -222,6 +225,7 @@ AnyCommand = (
     | DeleteJob
     | PauseJob
     | ResumeJob
+    | ReleaseQuarantine
     | PutCalendar
     | DeleteCalendar
     | StartBackfill
@@ -323,6 +327,8 @@ AnyReply = (
 REFUSALS = {
     "malformed": "the command's bytes do not decode, or break a named limit",
     "unknown_job": "no such job, or it is deleted",
+    "internal_error": "the command raised an unexpected exception and was rolled back",
+    "quarantined": "the job is quarantined",
     "unknown_run": "no such run",
     "unknown_notification": "nothing is owed at this place: its delivery was reported before",
     "unknown_session": "no such session, or it has ended",

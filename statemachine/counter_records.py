@@ -18,6 +18,9 @@ class Counters(Record, frozen=True, kw_only=True):
     runs_cancelled: int = 0
     attempts_retried: int = 0
     jobs: int = 0
+    jobs_quarantined: int = 0
+    commands_failed: int = 0
+    """Unexpected exceptions that were rolled back (recovery.py)."""
     ticks_skipped: dict[str, int] = msgspec.field(default_factory=dict)
     """By SkipReason; a skipped range counts each of its ticks."""
     dead_by_team: dict[str, int] = msgspec.field(default_factory=dict)

@@ -175,6 +175,7 @@ _CHECKS: tuple[tuple[str, Callable[[Job], bool]], ...] = (
     ("notify", lambda job: is_notify(job.notify)),
     ("pause_on_failure", lambda job: job.pause_on_failure is None or 1 <= job.pause_on_failure <= INT_MAX),
     ("keep_runs", lambda job: is_keep(job.keep_runs, job.keep_days)),
+    ("quarantine", lambda job: job.quarantine is None),
     ("deleted_ms", lambda job: job.deleted_ms is None),
     ("max_runs", lambda job: job.max_runs is None or 1 <= job.max_runs <= INT_MAX),
     ("misfire_window_s", lambda job: job.misfire_window_s is None or 0 <= job.misfire_window_s <= DURATION_S_MAX),

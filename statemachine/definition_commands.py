@@ -71,3 +71,9 @@ class ResumeJob(Command, frozen=True, kw_only=True, tag="resume_job"):
     skip: FireSkip | None = None
     idempotency_key: IdempotencyKey | None = None
     body_digest: Digest = b""
+
+
+class ReleaseQuarantine(Command, frozen=True, kw_only=True, tag="release_quarantine"):
+    """Return a quarantined job to service. Any other job is left unchanged."""
+
+    job_id: JobId

@@ -7,6 +7,7 @@ or for a bucket that is no longer its own gets a verdict and changes nothing.
 from __future__ import annotations
 
 from itertools import islice, pairwise
+from operator import attrgetter
 
 from statemachine.aftermath import maybe_remove
 from statemachine.commands import FIRE_RUNS_MAX, Fire, FireItem, FireReply, FireRun
@@ -14,6 +15,7 @@ from statemachine.keys import bucket_of, due_key, pack_row, run_id_of, tick_row_
 from statemachine.lifecycle import change, create, reason_word
 from statemachine.limits import CATCH_UP_PARKED_MAX, FIRE_AHEAD_MAX_MS, FIRE_SKIPS_MAX, JOB_ID_LENGTH_MAX, TIME_MS_MAX
 from statemachine.overlap import parked_ids
+from statemachine.quarantine import QUARANTINED
 from statemachine.records import Job, RunState, SkipReason
 from statemachine.run_limits import within_limit
 from statemachine.skips import is_skip, record_skip
@@ -25,13 +27,17 @@ from statemachine.work import Work
 
 def fire(work: Work, command: Fire) -> FireReply:
     """Apply a Fire: one verdict an item."""
-    return FireReply(codes=tuple([_fire_item(work, command, item) for item in command.items]))
+    items = work.each(command.items, attrgetter("job_id"))
+    return FireReply(codes=tuple([_fire_item(work, command, item) for item in items]))
 
 
 def _fire_item(work: Work, command: Fire, item: FireItem) -> str:
     if not _is_wellformed(item):
         return "malformed"
     bucket = bucket_of(item.job_id)
+    if work.is_quarantined(item.job_id):
+        work.transaction.delete(due_key(item.expected_ms, bucket, item.job_id), db=work.tables.due)
+        return QUARANTINED
     owner = work.bucket(bucket)
     if owner.epoch != item.epoch or owner.node != command.node:
         return "stale_epoch"

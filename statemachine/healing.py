@@ -19,7 +19,7 @@ from statemachine.lifecycle import hold, is_held, occupy
 from statemachine.overlap import promote_freed
 from statemachine.records import BucketOwner, Job, Run, Session
 from statemachine.release import begin
-from statemachine.resting import Fault, Sight, fault_at
+from statemachine.resting import Fault, Sight, fault_at, subject_of
 from statemachine.sessions import reap
 from statemachine.standing import RUN_ID_AT, rows_of
 from statemachine.ticks import next_tick, stand_at, tell_owner
@@ -35,7 +35,10 @@ def _heal(work: Work, item: HealItem) -> str:
     clock_ms = work.clock_ms
     if clock_ms is None:
         return HEALTHY
-    fault = fault_at(_sight_of(work, clock_ms), item.place, item.key)
+    sight = _sight_of(work, clock_ms)
+    is_job_row = item.place != "ended_sessions" and sight.has(item.place, item.key)
+    work.subject = subject_of(item.place, item.key) if is_job_row else None
+    fault = fault_at(sight, item.place, item.key)
     if fault is None or not _HEALERS[fault](work, item):
         return HEALTHY
     work.count_healed(fault.value)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from statemachine.codec import decode_bucket, decode_job, decode_run, decode_session, decoder_of
+from statemachine.faults import is_local_fault
 from statemachine.healing_commands import Place
 from statemachine.keys import U16, U64
 from statemachine.records import FINAL_STATES, BucketOwner, Job, Record, Run, RunKind, RunState, Session
@@ -102,4 +103,9 @@ class HealingQueries:
 def _is_resting(sight: Sight, place: Place, key: bytes, value: bytes) -> bool:
     if place == "runs" and _decode_head(value).state in FINAL_STATES:
         return False
-    return fault_at(sight, place, key) is not None
+    try:
+        return fault_at(sight, place, key) is not None
+    except Exception as error:
+        if is_local_fault(error):
+            raise
+        return True  # Heal repeats the check during apply, where the same exception quarantines the job.

@@ -45,6 +45,14 @@ class JobQueries(TeamQueries):
         for job_id in job_ids:
             yield decode_job(self._job_bytes(job_id))
 
+    def quarantined_jobs(self, after_id: str | None = None) -> Iterator[Job]:
+        """Yield the live quarantined jobs in order of id, starting after `after_id`."""
+        start = (after_id or "")[:JOB_ID_LENGTH_MAX].encode() + SEPARATOR
+        for key, _ in self._under(self._tables.quarantine, b"", start):
+            value = self._transaction.get(key, db=self._tables.jobs)
+            if value is not None:
+                yield decode_job(value)
+
     def named_jobs(self, team: str | None = None) -> Iterator[NamedJob]:
         """Ids and names of all live jobs, or a team's, in order of id."""
         if team is not None and len(team) > TEAM_LENGTH_MAX:

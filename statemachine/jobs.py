@@ -12,6 +12,7 @@ from statemachine.definitions import archive, remember_job, repeated
 from statemachine.endings import maybe_note_spent
 from statemachine.keys import pack_row, pair_key, team_prefix
 from statemachine.overlap import mark_active_runs
+from statemachine.quarantine import clear_quarantine
 from statemachine.records import Job
 from statemachine.run_limits import forget_runs_made
 from statemachine.skips import is_settled, is_whole_skip, record_skip
@@ -52,7 +53,10 @@ def delete_job(work: Work, command: DeleteJob) -> JobReply:
 
 def remove_job(work: Work, job: Job) -> None:
     """What deleting a live job is, whoever wished it."""
-    leave_tick(work, job)
+    if job.quarantine is None:
+        leave_tick(work, job)
+    else:
+        job = clear_quarantine(work, job)
     forget_runs_made(work, job)
     _unlist(work, job)
     work.drop_job(job.job_id)

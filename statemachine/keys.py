@@ -199,3 +199,8 @@ def secret_key(team: str, name: str) -> bytes:
 
 def team_prefix(team: str) -> bytes:
     return team.encode() + SEPARATOR
+
+
+def job_id_of(subject: str) -> str:
+    """Return the job id in a run id. A job id is returned unchanged: it never contains a hyphen."""
+    return subject.split("-", 2)[1] if "-" in subject else subject

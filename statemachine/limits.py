@@ -158,6 +158,14 @@ HEAL_HELD_AFTER_MS = 24 * 3600 * 1000
 behind attempts that last."""
 HANDOUT_MAX = 2048
 """Runs that one apply hands out or finds superseded; the next apply goes on. Keeps an apply within some 30 ms."""
+RECOVERY_ITEMS_MAX = 8_000
+"""Jobs and runs that failed steps may process in one log entry before retries stop."""
+RECOVERY_STEP_ITEMS = 20
+"""Fixed cost of a rollback and a quarantine, in items."""
+RECOVERY_SETTLED_MAX = 64
+"""Results settled per step during recovery, so that a rollback discards little work."""
+FAILED_ENTRIES_KEPT_MAX = 10_000
+"""Failed log entries remembered for comparing replicas."""
 SETTLED_MAX = 2048
 """Ends of runs that one renewal settles: some 30 ms. Three nodes renew twice a second."""
 PRUNED_RUNS_MAX = 512

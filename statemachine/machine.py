@@ -1,13 +1,14 @@
 """The state machine: applies proposals, one after another, inside the log's write transaction.
 
 The rules of the package: nothing here reads a clock, a random number or the environment, and nothing raises on what a
-proposal contains; a bad command is a value in its reply. A broken invariant of the state raises AssertionError, which
-ends the process before anything of the tick is committed.
+proposal contains; a bad command is a value in its reply. An unexpected exception is rolled back and quarantines the
+job that triggered it (recovery.py). Only a local fault propagates; it stops the node before anything is committed.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 from statemachine import commands as c
@@ -26,9 +27,12 @@ from statemachine.handout import hand_out
 from statemachine.healing import heal
 from statemachine.jobs import delete_job, put_job
 from statemachine.keys import U64
+from statemachine.limits import JOB_ID_LENGTH_MAX
 from statemachine.outbox import report_notification
 from statemachine.overlap import promote_freed
 from statemachine.pausing import pause_job, resume_job
+from statemachine.quarantine import QUARANTINED, release_quarantine
+from statemachine.recovery import ApplyFailure, Entry, Recovery, StepFailed
 from statemachine.redrive import redrive
 from statemachine.release import release, run_now
 from statemachine.retention import prune_runs
@@ -38,11 +42,25 @@ from statemachine.tables import APPLIED_KEY, Tables, create_state, read_applied_
 from statemachine.team_secrets import delete_secret, put_secret
 from statemachine.teams import delete_team, put_team
 from statemachine.tokens import create_token, revoke_token
-from statemachine.work import NO_TIME, Event, Work
+from statemachine.work import NO_TIME, Event, Step, Work
+
+# Not the decoder's message: it may differ between library versions, and replies are part of the state.
+_MALFORMED = encode_reply(c.PlainReply(code="malformed", detail=c.REFUSALS["malformed"]))
+_REJECTED_IN_QUARANTINE = frozenset({c.PutJob, c.PauseJob, c.ResumeJob, c.RunNow, c.StartBackfill, c.Redrive})
 
 
 def _handle(work: Work, command: c.Command) -> c.Reply:
+    work.subject = subject = _subject_of(command)
+    if type(command) in _REJECTED_IN_QUARANTINE and subject is not None and work.is_quarantined(subject):
+        return c.PlainReply(code=QUARANTINED)
     return _HANDLERS[type(command)](work, command)
+
+
+def _subject_of(command: c.Command) -> str | None:
+    """Return the run id or job id that a command acts on. A create has none: its rollback leaves no job behind."""
+    if isinstance(command, c.PutJob):
+        return command.job.job_id[:JOB_ID_LENGTH_MAX] if command.expected_version else None
+    return getattr(command, "run_id", None) or getattr(command, "job_id", None)
 
 
 _HANDLERS: dict[type, Callable[[Work, Any], c.Reply]] = {
@@ -50,6 +68,7 @@ _HANDLERS: dict[type, Callable[[Work, Any], c.Reply]] = {
     c.DeleteJob: delete_job,
     c.PauseJob: pause_job,
     c.ResumeJob: resume_job,
+    c.ReleaseQuarantine: release_quarantine,
     c.PutCalendar: put_calendar,
     c.DeleteCalendar: delete_calendar,
     c.StartBackfill: start_backfill,
@@ -96,8 +115,11 @@ class Applied(NamedTuple):
 class Machine:
     """The Applier of raftlog (by shape). Holds the handles of the tables and nothing else: all state is in LMDB."""
 
-    def __init__(self, environment: Any) -> None:
-        """Open or create the tables; must not be called inside a write transaction of the environment."""
+    def __init__(self, environment: Any, on_failure: Callable[[ApplyFailure], None] = lambda _: None) -> None:
+        """Open or create the tables; must not be called inside a write transaction of the environment.
+
+        `on_failure` receives each exception that was rolled back. Raises ValueError for an unknown state format."""
+        self._on_failure = on_failure
         self._environment = environment
         self._state = create_state(environment)
 
@@ -121,9 +143,29 @@ class Machine:
         """Apply the entry at `index`, the one after the last. None is an entry without commands."""
         tables = self.tables(transaction)
         assert index == read_applied_index(transaction, tables) + 1, "entries are applied in order, each once"
-        applied = Applied(()) if proposal is None else _apply_once(transaction, tables, proposal)
+        applied = Applied(()) if proposal is None else self._apply_once(transaction, tables, index, proposal)
         transaction.put(APPLIED_KEY, U64.pack(index), db=tables.meta)
         return applied
+
+    def _apply_once(self, transaction: Any, tables: Tables, index: int, proposal: Proposal) -> Applied:
+        code = refusal_of(transaction, tables, proposal)
+        if code is not None:
+            return Applied([encode_reply(c.PlainReply(code=code))] * len(proposal.commands))
+        kept = kept_result(transaction, tables, proposal)
+        if kept is not None:
+            return Applied(kept)
+        commands = [_decode(data) for data in proposal.commands]
+        entry = Entry(self._environment, transaction, tables, index=index, proposer=proposal.node)
+        try:
+            replies = entry.run(partial(_apply_commands, commands=commands))
+        except StepFailed as failed:
+            recovery = Recovery(entry)
+            replies = _recover(recovery, commands)
+            recovery.finish(failed)
+            for failure in recovery.failures:
+                self._on_failure(failure)
+        keep_result(transaction, tables, proposal, replies)
+        return Applied(replies, entry.events)
 
     # Copies of the whole state, from one node to another.
 
@@ -148,30 +190,54 @@ class Machine:
         return clear_tables(transaction, self._state.beside(transaction))
 
 
-def _apply_once(transaction: Any, tables: Tables, proposal: Proposal) -> Applied:
-    code = refusal_of(transaction, tables, proposal)
-    if code is not None:
-        return Applied([encode_reply(c.PlainReply(code=code))] * len(proposal.commands))
-    kept = kept_result(transaction, tables, proposal)
-    if kept is not None:
-        return Applied(kept)
-    work = Work(transaction, tables, proposal.node)
-    replies = [encode_reply(_execute(work, data)) for data in proposal.commands]
-    if work.now_ms != NO_TIME:
-        hand_out(work)
-        promote_freed(work)
-    work.flush()
-    keep_result(transaction, tables, proposal, replies)
-    return Applied(replies, work.events)
+def _apply_commands(work: Work, commands: Sequence[c.Command | None]) -> list[bytes]:
+    replies = [_MALFORMED if command is None else _execute(work, command) for command in commands]
+    _dispatch(work)
+    return replies
 
 
-def _execute(work: Work, data: bytes) -> c.Reply:
+def _recover(recovery: Recovery, commands: Sequence[c.Command | None]) -> list[bytes]:
+    """Do what `_apply_commands` does, with each part in its own transaction."""
+    replies = [_MALFORMED if command is None else _recover_command(recovery, command) for command in commands]
+    for step in recovery.deferred:
+        recovery.run("maintenance", partial(_maintain, step=step))
+    recovery.run("dispatch", _dispatch)
+    return replies
+
+
+def _recover_command(recovery: Recovery, command: c.Command) -> bytes:
+    recovery.proposer_ms = command.now_ms
+    inner = _decode(command.command) if isinstance(command, c.Audited) else None
+    reply = recovery.run(str((inner or command).__struct_config__.tag), partial(_execute, command=command))
+    if reply is not None:
+        return reply
+    failed = c.PlainReply(code="internal_error")
+    if isinstance(command, c.Audited):
+        recovery.run("audit", partial(audited, command=command, handle=lambda *_: failed))
+    return encode_reply(failed)
+
+
+def _decode(data: bytes) -> c.Command | None:
     try:
-        command = decode_command(data)
+        return decode_command(data)
     except Undecodable:
-        # Not the library's text: it may differ between versions, and replies are part of the state.
-        return c.PlainReply(code="malformed", detail=c.REFUSALS["malformed"])
+        return None
+
+
+def _execute(work: Work, command: c.Command) -> bytes:
     work.hear(command.now_ms)
     reply = _handle(work, command)
     promote_freed(work)
-    return reply
+    work.subject = None
+    return encode_reply(reply)
+
+
+def _maintain(work: Work, step: Step) -> None:
+    step(work)
+    promote_freed(work)
+
+
+def _dispatch(work: Work) -> None:
+    if work.now_ms != NO_TIME:
+        hand_out(work)
+        promote_freed(work)

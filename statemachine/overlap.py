@@ -17,6 +17,7 @@ from statemachine.deadlines import is_late_to_begin
 from statemachine.keys import U64, parked_prefix, row_prefix, row_run_id
 from statemachine.lifecycle import CATCHING_UP, activate, change, skip
 from statemachine.limits import OVERLAP_SCAN_MAX, PARKED_MAX
+from statemachine.quarantine import abort_run
 from statemachine.records import FINAL_STATES, Job, OverlapPolicy, Run, RunState, SkipReason
 from statemachine.stopping import stop
 from statemachine.supersede import is_superseded, supersede
@@ -58,9 +59,23 @@ def judge(work: Work, run: Run) -> None:
 
 def promote_freed(work: Work) -> None:
     """Let go what is not held back any more, of every job of which something ended since the last time."""
-    for job_id in sorted(work.freed):
-        _promote(work, job_id)
+    if not work.freed:
+        return
+    for job_id in work.each(sorted(work.freed)):
+        if work.is_quarantined(job_id):
+            abort_parked(work, job_id)
+        else:
+            _promote(work, job_id)
     work.freed.clear()
+
+
+def abort_parked(work: Work, job_id: str) -> None:
+    """Abort the parked runs of a quarantined job."""
+    prefix = parked_prefix(job_id)
+    for key, _ in list(_under(work, work.tables.parked, prefix)):
+        work.items += 1
+        work.transaction.delete(key, db=work.tables.parked)
+        abort_run(work, key[len(prefix) + U64.size :].decode())
 
 
 def mark_active_runs(work: Work, job: Job, *, due_only: bool = False) -> None:

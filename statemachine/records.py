@@ -14,7 +14,7 @@ import msgspec
 from statemachine.notify import Notify as Notify
 from statemachine.notify import NotifyEvent as NotifyEvent
 
-FORMAT_VERSION = 1
+FORMAT_VERSION = 2
 BUCKETS = 1024
 
 OverlapPolicy = Literal["allow", "skip", "queue_one", "queue_all", "replace"]
@@ -131,6 +131,13 @@ class RunKind(StrEnum):
     BACKFILL = "backfill"
 
 
+class Quarantine(Record, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """When and why a job was taken out of service (quarantine.py)."""
+
+    since_ms: int
+    reason: str
+
+
 class Job(Record, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A job's definition: written when somebody changes it, never by a tick."""
 
@@ -172,6 +179,7 @@ class Job(Record, frozen=True, kw_only=True, forbid_unknown_fields=True):
     paused_ms: int | None = None
     """Since when it is paused: it stands at no tick. Other changes of the definition leave that as it is."""
     pause_reason: str | None = None
+    quarantine: Quarantine | None = None
     max_runs: int | None = None
     """How many of its ticks may become runs."""
     misfire_window_s: float | None = None
@@ -333,6 +341,8 @@ class Session(Record, frozen=True, kw_only=True):
     """Gets no further claims and no buckets (it is leaving)."""
     applied_index: int = 0
     """Where the node's own state stood at that renewal."""
+    commands_failed: int = 0
+    """The node's own `Counters.commands_failed` at `applied_index`."""
     running: int = 0
     """Attempts that were under way on the node at that renewal."""
     suspect: bool = False

@@ -17,6 +17,7 @@ from statemachine.keys import (
     archive_key,
     bucket_of,
     due_key,
+    job_id_of,
     parked_prefix,
     run_id_of,
     session_prefix,
@@ -84,6 +85,8 @@ class Sight:
 def fault_at(sight: Sight, place: str, key: bytes) -> Fault | None:
     """What is wrong with what stands in this row; None: nothing, or there is no such row."""
     if not sight.has(place, key):
+        return None
+    if place != "ended_sessions" and sight.has("quarantine", job_id_of(subject_of(place, key)).encode()):
         return None
     if place in RUN_ID_AT:
         return _fault_of_row(sight, place, key)

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from heapq import merge
 from itertools import chain, islice
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from statemachine.codec import decode_backfill, decode_job, decode_run
@@ -64,6 +65,8 @@ def forgettable(
     transaction: Any, tables: Tables, job: Job, keep: Keep, now_ms: int, runs_max: int = PRUNED_RUNS_MAX
 ) -> Forgettable:
     """What of a job may go now, up to so many runs; `now_ms` is the cluster's clock."""
+    if transaction.get(job.job_id.encode(), db=tables.quarantine) is not None:
+        return Forgettable(None, 0)  # keep the history for diagnosis
     needed_ms, latest_ms = _needed_from_ms(transaction, tables, job), now_ms - PRUNE_AFTER_MS
     found: dict[str, None] = {}
     looked_at = 0
@@ -222,7 +225,8 @@ def prune_runs(work: Work, command: PruneRuns) -> PlainReply:
     """Remove what may go of what the command names; the rest stays without a word."""
     if sum(len(item.run_ids) for item in command.items) > PRUNED_RUNS_MAX:
         return PlainReply(code="malformed", detail="too many runs")
-    pruned = [run for item in command.items for run in _prune(work, item)]
+    items = work.each(command.items, attrgetter("job_id"))
+    pruned = [run for item in items if not work.is_quarantined(item.job_id) for run in _prune(work, item)]
     if pruned:
         work.count("runs_pruned", len(pruned))
         work.emit(EVERY_NODE, RunsPruned(runs=tuple((run.run_id, run.attempt) for run in pruned), by=work.proposer))

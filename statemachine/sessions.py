@@ -6,6 +6,7 @@ until a slice of ExpireSession finds no claim left: whoever leads finds the unfi
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import islice
 
 import msgspec
@@ -26,6 +27,8 @@ from statemachine.commands import (
 )
 from statemachine.keys import session_prefix
 from statemachine.lateness import note_late
+from statemachine.limits import RECOVERY_SETTLED_MAX, SETTLED_MAX
+from statemachine.quarantine import abort_run
 from statemachine.records import Session
 from statemachine.settling import settle
 from statemachine.work import EVERY_NODE, Seat, Work
@@ -60,17 +63,27 @@ def renew_session(work: Work, command: RenewSession) -> Reply:
         alone=0 if has_company else seat.session.alone + command.renewal - seat.session.renewal,
         draining=command.draining,
         applied_index=command.applied_index,
+        commands_failed=command.commands_failed,
         running=command.running,
         down=command.down,
         suspect=False,
     )
     seat.wall_ms = command.now_ms
     work.reread_clocks()
-    settle(work)
-    age(work)
-    note_late(work)
+    _run_maintenance(work)
     _announce(work, command, command.renewal)
     return SessionReply()
+
+
+def _run_maintenance(work: Work) -> None:
+    """Do the periodic work that renewals drive. A bug in it must not fail the renewal and expire the session."""
+    if work.deferred is None:
+        settle(work, SETTLED_MAX)
+        age(work)
+        note_late(work)
+    else:
+        slices = [partial(settle, limit=RECOVERY_SETTLED_MAX)] * (SETTLED_MAX // RECOVERY_SETTLED_MAX)
+        work.deferred += [*slices, age, note_late]
 
 
 def suspect_session(work: Work, command: SuspectSession) -> Reply:
@@ -114,7 +127,11 @@ def reap(work: Work, node: str, incarnation: int) -> bool:
     if work.transaction.get(prefix, db=work.tables.ended_sessions) is None:
         return False
     run_ids = _claimed_run_ids(work, prefix)
-    for run_id in run_ids[:REAP_SLICE_MAX]:
+    for run_id in work.each(run_ids[:REAP_SLICE_MAX]):
+        if work.is_quarantined(run_id):
+            work.transaction.delete(prefix + run_id.encode(), db=work.tables.claims)
+            abort_run(work, run_id)
+            continue
         run = work.run(run_id)
         assert run is not None, "a claim must have its run"
         lose(work, run)

@@ -7,16 +7,18 @@ so a job's row is written once for all its runs of a second or two, and rows tha
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import reduce
 from itertools import groupby
+from operator import itemgetter
 from typing import Any
 
 from msgspec.structs import replace
 
 from statemachine.aftermath import follow
 from statemachine.codec import decode_ending, decode_stats, encode
+from statemachine.faults import is_local_fault
 from statemachine.history_records import Ending, JobStats, Notification
-from statemachine.keys import RunKey, parse_run_id
-from statemachine.limits import SETTLED_MAX
+from statemachine.keys import job_id_of
 from statemachine.notices import events_of, with_told
 from statemachine.outbox import owe
 from statemachine.records import Job, Notify, NotifyEvent, RunState
@@ -26,11 +28,14 @@ from statemachine.ticks import last_version
 from statemachine.work import Work
 
 
-def settle(work: Work) -> None:
-    """Settle the oldest ends, SETTLED_MAX at most."""
-    endings = sorted(_take(work), key=_job_of)
-    for job_id, group in groupby(endings, key=_job_of):
-        _settle_job(work, job_id, group)
+def settle(work: Work, limit: int) -> None:
+    """Settle the oldest ends, `limit` at most."""
+    endings = sorted(_take(work, limit), key=_job_of)
+    for job_id, group in work.each(groupby(endings, key=_job_of), itemgetter(0)):
+        if work.is_quarantined(job_id):
+            _update_stats_only(work, job_id, group)
+        else:
+            _settle_job(work, job_id, group)
 
 
 def read_stats(transaction: Any, tables: Tables, job_id: str) -> JobStats:
@@ -53,6 +58,18 @@ def _settle_job(work: Work, job_id: str, endings: Iterable[Ending]) -> None:
     if live_job is not None:
         stats = follow(work, live_job, stats)
     work.transaction.put(job_id.encode(), encode(stats), db=work.tables.job_stats)
+
+
+def _update_stats_only(work: Work, job_id: str, endings: Iterable[Ending]) -> None:
+    """Count the results of a quarantined job, without notifications, automatic pause or automatic deletion."""
+    stats = read_stats(work.transaction, work.tables, job_id)
+    try:
+        value = encode(reduce(with_ending, endings, stats))
+    except Exception as error:  # This may be the bug itself; it must not block the results of other jobs.
+        if is_local_fault(error):
+            raise
+    else:
+        work.transaction.put(job_id.encode(), value, db=work.tables.job_stats)
 
 
 def notify_of(work: Work, job: Job) -> Notify | None:
@@ -91,9 +108,9 @@ def _notification(job: Job, notify: Notify, event: NotifyEvent, stats: JobStats,
     )
 
 
-def _take(work: Work) -> Iterable[Ending]:
+def _take(work: Work, limit: int) -> Iterable[Ending]:
     cursor = work.transaction.cursor(db=work.tables.ended)
-    for _ in range(SETTLED_MAX):
+    for _ in range(limit):
         if not cursor.first():
             return
         yield decode_ending(cursor.value())
@@ -101,6 +118,4 @@ def _take(work: Work) -> Iterable[Ending]:
 
 
 def _job_of(ending: Ending) -> str:
-    key = parse_run_id(ending.run_id)
-    assert isinstance(key, RunKey), "only runs end"
-    return key.job_id
+    return job_id_of(ending.run_id)

@@ -60,6 +60,7 @@ from statemachine.records import (
     Session,
     TimerEntry,
 )
+from statemachine.recovery import commands_failed_at
 from statemachine.repeat_records import IdempotencyEntry
 from statemachine.tables import read_applied_index
 from statemachine.ticks import first_unrecorded, last_version, next_tick, rows_before, settled_until
@@ -110,7 +111,7 @@ class Snapshot(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
     def next_run_ms(self, job_id: str) -> int | None:
         """The tick that a live job stands at; None if no tick is to come."""
         job = self.job(job_id)
-        if job is None or job.deleted_ms is not None:
+        if job is None or job.deleted_ms is not None or job.quarantine is not None:
             return None
         return next_tick(self._transaction, self._tables, job)
 
@@ -292,6 +293,10 @@ class Snapshot(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
 
     def counters(self) -> Counters:
         return read_counters(self._transaction, self._tables)
+
+    def commands_failed_at(self, index: int) -> int | None:
+        """Return `Counters.commands_failed` as of a past log index, or None if it is no longer known."""
+        return commands_failed_at(self._transaction, self._tables, index)
 
     # --- how
 

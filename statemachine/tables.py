@@ -45,6 +45,8 @@ class Tables:
     job_archive: Any  # job_id \0 version → Job: earlier versions, and the last one of a deleted job
     job_names: Any  # digests of name, team → job_id
     team_jobs: Any  # team \0 job_id → nothing
+    quarantine: Any  # job_id → nothing
+    failed_entries: Any  # log index → Counters.commands_failed before that entry
     teams: Any  # team → Team
     targets: Any  # digest of a target's name → TargetScore, if it is not 0
     team_use: Any  # team → TeamUse: what it has and holds, counted where it changes
@@ -132,7 +134,12 @@ def create_state(environment: Any) -> State:
         if transaction.get(_GENERATION, db=meta) is None:
             transaction.put(_FORMAT, U64.pack(FORMAT_VERSION), db=meta)
             transaction.put(_GENERATION, U64.pack(FIRST_GENERATION), db=meta)
-        assert transaction.get(_FORMAT, db=meta) == U64.pack(FORMAT_VERSION), "the state has another format"
+        (stored,) = U64.unpack(transaction.get(_FORMAT, db=meta))
+        if stored != FORMAT_VERSION:
+            raise ValueError(
+                f"the data directory has state format {stored} and this version requires {FORMAT_VERSION}; "
+                "run the version that wrote it, or start with an empty directory"
+            )
         return State(meta, _open_slots(environment, transaction, create=True))
 
 

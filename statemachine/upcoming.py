@@ -18,7 +18,7 @@ _UNSTARTED = (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED)
 def upcoming_ms(transaction: Any, tables: Tables, job: Job, now_ms: int) -> int | None:
     """When the first run of a live job is due that was made ahead and has not started; else the tick that it stands at.
     None: no tick is to come, or the job is paused."""
-    if job.paused_ms is not None:
+    if job.paused_ms is not None or job.quarantine is not None:
         return None
     prefix = row_prefix(job.job_id, scheduled=True)
     cursor = transaction.cursor(db=tables.job_runs)

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from statemachine.codec import decode_depth, encode
+from statemachine.keys import LANE_AGED
 from statemachine.tables import DEPTH_KEY, Tables
 
 PRIORITIES = 10
@@ -68,6 +69,11 @@ class WaitingQueue:
         found = self._transaction.delete(key, db=self._tables.waiting)
         assert found, "a queued run must wait"
         self._stored -= 1
+
+    def discard(self, key: bytes) -> None:
+        """Remove a row if it is present, without reading its run."""
+        if self.holds(key):
+            self.remove(key, PRIORITIES - 1 - key[0] - bool(key[1] & LANE_AGED))
 
     def first_from(self, key: bytes) -> bytes | None:
         """The first waiting key at or after this one."""

@@ -6,7 +6,8 @@ here outlives the apply: a tick that is aborted leaves no trace in memory.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
@@ -25,7 +26,7 @@ from statemachine.commands import AnyEvent, RunsChanged
 from statemachine.counter_records import Counters
 from statemachine.events import change_of
 from statemachine.history_records import Ending
-from statemachine.keys import U16, U64, bucket_of, kind_of_lane
+from statemachine.keys import U16, U64, bucket_of, job_id_of, kind_of_lane
 from statemachine.records import BucketOwner, Job, Run, Session, Team
 from statemachine.tables import CLOCK_KEY, COUNTERS_KEY, Tables
 from statemachine.targets import Targets
@@ -41,6 +42,10 @@ NOBODY = BucketOwner(node=None, epoch=0)
 
 NO_TIME = -1
 """The clock of an apply that has not understood a command yet."""
+
+
+T = TypeVar("T")
+Step = Callable[["Work"], None]
 
 
 class Event(NamedTuple):
@@ -115,6 +120,13 @@ class Work:
         self.transaction = transaction
         self.tables = tables
         self.proposer = proposer
+        self.subject: str | None = None
+        """Id of the job or run being processed. If an exception is raised now, that job is quarantined."""
+        self.items = 0
+        """Batch items processed so far: the work that a rollback discards."""
+        self.deferred: list[Step] | None = None
+        """Set during recovery: maintenance is added here to run in its own steps, so it cannot fail a command."""
+        self._has_quarantine = transaction.stat(tables.quarantine)["entries"] > 0
         self._heard_ms = NO_TIME
         self._now_ms = NO_TIME
         self._clock_ms = self._stored_clock_ms = read_clock_ms(transaction, tables)
@@ -139,6 +151,24 @@ class Work:
         self._ticks_skipped: dict[str, int] = {}
         self._dead_by_team: dict[str, int] = {}
         self._healed: dict[str, int] = {}
+
+    # --- fault isolation
+
+    def each(self, items: Iterable[T], subject_of: Callable[[T], str] = str) -> Iterator[T]:
+        """Iterate over a batch, with `subject` set to the job id or run id of the current item."""
+        outer = self.subject
+        for item in items:
+            self.subject = subject_of(item)
+            self.items += 1
+            yield item
+            self.subject = outer
+
+    def is_quarantined(self, subject: str) -> bool:
+        """Return whether the job of this job id or run id is quarantined."""
+        if not self._has_quarantine:
+            return False
+        key = job_id_of(subject).encode()
+        return bool(key) and self.transaction.get(key, db=self.tables.quarantine) is not None
 
     # --- the time
 
@@ -314,7 +344,7 @@ class Work:
     def flush(self) -> None:
         """Write everything that was held back."""
         put, tables = self.transaction.put, self.tables
-        for key in sorted(self._runs):
+        for key in self.each(sorted(self._runs), bytes.decode):
             put(key, encode(self._runs[key]), db=tables.runs)
         self._tell_watchers()
         for node, seat in (self._seats or {}).items():

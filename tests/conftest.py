@@ -7,6 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from node.isolation import error_counts
+from statemachine.recovery import Recovery, StepFailed
 from tests.docker_engine import running_engine
 
 FOLDERS_OF_NODES = {"browser", "cluster"}
@@ -47,3 +49,23 @@ def docker_socket(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The socket of a real Docker Engine that holds the image `horae-test:1`. Skips where none can run."""
     with running_engine(tmp_path_factory.mktemp("engine")) as path:
         yield path
+
+
+@pytest.fixture(autouse=True)
+def no_contained_errors(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Fail any test in which the product contains a bug, unless the test is marked `plants_bug`."""
+    if request.node.get_closest_marker("plants_bug"):
+        yield
+        return
+
+    def reraise(self: Recovery, first: StepFailed) -> None:
+        raise first.error
+
+    before = error_counts.copy()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Recovery, "finish", reraise)
+        yield
+    assert error_counts == before, "an unexpected exception was contained; see the captured log"
+    if request.node.get_closest_marker("cluster") and "tmp_path" in request.node.funcargs:
+        for log in request.node.funcargs["tmp_path"].glob("*.log"):
+            assert "internal error in" not in log.read_text(errors="replace"), f"see {log}"

@@ -16,6 +16,7 @@ export function jobActions(job, { changed, go }) {
   const edit = element("a", { class: "button", href: jobAddress(job.job_id, "/edit"), "data-key": "Edit" }, "Edit");
   const remove = button("Delete", { class: "danger" });
   remove.addEventListener("click", () => deletion());
+  if (job.state === "quarantined") return element("div", { class: "head-side" }, releaseButton(), remove);
   return element("div", { class: "head-side" }, run, held, edit, remove);
 
   function pauseButton() {
@@ -38,6 +39,14 @@ export function jobActions(job, { changed, go }) {
   function resumeButton() {
     return acting(button("Resume", { class: "primary" }), async () => {
       tell("Resumed", await write("POST", jobPath(job.job_id, ":resume"), {}, { key: freshKey() }));
+      changed();
+    });
+  }
+
+  function releaseButton() {
+    return acting(button("Release from quarantine", { class: "primary" }), async () => {
+      await write("POST", jobPath(job.job_id, ":release"), {});
+      toast("Released.");
       changed();
     });
   }

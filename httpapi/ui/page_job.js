@@ -82,7 +82,7 @@ function noSuchJob() {
 function factsCard(job, settings) {
   const stats = job.stats;
   const facts = [
-    ["State", [badge(job.state), job.pause_reason ? element("span", { class: "soft" }, ` ${job.pause_reason}`) : null]],
+    ["State", [badge(job.state), job.quarantine_reason || job.pause_reason ? element("span", { class: "soft" }, ` ${job.quarantine_reason ?? job.pause_reason}`) : null]],
     ["Next run", countdown(job.next_run_at)],
     ["Schedule", scheduleLines(job)],
     ["Time zone", job.tz],
@@ -123,6 +123,7 @@ function hasPassed(card) {
 /** A new card; until it has something to show it shows what the one `before` did. */
 function comingCard(job, before, signal) {
   const load = async () => {
+    if (job.state === "quarantined") return empty("The job is quarantined.", "It triggered an internal error and does not run until an admin releases it.");
     if (job.state === "paused") return empty("The job is paused.", "Resume it, and what is to come is shown here.");
     return previewOf(await preview({ job_id: job.job_id, n: 10 }, signal));
   };

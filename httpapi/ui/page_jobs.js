@@ -67,7 +67,7 @@ export function showJobs(page) {
 
 function controlsOf(query) {
   const search = element("input", { type: "search", id: "search", placeholder: "Part of a name   /", autocomplete: "off", spellcheck: "false", value: query.get("q") ?? "" });
-  const state = choice("state", [["", "Any state"], ["active", "Active"], ["paused", "Paused"]], query.get("state"));
+  const state = choice("state", [["", "Any state"], ["active", "Active"], ["paused", "Paused"], ["quarantined", "Quarantined"]], query.get("state"));
   const sort = choice("sort", [["", "Oldest first"], ["name", "By name"], ["next_run_at", "By next run"]], query.get("sort"));
   const labelled = [
     ["search", "Search jobs", search],

@@ -19,6 +19,7 @@ const SHAPES = {
   retrying: ["warn", "M12.5 8a4.5 4.5 0 1 1-1.4-3.2M12.5 2.5v3h-3"],
   active: ["good", CHECK],
   paused: ["warn", "M6 4v8M10 4v8"],
+  quarantined: ["bad", CROSS],
   live: ["good", CHECK],
   gone: ["bad", CROSS],
 };

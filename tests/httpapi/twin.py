@@ -191,6 +191,9 @@ class Twin(TwinState, TwinCompletions):
             self._turn(job, paused_ms=self.now_ms, pause_reason=reason)
         return self._changed(job_id)
 
+    async def release_quarantine(self, job_id: str) -> JobView:
+        return (await self.job(job_id))[0]
+
     async def resume_job(
         self,
         job_id: str,

@@ -105,10 +105,11 @@ def test_one_step_at_a_time_and_a_refused_one_not_at_once() -> None:
     assert len(stepper.step(now_ms - 10**9, state, OWNED)) == 1, "the clock was set back"
 
 
+@pytest.mark.plants_bug
 def test_ticks_that_cannot_be_computed_are_left_alone_for_a_while(caplog: pytest.LogCaptureFixture) -> None:
     state, stepper = State(expressions=("nonsense",)), steps()
     assert stepper.step(NOW_MS, state, OWNED) == []
-    assert "cannot be computed" in caplog.text
+    assert "internal error in backfill" in caplog.text
     state.known = State().known
     assert stepper.step(NOW_MS + LOOK_EVERY_MS, state, OWNED) == []
     assert len(stepper.step(NOW_MS + POISON_MS + LOOK_EVERY_MS, state, OWNED)) == 1

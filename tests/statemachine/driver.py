@@ -29,12 +29,13 @@ from statemachine.commands import (
 )
 from statemachine.machine import Applied, Machine
 from statemachine.reader import StateReader
-from statemachine.records import BUCKETS, Job, NoopTarget, Run
+from statemachine.records import BUCKETS, FORMAT_VERSION, Job, NoopTarget, Run
 from statemachine.snapshot import Snapshot
 from statemachine.tables import DATABASES_MAX
 from statemachine.work import WATCHERS
 
 NOW_MS = 1_000_000
+VERSION = bytes((FORMAT_VERSION,))
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -21,7 +21,7 @@ from statemachine.policy_records import Calendar
 from statemachine.records import AttemptOutcome, HttpTarget, Job, Team
 from statemachine.secret_records import Secret
 from statemachine.token_records import Token
-from tests.statemachine.driver import NOW_MS, a_job, fire, open_session, put_job, skipped, tick
+from tests.statemachine.driver import NOW_MS, VERSION, a_job, fire, open_session, put_job, skipped, tick
 
 HTTP_JOB = a_job(
     target=HttpTarget(url="http://a/", headers={"X-Env": "prod", "A": "ä"}), labels={"z": "1", "a": "2"}, timeout_s=1.5
@@ -30,6 +30,7 @@ COMMANDS: list[c.Command] = [
     put_job(key="k"),
     c.PutJob(now_ms=1, job=HTTP_JOB),
     c.DeleteJob(now_ms=1, job_id="A"),
+    c.ReleaseQuarantine(now_ms=1, job_id="A"),
     c.PauseJob(now_ms=1, job_id="A", reason="why", expected_version=1, idempotency_key="k"),
     c.ResumeJob(now_ms=1, job_id="A", expected_version=2, first_due_ms=9, skip=skipped(5, 8, 3, "paused")),
     c.StartBackfill(now_ms=1, backfill_id="b", job_id="A", from_ms=1, to_ms=9, args=b"1", idempotency_key="k"),
@@ -95,7 +96,7 @@ def test_a_field_too_many_is_refused(command: c.Command) -> None:
     """An older replica must not ignore what a newer one understands: they would part."""
     fields = msgspec.msgpack.decode(encode_command(command)[1:])
     with pytest.raises(Undecodable):
-        decode_command(b"\x01" + msgspec.msgpack.encode([*fields, 1]))
+        decode_command(VERSION + msgspec.msgpack.encode([*fields, 1]))
 
 
 def test_so_is_an_unknown_key_of_a_target_and_a_field_too_many_of_a_job() -> None:
@@ -104,7 +105,7 @@ def test_so_is_an_unknown_key_of_a_target_and_a_field_too_many_of_a_job() -> Non
     worse_target = [*job[:target_place], job[target_place] | {"extra": [[1]]}, *job[target_place + 1 :]]
     for worse in (worse_target, [*job, 1]):
         with pytest.raises(Undecodable):
-            decode_command(b"\x01" + msgspec.msgpack.encode([tag, now_ms, worse, *rest]))
+            decode_command(VERSION + msgspec.msgpack.encode([tag, now_ms, worse, *rest]))
 
 
 @pytest.mark.parametrize(
@@ -156,7 +157,9 @@ def test_a_record_comes_back_with_its_maps_in_order() -> None:
     assert list(decode_job(encode(HTTP_JOB)).labels) == ["z", "a"]
 
 
-@pytest.mark.parametrize("data", [b"", b"\x01", b"\x02" + encode_command(COMMANDS[0])[1:], b"\x01\xc1", b"\x01\x90"])
+@pytest.mark.parametrize(
+    "data", [b"", VERSION, b"\x63" + encode_command(COMMANDS[0])[1:], VERSION + b"\xc1", VERSION + b"\x90"]
+)
 def test_other_bytes_are_undecodable(data: bytes) -> None:
     with pytest.raises(Undecodable):
         decode_command(data)
@@ -165,14 +168,19 @@ def test_other_bytes_are_undecodable(data: bytes) -> None:
 def test_nesting_is_refused_before_it_is_followed() -> None:
     """A recursion limit would be met at another depth on another replica."""
     nested = b"\x91" * 100_000 + b"\xc0"
-    for start in (b"\x01", b"\x01\x95\xa5start\x01", b"\x01\x92\xa8put_job\x01", b"\x01\x95\xa7put_job\x01"):
+    for start in (
+        VERSION,
+        VERSION + b"\x95\xa5start\x01",
+        VERSION + b"\x92\xa8put_job\x01",
+        VERSION + b"\x95\xa7put_job\x01",
+    ):
         with pytest.raises(Undecodable):
             decode_command(start + nested)
 
 
 @given(st.binary(max_size=200))
 def test_any_bytes_decode_or_are_undecodable(data: bytes) -> None:
-    for text in (data, b"\x01" + data):
+    for text in (data, VERSION + data):
         try:
             command = decode_command(text)
         except Undecodable:

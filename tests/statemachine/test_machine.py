@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from statemachine.codec import encode, encode_command
-from statemachine.commands import ExpireSession
 from statemachine.machine import Machine
 from statemachine.tables import TABLE_NAMES, open_environment
 from tests.statemachine.driver import NOW_MS, Driver, Proposal, a_job, fire, put_job, tick
@@ -142,22 +141,12 @@ def test_another_format_of_the_state_is_not_touched(tmp_path: Path) -> None:
     Machine(environment)
     with environment.begin(write=True) as transaction:
         transaction.put(b"format", (99).to_bytes(8, "big"), db=environment.open_db(b"state/meta", txn=transaction))
-    with pytest.raises(AssertionError):
+    with pytest.raises(ValueError, match="format 99"):
         Machine(environment)
     environment.close()
 
 
-def test_a_broken_invariant_stops_the_machine(owned: Driver) -> None:
-    """A claim without its run can only be damage: going on would spread it."""
-    owned.put("A")
-    owned.apply(fire(tick(NOW_MS + 1000)))
-    with owned.environment.begin(write=True) as transaction:
-        transaction.drop(owned.machine.tables(transaction).runs, delete=False)
-    with pytest.raises(AssertionError):
-        owned.apply(ExpireSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=0))
-
-
-def test_a_record_of_another_format_stops_it_too(owned: Driver) -> None:
+def test_an_undecodable_record_stops_the_node(owned: Driver) -> None:
     with owned.environment.begin(write=True) as transaction:
         transaction.put(b"A", b"\x09" + encode(a_job())[1:], db=owned.machine.tables(transaction).jobs)
     with pytest.raises(ValueError, match="format version 09"):

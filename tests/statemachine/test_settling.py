@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from statemachine import commands as c
-from statemachine import settling
+from statemachine import sessions
 from statemachine.codec import decode_ending
 from statemachine.history_records import Ending, JobStats
 from statemachine.records import AttemptOutcome, RunState
@@ -36,7 +36,7 @@ def stats(driver: Driver, job_id: str = "A") -> JobStats:
 
 
 def test_a_renewal_settles_a_bounded_number_oldest_first(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(settling, "SETTLED_MAX", 3)
+    monkeypatch.setattr(sessions, "SETTLED_MAX", 3)
     for job_id in "CAB":
         owned.put(job_id)
         owned.apply(fire(tick(DUE_MS, None, job_id=job_id)))

@@ -15,7 +15,7 @@ from statemachine.healing_commands import Place
 from statemachine.keys import bucket_of, due_key
 from statemachine.records import AttemptOutcome, Job, Team
 from tests.statemachine import invariants
-from tests.statemachine.driver import Driver, Proposal
+from tests.statemachine.driver import VERSION, Driver, Proposal
 from tests.statemachine.test_codec import COMMANDS
 from tests.statemachine.test_model import SLOW, scratch_driver
 
@@ -56,7 +56,7 @@ def begun(driver: Driver) -> None:
 def test_bytes_at_random(data: list[bytes]) -> None:
     with scratch_driver() as driver:
         begun(driver)
-        apply_all(driver, *data, *(b"\x01" + text for text in data))
+        apply_all(driver, *data, *(VERSION + text for text in data))
 
 
 @st.composite
@@ -66,7 +66,7 @@ def bent_commands(draw: st.DrawFn) -> bytes:
     if draw(st.booleans()):
         place = draw(st.integers(1, len(data) - 1))
         return data[:place] + bytes((draw(st.integers(0, 255)),)) + data[place + 1 :]
-    return b"\x01" + msgspec.msgpack.encode(_bent(msgspec.msgpack.decode(data[1:]), draw))
+    return VERSION + msgspec.msgpack.encode(_bent(msgspec.msgpack.decode(data[1:]), draw))
 
 
 def _bent(value: Any, draw: st.DrawFn) -> Any:
@@ -198,7 +198,7 @@ def test_proposals_named_at_random(**fields: Any) -> None:
 def test_replies_never_hold_the_words_of_a_library() -> None:
     """They are part of the state, so they must not differ between versions of one."""
     with scratch_driver() as driver:
-        outcome = driver.propose(Proposal(seq=1, commands=[b"\x01\xff", b""]))
+        outcome = driver.propose(Proposal(seq=1, commands=[VERSION + b"\xff", b""]))
         details = {reply.detail for reply in outcome.replies}
     assert details == {c.REFUSALS["malformed"]}
-    assert decode_reply(b"\x01\x91\xa5plain").code == "ok"
+    assert decode_reply(VERSION + b"\x91\xa5plain").code == "ok"

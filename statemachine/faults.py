@@ -1,0 +1,14 @@
+"""Classify unexpected exceptions: a local fault stops one node, and any other is a bug that must be contained."""
+
+from __future__ import annotations
+
+import lmdb
+
+from statemachine.codec import Undecodable
+
+
+def is_local_fault(error: BaseException) -> bool:
+    """Return whether the error comes from this machine (I/O, memory, corruption), so other replicas may not see it."""
+    if isinstance(error, lmdb.BadValsizeError):  # an empty or oversized key fails on every replica
+        return False
+    return isinstance(error, lmdb.Error | OSError | MemoryError | SystemError | Undecodable)
