@@ -58,11 +58,18 @@ class Before:
     job: Job
     unrecorded_ms: int | None
     settled_ms: int | None = None
+    recorded_ms: frozenset[int] = frozenset()
+    """Due times from `unrecorded_ms` on for which an earlier definition left a record."""
+
+    @property
+    def floor_ms(self) -> int:
+        """Ticks up to this time are never scheduled again."""
+        return max(self.job.ticks_after_ms, self.settled_ms or 0)
 
     def since_ms(self, now_ms: int, jitter_ms: int) -> int:
         """It goes on with the first tick after this: one whose release is still to come, or was when it was paused."""
         since_ms = now_ms if self.job.paused_ms is None else self.job.paused_ms
-        return max(since_ms - jitter_ms, self.settled_ms or 0)
+        return max(since_ms - jitter_ms, self.floor_ms)
 
 
 class _Refused(Exception):
@@ -93,6 +100,7 @@ def admit(
     times = _maybe_times(draft, job_id, now_ms, errors, before)
     if errors or times is None:
         raise Invalid(errors=errors)
+    since_ms = now_ms if before is None else _since_ms(draft, job_id, now_ms, before)
     return Job(
         job_id=job_id,
         name=draft.name,
@@ -134,6 +142,7 @@ def admit(
         created_ms=now_ms if before is None else before.job.created_ms,
         updated_ms=now_ms,
         first_due_ms=times.first_due_ms,
+        ticks_after_ms=since_ms if times.first_due_ms is None else min(since_ms, times.first_due_ms - 1),
     )
 
 
@@ -309,7 +318,9 @@ def _zone(draft: JobDraft) -> str:
 
 
 def _since_ms(draft: JobDraft, job_id: str, now_ms: int, before: Before) -> int:
-    return before.since_ms(now_ms, stable_jitter_ms(job_id, draft.jitter_s))
+    """Ticks after this time are released neither under the old jitter nor under the new one."""
+    jitter_ms = min(stable_jitter_ms(job_id, jitter_s) for jitter_s in (draft.jitter_s, before.job.jitter_s))
+    return before.since_ms(now_ms, jitter_ms)
 
 
 def _goes_on_at(draft: JobDraft, schedule: Schedule, job_id: str, now_ms: int, before: Before) -> int | None:

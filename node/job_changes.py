@@ -11,7 +11,7 @@ from hashlib import blake2b
 
 import msgspec
 
-from node.admission import Before, admit, make_plan
+from node.admission import Before, admit, make_plan, spec_of
 from node.afterwards import seen_afterwards
 from node.effective import EVERY_VERSION, Effect
 from node.interface import (
@@ -146,9 +146,11 @@ class JobChanges(Proposing):
             job = live_job(snapshot, job_id)
             if job.quarantine is not None:
                 raise Quarantined
+            first_ms = snapshot.first_unrecorded_ms(job_id)
             return Before(
                 job=job,
-                unrecorded_ms=snapshot.first_unrecorded_ms(job_id),
+                unrecorded_ms=first_ms,
+                recorded_ms=frozenset() if first_ms is None else snapshot.recorded_ticks(job_id, first_ms),
                 settled_ms=None if refused_ms is None else snapshot.settled_until_ms(job_id, refused_ms),
             )
 
@@ -177,7 +179,7 @@ def _goes_on(before: Before, since: ResumeFrom, now_ms: int) -> GoesOn:
     plan = make_plan(before.job)
     if since == "now":
         released_ms = now_ms - plan.jitter_ms
-        return goes_on_now(plan.ticks, before.unrecorded_ms, released_ms, settled_ms=before.settled_ms)
+        return goes_on_now(plan.ticks, before, released_ms)
     return goes_on_where_paused(plan.ticks, before.unrecorded_ms, before.since_ms(now_ms, plan.jitter_ms))
 
 
@@ -191,12 +193,14 @@ def _goes_on_at(command: Command) -> int | None:
 def _passed_by(job: Job, before: Before, now_ms: int) -> FireSkip | None:
     """The ticks of the definition before whose time is past and that have no run, unless the new one stands at them."""
     first_ms = before.unrecorded_ms
-    if first_ms is None or (job.first_due_ms is not None and job.first_due_ms <= first_ms):
+    if first_ms is None or spec_of(job) == spec_of(before.job):
         return None
     plan = make_plan(before.job)
     paused_ms = before.job.paused_ms
     until_ms = (now_ms if paused_ms is None else paused_ms) - plan.jitter_ms
-    return passed_over(plan.ticks, first_ms, until_ms, SkipReason.SUPERSEDED)
+    # A one-off may lie in the past, on one of these ticks. It gets a record of its own.
+    recorded_ms = before.recorded_ms if job.run_at_ms is None else before.recorded_ms | {job.run_at_ms}
+    return passed_over(plan.ticks, first_ms, until_ms, SkipReason.SUPERSEDED, recorded_ms)
 
 
 def _is_same(job: Job, before: Job) -> bool:
@@ -205,7 +209,7 @@ def _is_same(job: Job, before: Job) -> bool:
     return msgspec.structs.replace(job, **told) == before
 
 
-_NOT_TOLD = ("version", "created_ms", "updated_ms", "first_due_ms", "paused_ms", "pause_reason")
+_NOT_TOLD = ("version", "created_ms", "updated_ms", "first_due_ms", "ticks_after_ms", "paused_ms", "pause_reason")
 """Fields of a job that no draft says."""
 
 

@@ -9,9 +9,11 @@ Those that are older than the job's misfire window do not run in any case.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from dataclasses import dataclass
 from typing import Protocol
+
+from msgspec.structs import replace
 
 from statemachine.commands import FireRun, FireSkip
 from statemachine.records import Job, SkipReason
@@ -90,7 +92,9 @@ def account_ticks(
     while due_ms is not None and due_ms <= until_ms and len(runs) < runs_max and len(skips) < SKIPS_MAX:
         closed_until_ms = None if closed is None else closed.closed_until(due_ms)
         if closed_until_ms is not None:
-            skips.append(skip_range(ticks, due_ms, min(closed_until_ms - 1, until_ms), SkipReason.CALENDAR))
+            # A range is final, so it ends in the past. Future ticks get a record each, which an update can reopen.
+            past_ms = max(due_ms, min(closed_until_ms - 1, now_ms - jitter_ms))
+            skips.append(skip_range(ticks, due_ms, past_ms, SkipReason.CALENDAR))
             due_ms = ticks.next(skips[-1].until_ms)
             continue
         is_missed = is_catching_up and due_ms <= late_ms
@@ -164,6 +168,16 @@ def skip_range(ticks: Ticks, first_ms: int, until_ms: int, reason: str) -> FireS
     last_ms = _last_tick(ticks, first_ms, until_ms)
     count = 1 + ticks.count_between(first_ms, last_ms)
     return FireSkip(from_ms=first_ms, until_ms=last_ms, count=count, reason=reason)
+
+
+def without_recorded(ticks: Ticks, skip: FireSkip, recorded_ms: Set[int]) -> FireSkip:
+    """Exclude from a range the ticks that have a record of their own. `recorded_ms` may also hold due times of an
+    earlier schedule; those are not ticks of this range."""
+    own = {at_ms for at_ms in recorded_ms if skip.from_ms <= at_ms <= skip.until_ms and ticks.next(at_ms - 1) == at_ms}
+    first_ms = skip.from_ms
+    while first_ms in own and first_ms < skip.until_ms:
+        first_ms = ticks.next(first_ms) or skip.until_ms
+    return replace(skip, recorded=len(own), offset_ms=first_ms - skip.from_ms)
 
 
 def _skip_range(ticks: Ticks, first_ms: int, until_ms: int, reason: str) -> tuple[FireSkip, ...]:

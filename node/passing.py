@@ -6,9 +6,11 @@ or recorded as skipped, in one range, never dropped (I2).
 
 from __future__ import annotations
 
+from collections.abc import Set
 from dataclasses import dataclass
 
-from node.misfire import Ticks, skip_range
+from node.admission import Before
+from node.misfire import Ticks, skip_range, without_recorded
 from statemachine.commands import FireSkip
 from statemachine.records import SkipReason
 
@@ -21,11 +23,10 @@ class GoesOn:
     skip: FireSkip | None
 
 
-def goes_on_now(ticks: Ticks, unrecorded_ms: int | None, released_ms: int, *, settled_ms: int | None = None) -> GoesOn:
-    """A paused job that goes on from now: what was released in the meantime is one skip. `settled_ms`: it was refused
-    to go on before this."""
-    skip = passed_over(ticks, unrecorded_ms, released_ms, SkipReason.PAUSED)
-    return GoesOn(first_due_ms=ticks.next(max(released_ms, settled_ms or 0)), skip=skip)
+def goes_on_now(ticks: Ticks, before: Before, released_ms: int) -> GoesOn:
+    """A paused job that goes on from now: what was released in the meantime is one skip."""
+    skip = passed_over(ticks, before.unrecorded_ms, released_ms, SkipReason.PAUSED, before.recorded_ms)
+    return GoesOn(first_due_ms=ticks.next(max(released_ms, before.floor_ms)), skip=skip)
 
 
 def goes_on_where_paused(ticks: Ticks, unrecorded_ms: int | None, since_ms: int) -> GoesOn:
@@ -35,8 +36,10 @@ def goes_on_where_paused(ticks: Ticks, unrecorded_ms: int | None, since_ms: int)
     return GoesOn(first_due_ms=min(known, default=None), skip=None)
 
 
-def passed_over(ticks: Ticks, first_ms: int | None, until_ms: int, reason: SkipReason) -> FireSkip | None:
+def passed_over(
+    ticks: Ticks, first_ms: int | None, until_ms: int, reason: SkipReason, recorded_ms: Set[int]
+) -> FireSkip | None:
     """The ticks from `first_ms` (which is one) to `until_ms` as one range; None if there is none."""
     if first_ms is None or first_ms > until_ms:
         return None
-    return skip_range(ticks, first_ms, until_ms, reason)
+    return without_recorded(ticks, skip_range(ticks, first_ms, until_ms, reason), recorded_ms)

@@ -111,6 +111,9 @@ class SnapshotView:
     def commands_failed_at(self, index: int) -> int | None:
         return self.snapshot.commands_failed_at(index)
 
+    def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
+        return self.snapshot.recorded_ticks(job_id, from_ms)
+
     def clock_ms(self) -> int | None:
         return self.snapshot.clock_ms()
 

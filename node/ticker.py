@@ -16,7 +16,7 @@ from typing import NamedTuple, Protocol
 from node.config import COVER_MS
 from node.isolation import contain
 from node.look_ahead import DueCount, LookAhead
-from node.misfire import Account, Closed, Ticks, account_ticks
+from node.misfire import Account, Closed, Ticks, account_ticks, without_recorded
 from node.plans import JobSource, Plan, PlanCache
 from statemachine.clock import is_off
 from statemachine.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, FireItem, Release
@@ -69,6 +69,10 @@ class TickerView(DueCount, JobSource, Protocol):
 
     def timers_until(self, until_ms: int) -> Iterable[TimerDue]:
         """In order, from the beginning, up to and including `until_ms`."""
+        ...
+
+    def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
+        """Due times of the job's scheduled records from `from_ms` on."""
         ...
 
     def clock_ms(self) -> int | None:
@@ -259,6 +263,10 @@ class Ticker:
                 self._pending[tick.job_id, tick.due_ms] = now_ms + SETTLE_MS
                 return None
             account = _account(plan, tick.due_ms, self._past_ms, horizon_ms + COVER_MS, memo)
+            skips = account.skips
+            if skips and tick.version > 1:
+                recorded_ms = view.recorded_ticks(tick.job_id, tick.due_ms)
+                skips = tuple([without_recorded(plan.ticks, skip, recorded_ms) for skip in skips])
         except Exception as error:
             contain("schedule", f"job {tick.job_id}", error)
             self._pending[tick.job_id, tick.due_ms] = now_ms + POISON_MS
@@ -271,7 +279,7 @@ class Ticker:
             version=tick.version,
             epoch=epoch,
             runs=account.runs,
-            skips=account.skips,
+            skips=skips,
             next_ms=account.next_ms,
         )
 

@@ -9,6 +9,8 @@ from __future__ import annotations
 from itertools import islice, pairwise
 from operator import attrgetter
 
+from msgspec.structs import replace
+
 from statemachine.aftermath import maybe_remove
 from statemachine.commands import FIRE_RUNS_MAX, Fire, FireItem, FireReply, FireRun
 from statemachine.keys import bucket_of, due_key, pack_row, run_id_of, tick_row_key
@@ -18,7 +20,7 @@ from statemachine.overlap import parked_ids
 from statemachine.quarantine import QUARANTINED
 from statemachine.records import Job, RunState, SkipReason
 from statemachine.run_limits import within_limit
-from statemachine.skips import is_skip, record_skip
+from statemachine.skips import collides, is_skip, record_skip
 from statemachine.supersede import is_rearmed_by, rearm, scheduled_run
 from statemachine.ticks import stand_at
 from statemachine.transitions import Move
@@ -48,6 +50,8 @@ def _fire_item(work: Work, command: Fire, item: FireItem) -> str:
         return "clock_off"
     if any(run.catch_up for run in item.runs) and _is_backlogged(work, item.job_id):
         return "backlog"
+    if item.skips and any(collides(work, item.job_id, ticks) for ticks in item.skips):
+        return "not_due"
     if not work.transaction.delete(due_key(item.expected_ms, bucket, item.job_id), db=work.tables.due):
         return "not_due"
     assert job is not None, "only live jobs stand in the due index"
@@ -82,6 +86,9 @@ def _move_on(work: Work, job: Job, item: FireItem) -> None:
         work.transaction.put(tick_row_key(job.job_id, run.due_ms), row, db=work.tables.job_runs)
     for ticks in item.skips:
         record_skip(work, job, ticks, row)
+    if not item.runs and all(ticks.recorded == ticks.count for ticks in item.skips):
+        # No row was written, so the job itself has to store its next tick.
+        work.put_job(replace(job, first_due_ms=item.next_ms))
     if item.next_ms is not None:
         stand_at(work, job, item.next_ms)
     else:

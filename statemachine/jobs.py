@@ -15,7 +15,7 @@ from statemachine.overlap import mark_active_runs
 from statemachine.quarantine import clear_quarantine
 from statemachine.records import Job
 from statemachine.run_limits import forget_runs_made
-from statemachine.skips import is_settled, is_whole_skip, record_skip
+from statemachine.skips import collides, is_settled, is_whole_skip, record_skip
 from statemachine.ticks import first_unrecorded, last_version, leave_tick, stand_at, tell_owner
 from statemachine.work import EVERY_NODE, Work
 
@@ -119,7 +119,7 @@ def _is_accounted_for(work: Work, before: Job, command: PutJob) -> bool:
     tick_ms = first_unrecorded(work.transaction, work.tables, before)
     until_ms = command.now_ms if before.paused_ms is None else before.paused_ms
     if command.skip is not None:
-        return is_whole_skip(command.skip, tick_ms, until_ms)
+        return is_whole_skip(command.skip, tick_ms, until_ms) and not collides(work, before.job_id, command.skip)
     if tick_ms is None or tick_ms + before.jitter_s * 1000 >= until_ms:
         return True
     return command.job.first_due_ms is not None and command.job.first_due_ms <= tick_ms

@@ -13,7 +13,7 @@ from statemachine.definitions import archive, remember_job, repeated
 from statemachine.endings import maybe_note_spent
 from statemachine.keys import pack_row
 from statemachine.records import Job
-from statemachine.skips import is_settled, is_whole_skip, record_skip
+from statemachine.skips import collides, is_settled, is_whole_skip, record_skip
 from statemachine.ticks import leave_tick, next_tick, stand_at, tell_owner
 from statemachine.work import EVERY_NODE, Work
 
@@ -47,7 +47,7 @@ def resume_job(work: Work, command: ResumeJob) -> JobReply:
     if job.paused_ms is not None:
         if not _is_accounted_for(job, command):
             return JobReply(code="malformed", detail="the ticks of the pause must be accounted for")
-        if is_settled(work, job.job_id, command.first_due_ms):
+        if is_settled(work, job.job_id, command.first_due_ms) or collides(work, job.job_id, command.skip):
             return JobReply(code="not_due", job_id=job.job_id, version=job.version)
         if work.is_off(command.now_ms):
             # The tick that it goes on at was computed by that clock.

@@ -174,6 +174,9 @@ class Job(Record, frozen=True, kw_only=True, forbid_unknown_fields=True):
     first_due_ms: int | None = None
     """The first tick of this version, as its proposer computed it; next_run_at until the first Fire. Of a paused job
     the first one that has no record yet: where the paused range begins."""
+    ticks_after_ms: int = 0
+    """No later version schedules a tick at or before this time. An update goes back by the job's jitter, which without
+    this bound would reach ticks from before the job existed, or ticks that have run and were pruned."""
     run_on: dict[str, str] = {}
     """Tags that a node must have to run it."""
     paused_ms: int | None = None

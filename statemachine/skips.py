@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from statemachine.definition_commands import FireSkip
 from statemachine.keys import run_id_of, tick_row_key
-from statemachine.lifecycle import create, reason_word, skip
+from statemachine.lifecycle import create, reason_word
 from statemachine.limits import DETAIL_LENGTH_MAX, INT_MAX, TIME_MS_MAX
 from statemachine.records import Job, Run, RunKind, RunState, SkipReason
-from statemachine.supersede import is_rearmed_by
-from statemachine.ticks import recorded_between, settled_until
+from statemachine.ticks import settled_until
 from statemachine.work import Work
 
 SKIP_REASONS = frozenset(reason.value for reason in SkipReason)
@@ -19,6 +18,8 @@ def is_skip(ticks: FireSkip) -> bool:
     return (
         1 <= ticks.count <= INT_MAX
         and ticks.from_ms + ticks.count - 1 <= ticks.until_ms
+        and 0 <= ticks.recorded <= ticks.count
+        and 0 <= ticks.offset_ms <= ticks.until_ms - ticks.from_ms
         and len(ticks.reason) <= DETAIL_LENGTH_MAX
         and reason_word(ticks.reason) in SKIP_REASONS
     )
@@ -37,20 +38,19 @@ def is_settled(work: Work, job_id: str, first_ms: int | None) -> bool:
     return settled_until(work.transaction, work.tables, work.run, job_id, first_ms) is not None
 
 
-def record_skip(work: Work, job: Job, ticks: FireSkip, row: bytes) -> None:
-    """Write a range down, and the `row` at its beginning that says where the job goes on.
+def collides(work: Work, job_id: str, ticks: FireSkip | None) -> bool:
+    """Whether storing the range would overwrite a record that its proposer did not see."""
+    if ticks is None or ticks.recorded == ticks.count:
+        return False
+    return work.run(run_id_of(job_id, ticks.from_ms + ticks.offset_ms)) is not None
 
-    An earlier definition may have made runs of some of its ticks. They stay those ticks' records, which the range does
-    not count. If it is the first tick that has one, the range begins right behind it."""
-    from_ms, count = ticks.from_ms, ticks.count
-    work.transaction.put(tick_row_key(job.job_id, from_ms), row, db=work.tables.job_runs)
-    while count and (before := work.run(run_id_of(job.job_id, from_ms))) is not None:
-        if before.state is not RunState.SKIPPED and is_rearmed_by(before, job):
-            skip(work, before, ticks.reason)
-        from_ms, count = from_ms + 1, count - 1
+
+def record_skip(work: Work, job: Job, ticks: FireSkip, row: bytes) -> None:
+    """Store one record, and its `row` in `job_runs`, for the ticks of the range that have no record yet.
+
+    Existing records and their rows are not touched. The caller has checked `collides`."""
+    from_ms, count = ticks.from_ms + ticks.offset_ms, ticks.count - ticks.recorded
     if count:
-        count -= recorded_between(work, job.job_id, from_ms, ticks.until_ms)
-    if count > 0:
         work.transaction.put(tick_row_key(job.job_id, from_ms), row, db=work.tables.job_runs)
         create(work, _range_of(work, job, from_ms, count, ticks))
 

@@ -63,7 +63,7 @@ from statemachine.records import (
 from statemachine.recovery import commands_failed_at
 from statemachine.repeat_records import IdempotencyEntry
 from statemachine.tables import read_applied_index
-from statemachine.ticks import first_unrecorded, last_version, next_tick, rows_before, settled_until
+from statemachine.ticks import first_unrecorded, last_version, next_tick, recorded_ticks, rows_before, settled_until
 from statemachine.upcoming import upcoming_ms
 from statemachine.waiting import read_depth
 from statemachine.work import NOBODY, read_clock_ms, read_counters
@@ -129,6 +129,10 @@ class Snapshot(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
     def settled_until_ms(self, job_id: str, from_ms: int) -> int | None:
         """The end of the job's last range of skipped ticks, if that is not before `from_ms`: it cannot go on there."""
         return settled_until(self._transaction, self._tables, self.run, job_id, from_ms)
+
+    def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
+        """Due times of the job's scheduled records from `from_ms` on."""
+        return recorded_ticks(self._transaction, self._tables, job_id, from_ms)
 
     def backfill(self, backfill_id: str) -> Backfill | None:
         if not 1 <= len(backfill_id) <= NONCE_LENGTH_MAX:

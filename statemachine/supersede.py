@@ -16,11 +16,11 @@ from statemachine.keys import archive_key, tick_row_key, unpack_row
 from statemachine.lanes import lane_of
 from statemachine.lifecycle import allows, change, deactivate, skip
 from statemachine.records import Job, Run, RunKind, RunState, SkipReason
-from statemachine.ticks import tell_owner
+from statemachine.ticks import is_range, tell_owner
 from statemachine.transitions import Move
 from statemachine.work import Work
 
-_TAKEN_BACK = (SkipReason.SUPERSEDED, SkipReason.PAUSED)
+_TAKEN_BACK = (SkipReason.SUPERSEDED, SkipReason.PAUSED, SkipReason.CALENDAR)
 """Why a run may have been skipped that a later definition makes anew."""
 
 
@@ -68,7 +68,7 @@ def supersede(work: Work, run: Run) -> None:
 def is_rearmed_by(run: Run, job: Job) -> bool:
     """Whether the job, coming to the tick of a run that exists, makes it anew. Not if somebody holds it: it is for the
     holder to withdraw it first."""
-    if run.job_version == job.version or run.attempts or run.until_ms is not None:
+    if run.job_version == job.version or run.attempts or is_range(run):
         return False
     if run.state is RunState.SKIPPED:
         return run.reason in _TAKEN_BACK

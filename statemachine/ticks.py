@@ -7,6 +7,7 @@ index has one entry a job, at that tick.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from itertools import takewhile
 from typing import Any, NamedTuple
 
 from statemachine.codec import decode_job, encode
@@ -18,10 +19,10 @@ from statemachine.keys import (
     row_due_ms,
     row_prefix,
     run_id_of,
-    tick_row_key,
     unpack_row,
 )
-from statemachine.records import DueEntry, Job, Run
+from statemachine.limits import FIRE_AHEAD_MAX_MS
+from statemachine.records import DueEntry, Job, Run, SkipReason
 from statemachine.tables import Tables
 from statemachine.work import Work
 
@@ -77,30 +78,35 @@ def first_unrecorded(transaction: Any, tables: Tables, job: Job) -> int | None:
     return job.first_due_ms if job.paused_ms is not None else next_tick(transaction, tables, job)
 
 
+def is_range(run: Run) -> bool:
+    """Whether the record is a range of skipped ticks, which no later definition may visit again.
+
+    A single tick excluded by a calendar is not: it is recorded ahead of its time, so an update can still reopen it."""
+    return run.until_ms is not None and not (run.until_ms == run.due_ms and run.reason == SkipReason.CALENDAR)
+
+
 def settled_until(transaction: Any, tables: Tables, run_of: RunOf, job_id: str, from_ms: int) -> int | None:
-    """The end of the last range of skipped ticks, if that is not before `from_ms`. Reads the rows from there on, and
-    one before them: ranges do not overlap."""
+    """The end of the last range of skipped ticks, if that is not before `from_ms`."""
+    newest_ms = 0
     prefix = row_prefix(job_id, scheduled=True)
     for key, _ in rows_before(transaction, tables, prefix, None):
         due_ms = row_due_ms(key, prefix)
         run = run_of(run_id_of(job_id, due_ms))
-        if run is not None and run.until_ms is not None:
+        if run is not None and run.until_ms is not None and is_range(run):
             return run.until_ms if run.until_ms >= from_ms else None
         if due_ms < from_ms:
-            break
+            # This may be a run that an earlier definition created ahead, in the middle of a range.
+            newest_ms = max(newest_ms, due_ms)
+            if due_ms < newest_ms - FIRE_AHEAD_MAX_MS:
+                break
     return None
 
 
-def recorded_between(work: Work, job_id: str, from_ms: int, until_ms: int) -> int:
-    """How many ticks from `from_ms` to `until_ms` have a record of their own."""
+def recorded_ticks(transaction: Any, tables: Tables, job_id: str, from_ms: int) -> frozenset[int]:
+    """Due times of the job's scheduled records from `from_ms` on, whichever definition created them."""
     prefix = row_prefix(job_id, scheduled=True)
-    recorded = 0
-    for key, _ in rows_before(work.transaction, work.tables, prefix, tick_row_key(job_id, until_ms + 1)):
-        due_ms = row_due_ms(key, prefix)
-        if due_ms < from_ms:
-            break
-        recorded += work.run(run_id_of(job_id, due_ms)) is not None
-    return recorded
+    newest_first = (row_due_ms(key, prefix) for key, _ in rows_before(transaction, tables, prefix, None))
+    return frozenset(takewhile(lambda due_ms: due_ms >= from_ms, newest_first))
 
 
 def last_version(transaction: Any, tables: Tables, job_id: str) -> Job | None:

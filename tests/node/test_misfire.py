@@ -207,10 +207,9 @@ def test_a_tick_on_an_excluded_day_is_a_recorded_skip() -> None:
         until_ms=BEGIN_MS + 3 * DAY_MS,
         closed=closed_on((1, 1)),
     )
-    (skip,) = given_.skips
     tomorrow_ms = BEGIN_MS + 22 * HOUR_MS
-    assert (skip.from_ms, skip.until_ms, skip.count) == (tomorrow_ms, tomorrow_ms + 18 * HOUR_MS, 4)
-    assert skip.reason == SkipReason.CALENDAR
+    excluded_ms = range(tomorrow_ms, tomorrow_ms + DAY_MS, 6 * HOUR_MS)
+    assert given_.skips == tuple(FireSkip(from_ms=at, until_ms=at, count=1, reason="calendar") for at in excluded_ms)
     assert [run.due_ms for run in given_.runs][2:4] == [BEGIN_MS + 16 * HOUR_MS, tomorrow_ms + DAY_MS]
 
 

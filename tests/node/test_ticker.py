@@ -64,6 +64,9 @@ class State:
         self.reads = 0
         self.clock: int | None = None
 
+    def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
+        return frozenset()
+
     def clock_ms(self) -> int | None:
         return self.clock
 

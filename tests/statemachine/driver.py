@@ -188,5 +188,5 @@ def tick(
     return FireItem(job_id=job_id, expected_ms=due_ms, next_ms=next_ms, **(usual | fields))
 
 
-def skipped(from_ms: int, until_ms: int, count: int, reason: str = "misfire") -> FireSkip:
-    return FireSkip(from_ms=from_ms, until_ms=until_ms, count=count, reason=reason)
+def skipped(from_ms: int, until_ms: int, count: int, reason: str = "misfire", **fields: int) -> FireSkip:
+    return FireSkip(from_ms=from_ms, until_ms=until_ms, count=count, reason=reason, **fields)

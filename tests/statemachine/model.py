@@ -65,6 +65,8 @@ class Model(
                 return "clock_off"
         if job is None or self.due.get(item.job_id) != item.expected_ms:
             return "not_due"
+        if any(self.collides(job.job_id, ticks) for ticks in item.skips):
+            return "not_due"
         del self.due[job.job_id]
         if item.next_ms is not None:
             self.due[job.job_id] = item.next_ms
@@ -74,6 +76,8 @@ class Model(
             self.fire_run(job, tick)
         for ticks in item.skips:
             self.fire_skip(job, ticks)
+        if not item.runs and all(ticks.recorded == ticks.count for ticks in item.skips):
+            self.jobs[job.job_id] = replace(job, first_due_ms=item.next_ms)
         if item.next_ms is None:
             self.maybe_remove(self.jobs[job.job_id])
         return "ok"

@@ -62,7 +62,11 @@ class ModelJobs(ModelCalendars):
         limit_ms = before.paused_ms or command.now_ms
         if command.skip is None:
             return tick_ms is None or tick_ms >= limit_ms or (command.job.first_due_ms or tick_ms + 1) <= tick_ms
-        return command.skip.from_ms == tick_ms and command.skip.until_ms <= limit_ms
+        return (
+            command.skip.from_ms == tick_ms
+            and command.skip.until_ms <= limit_ms
+            and not self.collides(before.job_id, command.skip)
+        )
 
     def comes_to_a_range(self, job_id: str, first_ms: int | None) -> bool:
         """Whether ticks from there on were skipped as a range already."""
@@ -127,7 +131,7 @@ class ModelJobs(ModelCalendars):
             told = job.first_due_ms is None or (job.first_due_ms > until_ms and command.first_due_ms is not None)
         if not told:
             return c.JobReply(code="malformed", detail="the ticks of the pause must be accounted for")
-        if self.comes_to_a_range(job.job_id, command.first_due_ms):
+        if self.comes_to_a_range(job.job_id, command.first_due_ms) or self.collides(job.job_id, command.skip):
             return c.JobReply(code="not_due", job_id=job.job_id, version=job.version)
         if self.is_off(command.now_ms):
             return c.JobReply(code="clock_off")
@@ -171,27 +175,17 @@ class ModelJobs(ModelCalendars):
         loose = run.reason in ("superseded", "paused") or run.state in (RunState.SCHEDULED, RunState.QUEUED)
         return loose and run.job_version != job.version and not run.attempts and run.until_ms is None
 
-    def recorded_between(self, job_id: str, from_ms: int, until_ms: int) -> int:
-        return sum(
-            (run.job_id, run.kind) == (job_id, RunKind.SCHEDULED) and from_ms <= run.due_ms <= until_ms
-            for run in self.runs.values()
-        )
+    def collides(self, job_id: str, ticks: c.FireSkip | None) -> bool:
+        if ticks is None or ticks.recorded == ticks.count:
+            return False
+        return f"{ticks.from_ms + ticks.offset_ms:012x}-{job_id}" in self.runs
 
     def fire_skip(self, job: Job, ticks: c.FireSkip) -> None:
-        """Ticks that have a record keep it; the others get one behind those at the range's beginning."""
-        self.passed_by[f"{ticks.from_ms:012x}-{job.job_id}"] = job.version
-        for number in range(ticks.count):
-            run_id = f"{ticks.from_ms + number:012x}-{job.job_id}"
-            before = self.runs.get(run_id)
-            if before is None:
-                from_ms = ticks.from_ms + number
-                count = ticks.count - number - self.recorded_between(job.job_id, from_ms, ticks.until_ms)
-                if count <= 0:
-                    return
-                self.passed_by[run_id] = job.version
-                run = self.new_run(job, run_id, RunKind.SCHEDULED, from_ms)
-                self.runs[run_id] = replace(run, attempts_max=1, until_ms=ticks.until_ms, count=count)
-                self.skip(self.runs[run_id], ticks.reason)
-                return
-            if before.state is not RunState.SKIPPED and self.can_be_made_anew(before, job):
-                self.skip(before, ticks.reason)
+        """Ticks that have a record keep it; the others share one, stored under the first of them."""
+        from_ms, count = ticks.from_ms + ticks.offset_ms, ticks.count - ticks.recorded
+        if count:
+            run_id = f"{from_ms:012x}-{job.job_id}"
+            self.passed_by[run_id] = job.version
+            run = self.new_run(job, run_id, RunKind.SCHEDULED, from_ms)
+            self.runs[run_id] = replace(run, attempts_max=1, until_ms=ticks.until_ms, count=count)
+            self.skip(self.runs[run_id], ticks.reason)

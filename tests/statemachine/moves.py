@@ -62,7 +62,9 @@ def _item(model: Model, numbers: Numbers) -> c.FireItem:
         count = numbers.below(4)
         if count == 3:
             reason = numbers.pick(("misfire", "superseded", "deadline: late"))
-            skips.append(c.FireSkip(from_ms=next_ms, until_ms=next_ms + SECOND, count=2, reason=reason))
+            first, second = (f"{at_ms:012x}-{job_id}" in model.runs for at_ms in (next_ms, next_ms + SECOND))
+            known = {"recorded": first + second, "offset_ms": first * SECOND}
+            skips.append(c.FireSkip(from_ms=next_ms, until_ms=next_ms + SECOND, count=2, reason=reason, **known))
             next_ms += 2 * SECOND
         else:
             release_ms = next_ms + 100 * count

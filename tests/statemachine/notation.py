@@ -150,10 +150,13 @@ def _fire_run(step: str) -> c.FireRun:
 
 
 def _fire_skip(step: str) -> c.FireSkip:
-    match = re.fullmatch(r"(\d+)-(\d+)\*(\d+)!(.+)", step)
+    """FROM-UNTIL*COUNT[/RECORDED]!REASON"""
+    match = re.fullmatch(r"(\d+)-(\d+)\*(\d+)(?:/(\d+))?!(.+)", step)
     assert match, step
-    from_ms, until_ms, count, reason = match.groups()
-    return c.FireSkip(from_ms=int(from_ms), until_ms=int(until_ms), count=int(count), reason=reason)
+    from_ms, until_ms, count, recorded, reason = match.groups("0")
+    return c.FireSkip(
+        from_ms=int(from_ms), until_ms=int(until_ms), count=int(count), recorded=int(recorded), reason=reason
+    )
 
 
 def _assign_buckets(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:

@@ -312,11 +312,14 @@ def test_a_range_leaves_alone_what_somebody_holds(owned: Driver) -> None:
     owned.put("A")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
     owned.put("A", version=2, first_due_ms=NOW_MS + SECOND)
-    only = skipped(NOW_MS + SECOND, NOW_MS + SECOND, 1, "calendar")
+    only = skipped(NOW_MS + SECOND, NOW_MS + SECOND, 1, "calendar", recorded=1)
     item = tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND, version=2, runs=(), skips=(only,))
     assert owned.apply(fire(item)).reply.codes == ("ok",)
     assert owned.run(run_id_of("A", NOW_MS + SECOND)).state is RunState.CLAIMED
-    assert len(owned.table("runs")) == 1
+    assert len(owned.table("runs")) == len(owned.table("job_runs")) == 1
+    with owned.snapshot() as snapshot:
+        assert snapshot.next_run_ms("A") == NOW_MS + 2 * SECOND
+        assert snapshot.recorded_ticks("A", NOW_MS) == {NOW_MS + SECOND}
 
 
 def test_a_range_begins_behind_what_has_a_record_already(owned: Driver) -> None:
@@ -327,11 +330,11 @@ def test_a_range_begins_behind_what_has_a_record_already(owned: Driver) -> None:
     owned.put("A", version=2, first_due_ms=NOW_MS + SECOND)
     late_ms = NOW_MS + 100 * SECOND
     owned.apply(RenewSession(now_ms=late_ms, node="n1", incarnation=1, renewal=1))
-    missed = skipped(NOW_MS + SECOND, NOW_MS + 50 * SECOND, 50)
+    missed = skipped(NOW_MS + SECOND, NOW_MS + 50 * SECOND, 50, recorded=1, offset_ms=SECOND)
     item = tick(NOW_MS + SECOND, NOW_MS + 51 * SECOND, version=2, runs=(), skips=(missed,))
     assert owned.apply(fire(item, now_ms=late_ms)).reply.codes == ("ok",)
-    first, rest = owned.run(run_id_of("A", NOW_MS + SECOND)), owned.run(run_id_of("A", NOW_MS + SECOND + 1))
-    assert (first.state, first.reason, first.count) == (RunState.SKIPPED, "misfire", 1)
+    first, rest = owned.run(run_id_of("A", NOW_MS + SECOND)), owned.run(run_id_of("A", NOW_MS + 2 * SECOND))
+    assert (first.job_version, first.until_ms) == (1, None)
     assert (rest.state, rest.until_ms, rest.count) == (RunState.SKIPPED, NOW_MS + 50 * SECOND, 49)
     with owned.snapshot() as snapshot:
         assert snapshot.next_run_ms("A") == NOW_MS + 51 * SECOND
