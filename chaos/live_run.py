@@ -228,6 +228,11 @@ class LiveRun:
                 states.append(final_state(name, snapshot, job_ids))
         return states
 
+    def _contained_errors(self) -> list[str]:
+        """Find quarantines and other contained exceptions in the nodes' logs."""
+        logs = sorted(self._cluster.root.glob("*.log"))
+        return [f"{log.name} reports an internal error" for log in logs if b"internal error in " in log.read_bytes()]
+
     def _history(self, nemeses: Nemeses, states: list[FinalState]) -> History:
         cluster = self._cluster
         replayed = replay(cluster.shared, self._root / "replay", {state.applied_index for state in states})
@@ -243,7 +248,7 @@ class LiveRun:
             leader_again_s=self._leader_again_s,
             end_s=self._end_s,
             epoch_ms=self._epoch_ms,
-            broken=[*cluster.broken, *cluster.shared.parted, *self._unlike(replayed, states)]
+            broken=[*cluster.broken, *cluster.shared.parted, *self._unlike(replayed, states), *self._contained_errors()]
             + ([] if effects else ["no target was ever called: the run proves nothing"]),
             absences=sorted(self._absences(), key=lambda absence: absence.from_s),
             leaders=cluster.leaders,

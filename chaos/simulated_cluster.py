@@ -30,6 +30,7 @@ from chaos.virtual_loop import Process, VirtualLoop
 from chaos.workload import Client
 from chaos.workload_completions import CompletingTarget
 from executor.interface import Assignment
+from node.isolation import error_counts
 from raftlog.interface import LogStatus
 from statemachine.snapshot import Snapshot
 
@@ -79,6 +80,7 @@ class SimulatedCluster:
         self._trace = blake2b(digest_size=16)
         self._user = Process("clients")
         self._broken: list[str] = []
+        self._errors_before = error_counts.copy()
         self._leaders: dict[int, str] = {}
         self._leaders_seen: list[LeaderSeen] = []
         self._absences = Absences()
@@ -230,6 +232,10 @@ class SimulatedCluster:
             if node.consists_of(process):
                 self.loop.call_soon(node.crash, "broke", context=WORLD)
 
+    def _contained_errors(self) -> list[str]:
+        errors = error_counts - self._errors_before
+        return [f"{count} internal errors in {component}" for component, count in errors.items()]
+
     def _job_ids(self) -> set[str]:
         """Of the jobs that a client was told of, deleted ones too."""
         operations = (operation for client in self.clients for operation in client.operations)
@@ -256,7 +262,7 @@ class SimulatedCluster:
             leader_again_s=self._leader_again_s,
             end_s=self.loop.time(),
             epoch_ms=self.plan.epoch_ms,
-            broken=[*self._broken, *self.truth.parted],
+            broken=[*self._broken, *self.truth.parted, *self.truth.failures.values(), *self._contained_errors()],
             absences=self._absences.all(),
             leaders=self._leaders_seen,
             told=list(self.receiver.told),

@@ -42,6 +42,8 @@ class TruthLog:
         self.parted: list[str] = []
         self.reports: deque[bytes] = deque(maxlen=REPORTS_KEPT)
         """The last commands that reported the end of an attempt."""
+        self.failures: dict[int, str] = {}
+        """Exceptions that apply contained, by log index. Each one fails the run."""
         self.forgotten = Forgotten()
         self._now = now
         self._tell = tell
@@ -51,6 +53,10 @@ class TruthLog:
     @property
     def last_index(self) -> int:
         return len(self._facts)
+
+    def record_failure(self, failure: ApplyFailure) -> None:
+        text = f"{failure.operation} raised {failure.error!r} at index {failure.log_index} (job {failure.job_id})"
+        self.failures.setdefault(failure.log_index, text)
 
     def applied(self, node: str, index: int, proposal: Proposal | None, applied: Applied) -> None:
         fact = _fact(proposal, applied)
@@ -198,17 +204,12 @@ def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Seq
     return ()
 
 
-def _fail_run(failure: ApplyFailure) -> None:
-    """Production contains a bug in apply. A chaos run must report it."""
-    raise failure.error
-
-
 class WitnessedMachine:
     """The state machine of one node, under observation. `charge` is told of each apply: it takes time."""
 
     def __init__(self, node: str, environment: Any, log: TruthLog, charge: Callable[[], None]) -> None:
         self._node = node
-        self._own = Machine(environment, _fail_run)
+        self._own = Machine(environment, log.record_failure)
         self._machine = cast(Applier, self._own)
         self._log = log
         self._charge = charge

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 import lmdb
 
 from statemachine.codec import Undecodable
@@ -12,3 +15,13 @@ def is_local_fault(error: BaseException) -> bool:
     if isinstance(error, lmdb.BadValsizeError):  # an empty or oversized key fails on every replica
         return False
     return isinstance(error, lmdb.Error | OSError | MemoryError | SystemError | Undecodable)
+
+
+@contextmanager
+def best_effort() -> Iterator[None]:
+    """Ignore a bug in the block. For clean-up of a quarantined job, which may reach the code that failed for it."""
+    try:
+        yield
+    except Exception as error:
+        if is_local_fault(error):
+            raise

@@ -11,13 +11,15 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from statemachine.commands import JobReply, ReleaseQuarantine, StopRequested
+from statemachine.events import RunsChanged, change_of
+from statemachine.faults import best_effort
 from statemachine.history_records import Ending
 from statemachine.keys import bucket_of, dead_key, due_key
 from statemachine.lifecycle import hold, occupy
 from statemachine.records import FINAL_STATES, Job, Quarantine, Run, RunState
 from statemachine.standing import rows_of
 from statemachine.ticks import next_tick, stand_at, tell_owner
-from statemachine.work import Work
+from statemachine.work import WATCHERS, Work
 
 QUARANTINED = "quarantined"
 """Reply code of a rejected command, and the reason of an aborted run."""
@@ -69,7 +71,8 @@ def abort_run(work: Work, run_id: str) -> None:
     run = work.run(run_id)
     if run is None or run.state in FINAL_STATES:
         return
-    _remove_index_rows(work, run)
+    with best_effort():  # The healer removes any rows that remain, after the release.
+        _remove_index_rows(work, run)
     dead = replace(
         run,
         state=RunState.DEAD,
@@ -81,7 +84,8 @@ def abort_run(work: Work, run_id: str) -> None:
         parked=False,
     )
     work.put_run(dead)
-    work.note_moved(dead)
+    with best_effort():
+        work.emit(WATCHERS, RunsChanged(changes=(change_of(dead),)))
     work.note_ending(Ending(run_id=run_id, kind="ended", state=dead.state, at_ms=work.now_ms, reason=QUARANTINED))
     work.transaction.put(dead_key(run.team, run_id), b"", db=work.tables.dead_runs)
     work.count("runs_dead")

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from statemachine.aftermath import follow
 from statemachine.codec import decode_ending, decode_stats, encode
-from statemachine.faults import is_local_fault
+from statemachine.faults import best_effort
 from statemachine.history_records import Ending, JobStats, Notification
 from statemachine.keys import job_id_of
 from statemachine.notices import events_of, with_told
@@ -63,12 +63,8 @@ def _settle_job(work: Work, job_id: str, endings: Iterable[Ending]) -> None:
 def _update_stats_only(work: Work, job_id: str, endings: Iterable[Ending]) -> None:
     """Count the results of a quarantined job, without notifications, automatic pause or automatic deletion."""
     stats = read_stats(work.transaction, work.tables, job_id)
-    try:
+    with best_effort():
         value = encode(reduce(with_ending, endings, stats))
-    except Exception as error:  # This may be the bug itself; it must not block the results of other jobs.
-        if is_local_fault(error):
-            raise
-    else:
         work.transaction.put(job_id.encode(), value, db=work.tables.job_stats)
 
 

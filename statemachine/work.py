@@ -7,6 +7,7 @@ here outlives the apply: a tick that is aborted leaves no trace in memory.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from operator import attrgetter
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
@@ -363,7 +364,7 @@ class Work:
     def _tell_watchers(self) -> None:
         runs = [self._runs[key] for key in self._moved if key in self._runs]
         if runs:
-            self.emit(WATCHERS, RunsChanged(changes=tuple(map(change_of, runs))))
+            self.emit(WATCHERS, RunsChanged(changes=tuple(map(change_of, self.each(runs, attrgetter("run_id"))))))
 
     def _flush_endings(self) -> None:
         if not self._endings:

@@ -8,6 +8,8 @@ from typing import Any
 
 import pytest
 
+from statemachine import machine
+
 SECRET = "s3cret-in-exception-message"
 
 
@@ -25,6 +27,9 @@ def plant_bug(patch: pytest.MonkeyPatch, name: str, marker: str, error: type[Exc
     for holder in (resolve_name(owner), *importers):
         if getattr(holder, attribute, None) is original:
             patch.setattr(holder, attribute, broken)
+    for command, handler in machine._HANDLERS.items():
+        if handler is original:
+            patch.setitem(machine._HANDLERS, command, broken)
 
 
 def _identity(argument: Any) -> str:

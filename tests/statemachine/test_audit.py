@@ -14,7 +14,7 @@ from statemachine.policy_records import Calendar
 from statemachine.records import Team
 from statemachine.secret_records import Secret
 from statemachine.token_records import Token
-from tests.statemachine.driver import NOW_MS, Driver, a_job, fire, put_job, tick
+from tests.statemachine.driver import NOW_MS, VERSION, Driver, a_job, fire, put_job, tick
 
 
 def asked(driver: Driver, command: c.Command, *, now_ms: int = NOW_MS) -> Any:
@@ -126,7 +126,7 @@ def test_what_is_refused_as_malformed_is_recorded_cut(driver: Driver) -> None:
 def test_what_is_no_command_is_refused_and_not_recorded(driver: Driver) -> None:
     inner = c.Audited(now_ms=1, caller_id="T1", caller="ci", address="", command=encode_command(put_job()))
     assert asked(driver, inner).code == "malformed"
-    outer = c.Audited(now_ms=1, caller_id="T1", caller="ci", address="", command=b"\x01nonsense")
+    outer = c.Audited(now_ms=1, caller_id="T1", caller="ci", address="", command=VERSION + b"nonsense")
     assert driver.apply(outer).reply.code == "malformed"
     assert entries(driver) == []
 
