@@ -46,6 +46,8 @@ async def until(holds: Callable[[], bool]) -> None:
 async def pid_of(node: LiveNode, *, other_than: int | None = None) -> int:
     await until(lambda: node.pid not in (None, other_than))
     assert node.pid is not None
+    # Popen returns when exec closes its error pipe, which is before the kernel sets the new command line.
+    await until(lambda: WAITS in words_of(node.pid))
     return node.pid
 
 
