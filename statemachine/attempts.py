@@ -85,9 +85,9 @@ def _score_target(work: Work, run: Run, outcome: AttemptOutcome, took_ms: int) -
     if job is None or name is None:
         return
     if has_timed_out or took_ms >= max(LASTING_MS, NEARLY_TIMED_OUT * job.timeout_s * 1000):
-        work.targets.add(name, TIMED_OUT_POINTS if has_timed_out else NEARLY_POINTS)
+        work.targets.add(job.team, name, TIMED_OUT_POINTS if has_timed_out else NEARLY_POINTS)
     elif outcome is AttemptOutcome.SUCCEEDED:
-        work.targets.add(name, IN_TIME_POINTS)
+        work.targets.add(job.team, name, IN_TIME_POINTS)
 
 
 def end_attempt(work: Work, run: Run, attempt: Attempt, *, retry_at_ms: int, **fields: Any) -> None:

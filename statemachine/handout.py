@@ -1,175 +1,274 @@
-"""Who runs what: waiting runs go to sessions with room.
+"""The dispatcher: assign waiting runs to sessions, once at the end of each apply.
 
-Once an apply, after its commands, since each may have freed or filled something and time has gone on: runs that are due
-first, into due slots; then runs ahead of their time, into ahead room, as far as nothing due waits for want of room. By
-class; within one the teams take turns by weight (turns.py), as far as their quotas allow; within a team, whoever has
-waited longest. A need that no session has room for (lanes.py, rooms.py) waits, and keeps nobody else waiting.
+Teams come first: the next claim goes to the team that holds the fewest of the contested slots relative to its weight.
+Within a team, due runs precede future ones, then priority decides, then release time. A run that no session admits
+(rooms.py) blocks only its own team's runs with the same need. See "Dispatch" in DESIGN.md for the bounds on the work.
 """
 
 from __future__ import annotations
 
-from collections import deque
+from collections.abc import Iterable, Iterator
+from heapq import heapify, heappop, heappush
+from itertools import chain, islice
+from typing import NamedTuple
 
 from statemachine.commands import RunClaimed
 from statemachine.deadlines import end_by_fields, is_late_to_begin
-from statemachine.keys import LANE_SLOW, SEPARATOR, U64
-from statemachine.lanes import lane_now
+from statemachine.keys import (
+    KIND_MASK,
+    LANE_END,
+    LANE_SLOW,
+    U64,
+    need_of,
+    queue_of,
+    row_prefix,
+    row_run_id,
+    split_waiting_key,
+    waiting_key,
+)
+from statemachine.lanes import waiting_fields
 from statemachine.lifecycle import change, move_lane, skip
-from statemachine.limits import FULL_TEAMS_MAX, HANDOUT_MAX
-from statemachine.records import Run, SkipReason
+from statemachine.limits import AGED_AFTER_MS, HANDOUT_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
+from statemachine.quarantine import abort_run
+from statemachine.queue_scan import QueueScan
+from statemachine.records import Run, RunState, SkipReason
 from statemachine.rooms import Rooms, takes_claims
 from statemachine.supersede import is_superseded, supersede
+from statemachine.ticks import rows_before
 from statemachine.transitions import Move
-from statemachine.turns import needs_in, teams_in_turn
-from statemachine.work import Turn, Work
+from statemachine.work import Seat, Work
+
+_DUE, _AHEAD, _STALE = range(3)
+"""Stages of a lane, in the order in which a team serves them. A stale lane was assigned before node tags changed."""
 
 
 def hand_out(work: Work) -> None:
-    """Hand waiting runs to sessions with room, at most HANDOUT_MAX in one apply."""
-    if not work.waiting or not any(takes_claims(work, seat) for seat in work.seats.values()):
+    """Dispatch waiting runs. At most HANDOUT_MAX runs are claimed, skipped or moved; the next apply continues."""
+    if not work.waiting:
         return
-    short: set[bytes] = set()
-    due = _Pass(work, HANDOUT_MAX, short, ahead=False)
-    if due.serve() and work.waiting and (due.rooms or not short):
-        _Pass(work, due.left, short, ahead=True).serve()
+    seats = {node: seat for node, seat in work.seats.items() if takes_claims(work, seat)}
+    if seats:
+        _Dispatcher(work, seats).run()
 
 
-class _Pass:
-    """One pass over the classes. `closed` are needs without room: those of `short` from the beginning, since what is
-    due waits for it; `left` is how many runs may still be looked at in this apply."""
+class _Head(NamedTuple):
+    """The oldest run of one lane of one team. Sorts in the team's order of dispatch."""
 
-    def __init__(self, work: Work, left: int, short: set[bytes], *, ahead: bool) -> None:
-        self._work = work
-        self._ahead = ahead
-        self._closed = short
-        self.left = left
-        self.rooms = Rooms(work, ahead=ahead)
-        self._are_any_slow = work.targets.has_any()
-
-    def serve(self) -> bool:
-        """False: it stopped with eligible runs still waiting."""
-        if self._ahead and not self.rooms:
-            return False
-        return all(map(self._serve_class, self._work.waiting.classes()))
-
-    def _serve_class(self, number: int) -> bool:
-        """Let the teams of a class take turns."""
-        class_ = bytes((number,))
-        needs = needs_in(self._work.waiting, class_)
-        unseen = teams_in_turn(self._work.waiting, class_, needs, self._closed, self._work.turn(number))
-        ring: deque[_Waiting] = deque()
-        passed_over = 0
-        while True:
-            team = next(unseen, None) if passed_over < FULL_TEAMS_MAX else None
-            if team is not None:
-                waiting = _Waiting(self._work, class_, needs, team)
-            elif ring:
-                waiting = ring.popleft()
-            else:
-                return True
-            served = self._serve_turn(number, waiting, alone=team is None and not ring)
-            if served is None:
-                return False
-            if served:
-                ring.append(waiting)
-            elif waiting.is_full(ahead=self._ahead):
-                passed_over += 1
-                if passed_over == FULL_TEAMS_MAX:
-                    self._work.set_turn(number, Turn(waiting.team, 0))  # the next apply goes on from there
-
-    def _serve_turn(self, number: int, waiting: _Waiting, *, alone: bool) -> bool | None:
-        """Hand out what the team's turn allows; turn after turn, if it is alone. False: it has nothing more that could
-        go. None: no room or no time is left."""
-        turn = self._work.turn(number)
-        goes_on = turn is not None and turn.team == waiting.team and turn.left > 0
-        allowed = turn.left if turn is not None and goes_on else waiting.weight
-        served: bool | None = True
-        given = 0
-        while (alone or given < allowed) and (served := self._serve_one(waiting)):
-            given += 1
-        if given:
-            left = allowed - given if given <= allowed else (allowed - given) % waiting.weight
-            self._work.set_turn(number, Turn(waiting.team, left))
-        return served
-
-    def _serve_one(self, waiting: _Waiting) -> bool | None:
-        """Hand out the team's next run. False, None: as of `_serve_turn`."""
-        work, rooms, closed = self._work, self.rooms, self._closed
-        while (found := waiting.first_run(closed, ahead=self._ahead)) is not None:
-            need, run = found
-            if self.left == 0:
-                return None
-            self.left -= 1
-            if is_superseded(work, run):
-                supersede(work, run)
-            elif is_late_to_begin(work, run):
-                skip(work, run, SkipReason.DEADLINE.value)
-            elif (need[0] & LANE_SLOW or self._are_any_slow) and waiting.moves(run):
-                pass
-            elif (node := rooms.node_for(need, run)) is not None:
-                rooms.take(node, need)
-                claim(work, run, node)
-                return True
-            elif rooms:
-                closed.add(need)
-            else:
-                return None
-        return False
+    stage: int
+    class_: int
+    position: bytes
+    """Release time and run id."""
+    prefix: bytes
+    """The common prefix of the lane's keys."""
+    need: bytes
+    rooms: Rooms | None
 
 
-class _Waiting:
-    """What waits of one team in one class; `needs` are those of the class, and may come to be more."""
+class _Team:
+    """A team's settings and the lanes found for it in this apply."""
 
-    __slots__ = ("_class", "_most", "_needs", "_prefixes", "_use", "_work", "team", "weight")
-
-    def __init__(self, work: Work, class_: bytes, needs: list[bytes], team: bytes) -> None:
-        name = team.decode()
+    def __init__(self, work: Work, name: str) -> None:
         record = work.team_record(name)
-        self.team = team
+        self.name = name
         self.weight = 1 if record is None else record.weight
-        self._work = work
-        self._class = class_
-        self._needs = needs
-        self._most = None if record is None else record.max_concurrent
-        self._use = work.usage[name]
-        self._prefixes: list[tuple[bytes, bytes]] = []
-
-    def first_run(self, closed: set[bytes], *, ahead: bool) -> tuple[bytes, Run] | None:
-        """The run that has waited longest, of those whose need is not closed; None also if the quota is used up."""
-        if self.is_full(ahead=ahead):
-            return None
-        if len(self._prefixes) != len(self._needs):
-            self._prefixes = [(need, self._class + need + self.team + SEPARATOR) for need in self._needs]
-        first, need_of_first = None, b""
-        for need, prefix in self._prefixes:
-            key = None if need in closed else self._work.waiting.first_from(prefix)
-            if key is not None and key.startswith(prefix):
-                place = key[len(prefix) :]
-                if first is None or place < first:
-                    first, need_of_first = place, need
-        if first is None or (not ahead and U64.unpack_from(first)[0] > self._work.now_ms):
-            return None
-        run = self._work.run(first[U64.size :].decode())
-        assert run is not None, "a waiting run must exist"
-        return need_of_first, run
-
-    def moves(self, run: Run) -> bool:
-        """Whether the run belongs in another lane by now; then it waits there."""
-        lane = lane_now(self._work, run)
-        if lane == run.lane:
-            return False
-        move_lane(self._work, run, lane)
-        if lane[1:] not in self._needs:
-            self._needs.append(lane[1:])
-        return True
+        self.quota = None if record is None else record.max_concurrent
+        self.use = work.usage[name]
+        self.heads: list[_Head] = []
+        self.blocked: set[bytes] = set()
+        """Needs that refused a run. Later runs with the same need must not overtake it."""
+        self.discarded = 0
+        """Runs skipped or moved in this apply. They count as load, so that one team cannot use up the budget."""
 
     def is_full(self, *, ahead: bool) -> bool:
-        """Whether the team's quota is used up (I7). Ahead of their time runs get half of it at most: a run that is due
-        must not wait for one that only will be."""
-        most = self._most
-        if most is None:
+        """Return whether the quota is used up (I7). Future runs get at most half, to leave room for due runs."""
+        if self.quota is None:
             return False
-        return self._use.held >= most or (ahead and self._use.held_ahead >= most // 2)
+        return self.use.held >= self.quota or (ahead and self.use.held_ahead >= self.quota // 2)
+
+
+class _Dispatcher:
+    """The dispatch of one apply. `seats` are the sessions that accept claims."""
+
+    def __init__(self, work: Work, seats: dict[str, Seat]) -> None:
+        self._work = work
+        self._seats = seats
+        self._now_ms = work.now_ms
+        self._slow_limit = max(1, sum(seat.session.slots for seat in seats.values()) // SLOW_SHARE)
+        self._runs_left = HANDOUT_MAX
+        self._scan = QueueScan(work)
+        self._rooms: dict[bytes, Rooms | None] = {}
+        self._queues: set[bytes] = set()
+        self._teams: dict[str, _Team] = {}
+
+    def run(self) -> None:
+        self._supersede_redefined()
+        scans: dict[bytes, Iterator[list[bytes]]] = {}
+        for key in self._scan.needs():
+            rooms = self._rooms_for(key)
+            if rooms is None or rooms.has_free(ahead=False) or rooms.has_free(ahead=True):
+                batches = scans[need_of(key)] = self._scan.teams(need_of(key))
+                self._add_queues(next(batches))
+        # Runs queued by this apply do not wait until the scan reaches their team.
+        self._add_queues(self._work.waiting.new_queues())
+        self._serve()
+        for need, batches in scans.items():
+            while self._can_continue(need) and (batch := next(batches, None)):
+                self._add_queues(batch)
+                self._serve()
+
+    def _can_continue(self, need: bytes) -> bool:
+        rooms = self._rooms.get(need)
+        return self._scan.budget > 0 and self._runs_left > 0 and (rooms is None or rooms.has_free(ahead=False))
+
+    def _supersede_redefined(self) -> None:
+        """Supersede the newest waiting runs of jobs changed in this apply: the scan may never reach their lanes."""
+        work = self._work
+        job_ids = (job_id for job_id in sorted(work.redefined) if not work.is_quarantined(job_id))
+        run_ids = chain.from_iterable(_newest_run_ids(work, job_id) for job_id in job_ids)
+        for run_id in work.each(list(islice(run_ids, HANDOUT_MAX // 2))):
+            run = self._load(run_id)
+            if run.state is RunState.QUEUED and not run.parked and is_superseded(work, run):
+                self._runs_left -= 1
+                supersede(work, run)
+
+    # --- finding candidates
+
+    def _rooms_for(self, key: bytes) -> Rooms | None:
+        """Return the sessions for the need of a waiting key, or None if its run must leave the lane."""
+        need = need_of(key)
+        if need in self._rooms:
+            return self._rooms[need]
+        work, seats, is_stale = self._work, list(self._seats.values()), False
+        if len(need) > 1:
+            # All runs of a need resolve to the same nodes, so any one of them can be asked.
+            run_id = split_waiting_key(key)[3]
+            if work.is_quarantined(run_id):
+                return None
+            [placement] = [work.topology.place(self._load(one).run_on) for one in work.each([run_id])]
+            seats = [self._seats[node] for node in placement.nodes if node in self._seats]
+            is_stale = placement.digest != need[1:]
+        rooms = self._rooms[need] = None if is_stale else Rooms(seats, need[0] & KIND_MASK)
+        return rooms
+
+    def _add_queues(self, keys: Iterable[bytes]) -> None:
+        """For each key, add all lanes with its need and team to the candidates."""
+        for key in keys:
+            queue, need = queue_of(key), need_of(key)
+            if queue in self._queues:
+                continue
+            self._queues.add(queue)
+            name = queue[len(need) : -1].decode()
+            team = self._teams.get(name) or self._teams.setdefault(name, _Team(self._work, name))
+            if not team.is_full(ahead=False):
+                self._add_lanes(team, queue, need)
+
+    def _add_lanes(self, team: _Team, queue: bytes, need: bytes) -> None:
+        start = queue
+        while (key := self._work.waiting.first_from(start)) is not None and key.startswith(queue):
+            prefix = key[: len(queue) + 1]
+            self._scan.budget -= 1
+            heappush(team.heads, self._head(key, prefix, need, self._rooms_for(key)))
+            start = prefix + LANE_END
+
+    def _head(self, key: bytes, prefix: bytes, need: bytes, rooms: Rooms | None) -> _Head:
+        position = key[len(prefix) :]
+        waited_ms = self._now_ms - U64.unpack_from(position)[0]
+        stage = _STALE if rooms is None else _AHEAD if waited_ms < 0 else _DUE
+        class_ = max(prefix[-1] - 1, 0) if waited_ms >= AGED_AFTER_MS else prefix[-1]
+        return _Head(stage, class_, position, prefix, need, rooms)
+
+    # --- serving them
+
+    def _serve(self) -> None:
+        """Dispatch the candidates, always for the team of the lowest rank."""
+        ranks = [self._rank(team) for team in self._teams.values() if self._has_next(team)]
+        heapify(ranks)
+        while ranks:
+            team = self._teams[heappop(ranks)[-1]]
+            while self._runs_left > 0 and self._has_next(team):
+                if ranks and (rank := self._rank(team)) > ranks[0]:
+                    heappush(ranks, rank)
+                    break
+                self._serve_next(team)
+        self._teams.clear()
+
+    def _has_next(self, team: _Team) -> bool:
+        """Drop the team's lanes until the first one can be served. Return whether one is left."""
+        while team.heads:
+            stage, _, _, _, need, rooms = team.heads[0]
+            if rooms is None:
+                return True
+            ahead = stage == _AHEAD
+            is_throttled = need[0] & LANE_SLOW and team.use.held_slow >= self._slow_limit
+            is_blocked = is_throttled or need in team.blocked or team.is_full(ahead=ahead)
+            if not is_blocked and rooms.admit(team.use, ahead=ahead):
+                return True
+            team.blocked.add(need)
+            heappop(team.heads)
+        return False
+
+    def _rank(self, team: _Team) -> tuple[float, int, str]:
+        """Order teams by weighted load on the slots that their next run needs, then by least recent turn."""
+        head = team.heads[0]
+        held = 0 if head.rooms is None else head.rooms.held_by(team.use, ahead=head.stage == _AHEAD)
+        return (held + team.discarded) / team.weight, team.use.turn, team.name
+
+    def _serve_next(self, team: _Team) -> None:
+        work = self._work
+        stage, _, position, prefix, need, rooms = heappop(team.heads)
+        work.subject = run_id = position[U64.size :].decode()
+        work.items += 1
+        self._runs_left -= 1
+        if work.is_quarantined(run_id):
+            work.waiting.discard(prefix + position)
+            abort_run(work, run_id)
+            team.discarded += 1
+        elif self._discard(team, run := self._load(run_id), is_stale=rooms is None):
+            team.discarded += 1
+        else:
+            assert rooms is not None, "a run in a stale lane must move"
+            claim(work, run, rooms.choose(run, team.use, work.owner_of(run.job_id), ahead=stage == _AHEAD))
+            work.usage.count_dispatch(team.use, team.weight)
+        work.subject = None
+        key = work.waiting.first_from(prefix)
+        if key is not None and key.startswith(prefix):
+            heappush(team.heads, self._head(key, prefix, need, rooms or self._rooms_for(key)))
+
+    def _discard(self, team: _Team, run: Run, *, is_stale: bool) -> bool:
+        """Skip a run that must not start, or move one that belongs in another lane. Return whether it left."""
+        work = self._work
+        may_move = is_stale or run.lane[1] & LANE_SLOW or work.targets.has_any()
+        if is_superseded(work, run):
+            supersede(work, run)
+        elif is_late_to_begin(work, run):
+            skip(work, run, SkipReason.DEADLINE.value)
+        elif may_move and (lane := waiting_fields(work, run)["lane"]) != run.lane:
+            self._move(team, run, lane)
+        else:
+            return False
+        return True
+
+    def _move(self, team: _Team, run: Run, lane: bytes) -> None:
+        """Move a run, and read the head of its new lane again: the run may be the oldest there."""
+        move_lane(self._work, run, lane)
+        need, prefix = lane[1:], queue_of(waiting_key(lane, run.team, 0, "")) + lane[:1]
+        key = self._work.waiting.first_from(prefix)
+        assert key is not None
+        team.heads = [head for head in team.heads if head.prefix != prefix]
+        team.heads.append(self._head(key, prefix, need, self._rooms_for(key)))
+        heapify(team.heads)
+
+    def _load(self, run_id: str) -> Run:
+        run = self._work.run(run_id)
+        assert run is not None, "a listed run must exist"
+        return run
+
+
+def _newest_run_ids(work: Work, job_id: str) -> Iterator[str]:
+    for scheduled in (True, False):
+        rows = rows_before(work.transaction, work.tables, row_prefix(job_id, scheduled=scheduled), None)
+        for key, _ in islice(rows, REDEFINED_ROWS_MAX):
+            yield row_run_id(job_id, key)
 
 
 def claim(work: Work, run: Run, node: str) -> None:

@@ -26,10 +26,11 @@ AFTER_SEPARATOR = b"\x01"
 
 KINDS = ("noop", "http", "container", "command")
 """The kinds of targets, by their codes in a lane. A new one goes to the end; there may be sixteen."""
-KIND_MASK, LANE_TAGGED, LANE_SLOW, LANE_AGED = 0x0F, 0x10, 0x40, 0x80
-"""Of a lane's second byte: the code of the target's kind; that a digest of tags follows (lanes.py); that the number of
-a group of slow targets follows (targets.py); that its runs have waited so long that they stand a class higher
-(aging.py)."""
+KIND_MASK, LANE_SLOW, LANE_TAGGED, LANE_UNMATCHED = 0x0F, 0x10, 0x40, 0x80
+"""Bits of the first byte of a need: the kind of the target; the target is slow (targets.py); the digest of a set of
+nodes follows; the digest of a tag that no node had follows (placement.py)."""
+UNMATCHED_START = bytes((LANE_UNMATCHED,))
+"""Keys of `waiting` from here on wait for a missing tag."""
 TAGS_BYTES = 8
 LANE_END = b"\xff"
 """After a lane: beyond all of its runs. No team's name begins with this byte."""
@@ -122,18 +123,22 @@ def unpack_row(value: bytes) -> tuple[int, int | None]:
 
 
 def waiting_key(lane: bytes, team: str, release_ms: int, run_id: str) -> bytes:
-    """Of `waiting`: lane by lane (lanes.py), then by team, the run that has waited longest first."""
-    return lane + team.encode() + SEPARATOR + U64.pack(release_ms) + run_id.encode()
+    """Return a key of `waiting`, which sorts by need, team, priority class and release time."""
+    return lane[1:] + team.encode() + SEPARATOR + lane[:1] + U64.pack(release_ms) + run_id.encode()
 
 
 def kind_of_lane(lane: bytes) -> str:
     return KINDS[lane[1] & KIND_MASK]
 
 
-def lane_length(key: bytes) -> int:
-    """How much of a key of `waiting` is its lane."""
-    flags = key[1]
-    return 2 + (TAGS_BYTES if flags & LANE_TAGGED else 0) + (1 if flags & LANE_SLOW else 0)
+def need_of(key: bytes) -> bytes:
+    """Return the prefix of a `waiting` key that is its need."""
+    return key[: 1 + TAGS_BYTES] if key[0] & (LANE_TAGGED | LANE_UNMATCHED) else key[:1]
+
+
+def queue_of(key: bytes) -> bytes:
+    """Return the prefix of a `waiting` key that is its need and team, including the separator."""
+    return key[: key.index(SEPARATOR, len(need_of(key))) + 1]
 
 
 def outbox_key(next_ms: int, number: int) -> bytes:
@@ -143,10 +148,10 @@ def outbox_key(next_ms: int, number: int) -> bytes:
 
 def split_waiting_key(key: bytes) -> tuple[bytes, str, int, str]:
     """(lane, team, release_ms, run id)."""
-    start = lane_length(key)
-    end = key.index(SEPARATOR, start)
-    (release_ms,) = U64.unpack_from(key, end + 1)
-    return key[:start], key[start:end].decode(), release_ms, key[end + 9 :].decode()
+    need = need_of(key)
+    end = key.index(SEPARATOR, len(need))
+    (release_ms,) = U64.unpack_from(key, end + 2)
+    return key[end + 1 : end + 2] + need, key[len(need) : end].decode(), release_ms, key[end + 10 :].decode()
 
 
 def parked_prefix(job_id: str) -> bytes:

@@ -3,6 +3,8 @@
 With every renewal the next rows of `waiting` are looked at, from where the last look stopped: so it costs nothing by
 the run that waits, and 50,000 of them are gone through in two minutes. The run remembers that it was told: its start
 surprises nobody then.
+
+The same sweep removes superseded and quarantined runs from lanes that the dispatcher cannot serve.
 """
 
 from __future__ import annotations
@@ -10,11 +12,12 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from statemachine.endings import note_waiting
-from statemachine.keys import AFTER_SEPARATOR, SEPARATOR, parse_run_id, split_waiting_key
+from statemachine.keys import LANE_END, SEPARATOR, UNMATCHED_START, queue_of, split_waiting_key
 from statemachine.limits import LATE_NOTED_MS, LATE_ROWS_MAX
+from statemachine.quarantine import abort_run
 from statemachine.settling import notify_of
-from statemachine.supersede import is_superseded
-from statemachine.tables import LATE_KEY
+from statemachine.supersede import is_superseded, supersede
+from statemachine.tables import LATE_KEY, LATE_UNMATCHED_KEY
 from statemachine.work import Work
 
 
@@ -22,40 +25,49 @@ def note_late(work: Work) -> None:
     """Note what has waited for too long."""
     if not work.waiting:
         return
-    start: bytes = work.transaction.get(LATE_KEY, db=work.tables.meta) or b""
-    place = _look(work, start)
-    if place:
-        work.transaction.put(LATE_KEY, place, db=work.tables.meta)
-    elif start:
-        work.transaction.delete(LATE_KEY, db=work.tables.meta)
+    # Two sweeps, so that any number of runs that wait for a missing tag does not delay notices about the others.
+    for name, first, end in ((LATE_KEY, b"", UNMATCHED_START), (LATE_UNMATCHED_KEY, UNMATCHED_START, LANE_END)):
+        start = work.transaction.get(name, db=work.tables.meta)
+        place = _look(work, start or first, end)
+        if place:
+            work.transaction.put(name, place, db=work.tables.meta)
+        elif start:
+            work.transaction.delete(name, db=work.tables.meta)
 
 
-def _look(work: Work, place: bytes) -> bytes:
+def _look(work: Work, place: bytes, end: bytes) -> bytes:
     """Look at the next rows; where to go on, or nothing at the end."""
     for _ in range(LATE_ROWS_MAX):
         key = work.waiting.first_from(place)
-        if key is None:
+        if key is None or key >= end:
             return b""
-        lane, team, release_ms, run_id = split_waiting_key(key)
+        lane, _, release_ms, run_id = split_waiting_key(key)
         late_ms = work.now_ms - release_ms
         if late_ms < LATE_NOTED_MS:
-            place = lane + team.encode() + AFTER_SEPARATOR  # what follows of the team in this lane is younger
+            place = queue_of(key) + lane[:1] + LANE_END  # what follows of the team in this lane is younger
         else:
-            _note(work, run_id, late_ms)
+            work.subject = run_id
+            _check(work, key, run_id, late_ms)
+            work.subject = None
             place = key + SEPARATOR
     return place
 
 
-def _note(work: Work, run_id: str, late_ms: int) -> None:
-    parsed = parse_run_id(run_id)
-    assert parsed is not None
-    job = work.job(parsed.job_id)
-    notify = None if job is None else notify_of(work, job)
-    if notify is None or "late" not in notify.on or late_ms < notify.late_s * 1000:
+def _check(work: Work, key: bytes, run_id: str, late_ms: int) -> None:
+    if work.is_quarantined(run_id):
+        work.waiting.discard(key)
+        abort_run(work, run_id)
         return
     run = work.run(run_id)
     assert run is not None, "a waiting run must exist"
-    if run.attempt > 1 or run.late_noted or is_superseded(work, run):
+    job = work.job(run.job_id)
+    if job is None or is_superseded(work, run):
+        supersede(work, run)
+        return
+    notify = notify_of(work, job)
+    if notify is None or "late" not in notify.on or late_ms < notify.late_s * 1000:
+        return
+    if run.attempt > 1 or run.late_noted:
         return
     work.put_run(replace(run, late_noted=True))
     note_waiting(work, run, late_ms)

@@ -14,7 +14,6 @@ import msgspec
 from statemachine.codec import encode
 from statemachine.endings import note_birth, note_change
 from statemachine.keys import (
-    LANE_SLOW,
     SEPARATOR,
     U64,
     bucket_of,
@@ -253,12 +252,10 @@ def _stop_waiting(work: Work, run: Run) -> None:
 
 def hold(work: Work, run: Run, change: int) -> None:
     """Count a claim that began (+1) or ended (-1)."""
-    work.usage[run.team].hold(run, change)
+    work.usage[run.team].hold_claim(run, change)
     seat = work.seat_of(run)
     if seat is not None:
         seat.hold(run, change)
-    if run.lane[1] & LANE_SLOW:
-        work.targets.hold(run.lane[-1], change)
 
 
 def _end(work: Work, run: Run) -> None:

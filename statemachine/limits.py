@@ -132,16 +132,12 @@ TARGET_POINTS_MAX = 60
 SLOW_FROM, SLOW_UNTIL = 30, 10
 """A target is slow from the first score on until it is no higher than the second: three timeouts in a row, or more than
 a third of its attempts."""
-SLOW_SHARE, SLOW_SHARE_ALL = 4, 2
-"""A slow target holds a quarter of the cluster's slots at most, and all slow ones together a half (one slot at
-least)."""
-SLOW_BUCKETS = 64
-"""Slow targets share lanes and room in so many groups."""
+SLOW_SHARE = 4
+"""The slow targets of one team hold at most a quarter of the cluster's slots (at least one slot)."""
+HEADROOM_DIVISOR, HEADROOM_MIN, HEADROOM_MAX = 8, 4, 1024
+"""An eighth of each pool of slots is reserved, within these bounds. Four slots outlast three greedy teams."""
 AGED_AFTER_MS = 5 * 60 * 1000
 """How long after its release a run that still waits counts one class higher."""
-AGING_LANES_MAX = 64
-AGING_RUNS_MAX = 64
-"""Lanes that a renewal looks at for such runs, and how many it moves in each."""
 HEALED_MAX = 64
 """Places that one Heal names."""
 HEAL_KEY_BYTES_MAX = 511
@@ -197,9 +193,12 @@ LATE_ROWS_MAX = 256
 """Runs that wait that a renewal looks at for late ones: some 2 ms."""
 LATE_NOTED_MS = 1000
 """A run that lasts is noted at its start if that was later than this; otherwise at its end."""
-FULL_TEAMS_MAX = 400
-"""Teams whose quota is full that one apply passes over in a class, a seek each; the next apply goes on from there. The
-classes below have their turn meanwhile."""
+SCAN_SEEKS_MAX = 400
+"""Needs, teams and lanes after which one apply reads no further batch of teams; the next apply resumes there."""
+SCAN_TEAMS_MAX = 16
+"""Teams with the same need that are read and ranked as one batch."""
+REDEFINED_ROWS_MAX = 32
+"""Newest scheduled runs, and as many other runs, that are checked at once when their job is changed or deleted."""
 IDEMPOTENCY_KEPT_MS = 7 * 24 * 3600 * 1000
 IDEMPOTENCY_PRUNE_MAX = 2
 """Outdated idempotency keys that one new key removes: twice what it adds, so the table shrinks."""

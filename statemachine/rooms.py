@@ -1,9 +1,17 @@
-"""Where there is room: what each session that takes claims can still take in one pass of the hand-out."""
+"""Decide which sessions have room for a run, and choose one.
+
+A session has two separate rooms: `slots` for due runs, and `ahead` for claims made before their release time. Each is
+also limited per kind of target (`kind_slots`). The headroom rule applies to every one of these limits.
+"""
 
 from __future__ import annotations
 
-from statemachine.keys import KIND_MASK, KINDS, LANE_SLOW
+from collections.abc import Iterable
+
+from statemachine.headroom import admits, headroom
+from statemachine.keys import KINDS
 from statemachine.records import Run
+from statemachine.usage import TeamUse
 from statemachine.work import Seat, Work
 
 
@@ -13,66 +21,85 @@ def takes_claims(work: Work, seat: Seat) -> bool:
 
 
 class Rooms:
-    """For due runs into slots, or for runs ahead of their time. A session may also limit single kinds; kinds that its
-    node cannot run it limits to nothing."""
+    """The sessions among `seats` that can run one kind of target, given by its index in KINDS."""
 
-    def __init__(self, work: Work, *, ahead: bool) -> None:
-        self._work = work
-        self._seats = {node: seat for node, seat in work.seats.items() if takes_claims(work, seat)}
-        self._room: dict[str, int] = {}
-        self._kind_room: dict[str, dict[str, int]] = {}
-        for node, seat in self._seats.items():
-            self._room[node] = seat.session.ahead - seat.held_ahead if ahead else seat.session.slots - seat.held_due
-            held = seat.kinds_ahead if ahead else seat.kinds_due
-            self._kind_room[node] = {kind: most - held.get(kind, 0) for kind, most in seat.session.kind_slots.items()}
-        self._free = sum(room for room in self._room.values() if room > 0)
-        self._slots = sum(seat.session.slots for seat in self._seats.values())
-        self._fitting: dict[bytes, dict[str, str | None]] = {}
-
-    def __bool__(self) -> bool:
-        """Whether any session has room for anything."""
-        return self._free > 0
-
-    def node_for(self, need: bytes, run: Run) -> str | None:
-        """The owner's own session first, else the one with most room; after a failure rather another node. None: no
-        session that can run it has room, or its slow target holds its share."""
-        if need[0] & LANE_SLOW and not self._work.targets.has_room(need[-1], self._slots):
-            return None
-        fitting = self._fitting.get(need)
-        if fitting is None:
-            fitting = self._fitting[need] = self._nodes_fit_for(need, run)
-        owner = self._work.owner_of(run.job_id)
-        last = run.attempts[-1].node if run.attempts else None
-        if owner != last and owner in fitting and self._room_at(owner, fitting[owner]) > 0:
-            return owner
-        return self._roomiest(fitting, without=last) or self._roomiest(fitting, without=None)
-
-    def take(self, node: str, need: bytes) -> None:
-        """A run of this need goes to the node."""
-        self._room[node] -= 1
-        self._free -= 1
-        kind = self._fitting[need][node]
-        if kind is not None:
-            self._kind_room[node][kind] -= 1
-
-    def _nodes_fit_for(self, need: bytes, run: Run) -> dict[str, str | None]:
-        """Sessions that have the run's tags and can run its target now, and the kind of that where they limit it;
-        whether they have room is another question."""
-        wanted, kind = run.run_on.items(), KINDS[need[0] & KIND_MASK]
-        return {
-            node: kind if kind in self._kind_room[node] else None
-            for node, seat in self._seats.items()
-            if wanted <= seat.session.tags.items() and kind not in seat.session.down
+    def __init__(self, seats: Iterable[Seat], code: int) -> None:
+        self._code = code
+        self._kind = kind = KINDS[code]
+        self._seats = {
+            seat.session.node: seat
+            for seat in seats
+            if kind not in seat.session.down and seat.session.kind_slots.get(kind) != 0
         }
 
-    def _room_at(self, node: str, kind: str | None) -> int:
-        room = self._room[node]
-        return room if kind is None else min(room, self._kind_room[node][kind])
+    def has_free(self, *, ahead: bool) -> bool:
+        """Return whether any session has a free slot, reserved or not."""
+        return any(self._free(seat, ahead) > 0 for seat in self._seats.values())
 
-    def _roomiest(self, nodes: dict[str, str | None], *, without: str | None) -> str | None:
-        best, most = None, 0
-        for node, kind in nodes.items():
-            room = self._room_at(node, kind)
-            if room > most and node != without:
-                best, most = node, room
-        return best
+    def admit(self, use: TeamUse, *, ahead: bool) -> bool:
+        """Return whether any session accepts one more claim of this team."""
+        for seat in self._seats.values():  # noqa: SIM110  (runs once per claim; a generator doubles the cost)
+            if self._admits(seat, use, ahead):
+                return True
+        return False
+
+    def held_by(self, use: TeamUse, *, ahead: bool) -> int:
+        """Count the team's claims on these sessions; only those of this kind where a session limits the kind."""
+        held = 0
+        for node, counts in use.claims.items():
+            seat = self._seats.get(node)
+            if seat is not None:
+                held += counts[ahead][self._code] if self._kind in seat.session.kind_slots else sum(counts[ahead])
+        return held
+
+    def choose(self, run: Run, use: TeamUse, owner: str | None, *, ahead: bool) -> str:
+        """Return the node for a run that `admit` accepted: the bucket owner unless it is busy, else the least busy
+        node. A retry avoids the node of the previous attempt."""
+        last = run.attempts[-1].node if run.attempts else None
+        if owner != last and owner in self._seats:
+            seat = self._seats[owner]
+            if self._admits(seat, use, ahead) and (not self._code or self._spare(seat, ahead) > 0):
+                return owner
+        return min(
+            (node == last, -self._spare(seat, ahead), node)
+            for node, seat in self._seats.items()
+            if self._admits(seat, use, ahead)
+        )[2]
+
+    def _admits(self, seat: Seat, use: TeamUse, ahead: bool) -> bool:
+        if not (self._code or ahead):
+            return self._free(seat, ahead) > 0  # A due noop ends at once, so it cannot block the headroom.
+        session = seat.session
+        held = use.claims_on(session.node, ahead)
+        capacity, used = (session.ahead, seat.held_ahead) if ahead else (session.slots, seat.held_due)
+        if not admits(capacity, used, sum(held)):
+            return False
+        limit = session.kind_slots.get(self._kind)
+        return limit is None or admits(limit, self._used_of_kind(seat, ahead), held[self._code])
+
+    def _free(self, seat: Seat, ahead: bool) -> int:
+        session = seat.session
+        free = session.ahead - seat.held_ahead if ahead else session.slots - seat.held_due
+        limit = session.kind_slots.get(self._kind)
+        return free if limit is None else min(free, limit - self._used_of_kind(seat, ahead))
+
+    def _spare(self, seat: Seat, ahead: bool) -> float:
+        """Rank a session by its unused capacity. A noop needs no slot on the node, only room for its claim."""
+        return spare_fraction(seat, self._kind) if self._code else self._free(seat, ahead)
+
+    def _used_of_kind(self, seat: Seat, ahead: bool) -> int:
+        return (seat.kinds_ahead if ahead else seat.kinds_due).get(self._kind, 0)
+
+
+def spare_fraction(seat: Seat, kind: str) -> float:
+    """Return the fraction of a node's slots for this kind that is neither claimed nor reserved; negative if claims
+    may queue on the node. Claims of both rooms count, because there they compete for the same slots."""
+    spare = _unreserved(seat.session.slots, seat.held_due + seat.held_ahead)
+    limit = seat.session.kind_slots.get(kind)
+    if limit is None:
+        return spare
+    return min(spare, _unreserved(limit, seat.kinds_due.get(kind, 0) + seat.kinds_ahead.get(kind, 0)))
+
+
+def _unreserved(capacity: int, used: int) -> float:
+    return (capacity - headroom(capacity) - used) / max(capacity, 1)

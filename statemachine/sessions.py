@@ -11,7 +11,6 @@ from itertools import islice
 
 import msgspec
 
-from statemachine.aging import age
 from statemachine.attempts import lose
 from statemachine.commands import (
     REAP_SLICE_MAX,
@@ -79,11 +78,10 @@ def _run_maintenance(work: Work) -> None:
     """Do the periodic work that renewals drive. A bug in it must not fail the renewal and expire the session."""
     if work.deferred is None:
         settle(work, SETTLED_MAX)
-        age(work)
         note_late(work)
     else:
         slices = [partial(settle, limit=RECOVERY_SETTLED_MAX)] * (SETTLED_MAX // RECOVERY_SETTLED_MAX)
-        work.deferred += [*slices, age, note_late]
+        work.deferred += [*slices, note_late]
 
 
 def suspect_session(work: Work, command: SuspectSession) -> Reply:

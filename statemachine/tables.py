@@ -30,17 +30,17 @@ APPLIED_KEY = b"applied_index"
 COUNTERS_KEY = b"counters"
 DEPTH_KEY = b"queue_depth"
 CLOCK_KEY = b"clock"
-AGING_KEY = b"aging"
-SLOW_HELD_KEY = b"slow_held"
+TURN_KEY = b"turn"
 OUTBOX_KEY = b"outbox"
 LATE_KEY = b"late"
+LATE_UNMATCHED_KEY = b"late_unmatched"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Tables:
     """LMDB handles of one generation's tables; the comment at each is key → value."""
 
-    meta: Any  # applied_index, counters, queue_depth, clock, aging, late, slow_held
+    meta: Any  # applied_index, counters, queue_depth, clock, turn, late
     jobs: Any  # job_id → Job (live ones only)
     job_archive: Any  # job_id \0 version → Job: earlier versions, and the last one of a deleted job
     job_names: Any  # digests of name, team → job_id
@@ -48,7 +48,7 @@ class Tables:
     quarantine: Any  # job_id → nothing
     failed_entries: Any  # log index → Counters.commands_failed before that entry
     teams: Any  # team → Team
-    targets: Any  # digest of a target's name → TargetScore, if it is not 0
+    targets: Any  # digests of team, target name → TargetScore, if it is not 0
     team_use: Any  # team → TeamUse: what it has and holds, counted where it changes
     backfills: Any  # backfill_id → Backfill
     job_backfills: Any  # job_id \0 backfill_id → nothing
@@ -61,7 +61,7 @@ class Tables:
     deadlines: Any  # at_ms, bucket, run_id → nothing: runs that are ended then
     runs: Any  # run_id → Run
     job_runs: Any  # job_id \0 class due_ms suffix → (job version, next tick) for ticks
-    waiting: Any  # lane, team \0 release_ms run_id → nothing
+    waiting: Any  # need, team \0 class release_ms run_id → nothing
     claims: Any  # node \0 incarnation run_id → token
     stops: Any  # as claims, of those that are to be ended
     run_counts: Any  # job_id → runs that counted for its max_runs
@@ -83,7 +83,7 @@ class Tables:
     token_names: Any  # digest of name → token_id
     secrets: Any  # team \0 name → Secret
     audit: Any  # number, in order → AuditEntry
-    rotation: Any  # class → what is left of the turn of the team served last, the team
+    rotation: Any  # need → the key of `waiting` at which its scan resumes (queue_scan.py)
 
 
 TABLE_NAMES = tuple(sorted(field.name for field in fields(Tables)))

@@ -8,8 +8,8 @@ from itertools import islice
 from typing import Any
 
 from statemachine.codec import decode_run, decode_target_score, decode_team
-from statemachine.keys import LANE_END, split_waiting_key, team_prefix
-from statemachine.limits import TEAM_LENGTH_MAX
+from statemachine.keys import LANE_END, UNMATCHED_START, need_of, split_waiting_key, team_prefix
+from statemachine.limits import RUNS_SCAN_MAX, TEAM_LENGTH_MAX
 from statemachine.records import Run, Team
 from statemachine.tables import Tables
 from statemachine.usage import TeamUse, read_use
@@ -42,24 +42,28 @@ class TeamQueries:
                 yield key.decode()
             last = key
 
-    def lanes_waiting(self) -> Iterator[tuple[bytes, Run]]:
-        """Each lane in which runs wait, and one of them: they all need the same of a session."""
+    def needs_waiting(self) -> Iterator[tuple[bytes, Run]]:
+        """Yield each need that has waiting runs, with one of them. Runs that wait for a missing tag are left out."""
         cursor = self._transaction.cursor(db=self._tables.waiting)
         found = cursor.first()
-        while found:
-            lane, _, _, run_id = split_waiting_key(cursor.key())
-            value = self._get(self._tables.runs, run_id.encode())
+        while found and (key := cursor.key()) < UNMATCHED_START:
+            value = self._get(self._tables.runs, split_waiting_key(key)[3].encode())
             assert value is not None, "a waiting run must exist"
-            yield lane, decode_run(value)
-            found = cursor.set_range(lane + LANE_END)
+            yield need_of(key), decode_run(value)
+            found = cursor.set_range(need_of(key) + LANE_END)
 
-    def lane_depth(self, lane: bytes, limit: int) -> int:
-        """How many runs wait in a lane, counted up to the limit."""
-        return sum(1 for _ in islice(self._under(self._tables.waiting, lane), limit))
+    def need_depth(self, need: bytes, limit: int) -> int:
+        """Count the runs that wait with this need, up to the limit."""
+        return sum(1 for _ in islice(self._under(self._tables.waiting, need), limit))
+
+    def unmatched_depth(self, limit: int) -> int:
+        """Count the runs that wait for a tag that no node has, up to the limit."""
+        return sum(1 for _ in islice(self._under(self._tables.waiting, b"", UNMATCHED_START), limit))
 
     def slow_targets(self) -> list[str]:
-        """The targets whose runs hold only a share of the slots, by name."""
-        scores = [decode_target_score(value) for _, value in self._under(self._tables.targets, b"")]
+        """Return the names of slow targets, once per team, among the first RUNS_SCAN_MAX scores."""
+        rows = islice(self._under(self._tables.targets, b""), RUNS_SCAN_MAX)
+        scores = [decode_target_score(value) for _, value in rows]
         return sorted(score.target for score in scores if score.slow)
 
     # --- how

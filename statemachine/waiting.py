@@ -6,12 +6,12 @@ written; `first_from` merges both, so that nobody else has to know.
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, insort
 from collections.abc import Iterator
 from typing import Any
 
 from statemachine.codec import decode_depth, encode
-from statemachine.keys import LANE_AGED
+from statemachine.keys import LANE_END, UNMATCHED_START, queue_of
 from statemachine.tables import DEPTH_KEY, Tables
 
 PRIORITIES = 10
@@ -27,22 +27,20 @@ class WaitingQueue:
         self._depth_before = list(self._depth)
         self._stored = sum(self._depth)
         self._fresh: list[bytes] = []
-        self._sorted = True
         self._cursor: Any = None
 
     def __len__(self) -> int:
         return self._stored + len(self._fresh)
 
-    def classes(self) -> Iterator[int]:
-        """The numbers of the classes (0 is that of priority 9) in which something can be waiting by the time each is
-        reached: of its own priority, or one below that has aged."""
-        for priority in reversed(range(PRIORITIES)):
-            if self._depth[priority] > 0 or (priority > 0 and self._depth[priority - 1] > 0):
-                yield PRIORITIES - 1 - priority
+    def new_queues(self) -> Iterator[bytes]:
+        """Yield one key for each need and team that gained a run in this apply, unless it waits for a missing tag."""
+        place, end = 0, self._place(UNMATCHED_START)
+        while place < end:
+            yield self._fresh[place]
+            place = self._place(queue_of(self._fresh[place]) + LANE_END)
 
     def add(self, key: bytes, priority: int) -> None:
-        self._fresh.append(key)
-        self._sorted = False
+        insort(self._fresh, key)
         self._depth[priority] += 1
 
     def holds(self, key: bytes) -> bool:
@@ -73,7 +71,7 @@ class WaitingQueue:
     def discard(self, key: bytes) -> None:
         """Remove a row if it is present, without reading its run."""
         if self.holds(key):
-            self.remove(key, PRIORITIES - 1 - key[0] - bool(key[1] & LANE_AGED))
+            self.remove(key, PRIORITIES - 1 - key[len(queue_of(key))])
 
     def first_from(self, key: bytes) -> bytes | None:
         """The first waiting key at or after this one."""
@@ -86,7 +84,6 @@ class WaitingQueue:
 
     def flush(self) -> None:
         """Write what was queued and not handed out, and the counts."""
-        self._sort()
         for key in self._fresh:
             self._transaction.put(key, b"", db=self._tables.waiting)
         if self._depth != self._depth_before:
@@ -98,13 +95,7 @@ class WaitingQueue:
         return self._cursor.key() if self._cursor.set_range(key) else None
 
     def _place(self, key: bytes) -> int:
-        self._sort()
         return bisect_left(self._fresh, key)
-
-    def _sort(self) -> None:
-        if not self._sorted:
-            self._fresh.sort()
-            self._sorted = True
 
 
 def read_depth(transaction: Any, tables: Tables) -> list[int]:

@@ -28,6 +28,7 @@ from statemachine.counter_records import Counters
 from statemachine.events import change_of
 from statemachine.history_records import Ending
 from statemachine.keys import U16, U64, bucket_of, job_id_of, kind_of_lane
+from statemachine.placement import Topology
 from statemachine.records import BucketOwner, Job, Run, Session, Team
 from statemachine.tables import CLOCK_KEY, COUNTERS_KEY, Tables
 from statemachine.targets import Targets
@@ -54,13 +55,6 @@ class Event(NamedTuple):
 
     topic: str
     body: bytes
-
-
-class Turn(NamedTuple):
-    """The team (its name in bytes) that was handed a run last, and what is left of its turn."""
-
-    team: bytes
-    left: int
 
 
 class Seat:
@@ -139,14 +133,15 @@ class Work:
         self._teams: dict[str, Team | None] = {}
         self.freed: set[str] = set()
         """Jobs of which something ended or changed that may have held runs back (overlap.py)."""
+        self.redefined: set[str] = set()
+        """Jobs that were changed or deleted; their waiting runs may be superseded."""
         self._jobs: dict[str, Job | None] = {}
         self._runs: dict[bytes, Run] = {}
         self._moved: dict[bytes, None] = {}
         self._buckets: dict[int, BucketOwner] = {}
         self._seats: dict[str, Seat] | None = None
         self._stored_sessions: dict[str, Session] = {}
-        self._turns: dict[int, Turn | None] = {}
-        self._turned: dict[int, Turn] = {}
+        self._topology: Topology | None = None
         self._endings: list[Ending] = []
         self._counts: dict[str, int] = {}
         self._ticks_skipped: dict[str, int] = {}
@@ -225,11 +220,14 @@ class Work:
     def put_job(self, job: Job) -> None:
         self.transaction.put(job.job_id.encode(), encode(job), db=self.tables.jobs)
         self.freed.add(job.job_id)
+        if job.version > 1:
+            self.redefined.add(job.job_id)
         self._jobs[job.job_id] = job
 
     def drop_job(self, job_id: str) -> None:
         self.transaction.delete(job_id.encode(), db=self.tables.jobs)
         self.freed.add(job_id)
+        self.redefined.add(job_id)
         self._jobs[job_id] = None
 
     def run(self, run_id: str) -> Run | None:
@@ -278,6 +276,13 @@ class Work:
             self._seats = {node: Seat(session) for node, session in self._stored_sessions.items()}
         return self._seats
 
+    @property
+    def topology(self) -> Topology:
+        """The tags of all nodes, for resolving `run_on` selectors."""
+        if self._topology is None:
+            self._topology = Topology({node: seat.session.tags for node, seat in self.seats.items()})
+        return self._topology
+
     def seat_of(self, run: Run) -> Seat | None:
         """The seat that holds the run's claim; None if a newer incarnation has taken the node's place."""
         assert run.node is not None
@@ -286,6 +291,7 @@ class Work:
 
     def open_seat(self, session: Session) -> None:
         self._seats = dict(sorted((self.seats | {session.node: Seat(session)}).items()))
+        self._topology = None
         self.reread_clocks()
 
     # --- teams
@@ -300,18 +306,6 @@ class Work:
     def forget_team(self, team: str) -> None:
         """Its settings were changed."""
         self._teams.pop(team, None)
-
-    # --- turns
-
-    def turn(self, class_: int) -> Turn | None:
-        """Where the turns stand in the class of this number; None: nothing was handed out in it yet."""
-        if class_ not in self._turns:
-            value = self.transaction.get(bytes((class_,)), db=self.tables.rotation)
-            self._turns[class_] = None if value is None else Turn(value[U16.size :], U16.unpack_from(value)[0])
-        return self._turns[class_]
-
-    def set_turn(self, class_: int, turn: Turn) -> None:
-        self._turns[class_] = self._turned[class_] = turn
 
     # --- effects
 
@@ -352,8 +346,6 @@ class Work:
             session = seat.current()
             if session is not self._stored_sessions.get(node):
                 put(node.encode(), encode(session), db=tables.sessions)
-        for class_, turn in sorted(self._turned.items()):
-            put(bytes((class_,)), U16.pack(turn.left) + turn.team, db=tables.rotation)
         self.waiting.flush()
         self._flush_endings()
         self.usage.flush()

@@ -64,11 +64,18 @@ def one_blocked_need(bench: Bench) -> None:
 
 
 def thousand_blocked_teams(bench: Bench) -> None:
-    """A thousand teams without room, each with fifty runs: a seek for each of them, up to FULL_TEAMS_MAX an apply."""
+    """A thousand teams without room, each with fifty runs: a seek for each of them, up to SCAN_SEEKS_MAX an apply."""
     names = [f"a{number}" for number in range(TEAMS)]
     bench.apply([[PutTeam(now_ms=START_MS, team=Team(team=name, max_concurrent=0)) for name in names]])
     bench.apply([[a_job(1, "b"), *(a_job(number + 2, name) for number, name in enumerate(names))]])
     queue(bench, WAITING, lambda number: 2 + number % TEAMS)
+    queue_more(bench)
+
+
+def unmatched_selectors(bench: Bench) -> None:
+    """Two thousand jobs of the free job's own team, each with a selector that no node matches."""
+    bench.apply([[a_job(1, "b"), *(a_job(number + 2, "b", run_on={"host": f"{number}"}) for number in range(2000))]])
+    queue(bench, 2000, lambda number: 2 + number)
     queue_more(bench)
 
 
@@ -95,7 +102,7 @@ def measure(name: str, fill: Callable[[Bench], None]) -> None:
         print(f"{name:>22}: {spread(spent_us)} µs a Finish and its hand-out; a renewal {renewal_s * 1e6:.0f} µs")
 
 
-CASES = (plain, many_teams, one_blocked_team, one_blocked_need, thousand_blocked_teams)
+CASES = (plain, many_teams, one_blocked_team, one_blocked_need, thousand_blocked_teams, unmatched_selectors)
 
 if __name__ == "__main__":
     for case in CASES:

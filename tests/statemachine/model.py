@@ -36,14 +36,18 @@ class Model(
         self.events, self.heard_ms, self.clock_before_ms = [], 0, self.clock_ms
         self.history.begin_apply()
         self.proposer = node
+        self.redefined.clear()
         replies = []
         for command in commands:
             self.hear(node, command.now_ms)
             handler: Callable[[Any], c.Reply] = getattr(self, command.__struct_config__.tag)
+            before = dict(self.jobs)
             replies.append(handler(command))
+            self.redefined |= {job_id for job_id, job in before.items() if self.jobs.get(job_id) is not job}
             self.promote()
         self.hand_out()
         self.promote()
+        self.forget_idle_teams()
         return replies, self.events
 
     # --- ticks
@@ -309,7 +313,6 @@ class Model(
         fields = {"alone": alone, "renewal": command.renewal, "wall_ms": command.now_ms, "draining": command.draining}
         fields["suspect"] = False
         self.sessions[command.node] = replace(session, down=command.down, **fields)
-        self.age()
         self.settle()
         self.note_late()
         self.renewed(command, command.renewal)

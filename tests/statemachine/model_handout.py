@@ -2,86 +2,91 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Any
 
 from statemachine import commands as c
-from statemachine.records import Run, RunState, Session
-from tests.statemachine.model_state import HELD, SECOND, ModelState
-
-Need = tuple[str, frozenset[tuple[str, str]], int | None, bool]
-"""The kind of a run's target, the tags that it wants, the group of slow targets that it is in, and whether it has
-aged: what has waits in lanes of its own."""
+from statemachine.headroom import headroom
+from statemachine.records import Run, RunKind, RunState, Session
+from tests.statemachine.model_state import HELD, SECOND, ModelState, Need
 
 
 class ModelHandOut(ModelState):
-    """By class, by turns weighted among teams within their quotas, by time; as far as sessions have room for what a run
-    needs."""
+    """The least loaded team first; within a team by priority and time; as far as quotas and headroom allow."""
 
     def hand_out(self) -> None:
-        """Due runs into slots; then runs ahead of their time into the room for those, but none of a need of which
-        something due waits, and none at all while every slot is taken and something due waits."""
         if not any(self.takes_claims(session) for session in self.sessions.values()):
             return
-        closed: set[Need] = set()
-        while (run := self.next_waiting(closed, due=True)) is not None:
-            if not self.hand(run, due=True):
-                closed.add(self.need_of(run))
-                if not self.has_any_room(due=True):
-                    return
-        if closed and not self.has_any_room(due=True):
-            return
-        while self.has_any_room(due=False) and (run := self.next_waiting(closed, due=False)) is not None:
-            if not self.hand(run, due=False):
-                closed.add(self.need_of(run))
+        newest_first = sorted(self.waiting(), key=lambda run: run.run_id, reverse=True)
+        for run in sorted(newest_first, key=lambda run: (run.job_id, run.kind is not RunKind.SCHEDULED)):
+            if run.job_id in self.redefined and self.is_outdated(run):
+                self.supersede(run)
+        discarded: Counter[str] = Counter()
+        teams = {run.team for run in self.waiting() if not self.is_full(run.team, due=True)}
+        ranks = {team: self.rank(first, 0) for team in teams if (first := self.next_of(team))}
+        while ranks:
+            team = min(ranks, key=ranks.__getitem__)
+            del ranks[team]
+            while first := self.next_of(team):
+                rank = self.rank(first, discarded[team])
+                if ranks and rank > min(ranks.values()):
+                    ranks[team] = rank
+                    break
+                discarded[team] += not self.hand(first)
 
-    def next_waiting(self, closed: set[Need], *, due: bool) -> Run | None:
-        waiting = [run for run in self.runs.values() if run.state is RunState.QUEUED and not run.parked]
-        waiting = [run for run in waiting if not due or run.release_ms <= self.now_ms]
-        waiting = [run for run in waiting if self.need_of(run) not in closed and not self.is_full(run.team, due=due)]
-        if not waiting:
-            return None
-        priority = max(self.class_of(run) for run in waiting)
-        waiting = [run for run in waiting if self.class_of(run) == priority]
-        team = self.whose_turn(priority, sorted({run.team for run in waiting}))
-        return min((run for run in waiting if run.team == team), key=lambda run: (run.release_ms, run.run_id))
+    def waiting(self) -> list[Run]:
+        return [run for run in self.runs.values() if run.state is RunState.QUEUED and not run.parked]
 
-    def class_of(self, run: Run) -> int:
-        return run.priority + (run.run_id in self.aged)
+    def is_due(self, run: Run) -> bool:
+        return run.release_ms <= self.now_ms
 
-    def age(self) -> None:
-        """With each renewal: what has waited five minutes counts one class higher, until it is handed out."""
-        for run in self.runs.values():
-            if (
-                run.state is RunState.QUEUED
-                and not run.parked
-                and run.priority < 9
-                and run.release_ms <= self.now_ms - 300 * SECOND
-            ):
-                self.aged.add(run.run_id)
+    def is_stale(self, run: Run) -> bool:
+        need = self.need_of(run)
+        if need.missing is not None:
+            return any(need.missing in session.tags.items() for session in self.sessions.values())
+        return need.placement != self.need_now(run).placement
 
-    def whose_turn(self, priority: int, teams: list[str]) -> str:
-        last, left = self.turns.get(priority, ("", 0))
-        if left and last in teams:
-            return last
-        return next((team for team in teams if team > last), teams[0])
+    def next_of(self, team: str) -> Run | None:
+        """The team's first run that can go; none overtakes a blocked run with the same need."""
 
-    def take_turn(self, priority: int, team: str) -> None:
-        last, left = self.turns.get(priority, ("", 0))
-        if last != team or not left:
-            left = self.teams[team].weight if team in self.teams else 1
-        self.turns[priority] = (team, left - 1)
+        def order(run: Run) -> tuple[int, int, int, str]:
+            priority = min(9, run.priority + (run.release_ms <= self.now_ms - 300 * SECOND))
+            return 2 if self.is_stale(run) else int(not self.is_due(run)), -priority, run.release_ms, run.run_id
+
+        blocked = set()
+        for run in sorted((run for run in self.waiting() if run.team == team), key=order):
+            if self.is_stale(run) or (self.need_of(run) not in blocked and self.may_go(run)):
+                return run
+            blocked.add(self.need_of(run))
+        return None
+
+    def may_go(self, run: Run) -> bool:
+        slots = sum(session.slots for session in self.sessions.values() if self.takes_claims(session))
+        held = [one for one in self.runs.values() if one.state in HELD and one.lease is None and one.team == run.team]
+        if self.need_of(run).slow and sum(self.need_of(one).slow for one in held) >= max(1, slots // 4):
+            return False
+        return not self.is_full(run.team, due=self.is_due(run)) and bool(self.room(run))
+
+    def rank(self, run: Run, discarded: int) -> tuple[float, int, str]:
+        sessions = [] if self.is_stale(run) else self.fitting(run)
+        held = [one for session in sessions for one in self.pools(session, run, due=self.is_due(run))[-1][1]]
+        load = sum(one.team == run.team for one in held) + discarded
+        return load / self.weight_of(run.team), self.turns.get(run.team, (0, 0))[0], run.team
+
+    def weight_of(self, team: str) -> int:
+        return self.teams[team].weight if team in self.teams else 1
+
+    def take_turn(self, team: str) -> None:
+        turn, claims = self.turns.get(team, (0, 0))
+        last = max((turn for turn, _ in self.turns.values()), default=0)
+        self.turns[team] = (last + 1, 0) if claims + 1 >= self.weight_of(team) else (turn, claims + 1)
+
+    def forget_idle_teams(self) -> None:
+        busy = {job.team for job in self.jobs.values()} | {run.team for run in self.runs.values() if run.state in HELD}
+        self.turns = {team: turn for team, turn in self.turns.items() if team in busy}
 
     def need_of(self, run: Run) -> Need:
-        job = self.definition_of(run)
-        kind = str(job.target.__struct_config__.tag)
-        return kind, frozenset(job.run_on.items()), self.groups.get(run.run_id), run.run_id in self.aged
-
-    def has_share(self, group: int) -> bool:
-        """A slow target's runs hold a quarter of the slots at most, and all such runs a half."""
-        slots = sum(session.slots for session in self.sessions.values() if self.takes_claims(session))
-        held = [run for run in self.runs.values() if run.state in HELD and run.lease is None]
-        groups = [self.groups[run.run_id] for run in held if self.groups.get(run.run_id) is not None]
-        return groups.count(group) < max(1, slots // 4) and len(groups) < max(1, slots // 2)
+        return self.needs[run.run_id]
 
     def is_full(self, team: str, *, due: bool) -> bool:
         """Ahead of their time a team may hold half of its quota."""
@@ -92,31 +97,24 @@ class ModelHandOut(ModelState):
         ahead = [run for run in held if run.ahead]
         return len(held) >= most or (not due and len(ahead) >= most // 2)
 
-    def hand(self, run: Run, *, due: bool) -> bool:
-        job = self.jobs.get(run.job_id)
-        if job is None or (job.version != run.job_version and not run.attempts):
+    def hand(self, run: Run) -> bool:
+        """Return whether the run was claimed."""
+        if self.is_outdated(run):
             self.supersede(run)
-            return True
-        if self.is_late(run):
+        elif self.is_late(run):
             self.skip(run, "deadline")
+        elif self.need_now(run) != self.need_of(run):
+            self.needs[run.run_id] = self.need_now(run)
+        else:
+            room = self.room(run)
+            last = run.attempts[-1].node if run.attempts else None
+            node, _ = self.owner_of(run.job_id)
+            if node is None or node == last or room.get(node, 0) <= 0:
+                node = min(room, key=lambda node: (node == last, -room[node], node))
+            self.take_turn(run.team)
+            self.claim(run, node)
             return True
-        if self.group_now(run) != self.groups.get(run.run_id):
-            self.groups[run.run_id] = self.group_now(run)
-            return True
-        group = self.groups[run.run_id]
-        if group is not None and not self.has_share(group):
-            return False
-        room = {node: free for node, free in self.room(run, due=due).items() if free > 0}
-        if not room:
-            return False
-        last = run.attempts[-1].node if run.attempts else None
-        wanted = {node: free for node, free in room.items() if node != last} or room
-        owner, _ = self.owner_of(run.job_id)
-        node = owner if owner in wanted and owner != last else min(wanted, key=lambda node: (-wanted[node], node))
-        assert node is not None
-        self.take_turn(self.class_of(run), run.team)
-        self.claim(run, node)
-        return True
+        return False
 
     def claim(self, run: Run, node: str) -> None:
         incarnation = self.sessions[node].incarnation
@@ -142,24 +140,35 @@ class ModelHandOut(ModelState):
         event = c.RunClaimed(session=incarnation, **told)
         self.events.append((node, event))
 
-    def room(self, run: Run, *, due: bool) -> dict[str, int]:
-        """What each session that has the run's tags can still take of its kind."""
-        kind, tags, *_ = self.need_of(run)
-        rooms = {}
-        for node, session in self.sessions.items():
-            if self.takes_claims(session) and tags <= session.tags.items() and kind not in session.down:
-                room = self.room_of(session, due=due)
-                if kind in session.kind_slots:
-                    held = [one for one in self.held_by(session, due=due) if self.need_of(one)[0] == kind]
-                    room = min(room, session.kind_slots[kind] - len(held))
-                rooms[node] = room
-        return rooms
+    def fitting(self, run: Run) -> list[Session]:
+        kind, tags = self.need_of(run).kind, self.definition_of(run).run_on.items()
+        tagged = [one for one in self.sessions.values() if self.takes_claims(one) and tags <= one.tags.items()]
+        return [one for one in tagged if kind not in one.down and one.kind_slots.get(kind) != 0]
 
-    def has_any_room(self, *, due: bool) -> bool:
-        return any(self.room_of(one, due=due) > 0 for one in self.sessions.values() if self.takes_claims(one))
+    def pools(self, session: Session, run: Run, *, due: bool) -> list[tuple[int, list[Run]]]:
+        """(capacity, claims) of each limit of the session that applies to the run, the narrowest last."""
+        kind, held = self.need_of(run).kind, self.held_by(session, due=due)
+        pools = [(session.slots if due else session.ahead, held)]
+        if kind in session.kind_slots:
+            pools.append((session.kind_slots[kind], [one for one in held if self.need_of(one).kind == kind]))
+        return pools
 
-    def room_of(self, session: Session, *, due: bool) -> int:
-        return (session.slots if due else session.ahead) - len(self.held_by(session, due=due))
+    def room(self, run: Run) -> dict[str, float]:
+        """The nodes that admit the run, with their spare capacity."""
+        return {one.node: self.spare(one, run) for one in self.fitting(run) if self.admits(one, run)}
+
+    def admits(self, session: Session, run: Run) -> bool:
+        is_exempt = self.is_due(run) and self.need_of(run).kind == "noop"
+        return all(
+            most - len(held) > (0 if is_exempt else min(headroom(most), sum(one.team == run.team for one in held)))
+            for most, held in self.pools(session, run, due=self.is_due(run))
+        )
+
+    def spare(self, session: Session, run: Run) -> float:
+        if self.need_of(run).kind == "noop":
+            return min(most - len(held) for most, held in self.pools(session, run, due=self.is_due(run)))
+        both = zip(self.pools(session, run, due=True), self.pools(session, run, due=False), strict=True)
+        return min((most - headroom(most) - len(due + ahead)) / max(most, 1) for (most, due), (_, ahead) in both)
 
     def held_by(self, session: Session, *, due: bool) -> list[Run]:
         return [run for run in self.claims(session.node, session.incarnation) if run.ahead is not due]

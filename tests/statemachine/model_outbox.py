@@ -30,12 +30,15 @@ class OutboxModel(ModelState):
         """With each renewal: what waits and is later than its job can bear, once a run. In order of lanes."""
         waiting = [run for run in self.runs.values() if run.state is RunState.QUEUED and not run.parked]
 
-        def place(run: Run) -> tuple[bool, bool, int, str]:
-            return (run.run_id not in self.aged, self.groups[run.run_id] is not None, run.release_ms, run.run_id)
+        def place(run: Run) -> tuple[bool, int, str]:
+            return (self.needs[run.run_id].slow, run.release_ms, run.run_id)
 
         for run in sorted(waiting, key=place):
             job = self.jobs.get(run.job_id)
             late_ms = self.now_ms - run.release_ms
+            if late_ms >= 1000 and self.is_outdated(run):
+                self.supersede(run)
+                continue
             if job is None or job.notify is None or "late" not in job.notify.on or run.late_noted or run.attempt > 1:
                 continue
             if late_ms >= max(1000, job.notify.late_s * 1000) and (job.version == run.job_version or run.attempts):

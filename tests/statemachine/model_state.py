@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import Any
+from typing import Any, NamedTuple
 from zlib import crc32
 
 from msgspec.structs import replace
@@ -14,6 +14,17 @@ from tests.statemachine.model_history import Change, ModelHistory
 
 SECOND = 1000
 HELD = (RunState.CLAIMED, RunState.RUNNING)
+
+
+class Need(NamedTuple):
+    """What a run required when it was queued."""
+
+    kind: str
+    slow: bool
+    missing: tuple[str, str] | None = None
+    """A tag that no node had."""
+    placement: object = None
+    """The matching nodes, and the tags of all nodes."""
 
 
 class ModelState:
@@ -32,10 +43,10 @@ class ModelState:
         self.buckets: dict[int, tuple[str | None, int]] = {}
         self.passed_by: dict[str, int] = {}
         self.keys: dict[tuple[str, str], tuple[bytes, str]] = {}
-        self.aged: set[str] = set()
-        self.scores: dict[str, tuple[int, bool]] = {}
-        self.groups: dict[str, int | None] = {}
-        self.turns: dict[int, tuple[str, int]] = {}
+        self.redefined: set[str] = set()
+        self.scores: dict[tuple[str, str], tuple[int, bool]] = {}
+        self.needs: dict[str, Need] = {}
+        self.turns: dict[str, tuple[int, int]] = {}
         self.counts: Counter[str] = Counter()
         self.history = ModelHistory()
         self.outbox: dict[int, tuple[int, int]] = {}
@@ -104,7 +115,6 @@ class ModelState:
         )
 
     def make_anew(self, run: Run, job: Job, release_ms: int, *, catch_up: bool) -> None:
-        self.aged.discard(run.run_id)
         fresh = self.new_run(job, run.run_id, run.kind, run.due_ms)
         self.runs[run.run_id] = replace(
             fresh,
@@ -164,10 +174,8 @@ class ModelState:
         if fields.get("state", RunState.QUEUED) is not RunState.QUEUED:
             fields["parked"] = False
         self.runs[run.run_id] = replace(run, **fields)
-        if "state" in fields:
-            self.aged.discard(run.run_id)
         if fields.get("state") is RunState.QUEUED:
-            self.groups[run.run_id] = self.group_now(self.runs[run.run_id])
+            self.needs[run.run_id] = self.need_now(self.runs[run.run_id])
         if run.state is not self.runs[run.run_id].state:
             self.history.changes.append(Change(run, self.runs[run.run_id]))
         return self.runs[run.run_id]
@@ -185,24 +193,35 @@ class ModelState:
         """The version of its job that made the run."""
         return self.versions[run.job_id, run.job_version]
 
-    def group_now(self, run: Run) -> int | None:
-        """The group that a waiting run's target is in, if that is slow now; a run of a definition that is gone stays
-        in the one that it was in."""
+    def is_outdated(self, run: Run) -> bool:
         job = self.jobs.get(run.job_id)
-        if job is None or job.version != run.job_version:
-            return self.groups.get(run.run_id)
-        host = self.host_of(job)
-        return crc32(f"host {host}".encode()) % 64 if self.scores.get(host, (0, False))[1] else None
+        return job is None or (job.version != run.job_version and not run.attempts)
+
+    def need_now(self, run: Run) -> Need:
+        """A run of an older job version stays as slow as it was."""
+        job, current = self.definition_of(run), self.jobs.get(run.job_id)
+        if current is None or current.version != run.job_version:
+            slow = run.run_id in self.needs and self.needs[run.run_id].slow
+        else:
+            slow = self.scores.get((job.team, self.host_of(job)), (0, False))[1]
+        kind = str(job.target.__struct_config__.tag)
+        if not job.run_on:
+            return Need(kind, slow)
+        tags = frozenset((node, tag) for node, one in self.sessions.items() for tag in one.tags.items())
+        if missing := job.run_on.items() - {tag for _, tag in tags}:
+            return Need(kind, slow, missing=min(missing))
+        nodes = frozenset(node for node, one in self.sessions.items() if job.run_on.items() <= one.tags.items())
+        return Need(kind, slow, placement=(nodes, tags))
 
     def host_of(self, job: Job) -> str:
         return job.target.url.split("/")[2] if isinstance(job.target, HttpTarget) else ""
 
     def score(self, job: Job, points: int) -> None:
         host = self.host_of(job)
-        score, slow = self.scores.get(host, (0, False))
+        score, slow = self.scores.get((job.team, host), (0, False))
         score = min(max(score + points, 0), 60)
         if host:
-            self.scores[host] = (score, score >= 30 or (slow and score > 10))
+            self.scores[job.team, host] = (score, score >= 30 or (slow and score > 10))
 
     def owner_of(self, job_id: str) -> tuple[str | None, int]:
         return self.buckets.get(crc32(job_id.encode()) % 1024, (None, 0))

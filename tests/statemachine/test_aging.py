@@ -1,10 +1,7 @@
-"""Ageing: what has waited long enough counts one class higher, at a bounded cost."""
+"""Ageing: what has waited long enough counts one class higher."""
 
 from __future__ import annotations
 
-import pytest
-
-from statemachine import aging
 from statemachine.commands import RenewSession
 from statemachine.limits import AGED_AFTER_MS
 from tests.statemachine.driver import NOW_MS, Driver, Outcome
@@ -59,34 +56,3 @@ def test_not_a_moment_earlier_and_not_beyond_the_highest(driver: Driver) -> None
     driver.apply(run_now("B", "new", LATER_MS - 1))
     expected = [("C", "old", NOW_MS), ("B", "new", LATER_MS - 1), ("A", "old", NOW_MS)]
     assert order(driver, manual("Z", "z")) == [manual(*one) for one in expected]
-
-
-def test_once_handed_out_it_is_of_its_own_class_again(driver: Driver) -> None:
-    """What it waits for next it has not waited for yet."""
-    begun(driver)
-    driver.put("A", priority=4)
-    driver.apply(run_now("A", "old"))
-    renew(driver, LATER_MS, 1)
-    assert driver.run(manual("A", "old")).lane[0] == 9 - 5
-    driver.apply(finish(manual("Z", "z")))
-    assert driver.run(manual("A", "old")).priority == 4
-    renewal = RenewSession(now_ms=LATER_MS, node="n1", incarnation=1, renewal=2, draining=True)
-    driver.apply(renewal)
-    with driver.snapshot() as snapshot:
-        assert snapshot.queue_depth() == [0] * 10
-
-
-@pytest.mark.parametrize("lanes", [1, 2, 3, 100])
-def test_all_lanes_are_gone_through_a_few_at_a_time(
-    driver: Driver, lanes: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(aging, "AGING_LANES_MAX", lanes)
-    monkeypatch.setattr(aging, "AGING_RUNS_MAX", 2)
-    begun(driver)
-    for number, job_id in enumerate("ABCDE"):
-        driver.put(job_id, priority=number, team=f"t{number % 3}")
-        driver.apply(*(run_now(job_id, nonce) for nonce in "xyz"))
-    for renewal in range(1, 30):
-        renew(driver, LATER_MS, renewal)
-    aged = [driver.run(manual(job_id, nonce)).lane[0] for job_id in "ABCDE" for nonce in "xyz"]
-    assert aged == [8] * 3 + [7] * 3 + [6] * 3 + [5] * 3 + [4] * 3

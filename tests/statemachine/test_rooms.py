@@ -156,6 +156,5 @@ def test_what_waits_is_seen_lane_by_lane(driver: Driver) -> None:
     driver.put("C", target=HTTP, run_on={"zone": "eu"}, priority=9)
     driver.apply(*(run_now(job_id, nonce) for job_id in "ABC" for nonce in "xyz"))
     with driver.snapshot() as snapshot:
-        lanes = list(snapshot.lanes_waiting())
-        assert [(kind_of_lane(lane), run.job_id) for lane, run in lanes] == [("http", "C"), ("noop", "A")]
-        assert [snapshot.lane_depth(lane, 5) for lane, _ in lanes] == [3, 5]
+        [(need, run)] = snapshot.needs_waiting()
+        assert (run.job_id, snapshot.need_depth(need, 5), snapshot.unmatched_depth(5)) == ("A", 5, 3)
