@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass, replace
 from typing import Protocol
@@ -22,6 +22,7 @@ from executor.text import one_line
 from node.backlog import Backlog
 from node.clock import Clock
 from node.live_log import LiveLog
+from node.slots import Slots
 from node.target_secrets import Given, SecretMissing, TargetSecrets
 from node.timers import ClaimKey
 from node.tracing import AttemptSpan, AttemptTracer
@@ -85,8 +86,7 @@ class Attempts:
         secrets: TargetSecrets,
         tracer: AttemptTracer | None = None,
     ) -> None:
-        self._slots = slots
-        self._kind_slots = kind_slots or {}
+        self._slots = Slots(slots, kind_slots or {})
         self._start_report_after_s = start_report_after_s
         self._clock = clock
         self._executors = executors
@@ -97,10 +97,9 @@ class Attempts:
         self._tracer = tracer
         self._secrets = secrets
         self._instant: deque[Work] = deque()
-        self._backlog = Backlog()
+        self._backlog = Backlog(self._slots)
         self._running: dict[ClaimKey, Running] = {}
         self._stopping: set[ClaimKey] = set()
-        self._running_kinds: Counter[str] = Counter()
         self._unreported: deque[tuple[float, ClaimKey]] = deque()
         self._start_by_ms: int | None = None
         """The earliest deadline of what waits; may be of something that waits no more."""
@@ -115,7 +114,7 @@ class Attempts:
         return len(self._backlog) + len(self._instant)
 
     def running_by_kind(self) -> dict[str, int]:
-        return dict.fromkeys(self._executors, 0) | self._running_kinds
+        return dict.fromkeys(self._executors, 0) | self._slots.used_by_kind
 
     def take(self, works: Iterable[Work]) -> None:
         """Work whose time has come."""
@@ -148,16 +147,12 @@ class Attempts:
         while self._instant and self._may_start():
             for _ in range(min(INSTANT_SLICE_MAX, len(self._instant))):
                 self._settle(self._instant.popleft())
-        while self._backlog and len(self._running) < self._slots and self._may_start():
-            work = self._backlog.pop(without=self._full_kinds())
+        while self._backlog and self._may_start():
+            work = self._backlog.pop()
             if work is None:
                 break
             self._start(work)
         self._report_starts()
-
-    def _full_kinds(self) -> list[str]:
-        """The kinds of targets that have all their slots taken."""
-        return [kind for kind, most in self._kind_slots.items() if self._running_kinds[kind] >= most]
 
     def next_report_s(self) -> float | None:
         """When the next start is to be reported, on the monotonic clock."""
@@ -213,7 +208,7 @@ class Attempts:
         # Not inside the task: one that is cancelled before its first step never runs a line of its own.
         task.add_done_callback(lambda _: self._on_done(work, task, log, started_ms, span))
         self._running[work.key] = Running(work=work, task=task, started_ms=started_ms)
-        self._running_kinds[work.definition.kind] += 1
+        self._slots.count(work, 1)
         self._unreported.append((self._clock.monotonic() + self._start_report_after_s, work.key))
 
     def _begin_span(self, work: Work, started_ms: int) -> AttemptSpan | None:
@@ -223,7 +218,7 @@ class Attempts:
         self, work: Work, task: asyncio.Task[Outcome], log: LiveLog, started_ms: int, span: AttemptSpan | None
     ) -> None:
         if self._running.pop(work.key, None) is not None:
-            self._running_kinds[work.definition.kind] -= 1
+            self._slots.count(work, -1)
         was_stopped = work.key in self._stopping
         self._stopping.discard(work.key)
         log_bytes = self._sink.close_log(log)

@@ -1,96 +1,86 @@
-"""Work whose time has come and that waits for a free slot on this node: highest priority first; within one the teams
-take turns; within a team, whoever has waited longest.
+"""The node's queue of due claims that wait for a slot.
 
-Who is handed what is decided in the state machine; but what was handed out ahead of its time waits here, and the ten
-thousand runs of one team that fall due together must not keep another team's one waiting.
+Claims made ahead of time can far outnumber the slots, so the node repeats the dispatcher's order: the team with the
+fewest slots relative to its weight first; within a team by priority, then by release time.
 """
 
 from __future__ import annotations
 
 import heapq
-from collections import deque
-from collections.abc import Callable, Container, Iterator
+from collections import OrderedDict
+from collections.abc import Callable, Iterator
+from itertools import count
 
+from node.slots import Slots
 from node.work import Work
 
-Entry = tuple[int, str, int, Work]
-
-
-class _Turns:
-    """What waits of one kind of targets and one priority."""
-
-    def __init__(self) -> None:
-        self._heaps: dict[str, list[Entry]] = {}
-        self._order: deque[str] = deque()
-
-    def __len__(self) -> int:
-        return sum(map(len, self._heaps.values()))
-
-    def push(self, work: Work) -> None:
-        team = work.definition.job.team
-        if team not in self._heaps:
-            self._heaps[team] = []
-            self._order.append(team)
-        claim = work.claim
-        heapq.heappush(self._heaps[team], (claim.release_ms, claim.run_id, claim.token, work))
-
-    def first(self) -> Entry:
-        """Whoever is next; there must be one."""
-        return self._heaps[self._order[0]][0]
-
-    def pop(self) -> Work:
-        team = self._order.popleft()
-        work = heapq.heappop(self._heaps[team])[-1]
-        if self._heaps[team]:
-            self._order.append(team)
-        else:
-            del self._heaps[team]
-        return work
-
-    def __iter__(self) -> Iterator[Work]:
-        return (entry[-1] for heap in self._heaps.values() for entry in heap)
+Entry = tuple[int, int, str, int, Work]
 
 
 class Backlog:
     """Bounded by the claims that the state machine hands this node (its slots and its ahead room)."""
 
-    def __init__(self) -> None:
-        self._turns: dict[tuple[str, int], _Turns] = {}
-        """By kind of target and priority: a kind whose slots are taken keeps no other waiting."""
+    def __init__(self, slots: Slots) -> None:
+        self._slots = slots
+        self._heaps: dict[str, OrderedDict[str, list[Entry]]] = {}
+        """By kind, then by team in order of turn. A kind without free slots is skipped as a whole."""
+        self._turns: dict[str, int] = {}
+        """When each waiting team arrived or was last served."""
+        self._sequence = count()
+        self._length = 0
 
     def __len__(self) -> int:
-        return sum(map(len, self._turns.values()))
+        return self._length
 
     def __iter__(self) -> Iterator[Work]:
-        """All that waits, in no particular order."""
-        for turns in self._turns.values():
-            yield from turns
+        """Yield all waiting work, in no particular order."""
+        return (entry[-1] for teams in self._heaps.values() for heap in teams.values() for entry in heap)
 
     def push(self, work: Work) -> None:
-        place = work.definition.kind, work.claim.priority
-        self._turns.setdefault(place, _Turns()).push(work)
+        claim, team = work.claim, work.definition.job.team
+        heap = self._heaps.setdefault(work.definition.kind, OrderedDict()).setdefault(team, [])
+        heapq.heappush(heap, (-claim.priority, claim.release_ms, claim.run_id, claim.token, work))
+        self._turns.setdefault(team, next(self._sequence))
+        self._length += 1
 
-    def pop(self, *, without: Container[str] = ()) -> Work | None:
-        """The one that is to start next, of other kinds than those; None: there is none."""
-        open_ = [
-            (-priority, turns.first(), kind) for (kind, priority), turns in self._turns.items() if kind not in without
-        ]
-        if not open_:
+    def pop(self) -> Work | None:
+        """Remove and return the next work that the slots admit, or None. The caller occupies the slot."""
+        best = min(self._candidates(), default=None)
+        if best is None:
             return None
-        negative, _, kind = min(open_)
-        place = kind, -negative
-        work = self._turns[place].pop()
-        if not self._turns[place]:
-            del self._turns[place]
+        team = best[-1]
+        heaps = [teams[team] for kind, teams in self._heaps.items() if team in teams and self._slots.admit(team, kind)]
+        work = heapq.heappop(min(heaps))[-1]
+        self._length -= 1
+        self._turns[team] = next(self._sequence)
+        self._heaps[work.definition.kind].move_to_end(team)
+        self._drop_if_empty(work.definition.kind, team)
         return work
 
     def take_out(self, matches: Callable[[Work], bool]) -> list[Work]:
         """Remove and return the work that matches."""
-        waiting = list(self)
-        taken = [work for work in waiting if matches(work)]
-        if taken:
-            self._turns.clear()
-            for work in waiting:
-                if not matches(work):
-                    self.push(work)
+        taken = [work for work in self if matches(work)]
+        for kind, team in {(work.definition.kind, work.definition.job.team) for work in taken}:
+            heap = self._heaps[kind][team]
+            heap[:] = [entry for entry in heap if not matches(entry[-1])]
+            heapq.heapify(heap)
+            self._drop_if_empty(kind, team)
+        self._length -= len(taken)
         return taken
+
+    def _candidates(self) -> Iterator[tuple[float, int, str]]:
+        """Yield (weighted load, turn, team). No team beats one without a slot, so the slots bound the search."""
+        slots = self._slots
+        for kind in filter(slots.has_free, self._heaps):
+            for team, heap in self._heaps[kind].items():
+                if slots.admit(team, kind):
+                    held = slots.held_by(team, kind)
+                    yield held / heap[0][-1].weight, self._turns[team], team
+                    if not held:
+                        break
+
+    def _drop_if_empty(self, kind: str, team: str) -> None:
+        if not self._heaps[kind][team]:
+            del self._heaps[kind][team]
+            if not any(team in teams for teams in self._heaps.values()):
+                del self._turns[team]

@@ -12,6 +12,7 @@ shows it: else the same claim would be started twice.
 from __future__ import annotations
 
 import heapq
+from collections import OrderedDict
 from collections.abc import Callable, Sequence, Set
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -20,6 +21,8 @@ from statemachine.commands import RunClaimed
 
 DUE_MAX = 512
 """Claims that one step hands out; in a burst the results of some travel while others start."""
+SORTED_MAX = 8 * DUE_MAX
+"""Due claims that one step sorts by team. More than it hands out, so other teams overtake one team's burst."""
 
 
 class ClaimKey(NamedTuple):
@@ -111,6 +114,10 @@ class ReleaseTimers:
         self.session: int | None = None
         self._held: dict[ClaimKey, _Held] = {}
         self._heap: list[tuple[int, int, ClaimKey]] = []
+        self._due: OrderedDict[str, list[tuple[int, int, ClaimKey]]] = OrderedDict()
+        """Heaps of (-priority, release_ms, key) by team, in order of turn."""
+        self._due_ms = 0
+        """The latest release time in `_due`."""
         self._done: dict[ClaimKey, int] = {}
         self._leaving = False
         self._reconciled_index = 0
@@ -129,6 +136,8 @@ class ReleaseTimers:
 
     def next_release_ms(self) -> int | None:
         """The earliest instant at which a claim may be due; may be early when that claim was dropped meanwhile."""
+        if self._due:
+            return self._due_ms
         return self._heap[0][0] if self._heap else None
 
     def step(self, now_ms: int, events: Sequence[TimerEvent] = ()) -> Due:
@@ -210,16 +219,38 @@ class ReleaseTimers:
         return index <= event.index and key not in event.shown
 
     def _pop_due(self, now_ms: int) -> list[RunClaimed]:
+        """Take due claims from the teams in turn."""
+        if not now_ms:  # The node is fenced.
+            return []
+        self._sort_due(now_ms)
         due: list[RunClaimed] = []
-        while self._heap and self._heap[0][0] <= now_ms and len(due) < DUE_MAX:
-            held = self._held.get(heapq.heappop(self._heap)[2])
+        while self._due and len(due) < DUE_MAX:
+            team, heap = self._due.popitem(last=False)
+            held = self._held.get(heapq.heappop(heap)[2])
+            if heap:
+                self._due[team] = heap
             if held is not None and not held.started:
                 held.started = True
                 due.append(held.claim)
-        due.sort(key=lambda claim: (-claim.priority, claim.release_ms))
         return due
+
+    def _sort_due(self, now_ms: int) -> None:
+        if now_ms < self._due_ms:  # The clock went back: nothing may start early.
+            for heap in self._due.values():
+                for rank, release_ms, key in heap:
+                    heapq.heappush(self._heap, (release_ms, rank, key))
+            self._due.clear()
+            self._due_ms = 0
+        for _ in range(SORTED_MAX):
+            if not self._heap or self._heap[0][0] > now_ms:
+                break
+            release_ms, rank, key = heapq.heappop(self._heap)
+            if (held := self._held.get(key)) is not None:
+                heapq.heappush(self._due.setdefault(held.claim.team, []), (rank, release_ms, key))
+                self._due_ms = max(self._due_ms, release_ms)
 
     def _forget_all(self) -> None:
         self._held.clear()
         self._heap.clear()
+        self._due.clear()
         self._done.clear()

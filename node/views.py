@@ -14,7 +14,7 @@ from node.sweep import RetentionView
 from node.target_secrets import SecretsView
 from node.ticker import TickerView
 from statemachine.history_records import Notification
-from statemachine.records import Job, Run, Session
+from statemachine.records import Job, Run, Session, Team
 
 
 class ClaimsView(Protocol):
@@ -42,6 +42,8 @@ class DefinitionView(Protocol):
         ...
 
     def run(self, run_id: str) -> Run | None: ...
+
+    def team(self, team: str) -> Team | None: ...
 
 
 class OutboxView(Protocol):

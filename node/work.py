@@ -49,6 +49,8 @@ class Work:
     """Where targets reach the API of this node."""
     completion_token: str | None = None
     """What they show there."""
+    weight: int = 1
+    """The team's weight when the claim became due."""
 
     @property
     def key(self) -> ClaimKey:
@@ -92,12 +94,14 @@ class WorkSource:
         if definition is None:
             return None
         args = _own_args(view, claim) or definition.job.args
+        team = None if definition.kind == "noop" else view.team(definition.job.team)
         return Work(
             claim=claim,
             definition=definition,
             args=args,
             api_url=self._api_url,
             completion_token=self._completion_token(definition, claim),
+            weight=1 if team is None else team.weight,
         )
 
     def _completion_token(self, definition: Definition, claim: RunClaimed) -> str | None:

@@ -23,6 +23,7 @@ class RunClaimed(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag
     priority: int
     due_ms: int
     release_ms: int
+    team: str = ""
     end_by_ms: int | None = None
     """Until when the whole run may last: an attempt must not go beyond it."""
     start_by_ms: int | None = None

@@ -299,6 +299,7 @@ def claim_event(run: Run) -> RunClaimed:
         token=run.token,
         attempt=run.attempt,
         attempts_max=run.attempts_max,
+        team=run.team,
         priority=run.priority,
         due_ms=run.due_ms,
         release_ms=run.release_ms,

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections import Counter, deque
 from dataclasses import replace
 
+import pytest
 from msgspec.structs import replace as replaced
 
 from node.backlog import Backlog
+from node.slots import Slots
 from node.work import Work
 from statemachine.records import ContainerTarget
 from tests.node.test_attempts import work
@@ -27,7 +30,7 @@ def order(backlog: Backlog) -> list[str]:
 
 def test_ten_thousand_of_one_team_do_not_keep_another_waiting() -> None:
     """(M9) Although they are older: they were handed out ahead of their time, when nobody waited."""
-    backlog = Backlog()
+    backlog = Backlog(Slots(1, {}))
     for number in range(10_000):
         backlog.push(of_team(f"a{number:05}", "crowd", release_ms=number))
     backlog.push(of_team("b", "single", release_ms=20_000))
@@ -36,28 +39,66 @@ def test_ten_thousand_of_one_team_do_not_keep_another_waiting() -> None:
     assert len(backlog) == 9_999
 
 
-def test_priority_goes_before_turns_and_turns_before_time() -> None:
-    backlog = Backlog()
+def test_teams_take_turns_and_priority_counts_within_a_team() -> None:
+    backlog = Backlog(Slots(1, {}))
     for run_id, team, release_ms, priority in (
         *(("a1", "a", 1, 5), ("a2", "a", 2, 5), ("b9", "b", 9, 5)),
         *(("low", "c", 0, 1), ("high", "c", 99, 9)),
     ):
         backlog.push(of_team(run_id, team, release_ms=release_ms, priority=priority))
-    assert order(backlog) == ["high", "a1", "b9", "a2", "low"]
+    assert order(backlog) == ["a1", "b9", "high", "a2", "low"]
     assert not len(backlog)
 
 
+def start_all(backlog: Backlog, slots: Slots) -> list[Work]:
+    started = []
+    while (one := backlog.pop()) is not None:
+        slots.count(one, 1)
+        started.append(one)
+    return started
+
+
+@pytest.mark.parametrize(
+    ("total", "by_kind", "shares"),
+    [(256, {}, [224, 16, 8, 4]), (256, {"http": 32}, [28, 2, 1, 1]), (4096, {}, [448, 32, 16, 8])],
+    ids=["slots", "kind", "connection-pool"],
+)
+def test_greedy_teams_leave_headroom(total: int, by_kind: dict[str, int], shares: list[int]) -> None:
+    slots = Slots(total, by_kind)
+    backlog = Backlog(slots)
+    for team, share in zip("abcd", shares, strict=True):
+        for number in range(600):
+            backlog.push(of_team(f"{team}{number}", team))
+        assert len(start_all(backlog, slots)) == share
+
+
+def test_freed_slots_converge_on_weighted_shares() -> None:
+    slots = Slots(32, {})
+    backlog, running = Backlog(slots), deque[Work]()
+    for team, weight, priority in (("first", 1, 9), ("late", 3, 0)):
+        for number in range(200):
+            backlog.push(replace(of_team(f"{team}{number}", team, priority=priority), weight=weight))
+        running += start_all(backlog, slots)
+    for _ in range(100):
+        slots.count(running.popleft(), -1)
+        running += start_all(backlog, slots)
+    assert Counter(one.definition.job.team for one in running) == {"first": 7, "late": 21}
+
+
 def test_a_kind_without_slots_is_passed_over() -> None:
-    backlog = Backlog()
-    backlog.push(work("c", ContainerTarget(image="x"), priority=9))
+    slots = Slots(8, {"container": 1})
+    backlog = Backlog(slots)
+    for run_id in ("c1", "c2"):
+        backlog.push(work(run_id, ContainerTarget(image="x"), priority=9))
     backlog.push(work("h"))
-    assert (one := backlog.pop(without=["container"])) is not None and one.claim.run_id == "h"
-    assert backlog.pop(without=["container"]) is None
-    assert order(backlog) == ["c"]
+    started = start_all(backlog, slots)
+    assert [one.claim.run_id for one in started] == ["c1", "h"]
+    slots.count(started[0], -1)
+    assert order(backlog) == ["c2"]
 
 
 def test_what_is_taken_out_is_gone() -> None:
-    backlog = Backlog()
+    backlog = Backlog(Slots(1, {}))
     for run_id in ("a", "b", "c"):
         backlog.push(work(run_id))
     assert backlog.take_out(lambda one: one.claim.run_id == "x") == []

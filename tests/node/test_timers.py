@@ -31,6 +31,7 @@ def claim(
     version: int = 1,
     session: int = 1,
     priority: int = 5,
+    team: str = "t",
 ) -> RunClaimed:
     return RunClaimed(
         run_id=run_id,
@@ -41,6 +42,7 @@ def claim(
         attempt=1,
         attempts_max=4,
         priority=priority,
+        team=team,
         due_ms=release_ms,
         release_ms=release_ms,
     )
@@ -267,3 +269,14 @@ class Claims(RuleBasedStateMachine):
 
 TestClaims = Claims.TestCase
 TestClaims.settings = settings(max_examples=100, stateful_step_count=30, deadline=None)
+
+
+def test_another_team_overtakes_a_burst_and_nothing_starts_early() -> None:
+    made = timers()
+    burst = [claim(f"r{number}", priority=9) for number in range(3 * DUE_MAX)]
+    other = claim("other", release_ms=1001, priority=0, team="other")
+    assert other in made.step(1001, [Claimed(index=1, claim=one) for one in (*burst, other)]).start
+    assert made.next_release_ms() in (1000, 1001)
+    assert not made.step(0).start
+    assert not made.step(999).start
+    assert [len(made.step(1000).start) for _ in range(4)] == [DUE_MAX, DUE_MAX, 1, 0]

@@ -84,3 +84,11 @@ async def test_a_target_that_times_out_often(idle: LiveNode) -> None:
     assert (first.state, second.state) == (RunState.CLAIMED, RunState.QUEUED)
     assert second.reason == "waits: its target times out often, and holds its share of the slots"
     assert b"horae_slow_targets 1.0" in idle.service.metrics_text()[0]
+
+
+async def test_a_wait_for_headroom(idle: LiveNode) -> None:
+    room = {"http": "", "raft": "", "version": "", "tzdata": "", "ahead": 0, "slots": 4}
+    await idle.log.propose(encode_command(OpenSession(now_ms=idle.clock.wall_ms(), node="n1", incarnation=1, **room)))
+    job = await idle.service.create_job(draft(target=HttpTarget(url="http://a.example/")))
+    runs = [await idle.service.run_now(job.job_id) for _ in range(4)]
+    assert ["headroom" in (run.reason or "") for run in runs] == [False, False, False, True]

@@ -61,6 +61,7 @@ def test_the_claim_says_what_the_node_needs_to_start_it(owned: Driver) -> None:
         attempt=1,
         attempts_max=3,
         priority=7,
+        team="t",
         due_ms=NOW_MS + SECOND,
         release_ms=NOW_MS + SECOND + 5,
     )
@@ -136,7 +137,7 @@ def test_ten_thousand_of_one_team_do_not_keep_another_waiting(driver: Driver) ->
     assert [driver.run(run_id).team for _, run_id in claims(outcome)] == ["crowd", "single"]
 
 
-def test_priority_goes_before_turns_and_time(driver: Driver) -> None:
+def test_priority_goes_before_time_within_a_team(driver: Driver) -> None:
     driver.put("A", priority=2)
     driver.put("B", priority=8)
     driver.apply(run_now("A", "x", NOW_MS), run_now("B", "x", NOW_MS + 1), run_now("B", "y", NOW_MS + 2))

@@ -6,9 +6,9 @@ from hypothesis import strategies as st
 
 from statemachine.keys import (
     KINDS,
-    LANE_AGED,
     LANE_SLOW,
     LANE_TAGGED,
+    LANE_UNMATCHED,
     TAGS_BYTES,
     RunKey,
     bucket_of,
@@ -23,7 +23,7 @@ from statemachine.keys import (
     split_waiting_key,
     waiting_key,
 )
-from statemachine.limits import SLOW_BUCKETS, TEAM_LENGTH_MAX, TIME_MS_MAX
+from statemachine.limits import TEAM_LENGTH_MAX, TIME_MS_MAX
 from statemachine.records import RunKind
 
 LMDB_KEY_BYTES_MAX = 511
@@ -107,9 +107,8 @@ def test_due_keys_split(due_ms: int, bucket: int, job_id: str) -> None:
     assert split_due_key(due_key(due_ms, bucket, job_id)) == (due_ms, bucket, job_id)
 
 
-def lane(class_: int, kind: int, tags: bytes, group: bytes, aged: int) -> bytes:
-    flags = kind | (LANE_TAGGED if tags else 0) | (LANE_SLOW if group else 0) | aged
-    return bytes((class_, flags)) + tags + group
+def lane(class_: int, kind: int, digest: bytes, placed: int, slow: int) -> bytes:
+    return bytes((class_, kind | slow | (placed if digest else 0))) + digest
 
 
 lanes = st.builds(
@@ -117,8 +116,8 @@ lanes = st.builds(
     st.integers(0, 9),
     st.integers(0, len(KINDS) - 1),
     st.one_of(st.just(b""), st.binary(min_size=TAGS_BYTES, max_size=TAGS_BYTES)),
-    st.one_of(st.just(b""), st.integers(0, SLOW_BUCKETS - 1).map(lambda group: bytes((group,)))),
-    st.sampled_from((0, LANE_AGED)),
+    st.sampled_from((LANE_TAGGED, LANE_UNMATCHED)),
+    st.sampled_from((0, LANE_SLOW)),
 )
 
 
@@ -130,19 +129,18 @@ def test_waiting_keys_split_and_fit(lane: bytes, team: str, release_ms: int, key
 
 
 @given(st.lists(st.tuples(lanes, teams, times), min_size=2, max_size=2))
-def test_waiting_keys_sort_by_lane_then_team_then_time(entries: list[tuple[bytes, str, int]]) -> None:
-    """And a lane by its class first."""
+def test_waiting_keys_sort_by_need_team_class_and_time(entries: list[tuple[bytes, str, int]]) -> None:
     first, second = (waiting_key(*entry, "r") for entry in entries)
-    (lane, team, release_ms), (other_lane, other_team, other_ms) = entries
-    assert (first < second) == ((lane, team.encode(), release_ms) < (other_lane, other_team.encode(), other_ms))
+    one, other = ((lane[1:], team.encode(), lane[0], release_ms) for lane, team, release_ms in entries)
+    assert (first < second) == (one < other)
 
 
 @given(lanes, lanes, teams)
 def test_one_seek_passes_over_a_need(lane: bytes, other: bytes, team: str) -> None:
     """No key of the lane comes after its end, and every key of a later lane does."""
-    end = lane + b"\xff"
+    end = lane[1:] + b"\xff"
     assert waiting_key(lane, team, 0, "r") < end
-    assert other <= lane or waiting_key(other, team, 0, "r") > end
+    assert other[1:] <= lane[1:] or waiting_key(other, team, 0, "r") > end
 
 
 @given(st.text("abc._-", min_size=1, max_size=64), st.integers(0, 2**53))

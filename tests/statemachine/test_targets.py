@@ -8,6 +8,7 @@ import pytest
 from msgspec import structs
 
 from statemachine.commands import DeleteJob, Finish, Release, RenewSession
+from statemachine.keys import LANE_SLOW
 from statemachine.records import AttemptOutcome, CommandTarget, ContainerTarget, HttpTarget, NoopTarget
 from statemachine.targets import target_name
 from tests.statemachine.driver import NOW_MS, Driver, Outcome
@@ -69,20 +70,20 @@ def test_a_slow_target_holds_a_quarter_of_the_slots_and_others_the_rest(driver: 
     with driver.snapshot() as snapshot:
         assert snapshot.slow_targets() == ["host slow.example"]
     outcome = driver.apply(*(run_now("B", f"b{number}") for number in range(9)))
-    assert len(claims(outcome)) == 6
+    assert len(claims(outcome)) == 4
     outcome = driver.apply(ended("a0", AttemptOutcome.TIMED_OUT))
     assert [driver.run(run_id).job_id for _, run_id in claims(outcome)] == ["A"]
 
 
-def test_before_it_is_slow_it_may_hold_everything_and_what_waited_is_held_back_then(driver: Driver) -> None:
+def test_before_it_is_slow_it_may_hold_all_but_the_headroom_and_what_waited_is_held_back_then(driver: Driver) -> None:
     begun(driver)
     driver.apply(*(run_now("A", f"a{number:02}") for number in range(20)))
     for number in range(3):
         driver.apply(ended(f"a{number:02}", AttemptOutcome.TIMED_OUT))
     with driver.snapshot() as snapshot:
         [session] = snapshot.sessions()
-    assert session.held_due == 8
-    driver.apply(*(ended(f"a{number:02}", AttemptOutcome.TIMED_OUT) for number in range(3, 10)))
+    assert session.held_due == 6
+    driver.apply(*(ended(f"a{number:02}", AttemptOutcome.TIMED_OUT) for number in range(3, 8)))
     driver.apply(run_now("B", "x"))
     assert driver.run(manual("B", "x")).node == "n1"
     with driver.snapshot() as snapshot:
@@ -90,7 +91,7 @@ def test_before_it_is_slow_it_may_hold_everything_and_what_waited_is_held_back_t
     assert session.held_due == 2 + 1
 
 
-def test_all_slow_targets_together_hold_a_half(driver: Driver) -> None:
+def test_the_slow_targets_of_a_team_share_one_quarter(driver: Driver) -> None:
     driver.open("n1", slots=8, ahead=0)
     names = ("A", "B", "C", "D")
     for job_id in names:
@@ -98,7 +99,7 @@ def test_all_slow_targets_together_hold_a_half(driver: Driver) -> None:
         for number in range(3):
             ran(driver, f"t{number}", AttemptOutcome.TIMED_OUT, job_id=job_id)
     outcome = driver.apply(*(run_now(job_id, nonce) for job_id in names for nonce in "xyz"))
-    assert len(claims(outcome)) == 4
+    assert len(claims(outcome)) == 2
 
 
 def test_it_comes_right_with_attempts_that_succeed_in_time(driver: Driver) -> None:
@@ -137,7 +138,7 @@ def test_attempts_that_nearly_timed_out_count_half(
         driver.apply(structs.replace(ended(name, outcome, 0.0), now_ms=ended_ms, finished_ms=ended_ms))
     more = [structs.replace(run_now("A", f"a{number}"), now_ms=ended_ms) for number in range(8)]
     outcome_of_more = driver.apply(*more)
-    assert len(claims(outcome_of_more)) == (2 if is_slow else 8)
+    assert len(claims(outcome_of_more)) == (2 if is_slow else 6)
 
 
 def test_a_target_without_trouble_has_no_score(driver: Driver) -> None:
@@ -169,7 +170,7 @@ def test_a_retry_of_a_changed_job_stays_in_the_lane_of_its_own_definition(driver
     driver.put("A", version=3, target=NoopTarget())
     outcome = driver.apply(Release(now_ms=NOW_MS, run_id=manual("A", "a"), token=1))
     assert claims(outcome) == [("n1", manual("A", "a"))]
-    assert driver.run(manual("A", "a")).lane[1] & 0x40
+    assert driver.run(manual("A", "a")).lane[1] & LANE_SLOW
 
 
 def test_what_a_deleted_job_called_is_not_judged(driver: Driver) -> None:
