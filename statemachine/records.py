@@ -214,7 +214,7 @@ class Team(Record, frozen=True, kw_only=True, forbid_unknown_fields=True):
     max_concurrent: int | None = None
     """Claims that sessions hold of its runs at once, those ahead of their time too; None: as many as there is room."""
     weight: int = 1
-    """Its share of the hand-outs beside other teams of the same priority."""
+    """Its share of contested slots, relative to other teams."""
     max_jobs: int | None = None
     version: int = 1
     updated_ms: int = 0

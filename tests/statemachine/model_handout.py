@@ -19,7 +19,7 @@ class ModelHandOut(ModelState):
             return
         newest_first = sorted(self.waiting(), key=lambda run: run.run_id, reverse=True)
         for run in sorted(newest_first, key=lambda run: (run.job_id, run.kind is not RunKind.SCHEDULED)):
-            if run.job_id in self.redefined and self.is_outdated(run):
+            if run.job_id in self.redefined and self.must_supersede(run):
                 self.supersede(run)
         discarded: Counter[str] = Counter()
         teams = {run.team for run in self.waiting() if not self.is_full(run.team, due=True)}
@@ -99,7 +99,7 @@ class ModelHandOut(ModelState):
 
     def hand(self, run: Run) -> bool:
         """Return whether the run was claimed."""
-        if self.is_outdated(run):
+        if self.must_supersede(run):
             self.supersede(run)
         elif self.is_late(run):
             self.skip(run, "deadline")

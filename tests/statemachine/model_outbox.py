@@ -36,7 +36,7 @@ class OutboxModel(ModelState):
         for run in sorted(waiting, key=place):
             job = self.jobs.get(run.job_id)
             late_ms = self.now_ms - run.release_ms
-            if late_ms >= 1000 and self.is_outdated(run):
+            if late_ms >= 1000 and self.must_supersede(run):
                 self.supersede(run)
                 continue
             if job is None or job.notify is None or "late" not in job.notify.on or run.late_noted or run.attempt > 1:

@@ -193,7 +193,7 @@ class ModelState:
         """The version of its job that made the run."""
         return self.versions[run.job_id, run.job_version]
 
-    def is_outdated(self, run: Run) -> bool:
+    def must_supersede(self, run: Run) -> bool:
         job = self.jobs.get(run.job_id)
         return job is None or (job.version != run.job_version and not run.attempts)
 

@@ -63,7 +63,7 @@ def one_offs(driver: Driver, jobs: list[dict[str, Any]]) -> Outcome:
 def test_three_greedy_teams_leave_headroom(driver: Driver, fields: dict[str, Any], shares: list[int]) -> None:
     for node in ("n1", "n2", "n3"):
         open_node(driver, node, slots=256, tags={"host": node}, kind_slots={"container": 32, "command": 16})
-    assert [len(claims(flood(driver, team, 900, priority=9, **fields))) for team in "abc"] == shares
+    assert [len(claims(flood(driver, team, 900, priority=9, **fields))) for team in "xyz"] == shares
     assert len(claims(flood(driver, "victim", 1, priority=0, **fields))) == 1
     invariants.check(driver)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from statemachine.commands import DeleteJob, PauseJob, PutJob, Release, ResumeJob, RunNow, Withdraw
 from statemachine.keys import run_id_of
 from statemachine.limits import JOB_VERSIONS_KEPT_MAX
+from statemachine.limits import REDEFINED_ROWS_MAX
 from statemachine.records import RunKind, RunState
 from tests.statemachine.driver import NOW_MS, Driver, a_job, fire, skipped, tick
 
@@ -118,7 +119,7 @@ def test_a_run_of_this_very_definition_that_is_called_superseded_ends(owned: Dri
 
 def test_a_pause_and_a_resume_drop_a_backlog(owned: Driver) -> None:
     """cronicle#263: no way to drop a backlog. What waited for room when the job was paused does not run when it is
-    resumed from now, however much it was; it costs nothing until there is room for it."""
+    resumed from now, however much it was; only the newest runs are skipped at once."""
     owned.open("n1", 2, slots=0, ahead=0)
     owned.put("A")
     due = [NOW_MS + (1 + number) * SECOND for number in range(60)]
@@ -127,7 +128,7 @@ def test_a_pause_and_a_resume_drop_a_backlog(owned: Driver) -> None:
     pause(owned)
     resume = ResumeJob(now_ms=NOW_MS, job_id="A", expected_version=2, first_due_ms=due[-1] + SECOND)
     assert owned.apply(resume).reply.code == "ok"
-    assert len(owned.table("waiting")) == 60
+    assert len(owned.table("waiting")) == 60 - REDEFINED_ROWS_MAX
     owned.open("n1", 3, slots=1, ahead=1)
     assert {owned.run(run_id_of("A", due_ms)).reason for due_ms in due} == {"paused"}
     assert owned.table("waiting") == {} and owned.table("claims") == {}
