@@ -61,7 +61,7 @@ WORDS: Mapping[str, str] = {
     "backoff_multiplier": "By how much each further wait is longer than the one before.",
     "backoff_max_s": "Seconds that a wait before a retry has at most.",
     "backoff_jitter": "The share of a wait that is random.",
-    "priority": "9 first, 0 last; low is 2, normal 5, high 8.",
+    "priority": "Order within the team: 9 first, 0 last; low is 2, normal 5, high 8.",
     "overlap_policy": "What becomes of a run that is due while another of the job is not over.",
     "max_concurrent": "Runs that may be active at once; null: no limit beyond the policy's.",
     "start_deadline_s": "Seconds after its release within which a run must begin; later it is skipped. null: no limit.",
