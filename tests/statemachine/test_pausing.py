@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from statemachine.commands import DeleteJob, PauseJob, PutJob, Release, ResumeJob, RunNow, Withdraw
 from statemachine.keys import run_id_of
-from statemachine.limits import JOB_VERSIONS_KEPT_MAX
-from statemachine.limits import REDEFINED_ROWS_MAX
+from statemachine.limits import JOB_VERSIONS_KEPT_MAX, REDEFINED_ROWS_MAX
 from statemachine.records import RunKind, RunState
 from tests.statemachine.driver import NOW_MS, Driver, a_job, fire, skipped, tick
 
