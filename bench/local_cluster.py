@@ -107,7 +107,7 @@ class LocalCluster:
     def pid(self, name: str) -> int:
         return self._processes[name].pid
 
-    def start(self, *names: str) -> None:
+    def start(self, *names: str, flags: Sequence[str] = ()) -> None:
         """Start nodes; does not wait until they are ready. Only a node's first start has --bootstrap."""
         self._write_secret()
         for name in names:
@@ -115,7 +115,7 @@ class LocalCluster:
             place.data_dir.mkdir(parents=True, exist_ok=True)
             with place.log.open("ab") as log:
                 self._processes[name] = subprocess.Popen(
-                    [sys.executable, "-c", ENTRY, *self._arguments(place)],
+                    [sys.executable, "-c", ENTRY, *self._arguments(place), *flags],
                     stdin=subprocess.DEVNULL,
                     stdout=log,
                     stderr=log,

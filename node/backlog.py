@@ -49,8 +49,8 @@ class Backlog:
         if best is None:
             return None
         team = best[-1]
-        heaps = [teams[team] for kind, teams in self._heaps.items() if team in teams and self._slots.admit(team, kind)]
-        work = heapq.heappop(min(heaps))[-1]
+        heaps = [teams[team] for teams in self._heaps.values() if team in teams]
+        work = heapq.heappop(min(heap for heap in heaps if self._slots.admit(heap[0][-1])))[-1]
         self._length -= 1
         self._turns[team] = next(self._sequence)
         self._heaps[work.definition.kind].move_to_end(team)
@@ -73,7 +73,7 @@ class Backlog:
         slots = self._slots
         for kind in filter(slots.has_free, self._heaps):
             for team, heap in self._heaps[kind].items():
-                if slots.admit(team, kind):
+                if slots.admit(heap[0][-1]):
                     held = slots.held_by(team, kind)
                     yield held / heap[0][-1].weight, self._turns[team], team
                     if not held:

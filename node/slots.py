@@ -42,11 +42,13 @@ class Slots:
         """Return whether a slot for this kind is free, reserved or not."""
         return self._used < self._total and self.used_by_kind[kind] < self._limits.get(kind, self._total)
 
-    def admit(self, team: str, kind: str) -> bool:
-        """Return whether the team may start another attempt of this kind."""
-        if not admits(self._total, self._used, self._held[team, None]):
+    def admit(self, work: Work) -> bool:
+        """Return whether the work's team may start another attempt of its kind."""
+        team, kind = work.definition.job.team, work.definition.kind
+        if not admits(self._total, self._used, self._held[team, None], work.weight):
             return False
-        return kind not in self._limits or admits(self._limits[kind], self.used_by_kind[kind], self._held[team, kind])
+        limit = self._limits.get(kind)
+        return limit is None or admits(limit, self.used_by_kind[kind], self._held[team, kind], work.weight)
 
     def held_by(self, team: str, kind: str) -> int:
         """Count the team's slots; only those of this kind if the kind has its own limit."""

@@ -76,8 +76,9 @@ def _quota(snapshot: Snapshot, run: Run) -> str | None:
 def _headroom(snapshot: Snapshot, live: Sequence[Session], run: Run) -> str | None:
     seats = [Seat(session) for session in live if run.run_on.items() <= session.tags.items()]
     rooms = Rooms((seat for seat in seats if seat.takes_claims), run.lane[1] & KIND_MASK)
-    use = snapshot.team_use(run.team)
-    if run.parked or not rooms.has_free(ahead=False) or rooms.admit(use, ahead=False):
+    use, team = snapshot.team_use(run.team), snapshot.team(run.team)
+    weight = 1 if team is None else team.weight
+    if run.parked or not rooms.has_free(ahead=False) or rooms.admit(use, weight, ahead=False):
         return None
     return f"team {run.team} holds {rooms.held_by(use, ahead=False)} slots; {_HEADROOM}"
 

@@ -201,7 +201,7 @@ class _Dispatcher:
             ahead = stage == _AHEAD
             is_throttled = need[0] & LANE_SLOW and team.use.held_slow >= self._slow_limit
             is_blocked = is_throttled or need in team.blocked or team.is_full(ahead=ahead)
-            if not is_blocked and rooms.admit(team.use, ahead=ahead):
+            if not is_blocked and rooms.admit(team.use, team.weight, ahead=ahead):
                 return True
             team.blocked.add(need)
             heappop(team.heads)
@@ -227,7 +227,8 @@ class _Dispatcher:
             team.discarded += 1
         else:
             assert rooms is not None, "a run in a stale lane must move"
-            claim(work, run, rooms.choose(run, team.use, work.owner_of(run.job_id), ahead=stage == _AHEAD))
+            node = rooms.choose(run, team.use, team.weight, work.owner_of(run.job_id), ahead=stage == _AHEAD)
+            claim(work, run, node)
             work.usage.count_dispatch(team.use, team.weight)
         work.subject = None
         key = work.waiting.first_from(prefix)

@@ -17,9 +17,10 @@ def headroom(capacity: int) -> int:
     return min(max(capacity // HEADROOM_DIVISOR, HEADROOM_MIN), HEADROOM_MAX, capacity // 3)
 
 
-def admits(capacity: int, used: int, held: int) -> bool:
+def admits(capacity: int, used: int, held: int, weight: int) -> bool:
     """Return whether a team that holds `held` of the `used` slots of a pool may take one more.
 
-    A team gets a reserved slot only while it holds fewer slots than remain free, so it leaves half for later teams."""
-    free = capacity - used
-    return free > held or free > headroom(capacity)
+    The first half of the reserve is open to teams that hold less than a third of the used slots per unit of weight.
+    Beyond that, a team must hold fewer slots than remain free, so each team leaves half for later ones."""
+    free, reserved = capacity - used, headroom(capacity)
+    return free > reserved or free > held or (2 * free > reserved + 1 and 3 * held < used * weight)

@@ -36,10 +36,10 @@ class Rooms:
         """Return whether any session has a free slot, reserved or not."""
         return any(self._free(seat, ahead) > 0 for seat in self._seats.values())
 
-    def admit(self, use: TeamUse, *, ahead: bool) -> bool:
+    def admit(self, use: TeamUse, weight: int, *, ahead: bool) -> bool:
         """Return whether any session accepts one more claim of this team."""
-        for seat in self._seats.values():  # noqa: SIM110  (runs once per claim; a generator doubles the cost)
-            if self._admits(seat, use, ahead):
+        for seat in self._seats.values():  # noqa: SIM110  (no generator: this runs for every claim)
+            if self._admits(seat, use, weight, ahead):
                 return True
         return False
 
@@ -52,30 +52,30 @@ class Rooms:
                 held += counts[ahead][self._code] if self._kind in seat.session.kind_slots else sum(counts[ahead])
         return held
 
-    def choose(self, run: Run, use: TeamUse, owner: str | None, *, ahead: bool) -> str:
+    def choose(self, run: Run, use: TeamUse, weight: int, owner: str | None, *, ahead: bool) -> str:
         """Return the node for a run that `admit` accepted: the bucket owner unless it is busy, else the least busy
         node. A retry avoids the node of the previous attempt."""
         last = run.attempts[-1].node if run.attempts else None
         if owner != last and owner in self._seats:
             seat = self._seats[owner]
-            if self._admits(seat, use, ahead) and (not self._code or self._spare(seat, ahead) > 0):
+            if self._admits(seat, use, weight, ahead) and (not self._code or self._spare(seat, ahead) > 0):
                 return owner
         return min(
             (node == last, -self._spare(seat, ahead), node)
             for node, seat in self._seats.items()
-            if self._admits(seat, use, ahead)
+            if self._admits(seat, use, weight, ahead)
         )[2]
 
-    def _admits(self, seat: Seat, use: TeamUse, ahead: bool) -> bool:
+    def _admits(self, seat: Seat, use: TeamUse, weight: int, ahead: bool) -> bool:
         if not (self._code or ahead):
             return self._free(seat, ahead) > 0  # A due noop ends at once, so it cannot block the headroom.
         session = seat.session
         held = use.claims_on(session.node, ahead)
         capacity, used = (session.ahead, seat.held_ahead) if ahead else (session.slots, seat.held_due)
-        if not admits(capacity, used, sum(held)):
+        if not admits(capacity, used, sum(held), weight):
             return False
         limit = session.kind_slots.get(self._kind)
-        return limit is None or admits(limit, self._used_of_kind(seat, ahead), held[self._code])
+        return limit is None or admits(limit, self._used_of_kind(seat, ahead), held[self._code], weight)
 
     def _free(self, seat: Seat, ahead: bool) -> int:
         session = seat.session

@@ -70,5 +70,13 @@ async def test_hostile_teams_do_not_delay_other_runs(cluster: LocalCluster, api:
         return (await runs_of(api, waiting["job_id"]))[0].get("reason")
 
     assert "headroom" in await until("the wait is explained", reason, 10)
-    assert "horae_sessions_expired_total 0.0" in (await api.text("/metrics", node="n1"))[1]
+    assert "horae_lease_expired_total 0.0" in (await api.text("/metrics", node="n1"))[1]
     print("DELAYS", delays)
+
+    async def pinned_calls() -> list[Seen] | None:
+        return [seen for seen in sink.seen if seen.path == "pinned"] or None
+
+    await cluster.kill("n3")
+    cluster.start("n3", flags=("--tag", "host=h1234"))
+    [call] = await until("the matching run starts", pinned_calls, 30)
+    assert (await api.call("GET", f"/v1/jobs/{call.job_id}"))["name"] == "job-1234"

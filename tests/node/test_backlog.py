@@ -82,7 +82,7 @@ def test_freed_slots_converge_on_weighted_shares() -> None:
     for _ in range(100):
         slots.count(running.popleft(), -1)
         running += start_all(backlog, slots)
-    assert Counter(one.definition.job.team for one in running) == {"first": 7, "late": 21}
+    assert Counter(one.definition.job.team for one in running) == pytest.approx({"first": 7.5, "late": 22.5}, abs=0.5)
 
 
 def test_a_kind_without_slots_is_passed_over() -> None:

@@ -160,9 +160,15 @@ class ModelHandOut(ModelState):
     def admits(self, session: Session, run: Run) -> bool:
         is_exempt = self.is_due(run) and self.need_of(run).kind == "noop"
         return all(
-            most - len(held) > (0 if is_exempt else min(headroom(most), sum(one.team == run.team for one in held)))
+            most - len(held) > (0 if is_exempt else self.must_leave(run.team, most, held))
             for most, held in self.pools(session, run, due=self.is_due(run))
         )
+
+    def must_leave(self, team: str, capacity: int, held: list[Run]) -> int:
+        """How many slots of a pool the team must leave free."""
+        own = sum(one.team == team for one in held)
+        is_small = 3 * own < len(held) * self.weight_of(team)
+        return min(own, (headroom(capacity) + 1) // 2 if is_small else headroom(capacity))
 
     def spare(self, session: Session, run: Run) -> float:
         if self.need_of(run).kind == "noop":

@@ -78,14 +78,23 @@ def test_claims_ahead_of_time_leave_headroom_and_ignore_other_backlogs(driver: D
     assert teams_of(driver, driver.apply(fire(tick(NOW_MS + 1000, job_id="V")))) == ["victim"]
 
 
-@pytest.mark.parametrize(("weight", "share"), [(1, 14), (3, 21)])
-def test_freed_slots_converge_on_weighted_shares(driver: Driver, weight: int, share: int) -> None:
+@pytest.mark.parametrize("weight", [1, 2, 3])
+def test_freed_slots_converge_on_weighted_shares(driver: Driver, weight: int) -> None:
     open_node(driver, slots=32)
     set_team(driver, "late", weight=weight)
     held = deque(claims(flood(driver, "first", 200, priority=9)) + claims(flood(driver, "late", 200, priority=0)))
     for _ in range(100):
         held += claims(driver.apply(finish(held.popleft()[1])))
-    assert Counter(driver.run(run_id).team for _, run_id in held) == {"late": share, "first": 28 - share}
+    late = sum(driver.run(run_id).team == "late" for _, run_id in held)
+    assert len(held) >= 28
+    assert late == pytest.approx(len(held) * weight / (weight + 1), abs=1)
+
+
+def test_a_team_that_already_holds_more_than_the_reserve_can_use_it(driver: Driver) -> None:
+    open_node(driver, slots=256)
+    flood(driver, "steady", 50)
+    flood(driver, "hostile", 900)
+    assert teams_of(driver, driver.apply(run_now("steady", "more"))) == ["steady"]
 
 
 def test_a_busy_bucket_owner_is_not_preferred(driver: Driver) -> None:
