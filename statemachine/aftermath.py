@@ -6,19 +6,17 @@ then there may be more to run. A change that leaves a job no tick is settled lik
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from itertools import islice
-
 from msgspec.structs import replace
 
-from statemachine.codec import decode_backfill
+from statemachine.endings import request_completion_check
 from statemachine.history_records import JobStats
 from statemachine.jobs import remove_job
-from statemachine.keys import row_prefix, row_run_id
+from statemachine.keys import pair_of_backfill
 from statemachine.limits import COMPLETED_SCAN_MAX
 from statemachine.pausing import pause
-from statemachine.records import FINAL_STATES, Job, Run
-from statemachine.ticks import next_tick, rows_before
+from statemachine.recent_runs import is_over_budget, newest_runs
+from statemachine.records import FINAL_STATES, Job
+from statemachine.ticks import next_tick
 from statemachine.work import Work
 
 
@@ -54,21 +52,16 @@ def _is_completed(work: Work, job: Job) -> bool:
         return False
     if next_tick(work.transaction, work.tables, job) is not None or _is_backfilled(work, job):
         return False
-    return all(run.state in FINAL_STATES for run in _newest_runs(work, job))
+    if is_over_budget(work, job.team):
+        request_completion_check(work, job)
+        return False
+    return all(run.state in FINAL_STATES for run in newest_runs(work, job, COMPLETED_SCAN_MAX))
 
 
 def _is_backfilled(work: Work, job: Job) -> bool:
-    """They are few, of all jobs (BACKFILLS_ACTIVE_MAX)."""
-    for key, _ in work.transaction.cursor(db=work.tables.active_backfills):
-        if decode_backfill(work.transaction.get(key, db=work.tables.backfills)).job_id == job.job_id:
-            return True
-    return False
-
-
-def _newest_runs(work: Work, job: Job) -> Iterator[Run]:
-    for scheduled in (True, False):
-        rows = rows_before(work.transaction, work.tables, row_prefix(job.job_id, scheduled=scheduled), None)
-        for key, _ in islice(rows, COMPLETED_SCAN_MAX):
-            run = work.run(row_run_id(job.job_id, key))
-            assert run is not None, "a row must have its run"
-            yield run
+    """Return whether a backfill of the job is running. One seek for a job that never had any."""
+    prefix = pair_of_backfill(job.job_id, "")
+    own = work.transaction.cursor(db=work.tables.job_backfills)
+    if not (own.set_range(prefix) and own.key().startswith(prefix)):
+        return False
+    return any(own.set_key(prefix + key) for key, _ in work.transaction.cursor(db=work.tables.active_backfills))

@@ -46,8 +46,13 @@ def note_waiting(work: Work, run: Run, late_ms: int) -> None:
 def maybe_note_spent(work: Work, job: Job) -> None:
     """A change has left no tick to a job that goes when it is over: there may be no run either whose end would tell."""
     if job.after_completion == "delete" and job.first_due_ms is None:
-        no_run = run_id_of(job.job_id, 0)
-        work.note_ending(Ending(run_id=no_run, kind="spent", state=RunState.SCHEDULED, at_ms=work.now_ms))
+        request_completion_check(work, job)
+
+
+def request_completion_check(work: Work, job: Job) -> None:
+    """Make a later renewal check whether the job is complete."""
+    no_run = run_id_of(job.job_id, 0)
+    work.note_ending(Ending(run_id=no_run, kind="spent", state=RunState.SCHEDULED, at_ms=work.now_ms))
 
 
 def _note(work: Work, run: Run, kind: EndingKind, late_ms: int | None = None) -> None:

@@ -21,8 +21,6 @@ from statemachine.keys import (
     U64,
     need_of,
     queue_of,
-    row_prefix,
-    row_run_id,
     split_waiting_key,
     waiting_key,
 )
@@ -31,10 +29,10 @@ from statemachine.lifecycle import change, move_lane, skip
 from statemachine.limits import AGED_AFTER_MS, HANDOUT_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
 from statemachine.quarantine import abort_run
 from statemachine.queue_scan import QueueScan
+from statemachine.recent_runs import newest_run_ids
 from statemachine.records import Run, RunState, SkipReason
 from statemachine.rooms import Rooms, takes_claims
 from statemachine.supersede import is_superseded, supersede
-from statemachine.ticks import rows_before
 from statemachine.transitions import Move
 from statemachine.work import Seat, Work
 
@@ -124,7 +122,7 @@ class _Dispatcher:
         """Supersede the newest waiting runs of jobs changed in this apply: the scan may never reach their lanes."""
         work = self._work
         job_ids = (job_id for job_id in sorted(work.redefined) if not work.is_quarantined(job_id))
-        run_ids = chain.from_iterable(_newest_run_ids(work, job_id) for job_id in job_ids)
+        run_ids = chain.from_iterable(newest_run_ids(work, job_id, REDEFINED_ROWS_MAX) for job_id in job_ids)
         for run_id in work.each(list(islice(run_ids, HANDOUT_MAX // 2))):
             run = self._load(run_id)
             if run.state is RunState.QUEUED and not run.parked and is_superseded(work, run):
@@ -263,13 +261,6 @@ class _Dispatcher:
         run = self._work.run(run_id)
         assert run is not None, "a listed run must exist"
         return run
-
-
-def _newest_run_ids(work: Work, job_id: str) -> Iterator[str]:
-    for scheduled in (True, False):
-        rows = rows_before(work.transaction, work.tables, row_prefix(job_id, scheduled=scheduled), None)
-        for key, _ in islice(rows, REDEFINED_ROWS_MAX):
-            yield row_run_id(job_id, key)
 
 
 def claim(work: Work, run: Run, node: str) -> None:

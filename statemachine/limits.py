@@ -118,6 +118,10 @@ JOB_VERSIONS_KEPT_MAX = 16
 """Earlier definitions kept of a job, for its runs that are still being retried."""
 OVERLAP_SCAN_MAX = 1000
 """Newest runs that are looked at when a job begins to be judged; older ones no longer count."""
+HISTORY_READS_MAX = 8192
+"""Runs of one team that an apply loads to search job histories (recent_runs.py)."""
+OVERLAP_SCAN_MIN = 32
+"""Replaces OVERLAP_SCAN_MAX for the rest of the apply once a team has used HISTORY_READS_MAX."""
 JOB_CONCURRENT_MAX = 1000
 """The highest max_concurrent of a job: its active runs are read whenever one of them is released."""
 PARKED_MAX = 1000

@@ -9,19 +9,19 @@ Nothing is ever parked without an active run of the job.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
 from statemachine.concurrency import is_judged, limit_of
 from statemachine.deadlines import is_late_to_begin
-from statemachine.keys import U64, parked_prefix, row_prefix, row_run_id
-from statemachine.lifecycle import CATCHING_UP, activate, change, skip
-from statemachine.limits import OVERLAP_SCAN_MAX, PARKED_MAX
+from statemachine.keys import SEPARATOR, U64, parked_prefix
+from statemachine.lifecycle import CATCHING_UP, activate, active_key, change, skip
+from statemachine.limits import OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN, PARKED_MAX
 from statemachine.quarantine import abort_run
+from statemachine.recent_runs import is_over_budget, newest_runs
 from statemachine.records import FINAL_STATES, Job, OverlapPolicy, Run, RunState, SkipReason
 from statemachine.stopping import stop
 from statemachine.supersede import is_superseded, supersede
-from statemachine.ticks import rows_before
 from statemachine.transitions import Move
 from statemachine.work import Work
 
@@ -80,13 +80,10 @@ def abort_parked(work: Work, job_id: str) -> None:
 
 def mark_active_runs(work: Work, job: Job, *, due_only: bool = False) -> None:
     """The job's runs are judged from now on: let that see the released runs that it made before."""
-    for scheduled in (True, False):
-        prefix = row_prefix(job.job_id, scheduled=scheduled)
-        for key, _ in islice(rows_before(work.transaction, work.tables, prefix, None), OVERLAP_SCAN_MAX):
-            run = work.run(row_run_id(job.job_id, key))
-            assert run is not None, "a row must have its run"
-            if _is_active(run) and not run.exclusive and not (due_only and run.release_ms > work.now_ms):
-                activate(work, run)
+    limit = OVERLAP_SCAN_MIN if is_over_budget(work, job.team) else OVERLAP_SCAN_MAX
+    for run in newest_runs(work, job, limit):
+        if _is_active(run) and not run.exclusive and not (due_only and run.release_ms > work.now_ms):
+            activate(work, run)
 
 
 def _is_active(run: Run) -> bool:
@@ -96,8 +93,8 @@ def _is_active(run: Run) -> bool:
 class _Standing(NamedTuple):
     """What stands in the way of one more run of a job."""
 
-    active: list[str]
-    """Ids of the active runs, the earliest due first."""
+    active: list[bytes]
+    """Keys of the active runs in `active_by_job`, the earliest due first."""
     is_catching_up: bool
     """Whether one of them makes a missed tick good."""
     parked: str | None
@@ -106,14 +103,16 @@ class _Standing(NamedTuple):
     @property
     def cause(self) -> str | None:
         """The run that a skip names."""
-        return self.active[0] if self.active else self.parked
+        return _active_id(self.active[0]) if self.active else self.parked
 
 
 def _standing_of(work: Work, job_id: str) -> _Standing:
-    prefix = parked_prefix(job_id)
-    active = [(key[len(prefix) :].decode(), value) for key, value in _under(work, work.tables.active_by_job, prefix)]
-    is_catching_up = any(value == CATCHING_UP for _, value in active)
-    return _Standing([run_id for run_id, _ in active], is_catching_up, next(parked_ids(work, job_id), None))
+    active = dict(_under(work, work.tables.active_by_job, parked_prefix(job_id)))
+    return _Standing(list(active), CATCHING_UP in active.values(), next(parked_ids(work, job_id), None))
+
+
+def _active_id(key: bytes) -> str:
+    return key.partition(SEPARATOR)[2].decode()
 
 
 def _is_in_order(work: Work, run: Run, job: Job, standing: _Standing) -> bool:
@@ -150,7 +149,7 @@ def _may_park(work: Work, run: Run, policy: OverlapPolicy, standing: _Standing, 
 
 def is_backlog_full(work: Work, job_id: str) -> bool:
     """Whether no more runs of the job can be held back."""
-    return sum(1 for _ in islice(parked_ids(work, job_id), PARKED_MAX)) == PARKED_MAX
+    return any(islice(_under(work, work.tables.parked, parked_prefix(job_id)), PARKED_MAX - 1, None))
 
 
 def _park(work: Work, run: Run) -> None:
@@ -163,27 +162,30 @@ def _replace(work: Work, job: Job, run: Run, standing: _Standing) -> None:
     Those that end already make room first."""
     for run_id in list(parked_ids(work, job.job_id)):
         skip(work, _existing(work, run_id), f"{SkipReason.OVERLAP.value}: {run.run_id}")
-    active = [_existing(work, run_id) for run_id in standing.active]
-    lasting = [other for other in active if other.stop is None]
+    lasting = [run_id for run_id in map(_active_id, standing.active) if not work.is_stopping(run_id)]
     surplus = len(lasting) + 1 - (limit_of(job, "replace") or 1)
-    for other in lasting[: max(surplus, 0)]:
-        stop(work, other, f"{REPLACED}: {run.run_id}")
+    for run_id in lasting[: max(surplus, 0)]:
+        stop(work, _existing(work, run_id), f"{REPLACED}: {run.run_id}")
     _park(work, run)
 
 
 def _promote(work: Work, job_id: str) -> None:
     """Let parked runs of a job go, from the first on, for as long as there is room. What a change of the definition
     has overtaken ends here."""
+    standing = None
     while (run_id := next(parked_ids(work, job_id), None)) is not None:
         run, job = _existing(work, run_id), work.job(job_id)
         if job is None or is_superseded(work, run):
             supersede(work, run)
             continue
-        if not _may_go(run, limit_of(job, run.overlap_policy or job.overlap_policy), _standing_of(work, job_id)):
+        standing = standing or _standing_of(work, job_id)
+        if not _may_go(run, limit_of(job, run.overlap_policy or job.overlap_policy), standing):
             return
         # Its start is awaited from now on: what it waited for before is no delay.
         release_ms = max(run.release_ms, work.now_ms)
         activate(work, change(work, run, Move.PROMOTE, parked=False, release_ms=release_ms))
+        standing.active.append(active_key(run))
+        standing = standing._replace(is_catching_up=standing.is_catching_up or run.catch_up)
 
 
 def parked_ids(work: Work, job_id: str) -> Iterator[str]:
@@ -194,11 +196,10 @@ def parked_ids(work: Work, job_id: str) -> Iterator[str]:
 
 
 def _under(work: Work, table: Any, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Iterate over a job's rows without running Python code per row: a job can have a thousand."""
     cursor = work.transaction.cursor(db=table)
-    found = cursor.set_range(prefix)
-    while found and cursor.key().startswith(prefix):
-        yield cursor.item()
-        found = cursor.next()
+    end: tuple[bytes, ...] = (prefix + b"\xff",)
+    return takewhile(end.__gt__, cursor if cursor.set_range(prefix) else ())
 
 
 def _existing(work: Work, run_id: str) -> Run:

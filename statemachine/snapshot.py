@@ -7,6 +7,8 @@ from heapq import merge
 from itertools import islice
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from statemachine.access_queries import AccessQueries
 from statemachine.codec import (
     decode_backfill,
@@ -296,7 +298,8 @@ class Snapshot(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
         return read_clock_ms(self._transaction, self._tables)
 
     def counters(self) -> Counters:
-        return read_counters(self._transaction, self._tables)
+        dead = {key.decode(): U64.unpack(value)[0] for key, value in self._under(self._tables.dead_counts, b"")}
+        return replace(read_counters(self._transaction, self._tables), dead_by_team=dead)
 
     def commands_failed_at(self, index: int) -> int | None:
         """Return `Counters.commands_failed` as of a past log index, or None if it is no longer known."""

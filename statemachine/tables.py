@@ -68,6 +68,7 @@ class Tables:
     ended: Any  # number, in order → Ending: what is to be settled
     job_stats: Any  # job_id → JobStats
     dead_runs: Any  # team \0 run_id → nothing
+    dead_counts: Any  # team → how many of its runs ever ended dead
     active_by_job: Any  # job_id \0 run_id → c for catch-up: released runs that an overlap policy looks at
     parked: Any  # job_id \0 release_ms run_id → c for catch-up: released runs that others of the job hold back
     outbox: Any  # next_ms, number → Notification

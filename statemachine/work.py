@@ -135,6 +135,9 @@ class Work:
         """Jobs of which something ended or changed that may have held runs back (overlap.py)."""
         self.redefined: set[str] = set()
         """Jobs that were changed or deleted; their waiting runs may be superseded."""
+        self.history_reads: dict[str, int] = {}
+        """Runs loaded to search job histories, by team (recent_runs.py)."""
+        self._stopping: dict[str, bool] = {}
         self._jobs: dict[str, Job | None] = {}
         self._runs: dict[bytes, Run] = {}
         self._moved: dict[bytes, None] = {}
@@ -145,7 +148,6 @@ class Work:
         self._endings: list[Ending] = []
         self._counts: dict[str, int] = {}
         self._ticks_skipped: dict[str, int] = {}
-        self._dead_by_team: dict[str, int] = {}
         self._healed: dict[str, int] = {}
 
     # --- fault isolation
@@ -238,7 +240,16 @@ class Work:
             return None if value is None else decode_run(value)
         return run
 
+    def is_stopping(self, run_id: str) -> bool:
+        """Return whether a run is marked to be stopped. Decodes it at most once per apply."""
+        if run_id not in self._stopping:
+            run = self.run(run_id)
+            self._stopping[run_id] = run is not None and run.stop is not None
+        return self._stopping[run_id]
+
     def put_run(self, run: Run) -> None:
+        if self._stopping:
+            self._stopping.pop(run.run_id, None)
         self._runs[run.run_id.encode()] = run
 
     def drop_run(self, run_id: str) -> None:
@@ -314,7 +325,10 @@ class Work:
         self._counts[name] = self._counts.get(name, 0) + change
 
     def count_dead(self, team: str) -> None:
-        self._dead_by_team[team] = self._dead_by_team.get(team, 0) + 1
+        """Count a dead run in the team's own row: nearly every apply rewrites Counters, so that must stay small."""
+        key, table = team.encode(), self.tables.dead_counts
+        (count,) = U64.unpack(self.transaction.get(key, bytes(U64.size), db=table))
+        self.transaction.put(key, U64.pack(count + 1), db=table)
 
     def count_skip(self, reason: str, ticks: int) -> None:
         self.count("runs_skipped")
@@ -377,7 +391,6 @@ class Work:
         counters = read_counters(self.transaction, self.tables)
         sums: dict[str, Any] = {name: getattr(counters, name) + change for name, change in self._counts.items()}
         sums["ticks_skipped"] = _sum(counters.ticks_skipped, self._ticks_skipped)
-        sums["dead_by_team"] = _sum(counters.dead_by_team, self._dead_by_team)
         sums["healed"] = _sum(counters.healed, self._healed)
         counters = msgspec.structs.replace(counters, **sums)
         self.transaction.put(COUNTERS_KEY, encode(counters), db=self.tables.meta)
