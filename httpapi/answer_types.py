@@ -12,6 +12,7 @@ from msgspec import UNSET, UnsetType
 from node.interface import (
     AfterCompletion,
     AttemptOutcome,
+    DeliveryMode,
     JobState,
     MisfirePolicy,
     Notify,
@@ -98,6 +99,7 @@ class JobAnswer(AnswerType, frozen=True, kw_only=True):
     target: Target
     args: Any
     timeout_s: float
+    delivery: DeliveryMode
     max_retries: int
     backoff_base_s: float
     backoff_multiplier: float

@@ -56,7 +56,10 @@ WORDS: Mapping[str, str] = {
     "target": "What a run does: `type` is http, container, command or noop.",
     "args": "Any JSON; it is handed to the target (body of an http call, environment of a program).",
     "timeout_s": "Seconds that an attempt may take.",
-    "max_retries": "How often a failed run is tried again.",
+    "delivery": "What happens to a started attempt whose node is lost: at_least_once redelivers it, at_most_once ends "
+    "the run dead (lost). An unstarted claim is always redelivered.",
+    "max_retries": "Retries after the job's own failures and timeouts; losing a node never uses one. Default: 3, or 0 "
+    "with delivery at_most_once.",
     "backoff_base_s": "Seconds before the first retry.",
     "backoff_multiplier": "By how much each further wait is longer than the one before.",
     "backoff_max_s": "Seconds that a wait before a retry has at most.",
@@ -69,7 +72,7 @@ WORDS: Mapping[str, str] = {
     "misfire_policy": "What becomes of ticks that were missed; null: skip for schedules, run_once for `run_at`.",
     "misfire_grace_s": "Seconds that a tick may be late before it counts as missed.",
     "misfire_window_s": "Missed ticks that are older than so many seconds never run; null: however old.",
-    "max_runs": "How many ticks may become runs; null: no limit.",
+    "max_runs": "How many ticks may execute; skipped ticks do not count. null: no limit.",
     "exclude_calendars": "Calendars on whose days its ticks are skipped.",
     "jitter_s": "Runs are spread over so many seconds after their tick, each job always at the same offset.",
     "dst_gap": "What becomes of a wall-clock time that a clock change leaves out.",

@@ -90,6 +90,7 @@ def job_definition(record: Job) -> Json:
         "target": _target(record.target),
         "args": msgspec.json.decode(record.args),
         "timeout_s": record.timeout_s,
+        "delivery": record.delivery,
         "max_retries": record.max_retries,
         "backoff_base_s": record.backoff_base_s,
         "backoff_multiplier": record.backoff_multiplier,

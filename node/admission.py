@@ -21,6 +21,7 @@ from node.interface import (
     Invalid,
     JobDraft,
 )
+from node.job_draft import DEFAULT_RETRIES
 from node.job_limits import NUMBER_RANGES, UNLIMITED_RANGES
 from node.plans import Plan
 from node.schedule import (
@@ -111,7 +112,8 @@ def admit(
         target=draft.target,
         args=args,
         timeout_s=float(draft.timeout_s),
-        max_retries=draft.max_retries,
+        delivery=draft.delivery,
+        max_retries=DEFAULT_RETRIES[draft.delivery] if draft.max_retries is None else draft.max_retries,
         backoff_base_s=float(draft.backoff_base_s),
         backoff_multiplier=float(draft.backoff_multiplier),
         backoff_max_s=float(draft.backoff_max_s),

@@ -5,6 +5,9 @@ slots; what is beyond waits here. An attempt that is killed with its session is 
 node's by then, or will be when the session has ended. One that was stopped alone is reported as cancelled. One that
 ended by itself is reported whenever that is noticed, under its own token: after a pause that is how the state machine
 comes to refuse, and count, a zombie's result.
+
+A claim with `commit_start` takes its slot, then stays pending until the cluster has committed its start. Pending work
+has not started: it is given up like any other work that waits.
 """
 
 from __future__ import annotations
@@ -28,15 +31,23 @@ from node.timers import ClaimKey
 from node.tracing import AttemptSpan, AttemptTracer
 from node.work import Work
 from statemachine.commands import Start
+from statemachine.limits import LOSSES_MAX
 
 INSTANT_SLICE_MAX = 256
 """Attempts settled between two looks at whether the session still holds."""
+ISOLATE_AFTER_LOSSES = LOSSES_MAX - 2
+"""A node runs only one run with this many losses at a time. A run that kills its node then reaches LOSSES_MAX alone,
+without the runs that were redelivered along with it."""
 
 logger = logging.getLogger(__name__)
 
 
 class AttemptSink(Protocol):
     """What attempts tell."""
+
+    def commit_start(self, work: Work) -> None:
+        """Ask the cluster to commit a start, then call `grant_start` or `drop_pending`."""
+        ...
 
     def started(self, work: Work, started_ms: int) -> None:
         """An attempt starts now."""
@@ -99,6 +110,10 @@ class Attempts:
         self._instant: deque[Work] = deque()
         self._backlog = Backlog(self._slots)
         self._running: dict[ClaimKey, Running] = {}
+        self._pending: dict[ClaimKey, Work] = {}
+        self._granted: deque[ClaimKey] = deque()
+        self._isolated: ClaimKey | None = None
+        self._awaiting_isolation = Backlog(self._slots)
         self._stopping: set[ClaimKey] = set()
         self._unreported: deque[tuple[float, ClaimKey]] = deque()
         self._start_by_ms: int | None = None
@@ -111,7 +126,7 @@ class Attempts:
     @property
     def waiting(self) -> int:
         """Claims past their time that wait for a slot."""
-        return len(self._backlog) + len(self._instant)
+        return len(self._backlog) + len(self._instant) + len(self._awaiting_isolation)
 
     def running_by_kind(self) -> dict[str, int]:
         return dict.fromkeys(self._executors, 0) | self._slots.used_by_kind
@@ -119,7 +134,7 @@ class Attempts:
     def take(self, works: Iterable[Work]) -> None:
         """Work whose time has come."""
         for work in works:
-            if work.definition.kind in self._instant_executors:
+            if work.definition.kind in self._instant_executors and not work.claim.commit_start:
                 self._instant.append(work)
             else:
                 self._backlog.push(work)
@@ -138,7 +153,7 @@ class Attempts:
             return []
         late = self.give_up(lambda work: work.claim.start_by_ms is not None and work.claim.start_by_ms <= now_ms)
         self._start_by_ms = None
-        for work in (*self._instant, *self._backlog):
+        for work in (*self._instant, *self._backlog, *self._awaiting_isolation, *self._pending.values()):
             self._note_deadline(work)
         return late
 
@@ -147,12 +162,48 @@ class Attempts:
         while self._instant and self._may_start():
             for _ in range(min(INSTANT_SLICE_MAX, len(self._instant))):
                 self._settle(self._instant.popleft())
+        self._start_granted()
+        if not self._is_isolating() and (suspect := self._awaiting_isolation.pop()) is not None:
+            self._backlog.push(suspect)
         while self._backlog and self._may_start():
             work = self._backlog.pop()
             if work is None:
                 break
-            self._start(work)
+            self._admit(work)
         self._report_starts()
+
+    def _admit(self, work: Work) -> None:
+        if work.claim.losses >= ISOLATE_AFTER_LOSSES:
+            if self._is_isolating():
+                self._awaiting_isolation.push(work)
+                return
+            self._isolated = work.key
+        if work.claim.commit_start:
+            self._pending[work.key] = work
+            self._slots.count(work, 1)
+            self._sink.commit_start(work)
+        else:
+            self._start(work)
+
+    def _is_isolating(self) -> bool:
+        return self._isolated in self._running or self._isolated in self._pending
+
+    def grant_start(self, key: ClaimKey) -> None:
+        """Let the next step start pending work, if it is still pending and the lease still holds."""
+        self._granted.append(key)
+
+    def drop_pending(self, key: ClaimKey) -> Work | None:
+        """Remove pending work and free its slot. Return None if it was given up already."""
+        work = self._pending.pop(key, None)
+        if work is not None:
+            self._slots.count(work, -1)
+        return work
+
+    def _start_granted(self) -> None:
+        while self._granted and self._may_start():
+            work = self.drop_pending(self._granted.popleft())
+            if work is not None:
+                (self._settle if work.definition.kind in self._instant_executors else self._start)(work)
 
     def next_report_s(self) -> float | None:
         """When the next start is to be reported, on the monotonic clock."""
@@ -163,7 +214,10 @@ class Attempts:
         instant = [work for work in self._instant if matches(work)]
         if instant:
             self._instant = deque(work for work in self._instant if not matches(work))
-        return instant + self._backlog.take_out(matches)
+        pending = [work for work in self._pending.values() if matches(work)]
+        for work in pending:
+            self.drop_pending(work.key)
+        return instant + pending + self._backlog.take_out(matches) + self._awaiting_isolation.take_out(matches)
 
     def kill(self, session: int) -> int:
         """Kill every attempt that was claimed by this session; returns how many. They are not reported."""

@@ -22,7 +22,11 @@ _OPTIONS = (
     *TARGET_OPTIONS,
     click.option("--args", help="JSON that is handed to the target."),
     click.option("--timeout", type=float, help="Seconds until an attempt is killed and has failed. [default: 60]"),
-    click.option("--max-retries", type=int, help="Attempts after a failed first one. [default: 3]"),
+    click.option("--max-retries", type=int, help="Retries after a failure or timeout. [default: 3; at_most_once: 0]"),
+    click.option(
+        "--delivery",
+        help="at_least_once repeats an attempt whose node is lost; at_most_once does not. [default: at_least_once]",
+    ),
     click.option("--priority", help="0 to 9 (9 first), or low, normal, high. [default: 5]"),
     click.option("--run-on", multiple=True, metavar="TAG=VALUE", help="Only on nodes with this tag; may be repeated."),
     click.option(
@@ -50,10 +54,10 @@ _OPTIONS = (
     click.option("--keep-days", type=float, help="Days that runs stay in it. [default: as team or cluster say]"),
     click.option("--misfire-window", type=float, help="Seconds; missed ticks that are older never run."),
     click.option("--exclude-calendar", multiple=True, help="A calendar on whose days no tick runs; may be repeated."),
-    click.option("--max-runs", type=int, help="How many ticks become runs, then no more. [default: no limit]"),
+    click.option("--max-runs", type=int, help="Stop after this many ticks have executed. [default: no limit]"),
 )
 _SAME_NAME = (
-    *("name", "team", "run_at", "tz", "max_retries"),
+    *("name", "team", "run_at", "tz", "max_retries", "delivery"),
     *("overlap_policy", "max_concurrent", "misfire_policy", "max_runs"),
     *("pause_on_failure", "after_completion", "keep_runs", "keep_days"),
 )

@@ -68,7 +68,7 @@ class Completions:
             job = None if run is None else snapshot.job_version(run.job_id, run.job_version)
         if run is None or job is None:
             return None
-        return retry_at_ms(job, run.attempt, now_ms=now_ms, retry_after_s=None, random=self._random)
+        return retry_at_ms(job, run.retries + 1, now_ms=now_ms, retry_after_s=None, random=self._random)
 
 
 def keep_completion(logs: RunLogs, run: Run, token: int, output: bytes, node: str) -> None:

@@ -53,7 +53,7 @@ class Effect:
         with self._reads.open_at(index) as (snapshot, _):
             for number, run_id in enumerate(snapshot.claims_of_job(job_id), start=1):
                 run = None if run_id is None else snapshot.run(run_id)
-                if run is not None and _is_unstarted(run) and run.job_version < before_version:
+                if run is not None and _is_unstarted(run) and _is_affected(run, before_version):
                     held[run.run_id] = run.token
                 if number % SLICE_MAX == 0:
                     await asyncio.sleep(0)
@@ -67,5 +67,9 @@ class Effect:
 
 
 def _is_unstarted(run: Run) -> bool:
-    """An attempt after the first is not what a change takes back: it goes on under the version that made it."""
-    return run.state is RunState.CLAIMED and not run.attempts
+    return run.state is RunState.CLAIMED
+
+
+def _is_affected(run: Run, before_version: int) -> bool:
+    """A retry continues under the version that made it, unless the job is deleted."""
+    return before_version == EVERY_VERSION or (run.job_version < before_version and not run.retries)

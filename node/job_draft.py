@@ -6,7 +6,10 @@ from typing import Any, Literal
 
 import msgspec
 
-from statemachine.records import AfterCompletion, MisfirePolicy, Notify, OverlapPolicy, Target
+from statemachine.records import AfterCompletion, DeliveryMode, MisfirePolicy, Notify, OverlapPolicy, Target
+
+DEFAULT_RETRIES: dict[DeliveryMode, int] = {"at_least_once": 3, "at_most_once": 0}
+"""A failed or timed-out attempt may have had its effect, so work that must not repeat is retried only on request."""
 
 
 class JobDraft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -21,7 +24,9 @@ class JobDraft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     target: Target
     args: Any = None
     timeout_s: float = 60.0
-    max_retries: int = 3
+    delivery: DeliveryMode = "at_least_once"
+    max_retries: int | None = None
+    """Absent: DEFAULT_RETRIES for the delivery mode."""
     backoff_base_s: float = 10.0
     backoff_multiplier: float = 2.0
     backoff_max_s: float = 3600.0
@@ -40,7 +45,7 @@ class JobDraft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     misfire_window_s: float | None = None
     """Missed ticks that are older never run; null: however old they are."""
     max_runs: int | None = None
-    """How many ticks may become runs, counted from when this is set; null: no limit."""
+    """How many ticks may execute, counted from when this is set; null: no limit."""
     exclude_calendars: list[str] = []
     """Names of calendars on whose days its ticks are skipped."""
     jitter_s: float = 0.0

@@ -41,7 +41,7 @@ def finish_of(
         finished_ms=max(finished_ms, started_ms),
         retry_at_ms=retry_at_ms(
             work.definition.job,
-            work.claim.attempt,
+            work.claim.retries + 1,
             now_ms=finished_ms,
             retry_after_s=outcome.retry_after_s,
             random=random,
@@ -87,6 +87,6 @@ def detach_of(
         started_ms=started_ms,
         left_ms=max(timeout_ms - max(finished_ms - started_ms, 0), 0),
         heartbeat_ms=timeout_ms if heartbeat_s is None else round(heartbeat_s * 1000),
-        backoff_ms=round(backoff_s(job, work.claim.attempt, random) * 1000),
+        backoff_ms=round(backoff_s(job, work.claim.retries + 1, random) * 1000),
         log_bytes=log_bytes,
     )

@@ -12,7 +12,7 @@ _EXPONENT_MAX = 64
 
 
 def backoff_s(job: Job, attempt: int, random: Callable[[], float]) -> float:
-    """Seconds to wait after attempt number `attempt` (from 1): base * multiplier ** (attempt - 1), at most the job's
+    """Seconds to wait after failure number `attempt` (from 1): base * multiplier ** (attempt - 1), at most the job's
     maximum, plus up to `backoff_jitter` of it at random: jobs that failed together do not return together."""
     exponent = min(max(attempt - 1, 0), _EXPONENT_MAX)
     delay_s = min(job.backoff_base_s * job.backoff_multiplier**exponent, job.backoff_max_s)

@@ -200,7 +200,9 @@ class Worker:
         if not self._left:
             logger.warning("session %d lapsed: %s", order.incarnation, order.why)
         self._timer_events.append(Lapsed(incarnation=order.incarnation))
-        self.attempts.give_up(lambda work: work.claim.session == order.incarnation)
+        unstarted = self.attempts.give_up(lambda work: work.claim.session == order.incarnation)
+        # If this arrives before the session ends, a start that was committed but not used does not count as lost.
+        self._withdraw([work.claim for work in unstarted if work.claim.commit_start], None)
         # What ended while this process was paused is read by the loop in the meantime, and reported.
         asyncio.get_running_loop().call_later(self._config.late_result_grace_s, self.attempts.kill, order.incarnation)
 
@@ -254,11 +256,23 @@ class Worker:
 
     # --- what attempts tell ------------------------------------------------------------------------------------------
 
+    def commit_start(self, work: Work) -> None:
+        now_ms, claim = self._clock.wall_ms(), work.claim
+        intent = Start(now_ms=now_ms, run_id=claim.run_id, token=claim.token, started_ms=now_ms, intent=True)
+        self._reporter.report(intent, lambda _, reply: self._on_start_decided(work, reply))
+
+    def _on_start_decided(self, work: Work, reply: AnyReply) -> None:
+        if reply.code == "ok":
+            self.attempts.grant_start(work.key)
+        elif self.attempts.drop_pending(work.key):
+            self._withdraw([work.claim], SkipReason.SUPERSEDED if reply.code == "stale_version" else None)
+        self._wakeup.wake()
+
     def started(self, work: Work, started_ms: int) -> None:
         if logger.isEnabledFor(logging.DEBUG):
             said, late_ms = "attempt %d of run %s starts, %d ms late", started_ms - work.claim.release_ms
             logger.debug(said, work.claim.attempt, work.claim.run_id, late_ms, extra=work.log_fields)
-        if work.claim.attempt == 1:
+        if not work.claim.has_started:
             self._metrics.observe_start(work.claim.priority, (started_ms - work.claim.release_ms) / 1000)
 
     def lasting(self, start: Start) -> None:

@@ -1,4 +1,4 @@
-"""What the holder of a claim reports (Start, Finish, Withdraw), and what is done when it can no longer report.
+"""What the holder of a claim reports (Start, Finish, Withdraw).
 
 Every report names the run's fencing token. A report under another token, or of a claim that was taken back, is refused
 as `fenced` and counted (I3).
@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
+
 from statemachine.commands import Complete, Detach, Finish, PlainReply, Reply, Start, Withdraw
 from statemachine.deadlines import is_out_of_time, must_not_begin
 from statemachine.keys import KIND_MASK
-from statemachine.lifecycle import UNCLAIMED, allows, change, reason_word, skip, with_attempt
+from statemachine.lifecycle import allows, change, reason_word, requeue, skip, with_attempt
 from statemachine.limits import (
     CLOCK_OFF_MS,
     DETAIL_LENGTH_MAX,
@@ -25,7 +27,7 @@ from statemachine.limits import (
 from statemachine.records import Attempt, AttemptOutcome, Run, RunState, SkipReason
 from statemachine.skips import SKIP_REASONS
 from statemachine.stopping import RUN_TIMEOUT, end_stopped
-from statemachine.supersede import supersede
+from statemachine.supersede import definition_at, is_superseded, supersede
 from statemachine.targets import target_name
 from statemachine.ticks import tell_owner
 from statemachine.transitions import Move
@@ -39,8 +41,24 @@ def start(work: Work, command: Start) -> Reply:
     run = held_run(work, command, Move.START)
     if isinstance(run, Reply):
         return run
+    if command.intent:
+        return _commit_start(work, run, command)
     if run.state is RunState.CLAIMED:
         change(work, run, Move.START, started_ms=as_may_be(work, run, command.started_ms))
+    return OK
+
+
+def _commit_start(work: Work, run: Run, command: Start) -> Reply:
+    """A refusal changes nothing: it may answer a delayed duplicate of an intent that was granted."""
+    seat = work.seat_of(run)
+    if seat is None or not seat.session.live:
+        return PlainReply(code="unknown_session")
+    if run.stop is not None:
+        return PlainReply(code="illegal_state", detail="stopping")
+    if is_superseded(work, run):
+        return PlainReply(code="stale_version")
+    if run.started_ms is None:
+        work.put_run(replace(run, started_ms=as_may_be(work, run, command.started_ms)))
     return OK
 
 
@@ -116,40 +134,23 @@ def withdraw(work: Work, command: Withdraw) -> Reply:
     run = held_run(work, command, Move.WITHDRAW)
     if isinstance(run, Reply):
         return run
+    run = replace(run, started_ms=None)  # the holder did not use the start that it may have committed
     if run.stop is not None:
         end_stopped(work, run, finished_ms=work.now_ms)
-    elif command.reason is None:
-        change(work, run, Move.WITHDRAW, **_given_back(run))
+    elif command.reason is None or _may_still_run(work, run, command):
+        requeue(work, run, Move.WITHDRAW)
     elif command.reason == SkipReason.SUPERSEDED:
         supersede(work, run)
-    elif command.reason == SkipReason.DEADLINE and not must_not_begin(work, run, command.now_ms):
-        change(work, run, Move.WITHDRAW, **_given_back(run))
     else:
         skip(work, run, command.reason)
     return OK
 
 
-def lose(work: Work, run: Run) -> None:
-    """Take a claim back from a session that has ended (that uses an attempt; a claim still ahead of its time cannot
-    have started, and uses none)."""
-    is_ahead = run.state is RunState.CLAIMED and run.release_ms > work.now_ms
-    if run.stop is not None:
-        attempts = run.attempts if is_ahead else with_attempt(run, _lost_attempt(work, run))
-        end_stopped(work, run, attempts=attempts, finished_ms=work.now_ms)
-    elif is_ahead:
-        change(work, run, Move.LOSE, **_given_back(run))
-    elif run.attempt < run.attempts_max:
-        work.count("attempts_retried")
-        fields = UNCLAIMED | {"attempt": run.attempt + 1, "attempts": with_attempt(run, _lost_attempt(work, run))}
-        change(work, run, Move.LOSE, **fields)
-    else:
-        attempts = with_attempt(run, _lost_attempt(work, run))
-        change(work, run, Move.EXHAUST, reason="lost", attempts=attempts, finished_ms=work.now_ms)
-
-
-def _given_back(run: Run) -> dict[str, Any]:
-    """The fields of a run whose claim came to nothing: if it has not begun, its time has not, either."""
-    return UNCLAIMED if run.attempts else UNCLAIMED | {"end_by_ms": None}
+def _may_still_run(work: Work, run: Run, command: Withdraw) -> bool:
+    """Whether the holder's reason to skip the run does not apply. A retry outlives a change of its job."""
+    if command.reason == SkipReason.SUPERSEDED:
+        return run.retries > 0 and definition_at(work, run.job_id, run.job_version) is not None
+    return command.reason == SkipReason.DEADLINE and not must_not_begin(work, run, command.now_ms)
 
 
 def held_run(work: Work, command: Start | Finish | Withdraw | Detach, move: Move) -> Run | Reply:
@@ -169,8 +170,9 @@ def _is_claim_lapsed(run: Run) -> bool:
     """The token is the last one given, but the claim was taken back and nobody has claimed the run since."""
     if run.state is RunState.QUEUED:
         return True
-    is_ended = run.state is RunState.DEAD or run.state is RunState.CANCELLED
-    return is_ended and len(run.attempts) > 0 and run.attempts[-1].outcome is AttemptOutcome.LOST
+    if run.state is RunState.CLAIMED or run.state is RunState.RUNNING:
+        return False
+    return run.attempts[-1].outcome is AttemptOutcome.LOST if run.attempts else run.redelivered
 
 
 def retry_at_ms(work: Work, command: Finish | Complete) -> int:
@@ -192,15 +194,4 @@ def _attempt_of(run: Run, command: Finish, started_ms: int, finished_ms: int) ->
         detail=None if command.detail is None else command.detail[:DETAIL_LENGTH_MAX],
         started_ms=started_ms,
         finished_ms=finished_ms,
-    )
-
-
-def _lost_attempt(work: Work, run: Run) -> Attempt:
-    assert run.node is not None
-    return Attempt(
-        attempt=run.attempt,
-        node=run.node,
-        outcome=AttemptOutcome.LOST,
-        started_ms=run.started_ms,
-        finished_ms=work.now_ms,
     )

@@ -17,7 +17,7 @@ from statemachine.codec import decode_backfill, encode
 from statemachine.commands import BackfillReply, CancelBackfill, StartBackfill, StepBackfill
 from statemachine.idempotency import entry_of, remember
 from statemachine.keys import NONCE_PATTERN, SEPARATOR, RunKey, pair_of_backfill, row_key, run_id_of
-from statemachine.lifecycle import create
+from statemachine.lifecycle import attempt_policy, create
 from statemachine.limits import BACKFILL_OUTSTANDING_MAX, BACKFILLS_ACTIVE_MAX
 from statemachine.overlap import judge
 from statemachine.policy_records import Backfill, BackfillState
@@ -157,7 +157,7 @@ def _make_run(work: Work, job: Job, backfill: Backfill, due_ms: int) -> None:
         release_ms=work.now_ms,
         priority=job.priority,
         state=RunState.SCHEDULED,
-        attempts_max=1 + job.max_retries,
+        **attempt_policy(job),
         args=backfill.args,
         overlap_policy=backfill.overlap_policy or (None if job.overlap_policy == "allow" else "queue_all"),
         created_ms=work.now_ms,

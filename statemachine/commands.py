@@ -118,11 +118,15 @@ class Fire(Command, frozen=True, kw_only=True, tag="fire"):
 
 
 class Start(Command, frozen=True, kw_only=True, tag="start"):
-    """A report (not a gate) that an attempt has started."""
+    """Report that an attempt has started or, with `intent`, ask for permission to start it.
+
+    An intent leaves the run `claimed`. It is refused if the job has changed (`stale_version`), the run is being stopped
+    (`illegal_state`) or the holder's session has ended (`unknown_session`); the holder then withdraws the claim."""
 
     run_id: RunId
     token: Count
     started_ms: TimeMs
+    intent: bool = False
 
 
 class Finish(Command, frozen=True, kw_only=True, tag="finish"):

@@ -47,7 +47,7 @@ def is_late_to_begin(work: Work, run: Run) -> bool:
 def must_not_begin(work: Work, run: Run, at_ms: int) -> bool:
     """Whether its holder is right that the run must not begin any more: the cluster's clock may lag, but a node's that
     is far from it is no judge."""
-    return run.start_by_ms is not None and run.start_by_ms <= at_ms and not run.attempts and not work.is_off(at_ms)
+    return run.start_by_ms is not None and run.start_by_ms <= at_ms and not run.has_started and not work.is_off(at_ms)
 
 
 def is_out_of_time(run: Run, at_ms: int) -> bool:

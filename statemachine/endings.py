@@ -72,8 +72,8 @@ def _note(work: Work, run: Run, kind: EndingKind, late_ms: int | None = None) ->
 
 
 def _late_ms(before: Run, run: Run) -> int | None:
-    """Only the first attempt can be late: the others wait for their backoff. It is told by what takes it out of
+    """Only the first start can be late: retries wait for their backoff. It is told by what takes it out of
     `claimed`, so once; and not if it was told while the run waited."""
-    if before.late_noted or before.state is not RunState.CLAIMED or run.attempt > 1 or run.started_ms is None:
+    if before.late_noted or before.state is not RunState.CLAIMED or before.has_started or run.started_ms is None:
         return None
     return run.started_ms - run.release_ms

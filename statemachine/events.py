@@ -28,6 +28,11 @@ class RunClaimed(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag
     """Until when the whole run may last: an attempt must not go beyond it."""
     start_by_ms: int | None = None
     """Of a run that was never attempted: from then on it must not begin any more."""
+    commit_start: bool = False
+    retries: int = 0
+    losses: int = 0
+    has_started: bool = False
+    """These four are copied from the Run."""
 
 
 class StopRequested(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="stop_requested"):

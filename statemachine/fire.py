@@ -19,7 +19,7 @@ from statemachine.limits import CATCH_UP_PARKED_MAX, FIRE_AHEAD_MAX_MS, FIRE_SKI
 from statemachine.overlap import parked_ids
 from statemachine.quarantine import QUARANTINED
 from statemachine.records import Job, RunState, SkipReason
-from statemachine.run_limits import within_limit
+from statemachine.run_limits import fire_within_limit
 from statemachine.skips import collides, is_skip, record_skip
 from statemachine.supersede import is_rearmed_by, rearm, scheduled_run
 from statemachine.ticks import stand_at
@@ -79,10 +79,12 @@ def _is_backlogged(work: Work, job_id: str) -> bool:
 
 def _move_on(work: Work, job: Job, item: FireItem) -> None:
     if job.max_runs is not None:
-        item = within_limit(work, job, item)
+        item = fire_within_limit(work, job, item, _make_run)
+    else:
+        for run in item.runs:
+            _make_run(work, job, run)
     row = pack_row(job.version, item.next_ms)
     for run in item.runs:
-        _make_run(work, job, run)
         work.transaction.put(tick_row_key(job.job_id, run.due_ms), row, db=work.tables.job_runs)
     for ticks in item.skips:
         record_skip(work, job, ticks, row)

@@ -296,5 +296,9 @@ def claim_event(run: Run) -> RunClaimed:
         due_ms=run.due_ms,
         release_ms=run.release_ms,
         end_by_ms=run.end_by_ms,
-        start_by_ms=None if run.attempts else run.start_by_ms,
+        start_by_ms=None if run.has_started else run.start_by_ms,
+        commit_start=run.commit_start,
+        retries=run.retries,
+        losses=run.losses,
+        has_started=run.has_started,
     )

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from statemachine.attempts import lose
 from statemachine.commands import BucketsMoved, Heal, HealItem, HealReply, StopRequested
 from statemachine.completion import lapse
 from statemachine.deadlines import enforce
 from statemachine.healing_commands import HEALTHY
 from statemachine.keys import session_prefix, split_due_key, split_session_key
 from statemachine.lifecycle import hold, is_held, occupy
+from statemachine.losses import lose
 from statemachine.overlap import promote_freed
 from statemachine.records import BucketOwner, Job, Run, Session
 from statemachine.release import begin

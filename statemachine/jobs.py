@@ -16,6 +16,7 @@ from statemachine.quarantine import clear_quarantine
 from statemachine.records import Job
 from statemachine.run_limits import forget_runs_made
 from statemachine.skips import collides, is_settled, is_whole_skip, record_skip
+from statemachine.supersede import supersede_reserved
 from statemachine.ticks import first_unrecorded, last_version, leave_tick, stand_at, tell_owner
 from statemachine.work import EVERY_NODE, Work
 
@@ -104,6 +105,8 @@ def _replace(work: Work, command: PutJob) -> JobReply:
     _unlist(work, before)
     archive(work, before)
     _settle(work, job)
+    if job.max_runs is not None:
+        supersede_reserved(work, job)
     maybe_note_spent(work, job)
     if is_judged(job) and not is_judged(before):
         mark_active_runs(work, job)

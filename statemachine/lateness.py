@@ -67,7 +67,7 @@ def _check(work: Work, key: bytes, run_id: str, late_ms: int) -> None:
     notify = notify_of(work, job)
     if notify is None or "late" not in notify.on or late_ms < notify.late_s * 1000:
         return
-    if run.attempt > 1 or run.late_noted:
+    if run.has_started or run.late_noted:
         return
     work.put_run(replace(run, late_noted=True))
     note_waiting(work, run, late_ms)

@@ -27,7 +27,8 @@ from statemachine.keys import (
 )
 from statemachine.lanes import waiting_fields
 from statemachine.limits import ATTEMPTS_KEPT_MAX
-from statemachine.records import FINAL_STATES, Attempt, Run, RunKind, RunState, TimerEntry
+from statemachine.records import FINAL_STATES, Attempt, Job, Run, RunKind, RunState, TimerEntry
+from statemachine.run_limits import refund
 from statemachine.transitions import BIRTHS, TRANSITIONS, Move
 from statemachine.work import Work
 
@@ -80,6 +81,9 @@ def change(work: Work, run: Run, move: Move, **fields: Any) -> Run:
     if run.parked and state is not RunState.QUEUED:
         fields["parked"] = False
     new = msgspec.structs.replace(run, state=state, **fields)
+    if new.budget_id is not None and state in FINAL_STATES and not new.attempts:
+        refund(work, new)
+        new = msgspec.structs.replace(new, budget_id=None)
     if not (is_held(new) and is_held(run)):
         _leave(work, run)
         _enter(work, new)
@@ -88,6 +92,21 @@ def change(work: Work, run: Run, move: Move, **fields: Any) -> Run:
     work.put_run(new)
     work.note_moved(new)
     return new
+
+
+def requeue(work: Work, run: Run, move: Move, **fields: Any) -> None:
+    """Return a held run to the queue. Unless it has started, its `run_timeout_s` counts from the next claim."""
+    change(work, run, move, end_by_ms=run.end_by_ms if run.has_started else None, **UNCLAIMED, **fields)
+
+
+def attempt_policy(job: Job, first_attempt: int = 1) -> dict[str, Any]:
+    """Return the Run fields that the job's retry and delivery settings determine."""
+    return {
+        "attempts_max": first_attempt + job.max_retries,
+        "delivery": job.delivery,
+        # Both need to know for certain whether a lost claim had started.
+        "commit_start": job.delivery == "at_most_once" or job.max_runs is not None,
+    }
 
 
 def move_lane(work: Work, run: Run, lane: bytes) -> None:
@@ -152,8 +171,8 @@ def deadline_ms(run: Run) -> int | None:
 
 
 def is_unbegun(run: Run) -> bool:
-    """Nobody holds it, nor has it been attempted."""
-    return (run.state is RunState.SCHEDULED or run.state is RunState.QUEUED) and not run.attempts
+    """Nobody holds it, nor is it known to have started."""
+    return (run.state is RunState.SCHEDULED or run.state is RunState.QUEUED) and not run.has_started
 
 
 def _set_deadline(work: Work, run: Run, before_ms: int | None, at_ms: int | None) -> None:

@@ -74,6 +74,10 @@ DETAIL_LENGTH_MAX = 1000
 """Longer details of an attempt are cut, not refused: a refused Finish would leave the run without an end."""
 
 RETRIES_MAX = 1000
+LOSSES_MAX = 10
+"""Lost attempts after which a run is dead: it is probably what kills its nodes."""
+RESERVED_SCAN_MAX = 128
+"""Newest runs that an update checks for `max_runs` reservations: more than are ever fired ahead."""
 ATTEMPTS_KEPT_MAX = 50
 """Attempts that a run remembers: the last ones."""
 DAY_S = 24 * 3600

@@ -20,6 +20,7 @@ BUCKETS = 1024
 OverlapPolicy = Literal["allow", "skip", "queue_one", "queue_all", "replace"]
 MisfirePolicy = Literal["skip", "run_once", "catch_up"]
 AfterCompletion = Literal["keep", "delete"]
+DeliveryMode = Literal["at_least_once", "at_most_once"]
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
@@ -184,7 +185,7 @@ class Job(Record, frozen=True, kw_only=True, forbid_unknown_fields=True):
     pause_reason: str | None = None
     quarantine: Quarantine | None = None
     max_runs: int | None = None
-    """How many of its ticks may become runs."""
+    """How many of its ticks may execute."""
     misfire_window_s: float | None = None
     """Missed ticks that are older are skipped, whatever the misfire policy."""
     exclude_calendars: tuple[str, ...] = ()
@@ -205,6 +206,8 @@ class Job(Record, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Runs that stay in the history at most. None: as the team's default says, or any number."""
     keep_days: float | None = None
     """Days that runs stay in the history after their end. None: as the team's default says, or the cluster's."""
+    delivery: DeliveryMode = "at_least_once"
+    """Whether an attempt that may have started on a lost node is redelivered."""
 
 
 class Team(Record, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -276,6 +279,7 @@ class Run(Record, frozen=True, kw_only=True):
     """Why it is skipped, dead or cancelled (a SkipReason, maybe with ': detail')."""
     attempt: int = 1
     attempts_max: int = 1
+    """The number of the last attempt allowed. Each lost attempt raises it by one."""
     token: int = 0
     """Fencing token: rises by one with every claim; 0 before the first."""
     node: str | None = None
@@ -317,6 +321,22 @@ class Run(Record, frozen=True, kw_only=True):
     """Not ended by then, it is dead; set by its first claim."""
     late_noted: bool = False
     """It was late before it began, and that was told, or at least noted for it."""
+    delivery: DeliveryMode = "at_least_once"
+    commit_start: bool = False
+    """The holder must commit the start (which sets `started_ms`) before it begins the work."""
+    retries: int = 0
+    """Retries and redrives so far, without redeliveries. Determines the backoff."""
+    losses: int = 0
+    """Lost attempts that count towards LOSSES_MAX."""
+    redelivered: bool = False
+    """A claim on the run, started or not, was taken back from a lost node."""
+    budget_id: int | None = None
+    """The `max_runs` budget of which the run holds a unit (run_limits.py)."""
+
+    @property
+    def has_started(self) -> bool:
+        """Whether an earlier attempt is known to have started. A lost attempt may never have."""
+        return self.retries > 0 or (bool(self.attempts) and any(one.started_ms is not None for one in self.attempts))
 
 
 class Session(Record, frozen=True, kw_only=True):

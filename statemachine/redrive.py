@@ -7,7 +7,7 @@ its history and its token, which only rises.
 from __future__ import annotations
 
 from statemachine.commands import PlainReply, Redrive, Reply
-from statemachine.lifecycle import UNCLAIMED, change
+from statemachine.lifecycle import UNCLAIMED, attempt_policy, change
 from statemachine.overlap import is_backlog_full, judge
 from statemachine.records import Job, Run, RunState
 from statemachine.transitions import Move
@@ -40,7 +40,9 @@ def _begin_anew(work: Work, run: Run, job: Job) -> Run:
         priority=job.priority,
         reason=None,
         attempt=run.attempt + 1,
-        attempts_max=run.attempt + 1 + job.max_retries,
+        **attempt_policy(job, run.attempt + 1),
+        retries=run.retries + 1,
+        losses=0,
         release_ms=max(run.release_ms, work.now_ms),
         finished_ms=None,
         retry_at_ms=None,

@@ -9,7 +9,7 @@ from statemachine.completion import lapse
 from statemachine.deadlines import start_by_ms
 from statemachine.idempotency import entry_of, remember
 from statemachine.keys import NONCE_PATTERN, RunKey, row_key, run_id_of
-from statemachine.lifecycle import UNCLAIMED, change, create, timer_ms
+from statemachine.lifecycle import UNCLAIMED, attempt_policy, change, create, timer_ms
 from statemachine.limits import CLOCK_OFF_MS
 from statemachine.overlap import judge
 from statemachine.records import Job, Run, RunKind, RunState
@@ -75,7 +75,7 @@ def _remember(work: Work, job: Job, run_id: str, command: RunNow) -> None:
 
 def _retry(work: Work, run: Run) -> None:
     fields = UNCLAIMED | {"attempt": run.attempt + 1, "finished_ms": None, "retry_at_ms": None}
-    change(work, run, Move.RELEASE, **fields)
+    change(work, run, Move.RELEASE, retries=run.retries + 1, **fields)
 
 
 def _manual_run(job: Job, run_id: str, command: RunNow) -> Run:
@@ -89,7 +89,7 @@ def _manual_run(job: Job, run_id: str, command: RunNow) -> Run:
         release_ms=command.now_ms,
         priority=job.priority,
         state=RunState.SCHEDULED,
-        attempts_max=1 + job.max_retries,
+        **attempt_policy(job),
         args=command.args,
         overlap_policy=command.overlap_policy,
         start_by_ms=start_by_ms(job, command.now_ms),

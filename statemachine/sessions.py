@@ -11,7 +11,6 @@ from itertools import islice
 
 import msgspec
 
-from statemachine.attempts import lose
 from statemachine.commands import (
     REAP_SLICE_MAX,
     ExpireSession,
@@ -27,6 +26,7 @@ from statemachine.commands import (
 from statemachine.keys import session_prefix
 from statemachine.lateness import note_late
 from statemachine.limits import RECOVERY_SETTLED_MAX, SETTLED_MAX
+from statemachine.losses import lose
 from statemachine.quarantine import abort_run
 from statemachine.records import Session
 from statemachine.settling import settle

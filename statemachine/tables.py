@@ -64,7 +64,7 @@ class Tables:
     waiting: Any  # need, team \0 class release_ms run_id → nothing
     claims: Any  # node \0 incarnation run_id → token
     stops: Any  # as claims, of those that are to be ended
-    run_counts: Any  # job_id → runs that counted for its max_runs
+    run_counts: Any  # job_id → its max_runs budget (run_limits.py)
     ended: Any  # number, in order → Ending: what is to be settled
     job_stats: Any  # job_id → JobStats
     dead_runs: Any  # team \0 run_id → nothing

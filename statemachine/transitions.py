@@ -43,9 +43,9 @@ class Move(StrEnum):
     EXTEND = "extend"  # Heartbeat by the target that completes it
     SUCCEED = "succeed"  # Finish by the holder, Complete by the target
     RETRY = "retry"  # Finish or Complete(failed | timed_out), or a lease that lapsed, with attempts left
-    EXHAUST = "exhaust"  # the same or a lost session, with none left; or the run took too long
+    EXHAUST = "exhaust"  # the same with none left; a lost attempt that is not redelivered; or the run took too long
     CANCEL = "cancel"  # CancelRun if nobody holds it; else the report, or the end of the session, of its holder
-    LOSE = "lose"  # ExpireSession with attempts left, or before its time
+    LOSE = "lose"  # ExpireSession or Heal: the run is redelivered
     WITHDRAW = "withdraw"  # Withdraw without a reason, by the holder
     SKIP = "skip"  # overlap, a deleted job, Withdraw with a reason
     REDRIVE = "redrive"  # Redrive: somebody wants it tried anew; it is judged again at once

@@ -88,6 +88,7 @@ function factsCard(job, settings) {
     ["Time zone", job.tz],
     ["Target", targetWords(job.target)],
     ["Attempts", `${job.max_retries + 1}, each ${job.timeout_s} s at most`],
+    ["Delivery", job.delivery.replaceAll("_", " ")],
     ["Priority", String(job.priority)],
     ["Overlap", job.overlap_policy.replaceAll("_", " ")],
     ["Runs", `${stats.runs.succeeded} succeeded, ${stats.runs.dead} dead, ${stats.runs.cancelled} cancelled`],

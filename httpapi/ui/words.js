@@ -94,7 +94,7 @@ export function commandLine(argv) {
 
 /** How late a run's first attempt began, in ms; null where that is not known. */
 export function latenessOf(run) {
-  const began = run.attempts[0]?.started_at ?? (run.attempts.length ? null : run.started_at);
+  const began = (run.attempts.find((attempt) => attempt.outcome !== "lost" || attempt.started_at) ?? run).started_at;
   return began === null ? null : Math.max(Date.parse(began) - Date.parse(run.release_at), 0);
 }
 

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from bench.api import Api, Json, spread
 from bench.figures import unix_s
 from bench.local_cluster import LocalCluster
-from tests.cluster.conditions import create, final_runs_of, follower_of, http_target, leader_of, runs_of
+from tests.cluster.conditions import create, final_runs_of, follower_of, http_target, leader_of, runs_of, until
 from tests.cluster.sink import Seen, Sink
 
 JOBS = 16
@@ -50,6 +51,8 @@ async def test_timeouts_of_attempts_and_runs_and_start_deadlines_hold_after_a_no
     await sink.wait_count(3 * JOBS, timeout_s=10)
     parked = await spread(by_start, begin)
     victim = follower_of(cluster, await leader_of(api))
+    for job in by_run:  # a run timeout ends only runs that are known to have started
+        await until("the start is reported", partial(runs_of, api, job["job_id"], "&state=running"), 10)
     await cluster.kill(victim)
 
     async def of(jobs: list[Json], holds: Callable[[Json], None]) -> None:
@@ -60,9 +63,9 @@ async def test_timeouts_of_attempts_and_runs_and_start_deadlines_hold_after_a_no
             holds(run)
 
     def attempts_timed_out(run: Json) -> None:
-        first, second = run["attempts"]
-        assert first["outcome"] == ("lost" if first["node"] == victim else "timed_out")
-        assert (run["state"], second["outcome"]) == ("dead", "timed_out")
+        *lost, first, second = run["attempts"]
+        assert [(one["outcome"], one["node"]) for one in lost] in ([], [("lost", victim)])
+        assert (run["state"], first["outcome"], second["outcome"]) == ("dead", "timed_out", "timed_out")
         assert DEADLINE_S - STAMPS_S <= seconds(second) < DEADLINE_S + SLACK_S
 
     def run_timed_out(run: Json) -> None:

@@ -66,7 +66,7 @@ def test_bodies_are_the_types_that_requests_are_read_into(made: dict[str, Any]) 
     schema = made["components"]["schemas"]["JobDraft"]
     assert schema["required"] == ["name", "target"]
     assert schema["additionalProperties"] is False
-    assert schema["properties"]["max_retries"]["default"] == 3
+    assert schema["properties"]["delivery"]["default"] == "at_least_once"
     assert schema["properties"]["name"]["maxLength"] == 200
 
 

@@ -57,7 +57,7 @@ def draft_faults(draft: JobDraft) -> Faults:
     yield from ((error.path, error.message) for error in notify_faults(draft.notify, allow_link_local=False))
     yield from ((error.path, error.message) for error in keep_faults(draft.keep_runs, draft.keep_days))
     yield from ((error.path, error.message) for error in pause_faults(draft.pause_on_failure))
-    if not 0 <= draft.max_retries <= 100:
+    if not 0 <= (draft.max_retries or 0) <= 100:
         yield "max_retries", "must be 0 to 100"
     if len(msgspec.json.encode(draft.args)) > ARGS_BYTES_MAX:
         yield "args", f"are longer than {ARGS_BYTES_MAX} bytes of JSON"

@@ -27,6 +27,7 @@ from node.interface import (
     RunLog,
     RunState,
 )
+from node.job_draft import DEFAULT_RETRIES
 from tests.httpapi.twin_access import TwinAccess
 from tests.httpapi.twin_backfills import TwinBackfills
 from tests.httpapi.twin_calendars import TwinCalendars
@@ -187,7 +188,7 @@ class TwinState(TwinLogs, TwinTeams, TwinCalendars, TwinBackfills, TwinAccess, T
         if run_at_ms is not None and run_at_ms < self.now_ms - draft.misfire_grace_s * 1000:
             raise Invalid(errors=[FieldError(path="run_at", message="is past by more than misfire_grace_s")])
         own = {name for name in Job.__struct_fields__ if name in JobDraft.__struct_fields__}
-        others = {"args", "priority", "misfire_policy", "tz", "exclude_calendars"}
+        others = {"args", "priority", "max_retries", "misfire_policy", "tz", "exclude_calendars"}
         same = {name: getattr(draft, name) for name in own - others}
         job = Job(
             **same,
@@ -198,6 +199,7 @@ class TwinState(TwinLogs, TwinTeams, TwinCalendars, TwinBackfills, TwinAccess, T
             tz=draft.tz or "UTC",
             args=msgspec.json.encode(draft.args),
             priority=draft.priority if isinstance(draft.priority, int) else PRIORITIES[draft.priority],
+            max_retries=DEFAULT_RETRIES[draft.delivery] if draft.max_retries is None else draft.max_retries,
             misfire_policy=draft.misfire_policy or ("run_once" if run_at_ms is not None else "skip"),
             created_ms=self.now_ms,
             updated_ms=self.now_ms,

@@ -30,11 +30,15 @@ DONE = Outcome(kind=OutcomeKind.SUCCEEDED)
 class Told:
     """An AttemptSink that remembers."""
 
+    intents: list[str] = field(default_factory=list)
     began: list[str] = field(default_factory=list)
     lasted: list[Start] = field(default_factory=list)
     finished: list[tuple[str, OutcomeKind]] = field(default_factory=list)
     outputs: list[tuple[str, bytes]] = field(default_factory=list)
     log_bytes: list[int | None] = field(default_factory=list)
+
+    def commit_start(self, work: Work) -> None:
+        self.intents.append(work.claim.run_id)
 
     def started(self, work: Work, started_ms: int) -> None:
         self.began.append(work.claim.run_id)

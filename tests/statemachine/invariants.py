@@ -213,7 +213,7 @@ def deadlines_stand_where_they_are_looked_for(driver: Driver, runs: dict[str, Ru
     """I4: of every run that is not final, the time at which it is ended; of others none."""
     expected = set()
     for run_id, run in runs.items():
-        begun = run.state not in (RunState.SCHEDULED, RunState.QUEUED) or bool(run.attempts)
+        begun = run.state not in (RunState.SCHEDULED, RunState.QUEUED) or run.has_started
         at_ms = run.end_by_ms if begun or run.start_by_ms is None else run.start_by_ms
         if at_ms is not None and run.state not in FINAL_STATES:
             expected.add((at_ms, bucket_of(run.job_id), run_id))

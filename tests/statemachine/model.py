@@ -16,6 +16,7 @@ from statemachine.records import Attempt, AttemptOutcome, Job, Run, RunKind, Run
 from tests.statemachine.model_backfills import ModelBackfills
 from tests.statemachine.model_buckets import ModelBuckets
 from tests.statemachine.model_completion import CompletionModel
+from tests.statemachine.model_history import FINAL
 from tests.statemachine.model_jobs import ModelJobs
 from tests.statemachine.model_outbox import OutboxModel
 from tests.statemachine.model_overlap import OverlapModel
@@ -76,8 +77,9 @@ class Model(
             self.due[job.job_id] = item.next_ms
         if job.max_runs is not None:
             item = self.limited(job, item)
-        for tick in item.runs:
-            self.fire_run(job, tick)
+        else:
+            for tick in item.runs:
+                self.fire_run(job, tick)
         for ticks in item.skips:
             self.fire_skip(job, ticks)
         if not item.runs and all(ticks.recorded == ticks.count for ticks in item.skips):
@@ -87,15 +89,25 @@ class Model(
         return "ok"
 
     def limited(self, job: Job, item: c.FireItem) -> c.FireItem:
-        """What of the item is within the job's max_runs; the last run ends the job."""
-        left = max(0, (job.max_runs or 0) - self.made.get(job.job_id, 0))
-        new = [tick.due_ms for tick in item.runs if f"{tick.due_ms:012x}-{job.job_id}" not in self.runs]
-        self.made[job.job_id] = self.made.get(job.job_id, 0) + len(new[:left])
-        if len(new) < left:
+        """Fire the ticks that fit max_runs; the schedule stops at the first that does not."""
+        budget_id = self.budget_ids.setdefault(job.job_id, job.version)
+        self.made.setdefault(job.job_id, 0)
+        end_ms = item.next_ms
+        for tick in item.runs:
+            run_id = f"{tick.due_ms:012x}-{job.job_id}"
+            others = self.made[job.job_id] - (run_id in self.runs and self.runs[run_id].budget_id == budget_id)
+            if others >= (job.max_runs or 0):
+                end_ms = tick.due_ms
+                break
+            self.fire_run(job, tick)
+            if self.runs[run_id].state not in FINAL:
+                self.set(self.runs[run_id], budget_id=budget_id)
+                self.made[job.job_id] = others + 1
+        if end_ms is None or self.made[job.job_id] < (job.max_runs or 0):
             return item
         self.due.pop(job.job_id, None)
+        self.stopped_at[job.job_id] = end_ms
         self.jobs[job.job_id] = self.versions[job.job_id, job.version] = replace(job, first_due_ms=None)
-        end_ms = new[left] if len(new) > left else 2**47
         runs = tuple(tick for tick in item.runs if tick.due_ms < end_ms)
         skips = tuple(ticks for ticks in item.skips if ticks.until_ms < end_ms)
         return replace(item, runs=runs, skips=skips, next_ms=None)
@@ -146,7 +158,7 @@ class Model(
             self.judge(run)
         elif run.state is RunState.RETRYING:
             fields = FREE | {"attempt": run.attempt + 1, "retry_at_ms": None, "finished_ms": None}
-            self.set(run, state=RunState.QUEUED, **fields)
+            self.set(run, state=RunState.QUEUED, retries=run.retries + 1, **fields)
         else:
             return c.PlainReply(code="illegal_state", detail=run.state.value)
         return c.PlainReply()
@@ -157,9 +169,8 @@ class Model(
         run = self.runs.get(run_id)
         if run is None:
             return c.PlainReply(code="unknown_run")
-        ended = run.state in (RunState.DEAD, RunState.CANCELLED)
-        lost = ended and bool(run.attempts) and run.attempts[-1].outcome is AttemptOutcome.LOST
-        if run.token != token or run.state is RunState.QUEUED or lost:
+        lost = run.attempts[-1].outcome is AttemptOutcome.LOST if run.attempts else run.redelivered
+        if run.token != token or run.state is RunState.QUEUED or (lost and run.state not in HELD):
             self.counts["fenced_writes"] += 1
             return c.PlainReply(code="fenced")
         return run if run.state in states else c.PlainReply(code="illegal_state", detail=run.state.value)
@@ -168,8 +179,21 @@ class Model(
         run = self.held(command.run_id, command.token, *HELD)
         if isinstance(run, c.Reply):
             return run
+        if command.intent:
+            return self.commit_start(run, command)
         if run.state is RunState.CLAIMED:
             self.set(run, state=RunState.RUNNING, started_ms=self.as_may_be(run, command.started_ms))
+        return c.PlainReply()
+
+    def commit_start(self, run: Run, command: c.Start) -> c.Reply:
+        session, job = self.sessions[run.node or ""], self.jobs.get(run.job_id)
+        if session.incarnation != run.session or not session.live:
+            return c.PlainReply(code="unknown_session")
+        if run.stop is not None:
+            return c.PlainReply(code="illegal_state", detail="stopping")
+        if job is None or (job.version != run.job_version and not run.retries):
+            return c.PlainReply(code="stale_version")
+        self.set(run, started_ms=run.started_ms or self.as_may_be(run, command.started_ms))
         return c.PlainReply()
 
     def finish(self, command: c.Finish) -> c.Reply:
@@ -242,10 +266,15 @@ class Model(
         run = self.held(command.run_id, command.token, RunState.CLAIMED)
         if isinstance(run, c.Reply):
             return run
+        run = self.set(run, started_ms=None)
         if run.stop is not None:
             self.end_stopped(run, finished_ms=self.now_ms)
-        elif command.reason is None or (command.reason == "deadline" and not self.must_not_begin(run, command)):
-            self.set(run, state=RunState.QUEUED, end_by_ms=run.end_by_ms if run.attempts else None, **FREE)
+        elif (
+            command.reason is None
+            or (command.reason == "deadline" and not self.must_not_begin(run, command))
+            or (command.reason == "superseded" and run.retries and run.job_id in self.jobs)
+        ):
+            self.requeue(run)
         elif command.reason == "superseded":
             self.supersede(run)
         else:
@@ -254,23 +283,34 @@ class Model(
 
     def must_not_begin(self, run: Run, command: c.Withdraw) -> bool:
         late = run.start_by_ms is not None and command.now_ms >= run.start_by_ms
-        return late and not run.attempts and not self.is_off(command.now_ms)
+        return late and not run.has_started and not self.is_off(command.now_ms)
+
+    def requeue(self, run: Run, **fields: Any) -> None:
+        self.set(run, state=RunState.QUEUED, end_by_ms=run.end_by_ms if run.has_started else None, **FREE, **fields)
 
     def lose(self, run: Run) -> None:
-        if run.state is RunState.CLAIMED and run.release_ms > self.now_ms:
+        if run.stop == "run_timeout" and run.state is RunState.CLAIMED and not run.has_started:
+            run = self.set(run, stop=None)
+        if run.started_ms is None and (run.commit_start or run.release_ms > self.now_ms):
             if run.stop is not None:
                 self.end_stopped(run, finished_ms=self.now_ms)
             else:
-                self.set(run, state=RunState.QUEUED, end_by_ms=run.end_by_ms if run.attempts else None, **FREE)
+                self.requeue(run, redelivered=True)
             return
-        run = self.end_attempt(run, AttemptOutcome.LOST, run.started_ms, self.now_ms, None)
+        session = self.sessions[run.node or ""]
+        cause = "node_shutdown" if session.draining else "session_expired"
+        cause = cause if session.incarnation == run.session else "session_replaced"
+        known_ms = run.started_ms if run.state is RunState.RUNNING or run.delivery == "at_most_once" else None
+        lost = self.end_attempt(run, AttemptOutcome.LOST, known_ms, self.now_ms, detail=cause)
+        run = self.set(lost, started_ms=run.started_ms, losses=run.losses + (cause != "node_shutdown"))
         if run.stop is not None:
             self.end_stopped(run)
-        elif run.attempt == run.attempts_max:
+        elif run.delivery == "at_most_once" or run.losses == 10:
             self.close(run, RunState.DEAD, "lost")
         else:
             self.counts["attempts_retried"] += 1
-            self.set(run, state=RunState.QUEUED, attempt=run.attempt + 1, finished_ms=None, **FREE)
+            numbers = {"attempt": run.attempt + 1, "attempts_max": run.attempts_max + 1}
+            self.requeue(run, redelivered=True, commit_start=True, finished_ms=None, **numbers)
 
     # --- sessions
 

@@ -135,7 +135,7 @@ class ModelHandOut(ModelState):
         told: dict[str, Any] = {
             name: getattr(run, name) for name in c.RunClaimed.__struct_fields__ if name != "session"
         }
-        if run.attempts:
+        if run.has_started:
             told["start_by_ms"] = None
         event = c.RunClaimed(session=incarnation, **told)
         self.events.append((node, event))

@@ -159,7 +159,8 @@ def is_late(before: Run, run: Run, notify: Notify) -> bool:
         before.late_noted
         or before.state is not RunState.CLAIMED
         or not heard
-        or run.attempt > 1
+        or run.retries
+        or any(one.started_ms is not None and one.attempt < before.attempt for one in run.attempts)
         or run.started_ms is None
     ):
         return False

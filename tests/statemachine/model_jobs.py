@@ -88,6 +88,9 @@ class ModelJobs(ModelCalendars):
         if before is None:
             self.counts["jobs"] += 1
             return
+        for run in sorted(self.runs_of(job.job_id), key=lambda run: -run.due_ms):
+            if job.max_runs is not None and run.state is RunState.SCHEDULED and run.budget_id is not None:
+                self.supersede(run)
         self.events.append(("*", c.JobUpdated(job_id=job.job_id, version=job.version)))
         self.history.job_changed(job)
         if self.is_judged(job) and not self.is_judged(before):
@@ -96,6 +99,9 @@ class ModelJobs(ModelCalendars):
     def set_job(self, job: Job) -> None:
         if job.max_runs is None:
             self.made.pop(job.job_id, None)
+            self.budget_ids.pop(job.job_id, None)
+        if job.paused_ms is None or self.jobs[job.job_id].paused_ms is not None:
+            self.stopped_at.pop(job.job_id, None)
         self.jobs[job.job_id] = self.versions[job.job_id, job.version] = job
         self.due.pop(job.job_id, None)
         if job.first_due_ms is not None and job.paused_ms is None:
@@ -173,7 +179,7 @@ class ModelJobs(ModelCalendars):
 
     def can_be_made_anew(self, run: Run, job: Job) -> bool:
         loose = run.reason in ("superseded", "paused") or run.state in (RunState.SCHEDULED, RunState.QUEUED)
-        return loose and run.job_version != job.version and not run.attempts and run.until_ms is None
+        return loose and run.job_version != job.version and not run.retries and run.until_ms is None
 
     def collides(self, job_id: str, ticks: c.FireSkip | None) -> bool:
         if ticks is None or ticks.recorded == ticks.count:
@@ -187,5 +193,7 @@ class ModelJobs(ModelCalendars):
             run_id = f"{from_ms:012x}-{job.job_id}"
             self.passed_by[run_id] = job.version
             run = self.new_run(job, run_id, RunKind.SCHEDULED, from_ms)
-            self.runs[run_id] = replace(run, attempts_max=1, until_ms=ticks.until_ms, count=count)
+            self.runs[run_id] = replace(
+                run, attempts_max=1, delivery="at_least_once", commit_start=False, until_ms=ticks.until_ms, count=count
+            )
             self.skip(self.runs[run_id], ticks.reason)

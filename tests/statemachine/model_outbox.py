@@ -39,9 +39,9 @@ class OutboxModel(ModelState):
             if late_ms >= 1000 and self.must_supersede(run):
                 self.supersede(run)
                 continue
-            if job is None or job.notify is None or "late" not in job.notify.on or run.late_noted or run.attempt > 1:
+            if job is None or job.notify is None or "late" not in job.notify.on or run.late_noted or run.has_started:
                 continue
-            if late_ms >= max(1000, job.notify.late_s * 1000) and (job.version == run.job_version or run.attempts):
+            if late_ms >= max(1000, job.notify.late_s * 1000) and (job.version == run.job_version or run.retries):
                 self.history.waiting[len(self.history.changes)] = late_ms
                 self.history.changes.append(Change(run, self.set(run, late_noted=True)))
 

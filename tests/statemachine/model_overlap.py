@@ -13,7 +13,7 @@ class OverlapModel(StoppingModel):
 
     def judge(self, run: Run) -> None:
         job = self.jobs.get(run.job_id)
-        if job is None or (job.version != run.job_version and not run.attempts):
+        if job is None or (job.version != run.job_version and not run.retries):
             self.supersede(run)
             return
         if self.is_late(run):
@@ -65,7 +65,7 @@ class OverlapModel(StoppingModel):
             return False
         run = min(parked, key=lambda run: (run.release_ms, run.run_id))
         job = self.jobs.get(job_id)
-        if job is None or (job.version != run.job_version and not run.attempts):
+        if job is None or (job.version != run.job_version and not run.retries):
             self.supersede(run)
         elif self.fits(run, job):
             release_ms = max(run.release_ms, self.now_ms)

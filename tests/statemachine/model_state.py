@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from statemachine import commands as c
 from statemachine.records import HttpTarget, Job, Run, RunKind, RunState, Session, Team
-from tests.statemachine.model_history import Change, ModelHistory
+from tests.statemachine.model_history import FINAL, Change, ModelHistory
 
 SECOND = 1000
 HELD = (RunState.CLAIMED, RunState.RUNNING)
@@ -37,6 +37,8 @@ class ModelState:
         self.teams: dict[str, Team] = {}
         self.due: dict[str, int] = {}
         self.made: dict[str, int] = {}
+        self.budget_ids: dict[str, int] = {}
+        self.stopped_at: dict[str, int] = {}
         self.runs: dict[str, Run] = {}
         self.sessions: dict[str, Session] = {}
         self.ended: set[tuple[str, int]] = set()
@@ -99,13 +101,30 @@ class ModelState:
     def supersede(self, run: Run) -> None:
         job = self.jobs.get(run.job_id)
         by_hand = run.kind is not RunKind.SCHEDULED
-        if job is None or run.attempts or run.job_version == job.version:
+        if job is None or run.retries or run.job_version == job.version:
             self.skip(run, self.why_gone(run))
-        elif by_hand or self.passed_by.get(run.run_id) == job.version:
+        elif by_hand or self.passed_by.get(run.run_id) == job.version or self.is_owed(run, job):
             self.make_anew(run, job, run.release_ms, catch_up=run.catch_up)
             self.tell_owner(run.job_id, run.release_ms)
         else:
             self.skip(run, self.why_gone(run))
+
+    def is_owed(self, run: Run, job: Job) -> bool:
+        """A lost node kept the tick from running before the job changed."""
+        after = self.versions[job.job_id, self.passed_by[run.run_id] + 1]
+        return run.redelivered and job.paused_ms is after.paused_ms is None and run.release_ms <= after.updated_ms
+
+    def refund(self, run: Run) -> None:
+        if self.budget_ids.get(run.job_id) != run.budget_id:
+            return
+        job = self.jobs[run.job_id]
+        self.made[job.job_id] -= 1
+        if job.job_id in self.stopped_at and self.made[job.job_id] < (job.max_runs or 0):
+            due_ms = self.stopped_at.pop(job.job_id)
+            self.jobs[job.job_id] = self.versions[job.job_id, job.version] = replace(job, first_due_ms=due_ms)
+            if job.paused_ms is None:
+                self.due[job.job_id] = due_ms
+                self.tell_owner(job.job_id, due_ms)
 
     def why_gone(self, run: Run) -> str:
         """What came after the run's definition; if nothing has, that itself."""
@@ -120,6 +139,13 @@ class ModelState:
             fresh,
             release_ms=release_ms,
             token=run.token,
+            attempt=run.attempt,
+            attempts=run.attempts,
+            attempts_max=run.attempt + job.max_retries,
+            commit_start=fresh.commit_start or bool(run.attempts),
+            losses=run.losses,
+            redelivered=run.redelivered,
+            budget_id=run.budget_id,
             args=run.args,
             catch_up=catch_up,
             overlap_policy=run.overlap_policy,
@@ -132,7 +158,7 @@ class ModelState:
 
     def is_late(self, run: Run) -> bool:
         """Past the time by which it must have begun, and it has not."""
-        waits = run.state in (RunState.SCHEDULED, RunState.QUEUED) and not run.attempts
+        waits = run.state in (RunState.SCHEDULED, RunState.QUEUED) and not run.has_started
         return waits and run.start_by_ms is not None and run.start_by_ms <= self.clock_ms
 
     def new_run(self, job: Job, run_id: str, kind: RunKind, due_ms: int) -> Run:
@@ -147,6 +173,8 @@ class ModelState:
             priority=job.priority,
             state=RunState.SCHEDULED,
             attempts_max=1 + job.max_retries,
+            delivery=job.delivery,
+            commit_start=job.delivery == "at_most_once" or job.max_runs is not None,
             created_ms=self.now_ms,
         )
 
@@ -163,6 +191,7 @@ class ModelState:
         self.deleted[job.job_id] = replace(self.jobs.pop(job.job_id), deleted_ms=self.now_ms)
         self.due.pop(job.job_id, None)
         self.made.pop(job.job_id, None)
+        self.budget_ids.pop(job.job_id, None)
         self.counts["jobs"] -= 1
         self.events.append(("*", c.JobDeleted(job_id=job.job_id)))
 
@@ -173,6 +202,9 @@ class ModelState:
             fields["lease"] = None
         if fields.get("state", RunState.QUEUED) is not RunState.QUEUED:
             fields["parked"] = False
+        if fields.get("state") in FINAL and run.budget_id is not None and not run.attempts:
+            self.refund(run)
+            fields["budget_id"] = None
         self.runs[run.run_id] = replace(run, **fields)
         if fields.get("state") is RunState.QUEUED:
             self.needs[run.run_id] = self.need_now(self.runs[run.run_id])
@@ -195,7 +227,7 @@ class ModelState:
 
     def must_supersede(self, run: Run) -> bool:
         job = self.jobs.get(run.job_id)
-        return job is None or (job.version != run.job_version and not run.attempts)
+        return job is None or (job.version != run.job_version and not run.retries)
 
     def need_now(self, run: Run) -> Need:
         """A run of an older job version stays as slow as it was."""

@@ -43,6 +43,10 @@ class StoppingModel(ModelState):
             priority=job.priority,
             attempt=run.attempt + 1,
             attempts_max=run.attempt + 1 + job.max_retries,
+            delivery=job.delivery,
+            commit_start=job.delivery == "at_most_once" or job.max_runs is not None,
+            retries=run.retries + 1,
+            losses=0,
             release_ms=max(run.release_ms, self.now_ms),
             exclusive=False,
             catch_up=False,
@@ -57,7 +61,7 @@ class StoppingModel(ModelState):
         run = self.runs.get(command.run_id)
         if run is None:
             return c.PlainReply(code="unknown_run")
-        waits = run.state in (RunState.SCHEDULED, RunState.QUEUED) and not run.attempts
+        waits = run.state in (RunState.SCHEDULED, RunState.QUEUED) and not run.has_started
         begins = waits and run.start_by_ms is not None
         if run.state in FINAL or command.at_ms != (run.start_by_ms if begins else run.end_by_ms):
             return c.PlainReply(code="no_deadline")

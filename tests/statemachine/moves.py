@@ -96,7 +96,7 @@ def release(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
 
 def start(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     run_id, token = _target(model, numbers, *HELD)
-    return c.Start(now_ms=now_ms, run_id=run_id, token=token, started_ms=now_ms)
+    return c.Start(now_ms=now_ms, run_id=run_id, token=token, started_ms=now_ms, intent=not numbers.below(2))
 
 
 def finish(model: Model, numbers: Numbers, now_ms: int) -> c.Command:

@@ -33,6 +33,7 @@ def put_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
         run_on=numbers.pick(({}, {}, {}, {"zone": "eu"}, {"zone": "eu", "disk": "ssd"})),
         priority=numbers.pick((5, 9)),
         max_retries=numbers.below(3),
+        delivery=numbers.pick(("at_least_once", "at_least_once", "at_most_once")),
         overlap_policy=numbers.pick(("allow", "allow", "skip", "queue_one", "queue_all", "replace")),
         start_deadline_s=numbers.pick((None, None, None, 1.5, 20)),
         run_timeout_s=numbers.pick((None, None, None, 2.5, 40)),

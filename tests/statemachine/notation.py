@@ -204,7 +204,9 @@ def format_event(topic: str, event: c.AnyEvent) -> str:
         [
             f"{topic}:",
             str(event.__struct_config__.tag),
-            *_fields(event, skip=("job_version", "attempts_max", "team", "wall_ms")),
+            *_fields(
+                event, skip=("job_version", "attempts_max", "team", "wall_ms", "retries", "losses", "has_started")
+            ),
         ]
     )
 

@@ -81,16 +81,17 @@ def test_the_word_of_the_team_counts_if_the_job_has_none(full: Driver) -> None:
     assert [one.run_id for one in told(full)] == [run_id]
 
 
-def test_a_retry_that_waits_is_not_late(full: Driver) -> None:
+@pytest.mark.parametrize("started", [True, False])
+def test_a_waiting_redelivery_is_late_only_if_it_never_started(full: Driver, started: bool) -> None:
     run_id = waiting(full)
     full.open("n2", slots=1)
-    fields = {"token": 1, "outcome": AttemptOutcome.FAILED, "started_ms": NOW_MS, "finished_ms": NOW_MS}
+    if started:
+        full.apply(c.Start(now_ms=NOW_MS, run_id=run_id, token=1, started_ms=NOW_MS))
     full.apply(c.ExpireSession(now_ms=NOW_MS, node="n2", incarnation=1, renewal=0))
-    full.apply(c.Finish(now_ms=NOW_MS, run_id=run_id, **fields))
     assert (full.run(run_id).state, full.run(run_id).attempt) == (RunState.QUEUED, 2)
     for renewal in range(1, 4):
         renew(full, renewal)
-    assert told(full) == []
+    assert [one.event for one in told(full)] == ([] if started else ["late"])
 
 
 def test_so_many_are_looked_at_in_a_renewal_and_the_next_one_goes_on(

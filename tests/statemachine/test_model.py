@@ -120,7 +120,7 @@ def state_of(driver: Driver) -> dict[str, Any]:
             "backfills": {key.decode(): decode_backfill(value) for key, value in driver.table("backfills").items()},
             "calendars": {calendar.name: calendar for calendar in snapshot.calendars()},
             "ticks": counters.ticks_skipped,
-            "made": {key.decode(): U64.unpack(value)[0] for key, value in driver.table("run_counts").items()},
+            "made": {key.decode(): U64.unpack_from(value)[0] for key, value in driver.table("run_counts").items()},
             "clock": snapshot.clock_ms(),
             "outbox": [
                 (told.number, told.next_ms, told.tries, told.event, told.run_id, told.job_id)
@@ -136,7 +136,10 @@ def state_of(driver: Driver) -> dict[str, Any]:
 
 def without_lane(run: Run) -> Run:
     """The model knows what a run needs, but not how that is written; the invariants compare it with the job."""
-    return replace(run, lane=b"", run_on={})
+    attempts = tuple(
+        replace(one, detail=str(one.detail).partition(":")[0]) if one.outcome == "lost" else one for one in run.attempts
+    )
+    return replace(run, lane=b"", run_on={}, attempts=attempts)
 
 
 def state_of_model(model: Model) -> dict[str, Any]:

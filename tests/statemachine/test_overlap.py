@@ -40,7 +40,10 @@ ENDS: dict[str, list[c.Command]] = {
     "success": [finish(manual("a"))],
     "the last failure": [finish(manual("a"), AttemptOutcome.FAILED)],
     "cancel": [c.CancelRun(now_ms=NOW_MS, run_id=manual("a")), finish(manual("a"), AttemptOutcome.CANCELLED)],
-    "a lost session": [c.ExpireSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=0)],
+    "a lost session": [
+        c.Start(now_ms=NOW_MS, run_id=manual("a"), token=1, started_ms=NOW_MS),
+        c.ExpireSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=0),
+    ],
     "withdrawn": [c.Withdraw(now_ms=NOW_MS, run_id=manual("a"), token=1, reason="deadline: late")],
     "a lapsed lease": [
         c.Detach(
@@ -56,7 +59,7 @@ ENDS: dict[str, list[c.Command]] = {
 def test_whatever_ends_the_active_run_lets_the_parked_one_go(owned: Driver, end: str) -> None:
     """No orphan run and no dead worker can block a job for ever (dkron#349, dkron#316), nor does a run rest in an
     intermediate state (quartz#145)."""
-    owned.put("A", overlap_policy="queue_all", max_retries=0)
+    owned.put("A", overlap_policy="queue_all", max_retries=0, delivery="at_most_once")
     owned.apply(run_now("a"))
     owned.apply(run_now("b"))
     assert states(owned, manual("b")) == [("queued", True)]

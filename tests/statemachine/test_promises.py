@@ -109,7 +109,7 @@ def test_I3_the_token_rises_with_every_claim_and_a_zombies_write_is_refused(owne
 
 
 def test_I4_a_run_is_attempted_until_its_retries_are_used_up(owned: Driver) -> None:
-    owned.put("A", max_retries=2)
+    owned.put("A", max_retries=1)
     owned.apply(fire(tick(DUE_MS)))
     owned.apply(finish(1, AttemptOutcome.FAILED))
     owned.apply(Release(now_ms=DUE_MS, run_id=RUN_ID, token=1))

@@ -139,15 +139,6 @@ def test_a_result_that_comes_before_its_claim_is_taken_back_counts(driver: Drive
         assert snapshot.ended_sessions() == []
 
 
-def test_a_run_that_was_lost_for_the_last_time_is_dead(owned: Driver) -> None:
-    owned.put("A", max_retries=0)
-    owned.apply(fire(tick(NOW_MS + SECOND)))
-    owned.apply(expire(now_ms=NOW_MS + SECOND))
-    run = owned.run(run_id_of("A", NOW_MS + SECOND))
-    assert (run.state, run.reason) == (RunState.DEAD, "lost")
-    assert [attempt.outcome for attempt in run.attempts] == [AttemptOutcome.LOST]
-
-
 def test_a_claim_that_is_a_moment_ahead_of_its_time_uses_no_attempt(owned: Driver) -> None:
     owned.put("A", max_retries=0)
     owned.apply(fire(tick(NOW_MS + SECOND)))
