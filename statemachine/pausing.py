@@ -46,6 +46,8 @@ def resume_job(work: Work, command: ResumeJob) -> JobReply:
         return JobReply(code="version_conflict", job_id=job.job_id, version=job.version)
     if job.paused_ms is not None:
         if not _is_accounted_for(job, command):
+            if job.max_runs is not None:  # a refund may have moved the job's position since the proposer read it
+                return JobReply(code="not_due", job_id=job.job_id, version=job.version)
             return JobReply(code="malformed", detail="the ticks of the pause must be accounted for")
         if is_settled(work, job.job_id, command.first_due_ms) or collides(work, job.job_id, command.skip):
             return JobReply(code="not_due", job_id=job.job_id, version=job.version)

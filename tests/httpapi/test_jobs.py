@@ -292,3 +292,14 @@ async def test_run_now_takes_args_and_a_policy_of_its_own_and_nothing_else(api: 
     later = await api.post(path, json={"overlap_policy": "later"})
     assert (later.status, (await later.json())["errors"][0]["path"]) == (422, "overlap_policy")
     assert (await api.post(path, data=b"{}", headers={"Content-Type": "text/plain"})).status == 415
+
+
+async def test_at_most_once_defaults_to_no_retries_and_can_be_patched(api: TestClient) -> None:
+    path = f"/v1/jobs/{(await create(api, delivery='at_most_once'))['job_id']}"
+    for patch, expected in [
+        ({"priority": 1}, ("at_most_once", 0)),
+        ({"max_retries": 2}, ("at_most_once", 2)),
+        ({"delivery": None, "max_retries": None}, ("at_least_once", 3)),
+    ]:
+        body = await (await api.patch(path, json=patch)).json()
+        assert (body["delivery"], body["max_retries"]) == expected

@@ -379,3 +379,16 @@ class Stubborn:
 
     async def close(self) -> None:
         return None
+
+
+async def test_a_committed_start_holds_its_slot_and_needs_the_lease_again(bench: Bench) -> None:
+    works = [work("a"), work("b", NoopTarget()), work("c")]
+    bench.attempts.take(replace(one, claim=msgspec.structs.replace(one.claim, commit_start=True)) for one in works)
+    bench.attempts.step()
+    bench.holds[0] = False
+    bench.attempts.grant_start(works[1].key)
+    bench.attempts.step()
+    assert (bench.told.intents, bench.told.began) == (["a", "b"], [])
+    bench.holds[0] = True
+    bench.attempts.step()
+    assert (bench.told.intents, bench.told.began) == (["a", "b", "c"], ["b"])

@@ -88,7 +88,7 @@ def test_create_sends_every_option(horae: Horae) -> None:
         *("--timeout", "600", "--max-retries", "0", "--priority", "high", "--overlap-policy", "skip"),
         *("--misfire-policy", "run_once", "--misfire-window", "3600", "--max-runs", "9"),
         *("--max-concurrent", "2", "--start-deadline", "60", "--run-timeout", "1800"),
-        *("--idempotency-key", "c0ffee"),
+        *("--idempotency-key", "c0ffee", "--delivery", "at_most_once"),
         *("--run-on", "zone=eu", "--run-on", "a=b"),
     )
     job_id = json.loads(created.stdout)["job_id"]
@@ -100,7 +100,7 @@ def test_create_sends_every_option(horae: Horae) -> None:
     assert (job["args"], job["timeout_s"], job["max_retries"], job["priority"]) == ({"kind": "daily"}, 600, 0, 8)
     assert (job["start_deadline_s"], job["run_timeout_s"]) == (60, 1800)
     assert (job["overlap_policy"], job["max_concurrent"], job["misfire_policy"]) == ("skip", 2, "run_once")
-    assert (job["misfire_window_s"], job["max_runs"]) == (3600, 9)
+    assert (job["misfire_window_s"], job["max_runs"], job["delivery"]) == (3600, 9, "at_most_once")
     assert job["run_on"] == {"zone": "eu", "a": "b"}
 
 

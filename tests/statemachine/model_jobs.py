@@ -135,9 +135,13 @@ class ModelJobs(ModelCalendars):
             told = command.skip.from_ms == job.first_due_ms and command.skip.until_ms <= until_ms
         else:
             told = job.first_due_ms is None or (job.first_due_ms > until_ms and command.first_due_ms is not None)
-        if not told:
+        if not told and job.max_runs is None:
             return c.JobReply(code="malformed", detail="the ticks of the pause must be accounted for")
-        if self.comes_to_a_range(job.job_id, command.first_due_ms) or self.collides(job.job_id, command.skip):
+        if (
+            not told
+            or self.comes_to_a_range(job.job_id, command.first_due_ms)
+            or self.collides(job.job_id, command.skip)
+        ):
             return c.JobReply(code="not_due", job_id=job.job_id, version=job.version)
         if self.is_off(command.now_ms):
             return c.JobReply(code="clock_off")
