@@ -13,7 +13,6 @@ has not started: it is given up like any other work that waits.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass, replace
@@ -25,12 +24,13 @@ from executor.text import one_line
 from node.backlog import Backlog
 from node.clock import Clock
 from node.live_log import LiveLog
+from node.outcomes import INTERNAL_ERROR
 from node.slots import Slots
-from node.target_secrets import Given, SecretMissing, TargetSecrets
+from node.target_secrets import SecretMissing, TargetSecrets
 from node.timers import ClaimKey
 from node.tracing import AttemptSpan, AttemptTracer
 from node.work import Work
-from statemachine.commands import Start
+from statemachine.commands import RunClaimed, Start
 from statemachine.limits import LOSSES_MAX
 
 INSTANT_SLICE_MAX = 256
@@ -38,8 +38,6 @@ INSTANT_SLICE_MAX = 256
 ISOLATE_AFTER_LOSSES = LOSSES_MAX - 2
 """A node runs only one run with this many losses at a time. A run that kills its node then reaches LOSSES_MAX alone,
 without the runs that were redelivered along with it."""
-
-logger = logging.getLogger(__name__)
 
 
 class AttemptSink(Protocol):
@@ -51,6 +49,10 @@ class AttemptSink(Protocol):
 
     def started(self, work: Work, started_ms: int) -> None:
         """An attempt starts now."""
+        ...
+
+    def crashed(self, claim: RunClaimed, error: Exception) -> None:
+        """Fail an attempt that raised an unexpected error."""
         ...
 
     def lasting(self, start: Start) -> None:
@@ -161,7 +163,7 @@ class Attempts:
         """Start what may start, and report the starts of attempts that last."""
         while self._instant and self._may_start():
             for _ in range(min(INSTANT_SLICE_MAX, len(self._instant))):
-                self._settle(self._instant.popleft())
+                self._guarded(self._settle, self._instant.popleft())
         self._start_granted()
         if not self._is_isolating() and (suspect := self._awaiting_isolation.pop()) is not None:
             self._backlog.push(suspect)
@@ -183,7 +185,7 @@ class Attempts:
             self._slots.count(work, 1)
             self._sink.commit_start(work)
         else:
-            self._start(work)
+            self._guarded(self._start, work)
 
     def _is_isolating(self) -> bool:
         return self._isolated in self._running or self._isolated in self._pending
@@ -203,7 +205,7 @@ class Attempts:
         while self._granted and self._may_start():
             work = self.drop_pending(self._granted.popleft())
             if work is not None:
-                (self._settle if work.definition.kind in self._instant_executors else self._start)(work)
+                self._guarded(self._settle if work.definition.kind in self._instant_executors else self._start, work)
 
     def next_report_s(self) -> float | None:
         """When the next start is to be reported, on the monotonic clock."""
@@ -241,6 +243,13 @@ class Attempts:
             await asyncio.wait([attempt.task for attempt in self._running.values()], timeout=timeout_s)
         return not self._running
 
+    def _guarded(self, step: Callable[..., None], work: Work, *arguments: object) -> None:
+        """Run one step of an attempt. An unexpected error fails that attempt only."""
+        try:
+            step(work, *arguments)
+        except Exception as error:
+            self._sink.crashed(work.claim, error)
+
     def _settle(self, work: Work) -> None:
         executor = self._instant_executors[work.definition.kind]
         started_ms = self._clock.wall_ms()
@@ -260,7 +269,7 @@ class Attempts:
         traceparent = None if span is None else span.traceparent
         task = asyncio.get_running_loop().create_task(self._outcome(work, started_ms, log, traceparent))
         # Not inside the task: one that is cancelled before its first step never runs a line of its own.
-        task.add_done_callback(lambda _: self._on_done(work, task, log, started_ms, span))
+        task.add_done_callback(lambda _: self._guarded(self._on_done, work, task, log, started_ms, span))
         self._running[work.key] = Running(work=work, task=task, started_ms=started_ms)
         self._slots.count(work, 1)
         self._unreported.append((self._clock.monotonic() + self._start_report_after_s, work.key))
@@ -277,6 +286,8 @@ class Attempts:
         self._stopping.discard(work.key)
         log_bytes = self._sink.close_log(log)
         finished_ms = self._clock.wall_ms()
+        if span is not None and not task.cancelled() and task.exception() is not None:
+            span.end(INTERNAL_ERROR, finished_ms)
         outcome = None if task.cancelled() else task.result()
         if was_stopped and outcome is None:
             outcome = Outcome(kind=OutcomeKind.CANCELLED, detail="stopped on request")
@@ -293,12 +304,8 @@ class Attempts:
             given = self._secrets.given(work.definition.job.team, work.definition.target)
         except (SecretMissing, ValueError) as error:
             return Outcome(kind=OutcomeKind.FAILED, detail=one_line(str(error)))
-        try:
-            assignment = replace(work.assignment(started_ms), target=given.target, traceparent=traceparent)
-            return given.outcome(await executor.run(assignment, output))
-        except Exception as error:
-            _log_broken_promise(work, given, error)
-            return Outcome(kind=OutcomeKind.FAILED, detail="internal error of the executor; see the node's log")
+        assignment = replace(work.assignment(started_ms), target=given.target, traceparent=traceparent)
+        return given.outcome(await executor.run(assignment, output))
 
     def _report_starts(self) -> None:
         now_s = self._clock.monotonic()
@@ -314,14 +321,3 @@ class Attempts:
                         started_ms=attempt.started_ms,
                     )
                 )
-
-
-def _log_broken_promise(work: Work, given: Given, error: Exception) -> None:
-    """What an error says may hold what the target holds: where that is secret, its kind has to do."""
-    traceback = None if given.values else error
-    logger.error(
-        "run %s: the executor broke its promise not to raise: %s",
-        *(work.claim.run_id, type(error).__name__),
-        exc_info=traceback,
-        extra=work.log_fields,
-    )

@@ -7,10 +7,12 @@ from collections.abc import Callable
 from executor.interface import Outcome, OutcomeKind
 from node.retry import backoff_s, retry_at_ms
 from node.work import Work
-from statemachine.commands import Detach, Finish
+from statemachine.commands import Detach, Finish, RunClaimed
 from statemachine.limits import DETAIL_LENGTH_MAX
 from statemachine.records import AttemptOutcome
 
+INTERNAL_ERROR = Outcome(kind=OutcomeKind.FAILED, detail="internal error; see the node's log")
+INTERNAL_ERROR_RETRY_MS = 10_000
 _OUTCOMES = {
     OutcomeKind.SUCCEEDED: AttemptOutcome.SUCCEEDED,
     OutcomeKind.FAILED: AttemptOutcome.FAILED,
@@ -49,6 +51,20 @@ def finish_of(
         if retries
         else None,
         log_bytes=log_bytes,
+    )
+
+
+def internal_error_report(claim: RunClaimed, now_ms: int) -> Finish:
+    """Build a failure report from the claim alone, because the job's definition may be what caused the error."""
+    return Finish(
+        now_ms=now_ms,
+        run_id=claim.run_id,
+        token=claim.token,
+        outcome=AttemptOutcome.FAILED,
+        detail=INTERNAL_ERROR.detail,
+        started_ms=now_ms,
+        finished_ms=now_ms,
+        retry_at_ms=now_ms + INTERNAL_ERROR_RETRY_MS,
     )
 
 

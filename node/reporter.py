@@ -34,7 +34,7 @@ class Reporter:
     def __init__(self, log: Log, *, timeout_s: float) -> None:
         self._log = log
         self._timeout_s = timeout_s
-        self._waiting: deque[tuple[Report, Answered]] = deque()
+        self._waiting: deque[tuple[Report, bytes, Answered]] = deque()
         self._tasks: set[asyncio.Task[None]] = set()
         self._in_flight_max = REPORTS_IN_FLIGHT_MAX
         self._failing = False
@@ -47,7 +47,7 @@ class Reporter:
 
     def report(self, report: Report, answered: Answered) -> None:
         """Returns at once; calls `answered` when the cluster has answered."""
-        self._waiting.append((report, answered))
+        self._waiting.append((report, encode_command(report), answered))
         self._propose_waiting()
 
     def yield_to_starts(self, starts_wait: bool) -> None:
@@ -80,8 +80,7 @@ class Reporter:
         for task in self._tasks:
             task.cancel()
 
-    async def _report(self, report: Report, answered: Answered) -> None:
-        command = encode_command(report)
+    async def _report(self, report: Report, command: bytes, answered: Answered) -> None:
         while True:
             try:
                 reply = await self._log.propose(command, lane=Lane.WORK, timeout_s=self._timeout_s)

@@ -15,9 +15,10 @@ from executor.interface import Executor, Outcome
 from node.attempts import Attempts
 from node.clock import Clock
 from node.config import NodeConfig
+from node.isolation import contain
 from node.live_log import LiveLog
 from node.metrics import Metrics
-from node.outcomes import report_of
+from node.outcomes import internal_error_report, report_of
 from node.reconciliation import Reconciliation
 from node.reporter import Report, Reporter
 from node.runlogs import RunLogs
@@ -220,7 +221,11 @@ class Worker:
         lost: list[RunClaimed] = []
         with self._source.view() as view:
             for claim in claims:
-                work = self._works.work_of(view, claim)
+                try:
+                    work = self._works.work_of(view, claim)
+                except Exception as error:
+                    self.crashed(claim, error)
+                    continue
                 if work is None:
                     lost.append(claim)
                 else:
@@ -274,6 +279,11 @@ class Worker:
             logger.debug(said, work.claim.attempt, work.claim.run_id, late_ms, extra=work.log_fields)
         if not work.claim.has_started:
             self._metrics.observe_start(work.claim.priority, (started_ms - work.claim.release_ms) / 1000)
+
+    def crashed(self, claim: RunClaimed, error: Exception) -> None:
+        contain("attempt", f"run {claim.run_id}", error)
+        self._reporter.report(internal_error_report(claim, self._clock.wall_ms()), self._on_answered)
+        self._wakeup.wake()
 
     def lasting(self, start: Start) -> None:
         self._reporter.report(start, self._on_answered)

@@ -15,8 +15,9 @@ from statemachine.events import RunsChanged, change_of
 from statemachine.faults import best_effort
 from statemachine.history_records import Ending
 from statemachine.keys import bucket_of, dead_key, due_key
-from statemachine.lifecycle import hold, occupy
+from statemachine.lifecycle import hold, is_held, occupy
 from statemachine.records import FINAL_STATES, Job, Quarantine, Run, RunState
+from statemachine.run_limits import refund
 from statemachine.standing import rows_of
 from statemachine.ticks import next_tick, stand_at, tell_owner
 from statemachine.work import WATCHERS, Work
@@ -73,6 +74,10 @@ def abort_run(work: Work, run_id: str) -> None:
         return
     with best_effort():  # The healer removes any rows that remain, after the release.
         _remove_index_rows(work, run)
+    if run.budget_id is not None and not run.attempts and not is_held(run) and run.lease is None:
+        with best_effort():
+            refund(work, run)
+        run = replace(run, budget_id=None)
     dead = replace(
         run,
         state=RunState.DEAD,

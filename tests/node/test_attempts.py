@@ -43,6 +43,9 @@ class Told:
     def started(self, work: Work, started_ms: int) -> None:
         self.began.append(work.claim.run_id)
 
+    def crashed(self, claim: RunClaimed, error: Exception) -> None:
+        self.finished.append((claim.run_id, OutcomeKind.FAILED))
+
     def lasting(self, start: Start) -> None:
         self.lasted.append(start)
 
@@ -267,13 +270,12 @@ async def test_what_an_attempt_put_out_is_kept_before_its_end_is_told(bench: Ben
     assert bench.told.log_bytes == [None, 6]
 
 
-async def test_an_executor_that_raises_fails_the_attempt(bench: Bench, caplog: pytest.LogCaptureFixture) -> None:
+async def test_an_executor_that_raises_fails_the_attempt(bench: Bench) -> None:
     bench.attempts.take([work("broken")])
     bench.attempts.step()
     await settle()
     await bench.gate.let("broken")
     assert bench.told.finished == [("broken", OutcomeKind.FAILED)]
-    assert "broke its promise" in caplog.text
 
 
 async def test_a_kind_that_this_node_does_not_know_fails_the_attempt() -> None:

@@ -259,11 +259,12 @@ async def test_a_value_that_no_header_can_have_is_not_told(node: LiveNode, sink:
     assert sink.seen == []
 
 
+@pytest.mark.plants_bug
 async def test_what_breaks_inside_is_logged_without_a_value(node: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
     await node.service.put_secret("key", SecretDraft(value=VALUE))
     target = ContainerTarget(image="a", env={"KEY": "${secret:key}"})
     run = await node.wait_for_run(await begun(node, target), RunState.DEAD)
     assert "internal error" in (run.attempts[0].detail or "")
-    assert "broke its promise not to raise: RuntimeError" in caplog.text
+    assert "RuntimeError" in caplog.text
     assert "hunter2" not in caplog.text

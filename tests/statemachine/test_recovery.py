@@ -248,3 +248,14 @@ def test_past_failure_counts_are_kept_up_to_a_limit(
     assert counts() == [0, 1, 2]
     owned.put("C")
     assert counts() == [None, None, 2, 3]
+
+
+def test_a_run_aborted_in_dispatch_does_not_count_for_max_runs(owned: Driver, plant: Plant) -> None:
+    for job_id in JOBS:
+        owned.put(job_id, first_due_ms=NOW_MS, max_runs=1)
+    plant("handout.claim")
+    owned.apply(FIRE_ALL)
+    assert states(owned) == ["claimed", "dead", "claimed"]
+    release_and_check(owned)
+    with owned.snapshot() as snapshot:
+        assert [snapshot.next_run_ms(job_id) for job_id in JOBS] == [None, NEXT_MS, None]
