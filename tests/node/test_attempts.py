@@ -17,7 +17,7 @@ from node.live_log import LiveLog
 from node.sealing import Sealer
 from node.target_secrets import TargetSecrets
 from node.work import Definition, Work, rfc3339
-from statemachine.commands import Start
+from statemachine.commands import RunClaimed, Start
 from statemachine.records import ContainerTarget, HttpTarget, Job, NoopTarget, Target
 from tests.node.kept_secrets import KeptSecrets
 from tests.node.test_timers import claim

@@ -117,7 +117,7 @@ def test_a_retry_that_cannot_be_released_loses_its_timer(machine: Driver, plant:
 
 def test_session_expiry_requeues_the_other_claims(machine: Driver, plant: Plant) -> None:
     machine.apply(FIRE_ALL)
-    plant("attempts.lose")
+    plant("losses.lose")
     assert machine.apply(c.ExpireSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=0)).reply.code == "ok"
     assert states(machine) == ["queued", "dead", "queued"]
     release_and_check(machine)
