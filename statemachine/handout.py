@@ -187,7 +187,7 @@ class _Dispatcher:
                 if ranks and (rank := self._rank(team)) > ranks[0]:
                     heappush(ranks, rank)
                     break
-                self._serve_next(team)
+                self._serve_lane(team, alone=not ranks)
         self._teams.clear()
 
     def _has_next(self, team: _Team) -> bool:
@@ -211,32 +211,40 @@ class _Dispatcher:
         held = 0 if head.rooms is None else head.rooms.held_by(team.use, ahead=head.stage == _AHEAD)
         return (held + team.discarded) / team.weight, team.use.turn, team.name
 
-    def _serve_next(self, team: _Team) -> None:
+    def _serve_lane(self, team: _Team, *, alone: bool) -> None:
+        """Serve the head of the team's first lane. In a burst without competition, continue down the lane."""
         work = self._work
-        stage, _, position, prefix, need, rooms = heappop(team.heads)
-        work.subject = run_id = position[U64.size :].decode()
-        work.items += 1
-        self._runs_left -= 1
+        _, _, position, prefix, need, rooms = heappop(team.heads)
+        is_burst = alone and rooms is not None and team.quota is None and not need[0] & LANE_SLOW
+        may_move = rooms is None or bool(need[0] & LANE_SLOW) or work.targets.has_any()
+        key, id_start = prefix + position, len(prefix) + U64.size
+        while True:
+            work.subject = key[id_start:].decode()
+            has_left = self._serve_run(team, key, work.subject, rooms, may_move=may_move)
+            work.subject = None
+            work.items += 1
+            self._runs_left -= 1
+            key = work.waiting.first_from(key) or b""
+            if not key.startswith(prefix):
+                return
+            if not (is_burst and has_left and self._runs_left) or team.heads:
+                heappush(team.heads, self._head(key, prefix, need, self._rooms_for(key)))
+                return
+
+    def _serve_run(self, team: _Team, key: bytes, run_id: str, rooms: Rooms | None, *, may_move: bool) -> bool:
+        """Claim, end or move a run. Return False if it stays because no session admits it."""
+        work = self._work
         if work.is_quarantined(run_id):
-            work.waiting.discard(prefix + position)
+            work.waiting.discard(key)
             abort_run(work, run_id)
             team.discarded += 1
-        elif self._discard(team, run := self._load(run_id), is_stale=rooms is None):
-            team.discarded += 1
-        else:
-            assert rooms is not None, "a run in a stale lane must move"
-            node = rooms.choose(run, team.use, team.weight, work.owner_of(run.job_id), ahead=stage == _AHEAD)
-            claim(work, run, node)
-            work.usage.count_dispatch(team.use, team.weight)
-        work.subject = None
-        key = work.waiting.first_from(prefix)
-        if key is not None and key.startswith(prefix):
-            heappush(team.heads, self._head(key, prefix, need, rooms or self._rooms_for(key)))
-
-    def _discard(self, team: _Team, run: Run, *, is_stale: bool) -> bool:
-        """Skip a run that must not start, or move one that belongs in another lane. Return whether it left."""
-        work = self._work
-        may_move = is_stale or run.lane[1] & LANE_SLOW or work.targets.has_any()
+            return True
+        run, node = self._load(run_id), None
+        if rooms is not None:
+            ahead = run.release_ms > self._now_ms
+            node = rooms.choose(run, team.use, team.weight, work.owner_of(run.job_id), ahead=ahead)
+            if node is None:
+                return False
         if is_superseded(work, run):
             supersede(work, run)
         elif is_late_to_begin(work, run):
@@ -244,7 +252,11 @@ class _Dispatcher:
         elif may_move and (lane := waiting_fields(work, run)["lane"]) != run.lane:
             self._move(team, run, lane)
         else:
-            return False
+            assert node is not None, "a run in a stale lane must move"
+            claim(work, run, node)
+            work.usage.count_dispatch(team.use, team.weight)
+            return True
+        team.discarded += 1
         return True
 
     def _move(self, team: _Team, run: Run, lane: bytes) -> None:

@@ -20,6 +20,7 @@ U64 = Struct(">Q")
 U16 = Struct(">H")
 _DUE = Struct(">QH")
 _ROW = Struct(">QQ")
+_CLASS_AND_TIME = Struct(">xBQ")  # the pad byte is the separator
 _NEVER = 2**64 - 1
 SEPARATOR = b"\0"
 AFTER_SEPARATOR = b"\x01"
@@ -124,7 +125,7 @@ def unpack_row(value: bytes) -> tuple[int, int | None]:
 
 def waiting_key(lane: bytes, team: str, release_ms: int, run_id: str) -> bytes:
     """Return a key of `waiting`, which sorts by need, team, priority class and release time."""
-    return lane[1:] + team.encode() + SEPARATOR + lane[:1] + U64.pack(release_ms) + run_id.encode()
+    return lane[1:] + team.encode() + _CLASS_AND_TIME.pack(lane[0], release_ms) + run_id.encode()
 
 
 def kind_of_lane(lane: bytes) -> str:

@@ -38,10 +38,7 @@ class Rooms:
 
     def admit(self, use: TeamUse, weight: int, *, ahead: bool) -> bool:
         """Return whether any session accepts one more claim of this team."""
-        for seat in self._seats.values():  # noqa: SIM110  (no generator: this runs for every claim)
-            if self._admits(seat, use, weight, ahead):
-                return True
-        return False
+        return any(self._admits(seat, use, weight, ahead) for seat in self._seats.values())
 
     def held_by(self, use: TeamUse, *, ahead: bool) -> int:
         """Count the team's claims on these sessions; only those of this kind where a session limits the kind."""
@@ -52,29 +49,31 @@ class Rooms:
                 held += counts[ahead][self._code] if self._kind in seat.session.kind_slots else sum(counts[ahead])
         return held
 
-    def choose(self, run: Run, use: TeamUse, weight: int, owner: str | None, *, ahead: bool) -> str:
-        """Return the node for a run that `admit` accepted: the bucket owner unless it is busy, else the least busy
-        node. A retry avoids the node of the previous attempt."""
+    def choose(self, run: Run, use: TeamUse, weight: int, owner: str | None, *, ahead: bool) -> str | None:
+        """Return the node for a run: the bucket owner unless it is busy, else the least busy node. A retry avoids the
+        node of the previous attempt. None if no session admits the run."""
         last = run.attempts[-1].node if run.attempts else None
         if owner != last and owner in self._seats:
             seat = self._seats[owner]
-            if self._admits(seat, use, weight, ahead) and (not self._code or self._spare(seat, ahead) > 0):
+            if (not self._code or spare_fraction(seat, self._kind) > 0) and self._admits(seat, use, weight, ahead):
                 return owner
-        return min(
-            (node == last, -self._spare(seat, ahead), node)
-            for node, seat in self._seats.items()
-            if self._admits(seat, use, weight, ahead)
-        )[2]
+        ranked = sorted([(node == last, -self._spare(seat, ahead), node) for node, seat in self._seats.items()])
+        for _, _, node in ranked:
+            if self._admits(self._seats[node], use, weight, ahead):
+                return node
+        return None
 
     def _admits(self, seat: Seat, use: TeamUse, weight: int, ahead: bool) -> bool:
         if not (self._code or ahead):
             return self._free(seat, ahead) > 0  # A due noop ends at once, so it cannot block the headroom.
         session = seat.session
-        held = use.claims_on(session.node, ahead)
         capacity, used = (session.ahead, seat.held_ahead) if ahead else (session.slots, seat.held_due)
+        limit = session.kind_slots.get(self._kind)
+        if limit is None and capacity - used > headroom(capacity):  # The usual case needs no counts of the team.
+            return True
+        held = use.claims_on(session.node, ahead)
         if not admits(capacity, used, sum(held), weight):
             return False
-        limit = session.kind_slots.get(self._kind)
         return limit is None or admits(limit, self._used_of_kind(seat, ahead), held[self._code], weight)
 
     def _free(self, seat: Seat, ahead: bool) -> int:
@@ -102,4 +101,4 @@ def spare_fraction(seat: Seat, kind: str) -> float:
 
 
 def _unreserved(capacity: int, used: int) -> float:
-    return (capacity - headroom(capacity) - used) / max(capacity, 1)
+    return (capacity - headroom(capacity) - used) / (capacity or 1)

@@ -34,10 +34,10 @@ class WaitingQueue:
 
     def new_queues(self) -> Iterator[bytes]:
         """Yield one key for each need and team that gained a run in this apply, unless it waits for a missing tag."""
-        place, end = 0, self._place(UNMATCHED_START)
+        place, end = 0, bisect_left(self._fresh, UNMATCHED_START)
         while place < end:
             yield self._fresh[place]
-            place = self._place(queue_of(self._fresh[place]) + LANE_END)
+            place = bisect_left(self._fresh, queue_of(self._fresh[place]) + LANE_END)
 
     def add(self, key: bytes, priority: int) -> None:
         insort(self._fresh, key)
@@ -45,7 +45,7 @@ class WaitingQueue:
 
     def holds(self, key: bytes) -> bool:
         """Whether a run waits at exactly this key."""
-        place = self._place(key)
+        place = bisect_left(self._fresh, key)
         if place < len(self._fresh) and self._fresh[place] == key:
             return True
         return self._transaction.get(key, db=self._tables.waiting) is not None
@@ -60,7 +60,7 @@ class WaitingQueue:
     def remove(self, key: bytes, priority: int) -> None:
         """Take a run out; it must be in."""
         self._depth[priority] -= 1
-        place = self._place(key)
+        place = bisect_left(self._fresh, key)
         if place < len(self._fresh) and self._fresh[place] == key:
             del self._fresh[place]
             return
@@ -75,7 +75,7 @@ class WaitingQueue:
 
     def first_from(self, key: bytes) -> bytes | None:
         """The first waiting key at or after this one."""
-        place = self._place(key)
+        place = bisect_left(self._fresh, key)
         fresh = self._fresh[place] if place < len(self._fresh) else None
         stored = self._first_stored(key) if self._stored else None
         if fresh is None or stored is None:
@@ -93,9 +93,6 @@ class WaitingQueue:
         if self._cursor is None:
             self._cursor = self._transaction.cursor(db=self._tables.waiting)
         return self._cursor.key() if self._cursor.set_range(key) else None
-
-    def _place(self, key: bytes) -> int:
-        return bisect_left(self._fresh, key)
 
 
 def read_depth(transaction: Any, tables: Tables) -> list[int]:
