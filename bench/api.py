@@ -37,11 +37,14 @@ class Refused(Exception):
 class Api:
     """Calls any of `urls` in turn. Every write that it repeats must be safe to repeat (an idempotency key)."""
 
-    def __init__(self, urls: Mapping[str, str], *, connections: int = CONNECTIONS_MAX) -> None:
+    def __init__(
+        self, urls: Mapping[str, str], *, connections: int = CONNECTIONS_MAX, token: str | None = None
+    ) -> None:
         self._urls = dict(urls)
         self._turn = itertools.cycle(self._urls)
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=connections),
+            headers={} if token is None else {"Authorization": f"Bearer {token}"},
             timeout=aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S),
         )
 

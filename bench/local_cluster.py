@@ -108,7 +108,7 @@ class LocalCluster:
         return self._processes[name].pid
 
     def start(self, *names: str, flags: Sequence[str] = ()) -> None:
-        """Start nodes; does not wait until they are ready. Only a node's first start has --bootstrap."""
+        """Start nodes with extra `flags`, without waiting for them. Only a node's first start has --bootstrap."""
         self._write_secret()
         for name in names:
             place = self.places[name]

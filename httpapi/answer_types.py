@@ -292,6 +292,7 @@ class TeamAnswer(AnswerType, frozen=True, kw_only=True):
     notify: Notify | None
     keep_runs: int | None
     keep_days: float | None
+    target_types: list[str] | None
     version: int
     jobs: Count
     claims: Count

@@ -16,7 +16,7 @@ from aiohttp.typedefs import Handler, Middleware
 
 from httpapi.problem import Forbidden
 from httpapi.roles import Need, need_of
-from node.interface import ANONYMOUS, CALLER, Caller, HoraeError, Scheduler, Unauthorized
+from node.interface import ANONYMOUS, CALLER, Caller, HoraeError, Scheduler, Unauthorized, Unavailable
 
 SCHEME = "bearer"
 OPEN_DEFAULT = ("healthz", "readyz")
@@ -29,7 +29,7 @@ TARGET = "target"
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Access:
-    """`asks_tokens` False: whoever reaches the node may do everything. `open_probes`: which of healthz,
+    """`asks_tokens` False: tokens are required only if the cluster says so. `open_probes`: which of healthz,
     readyz and metrics need no token all the same."""
 
     asks_tokens: bool = False
@@ -53,10 +53,11 @@ def authorized(scheduler: Scheduler, access: Access) -> Middleware:
 async def _caller(request: web.Request, scheduler: Scheduler, access: Access) -> Caller | None:
     """Raises Unauthorized or Forbidden. None for what anybody may."""
     need = need_of(request)
-    if not access.asks_tokens:
-        return Caller(caller_id=ANONYMOUS, name=ANONYMOUS, role="admin", address=_address(request))
     if need == "nothing" or (need == "probe" and request.path.strip("/") in access.open_probes):
         return None
+    if not access.asks_tokens and await _is_anonymous(request, scheduler):
+        request[_LOOK_AGAIN] = partial(_check_still_open, scheduler)
+        return Caller(caller_id=ANONYMOUS, name=ANONYMOUS, role="admin", address=_address(request))
     text = _shown(request)
     if need == "attempt" and text.startswith(ATTEMPT_TOKEN_PREFIX):
         return _of_target(request, scheduler, text)
@@ -64,6 +65,21 @@ async def _caller(request: web.Request, scheduler: Scheduler, access: Access) ->
     caller = replace(await scheduler.caller_of(text), address=_address(request), credential=f"Bearer {text}")
     _check_role(caller, need)
     return caller
+
+
+async def _is_anonymous(request: web.Request, scheduler: Scheduler) -> bool:
+    """Return whether to serve the request without authentication. A node that cannot know accepts only tokens."""
+    try:
+        return not await scheduler.requires_tokens()
+    except Unavailable:
+        if "Authorization" in request.headers:
+            return False
+        raise
+
+
+async def _check_still_open(scheduler: Scheduler) -> None:
+    if await scheduler.requires_tokens():
+        raise Unauthorized
 
 
 async def still_may(request: web.Request) -> bool:

@@ -202,6 +202,7 @@ WORDS: Mapping[str, str] = {
     "last_at": "The last tick.",
     "days": "Days such as 2026-12-25, or spans such as 2026-12-24/2027-01-01 with both ends.",
     "weight": "The team's share when runs have to wait.",
+    "target_types": "Target types the team may use besides noop; null: http where tokens are required, otherwise all.",
     "max_jobs": "Jobs that the team may have; null: no limit.",
     "jobs": "Jobs that it has.",
     "claims": "Runs of it that nodes hold.",

@@ -288,6 +288,7 @@ def team(view: TeamView) -> Json:
         "notify": _notify(record.notify),
         "keep_runs": record.keep_runs,
         "keep_days": record.keep_days,
+        "target_types": record.target_types,
         "version": record.version,
         "jobs": view.jobs,
         "claims": view.held,

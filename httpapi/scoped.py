@@ -127,6 +127,9 @@ class ScopedScheduler(ScopedJobs, ScopedRuns, ScopedBackfills, ScopedSecrets):
         where = replace(where, team=self.narrowed(where.team))
         return await self.inner.audit(where=where, limit=limit, cursor=cursor, consistency=consistency)
 
+    async def requires_tokens(self) -> bool:
+        return await self.inner.requires_tokens()
+
     async def caller_of(self, text: str) -> Caller:
         return await self.inner.caller_of(text)
 

@@ -87,7 +87,9 @@ class ScopedRuns(TeamScope):
     ) -> Redriven:
         if job_id is not None:
             await self._check_history(job_id, "linearizable")
-        return await self.inner.redrive_dead(team=self.narrowed(team), job_id=job_id, cursor=cursor)
+        if job_id is None or team is not None:
+            team = self.narrowed(team)
+        return await self.inner.redrive_dead(team=team, job_id=job_id, cursor=cursor)
 
     async def run_log(self, run_id: str, *, attempt: int | None = None, archived: bool = False) -> RunLog:
         await self.check_run(run_id)

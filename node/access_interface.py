@@ -125,6 +125,11 @@ class AccessScheduler(Protocol):
         """Who changed what, newest first. A page may be short, or empty, and still have a next."""
         ...
 
+    async def requires_tokens(self) -> bool:
+        """Return whether the cluster requires tokens. Raises Unavailable if this node cannot know, because it has not
+        caught up with the cluster since it started."""
+        ...
+
     async def caller_of(self, text: str) -> Caller:
         """Whose token this is. Raises Unauthorized; Unavailable if this node does not know it and cannot ask."""
         ...

@@ -32,6 +32,7 @@ from node.tracing import AttemptSpan, AttemptTracer
 from node.work import Work
 from statemachine.commands import RunClaimed, Start
 from statemachine.limits import LOSSES_MAX
+from statemachine.records import Job
 
 INSTANT_SLICE_MAX = 256
 """Attempts settled between two looks at whether the session still holds."""
@@ -97,6 +98,7 @@ class Attempts:
         sink: AttemptSink,
         may_start: Callable[[], bool],
         secrets: TargetSecrets,
+        missing_grant: Callable[[Job], str | None] = lambda job: None,
         tracer: AttemptTracer | None = None,
     ) -> None:
         self._slots = Slots(slots, kind_slots or {})
@@ -109,6 +111,7 @@ class Attempts:
         self._may_start = may_start
         self._tracer = tracer
         self._secrets = secrets
+        self._missing_grant = missing_grant
         self._instant: deque[Work] = deque()
         self._backlog = Backlog(self._slots)
         self._running: dict[ClaimKey, Running] = {}
@@ -300,6 +303,8 @@ class Attempts:
         executor = self._executors.get(work.definition.kind)
         if executor is None:
             return Outcome(kind=OutcomeKind.FAILED, detail=describe_missing(work.definition.kind))
+        if denial := self._missing_grant(work.definition.job):
+            return Outcome(kind=OutcomeKind.FAILED, detail=denial)
         try:
             given = self._secrets.given(work.definition.job.team, work.definition.target)
         except (SecretMissing, ValueError) as error:

@@ -8,10 +8,9 @@ from __future__ import annotations
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 
+from statemachine.token_records import ANONYMOUS as ANONYMOUS
 from statemachine.token_records import ROLES, Role
 
-ANONYMOUS = "anonymous"
-"""The id of those who call a node that asks for no token."""
 CLUSTER_KEY = "cluster-key"
 """The id of those who have proven that they hold the cluster's secret."""
 

@@ -107,7 +107,8 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 @setting(
     "--auth",
     type=click.Choice(AUTH_MODES),
-    help="Whether the API asks for tokens. [default: tokens; none if --http is on loopback]",
+    help="tokens: require tokens on every node of the cluster. none: follow the cluster. "
+    "[default: tokens; none if --http is on loopback]",
 )
 @setting(
     "--open",

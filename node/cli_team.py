@@ -15,7 +15,7 @@ from node.cli_pages import page_options, page_work, with_more
 if TYPE_CHECKING:
     from httpapi.client import Client
 
-SETTINGS = ("max_concurrent", "weight", "max_jobs", "notify", "keep_runs", "keep_days")
+SETTINGS = ("max_concurrent", "weight", "max_jobs", "notify", "keep_runs", "keep_days", "target_types")
 
 
 class Limit(click.ParamType[int | None]):
@@ -49,6 +49,15 @@ class JsonObject(click.ParamType[Any]):
         return None if value is None or value == "none" else parse_json("--notify", value)
 
 
+class TargetTypes(click.ParamType[list[str] | None]):
+    """A comma-separated list of target types, or 'default'. The server validates the names."""
+
+    name = "TYPES|default"
+
+    def convert(self, value: Any, parameter: click.Parameter | None, context: click.Context | None) -> list[str] | None:
+        return None if value == "default" else [name.strip() for name in value.split(",")]
+
+
 @click.group()
 def team() -> None:
     """What teams may use: quotas, weights, limits.
@@ -67,6 +76,11 @@ def team() -> None:
 @click.option("--notify", type=JsonObject(), help="Whom its jobs tell, as in a job (docs/notifications.md).")
 @click.option("--keep-runs", type=Limit(), help="Runs of a job that stay in its history; none: any number.")
 @click.option("--keep-days", type=Days(), help="Days that runs stay in the history; none: as the cluster says.")
+@click.option(
+    "--target-types",
+    type=TargetTypes(),
+    help="Target types it may use, of http,container,command,noop; default: http where tokens are required, else all.",
+)
 @server_option
 @output_option
 def set_team(server: str, output: str | None, team: str, **options: Any) -> None:
@@ -76,6 +90,7 @@ def set_team(server: str, output: str | None, team: str, **options: Any) -> None
     Examples:
       horae team set billing --max-concurrent 20 --weight 3
       horae team set billing --max-concurrent none --keep-days 30
+      horae team set billing --target-types http,container
       horae team set billing --notify '{"url": "https://alerts.example/billing", "on": ["dead"]}'
     """
     changes = {name: value for name, value in options.items() if name in _given()}

@@ -119,6 +119,8 @@ class NodeConfig:
     cluster: ClusterSettings = field(default_factory=ClusterSettings)
     cluster_secret: bytes = field(default=b"", repr=False)
     """From it the targets of attempts are made what they report with; empty: they get nothing."""
+    requires_tokens: bool = False
+    """Whether this node turns authentication on for the cluster when it joins."""
     has_tls: bool = False
     """Whether the API speaks TLS."""
     callback_url: str | None = None

@@ -51,6 +51,12 @@ class Unauthorized(HoraeError):
     status = 401
 
 
+class TargetNotGranted(HoraeError):
+    """The team may not use this target type."""
+
+    status = 403
+
+
 class NotFound(HoraeError):
     """There is no such thing."""
 

@@ -70,7 +70,7 @@ def check_raft(address: str, host: str, *, has_tls: bool, insecure: bool) -> Non
 
 
 def egress_rules(allow: str, deny: str, allow_link_local: bool, hosts: Sequence[str]) -> EgressRules:
-    """What is on this machine may be called by jobs if the node listens there alone: then nobody else makes any.
+    """Build the egress rules. Jobs may call loopback only if all `hosts` (this API and every member) are on loopback.
     Raises ListeningRefused."""
     networks = {}
     for name, text in (("allow_egress", allow), ("deny_egress", deny)):

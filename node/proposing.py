@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from node.auditing import with_caller
 from node.callers import CALLER
 from node.clock import Clock
+from node.errors import TargetNotGranted
 from node.interface import (
     AuditVerb,
     Conflict,
@@ -19,6 +20,7 @@ from node.interface import (
     Overloaded,
     Quarantined,
     TooLarge,
+    Unauthorized,
     Unavailable,
 )
 from node.reads import Reads
@@ -69,6 +71,8 @@ class Proposing:
             raise _translated(error) from error
         if reply.code == "internal_error":
             raise HoraeError("The request caused an internal error and was rolled back. See the node's log.")
+        if reply.code == "token_required":
+            raise Unauthorized
         return reply
 
 
@@ -85,6 +89,8 @@ def expect_ok(reply: AnyReply) -> None:
     """Admission lets nothing through that the state machine calls malformed; if it does, say what it said."""
     if reply.code == "malformed":
         raise Invalid(reply.detail)
+    if reply.code == "target_not_granted":
+        raise TargetNotGranted.of_field("target.type", str(reply.detail))
     if reply.code == "clock_off":
         raise Unavailable("Nothing was done: the clock of this node is far from the others', which may be starting.")
     if reply.code == "quarantined":

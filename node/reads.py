@@ -6,6 +6,7 @@ says how old it may be.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
@@ -13,7 +14,9 @@ from node.admission import make_plan
 from node.cursors import dead_of, decode_cursor, encode_cursor, runs_of
 from node.freshness import QuorumProbe
 from node.interface import (
+    ANONYMOUS,
     ANY_JOB,
+    CALLER,
     LIST_LIMIT_DEFAULT,
     Consistency,
     JobFilter,
@@ -23,6 +26,7 @@ from node.interface import (
     NotFound,
     Read,
     RunPage,
+    Unauthorized,
     Unavailable,
 )
 from node.isolation import contain
@@ -49,6 +53,16 @@ class Reads:
         index = await self.stand_at(consistency)
         with self.open_at(index) as (snapshot, read):
             return _view(snapshot, live_job(snapshot, job_id)), read
+
+    async def requires_tokens(self) -> bool:
+        """Return whether the cluster requires tokens. An empty or outdated replica says no, so a no counts only after
+        this node has caught up once. Raises Unavailable."""
+        with self.open_at(0) as (snapshot, _):
+            required = snapshot.requires_tokens()
+        if required or math.isfinite(self._probe.stale_s):
+            return required
+        with self.open_at(await self.stand_at()) as (snapshot, _):
+            return snapshot.requires_tokens()
 
     async def job_as_last(self, job_id: str) -> JobView:
         """A deleted one, too."""
@@ -137,6 +151,9 @@ class Reads:
         with self._reader.snapshot() as snapshot:
             applied = snapshot.applied_index()
             assert applied >= index, "a barrier answers only after the commit that it names"
+            caller = CALLER.get()
+            if caller is not None and caller.caller_id == ANONYMOUS and snapshot.requires_tokens():
+                raise Unauthorized  # admitted before this node applied the entry that turned authentication on
             stale_s = 0.0 if index else self._probe.stale_s
             yield snapshot, Read(applied_index=applied, stale_s=stale_s)
 

@@ -116,6 +116,7 @@ class ServeSettings:
             node=self.node_id,
             http=self.http,
             raft="" if self.worker else self.raft,
+            requires_tokens=self.asks_tokens,
             has_tls=self.has_tls,
             callback_url=self.callback_url,
             slots=self.slots,
@@ -172,8 +173,11 @@ class ServeSettings:
         return asks_tokens(self.auth, split_address("http", self.http)[0])
 
     def egress_rules(self) -> EgressRules:
-        listens = (self.http,) if self.worker else (self.http, self.raft)
-        hosts = [split_address("listens", one)[0] for one in listens]
+        # The peers count too: a worker that listens on loopback still runs jobs submitted on other machines.
+        addresses = {"http": self.http} | {f"peers {node}": address for node, address in self.peers.items()}
+        if not self.worker:
+            addresses["raft"] = self.raft
+        hosts = [split_address(name, address)[0] for name, address in addresses.items()]
         return egress_rules(self.allow_egress, self.deny_egress, self.allow_link_local, hosts)
 
     def _check_listeners(self) -> None:

@@ -101,6 +101,7 @@ class SessionCalls:
             tzdata=self._tzdata,
             kind_slots=self._kind_slots,
             tags=dict(self._config.tags),
+            requires_tokens=self._config.requires_tokens,
             takes_buckets=self._config.takes_buckets,
             down=self._down_now(),
         )

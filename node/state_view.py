@@ -87,6 +87,9 @@ class SnapshotView:
     def secret(self, team: str, name: str) -> Secret | None:
         return self.snapshot.secret(team, name)
 
+    def missing_grant(self, job: Job) -> str | None:
+        return self.snapshot.missing_grant(job)
+
     def team(self, team: str) -> Team | None:
         return self.snapshot.team(team)
 

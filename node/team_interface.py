@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from statemachine.records import Notify, Team
+from statemachine.records import Notify, TargetType, Team
 
 
 class TeamDraft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -19,6 +19,7 @@ class TeamDraft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     keep_runs: int | None = None
     keep_days: float | None = None
     """Defaults of the team's jobs."""
+    target_types: tuple[TargetType, ...] | None = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

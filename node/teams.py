@@ -114,6 +114,8 @@ def faults_of(team: str, draft: TeamDraft, *, allow_link_local: bool) -> list[Fi
     ]
     faults += notify_faults(draft.notify, allow_link_local=allow_link_local)
     faults += keep_faults(draft.keep_runs, draft.keep_days)
+    if draft.target_types and len(set(draft.target_types)) != len(draft.target_types):
+        faults.append(FieldError(path="target_types", message="contains a duplicate; list each type once"))
     name_fault = identifier_fault(team, TEAM_LENGTH_MAX)
     return faults if name_fault is None else [FieldError(path="team", message=name_fault), *faults]
 

@@ -69,6 +69,10 @@ class StateView(
 ):
     """A snapshot of the state: everything in it is of one applied index."""
 
+    def missing_grant(self, job: Job) -> str | None:
+        """Return an error message if the job's team may not use its target type, else None."""
+        ...
+
     def session(self, node: str) -> Session | None:
         """The node's last session, live or not."""
         ...

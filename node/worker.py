@@ -44,7 +44,7 @@ from node.wakeup import Wakeup
 from node.work import Work, WorkSource
 from raftlog.interface import Log
 from statemachine.commands import AnyReply, Detach, Finish, RunClaimed, Start, Withdraw
-from statemachine.records import Session, SkipReason
+from statemachine.records import Job, Session, SkipReason
 
 DRAINING_TOLD_S = 1.0
 HANDED_OVER_S = 1.0
@@ -98,6 +98,7 @@ class Worker:
             sink=self,
             may_start=self._may_start_and_report,
             secrets=TargetSecrets(source, Sealer(config.cluster_secret)),
+            missing_grant=self._missing_grant,
             tracer=tracer,
         )
         self._session_events: list[SessionEvent] = []
@@ -185,6 +186,10 @@ class Worker:
         """Whether the burst goes on: the next step starts more."""
         release_ms = self._timers.next_release_ms()
         return release_ms is not None and release_ms <= self._clock.wall_ms() and self._may_start_and_report()
+
+    def _missing_grant(self, job: Job) -> str | None:
+        with self._source.view() as view:
+            return view.missing_grant(job)
 
     def _may_start_and_report(self) -> bool:
         return self.may_start() and len(self._reporter) < self._config.finishes_waiting_max

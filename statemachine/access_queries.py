@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from statemachine.access import missing_grant, requires_tokens
 from statemachine.audit_records import AuditEntry
 from statemachine.codec import decode_audit_entry, decode_secret, decode_token
 from statemachine.keys import SEPARATOR, U64, secret_key, team_prefix
 from statemachine.limits import INT_MAX, SECRET_NAME_LENGTH_MAX, TEAM_LENGTH_MAX, TOKEN_ID_LENGTH_MAX
+from statemachine.records import Job
 from statemachine.secret_records import Secret
 from statemachine.team_queries import TeamQueries
 from statemachine.token_records import Token
@@ -15,6 +17,14 @@ from statemachine.token_records import Token
 
 class AccessQueries(TeamQueries):
     """A part of Snapshot, whose docstring says how long it is good for."""
+
+    def requires_tokens(self) -> bool:
+        """Return whether every node must authenticate its callers."""
+        return requires_tokens(self._transaction, self._tables)
+
+    def missing_grant(self, job: Job) -> str | None:
+        """Return an error message if the job's team may not use its target type, else None."""
+        return missing_grant(self._transaction, self._tables, job)
 
     def token(self, token_id: str) -> Token | None:
         """The token of this id, expired or not; None for one that was revoked."""

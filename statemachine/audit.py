@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from statemachine import commands as c
+from statemachine.access import requires_tokens
 from statemachine.audit_records import AuditEntry
 from statemachine.codec import (
     Undecodable,
@@ -30,6 +31,7 @@ from statemachine.limits import (
     TEAM_LENGTH_MAX,
 )
 from statemachine.team_secrets import secret_of
+from statemachine.token_records import ANONYMOUS
 from statemachine.work import Work
 
 Handle = Callable[[Work, c.Command], c.Reply]
@@ -52,6 +54,9 @@ def audited(work: Work, command: c.Audited, handle: Handle) -> c.Reply:
         inner = command
     if isinstance(inner, c.Audited):
         return c.PlainReply(code="malformed", detail=c.REFUSALS["malformed"])
+    if command.caller_id == ANONYMOUS and requires_tokens(work.transaction, work.tables):
+        # The proposing node had not yet applied the entry that turned authentication on.
+        return c.PlainReply(code="token_required")
     before = _subject(work, inner)
     reply = handle(work, inner)
     after = _subject(work, inner)

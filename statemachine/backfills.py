@@ -12,6 +12,7 @@ from itertools import pairwise
 
 import msgspec
 
+from statemachine.access import missing_grant
 from statemachine.aftermath import maybe_remove
 from statemachine.codec import decode_backfill, encode
 from statemachine.commands import BackfillReply, CancelBackfill, StartBackfill, StepBackfill
@@ -42,6 +43,8 @@ def start_backfill(work: Work, command: StartBackfill) -> BackfillReply:
     if entry is not None:
         code = "existing" if entry.digest == command.body_digest else "idempotency_conflict"
         return BackfillReply(code=code, backfill_id=entry.run_id)
+    if denial := missing_grant(work.transaction, work.tables, job):
+        return BackfillReply(code="target_not_granted", detail=denial)
     if command.to_ms > work.now_ms:
         return BackfillReply(code="clock_off", detail="what is to come is the schedule's")
     if _backfill(work, command.backfill_id) is None:

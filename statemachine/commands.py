@@ -173,6 +173,8 @@ class OpenSession(Command, frozen=True, kw_only=True, tag="open_session"):
     kind_slots: Annotated[dict[Word, Slots], Meta(max_length=KIND_SLOTS_MAX)] = msgspec.field(default_factory=dict)
     tags: Annotated[dict[Tag, Tag], Meta(max_length=TAGS_MAX)] = msgspec.field(default_factory=dict)
     down: Down = ()
+    requires_tokens: bool = False
+    """Turn authentication on for the whole cluster."""
 
 
 class RenewSession(Command, frozen=True, kw_only=True, tag="renew_session"):
@@ -348,6 +350,8 @@ REFUSALS = {
     "unknown_calendar": "no such calendar",
     "calendar_in_use": "a job names the calendar",
     "calendars_limit": "there are as many calendars as there may be",
+    "token_required": "the cluster requires tokens and the caller presented none",
+    "target_not_granted": "the team may not use this target type",
     "unknown_token": "no such token, or it is revoked",
     "token_name_taken": "another token has this name",
     "tokens_limit": "there are as many tokens as there may be",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from statemachine.access import missing_grant
 from statemachine.calendars import discharge, enlist, unknown_calendar
 from statemachine.commands import DeleteJob, JobDeleted, JobReply, JobUpdated, PutJob
 from statemachine.concurrency import is_judged
@@ -32,6 +33,8 @@ def put_job(work: Work, command: PutJob) -> JobReply:
     answer = repeated(work, job.team, command)
     if answer is not None:
         return answer
+    if denial := missing_grant(work.transaction, work.tables, job):
+        return JobReply(code="target_not_granted", detail=denial)
     unknown = unknown_calendar(work, job)
     if unknown is not None:
         return JobReply(code="unknown_calendar", detail=unknown)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from hashlib import blake2b
 from struct import Struct
-from typing import NamedTuple
+from typing import NamedTuple, get_args
 from zlib import crc32
 
 from statemachine.limits import JOB_ID_LENGTH_MAX, NONCE_LENGTH_MAX, TIME_MS_MAX
-from statemachine.records import BUCKETS, RunKind
+from statemachine.records import BUCKETS, RunKind, TargetType
 
 JOB_ID_PATTERN = rf"[0-9A-Za-z_]{{1,{JOB_ID_LENGTH_MAX}}}"
 NONCE_PATTERN = rf"[0-9A-Za-z_-]{{1,{NONCE_LENGTH_MAX}}}"
@@ -25,7 +25,7 @@ _NEVER = 2**64 - 1
 SEPARATOR = b"\0"
 AFTER_SEPARATOR = b"\x01"
 
-KINDS = ("noop", "http", "container", "command")
+KINDS: tuple[str, ...] = get_args(TargetType)
 """The kinds of targets, by their codes in a lane. A new one goes to the end; there may be sixteen."""
 KIND_MASK, LANE_SLOW, LANE_TAGGED, LANE_UNMATCHED = 0x0F, 0x10, 0x40, 0x80
 """Bits of the first byte of a need: the kind of the target; the target is slow (targets.py); the digest of a set of

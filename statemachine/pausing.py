@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
+from statemachine.access import missing_grant
 from statemachine.commands import JobReply, JobUpdated, PauseJob, ResumeJob
 from statemachine.definitions import archive, remember_job, repeated
 from statemachine.endings import maybe_note_spent
@@ -45,6 +46,8 @@ def resume_job(work: Work, command: ResumeJob) -> JobReply:
     if command.expected_version != job.version:
         return JobReply(code="version_conflict", job_id=job.job_id, version=job.version)
     if job.paused_ms is not None:
+        if denial := missing_grant(work.transaction, work.tables, job):
+            return JobReply(code="target_not_granted", detail=denial)
         if not _is_accounted_for(job, command):
             if job.max_runs is not None:  # a refund may have moved the job's position since the proposer read it
                 return JobReply(code="not_due", job_id=job.job_id, version=job.version)

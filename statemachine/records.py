@@ -210,6 +210,9 @@ class Job(Record, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Whether an attempt that may have started on a lost node is redelivered."""
 
 
+TargetType = Literal["noop", "http", "container", "command"]
+
+
 class Team(Record, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """What a team may use. A team without a record has the defaults."""
 
@@ -226,6 +229,8 @@ class Team(Record, frozen=True, kw_only=True, forbid_unknown_fields=True):
     keep_runs: int | None = None
     keep_days: float | None = None
     """How much of the history of its jobs stays, if they say nothing of their own (see Job)."""
+    target_types: tuple[TargetType, ...] | None = None
+    """The target types its jobs may use; None: the cluster's default (access.py)."""
 
 
 class Attempt(Record, frozen=True, kw_only=True):

@@ -6,6 +6,7 @@ its history and its token, which only rises.
 
 from __future__ import annotations
 
+from statemachine.access import missing_grant
 from statemachine.commands import PlainReply, Redrive, Reply
 from statemachine.lifecycle import UNCLAIMED, attempt_policy, change
 from statemachine.overlap import is_backlog_full, judge
@@ -24,6 +25,8 @@ def redrive(work: Work, command: Redrive) -> Reply:
     job = work.job(run.job_id)
     if job is None:
         return PlainReply(code="unknown_job")
+    if denial := missing_grant(work.transaction, work.tables, job):
+        return PlainReply(code="target_not_granted", detail=denial)
     if is_backlog_full(work, job.job_id):
         return PlainReply(code="backlog")
     judge(work, _begin_anew(work, run, job))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from statemachine.access import missing_grant
 from statemachine.commands import PlainReply, Release, Reply, RunNow, RunReply
 from statemachine.completion import lapse
 from statemachine.deadlines import start_by_ms
@@ -57,6 +58,8 @@ def run_now(work: Work, command: RunNow) -> Reply:
     if entry is not None:
         code = "existing" if entry.digest == command.body_digest else "idempotency_conflict"
         return RunReply(code=code, run_id=entry.run_id)
+    if denial := missing_grant(work.transaction, work.tables, job):
+        return RunReply(code="target_not_granted", detail=denial)
     run_id = run_id_of(job.job_id, command.now_ms, RunKind.MANUAL, command.nonce)
     if work.run(run_id) is None:
         if work.is_off(command.now_ms):

@@ -11,6 +11,7 @@ from itertools import islice
 
 import msgspec
 
+from statemachine.access import require_tokens
 from statemachine.commands import (
     REAP_SLICE_MAX,
     ExpireSession,
@@ -41,6 +42,8 @@ def open_session(work: Work, command: OpenSession) -> Reply:
             return PlainReply(code="stale_incarnation", detail=f"incarnation {seat.session.incarnation} was opened")
         if seat.session.live:
             _end(work, seat)
+    if command.requires_tokens:
+        require_tokens(work.transaction, work.tables)
     work.open_seat(_session_of(command))
     _announce(work, command, 0)
     return SessionReply()

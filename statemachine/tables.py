@@ -34,6 +34,7 @@ TURN_KEY = b"turn"
 OUTBOX_KEY = b"outbox"
 LATE_KEY = b"late"
 LATE_UNMATCHED_KEY = b"late_unmatched"
+TOKENS_REQUIRED_KEY = b"tokens_required"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -9,6 +9,7 @@ import msgspec
 from statemachine.codec import encode
 from statemachine.commands import DeleteTeam, PutTeam, TeamReply
 from statemachine.definition import is_keep, is_notify
+from statemachine.keys import KINDS
 from statemachine.limits import INT_MAX, TEAM_LENGTH_MAX, TEAMS_MAX, WEIGHT_MAX
 from statemachine.records import Team
 from statemachine.work import Work
@@ -61,5 +62,6 @@ _CHECKS: tuple[tuple[str, Callable[[Team], bool]], ...] = (
     ("weight", lambda team: 1 <= team.weight <= WEIGHT_MAX),
     ("notify", lambda team: is_notify(team.notify)),
     ("keep_runs", lambda team: is_keep(team.keep_runs, team.keep_days)),
+    ("target_types", lambda team: len(team.target_types or ()) <= len(KINDS)),
     ("max_jobs", lambda team: _is_count(team.max_jobs)),
 )

@@ -9,6 +9,8 @@ from statemachine.records import Record
 Role = Literal["viewer", "operator", "editor", "admin"]
 ROLES: tuple[Role, ...] = get_args(Role)
 """From the least to the most; each may do what those before it may."""
+ANONYMOUS = "anonymous"
+"""The caller id of requests to a cluster that requires no tokens."""
 
 
 class Token(Record, frozen=True, kw_only=True, forbid_unknown_fields=True):

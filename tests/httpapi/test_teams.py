@@ -21,7 +21,7 @@ async def test_settings_are_put_and_shown(api: TestClient) -> None:
     assert answer.status == 200, await answer.text()
     body = await answer.json()
     assert list(body) == [
-        *("team", "max_concurrent", "weight", "max_jobs", "notify", "keep_runs", "keep_days"),
+        *("team", "max_concurrent", "weight", "max_jobs", "notify", "keep_runs", "keep_days", "target_types"),
         *("version", "jobs", "claims", "updated_at"),
     ]
     assert body == {
@@ -29,6 +29,7 @@ async def test_settings_are_put_and_shown(api: TestClient) -> None:
         "max_concurrent": 10,
         "weight": 3,
         "max_jobs": 500,
+        "target_types": None,
         "notify": None,
         "keep_runs": None,
         "keep_days": None,

@@ -92,6 +92,9 @@ class TwinAccess:
         shown, more = cut([one for one in sorted(fitting) if after is None or one > after], limit)
         return AuditPage(items=[fitting[one] for one in shown], next_cursor=more, read=self._read(consistency))
 
+    async def requires_tokens(self) -> bool:
+        return False
+
     async def caller_of(self, text: str) -> Caller:
         self._check_alive()
         found = [token for token in self.tokens_by_id.values() if text == f"hor_{token.token_id}_{token.name}"]

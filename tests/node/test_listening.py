@@ -75,3 +75,8 @@ def test_jobs_call_the_nodes_own_machine_only_if_nobody_else_reaches_it() -> Non
         assert not replace(SETTINGS, **change).egress_rules().allow_loopback  # type: ignore[arg-type]
     worker = replace(SETTINGS, worker=True, node_id="w1", raft="0.0.0.0:1")
     assert worker.egress_rules().allow_loopback
+
+
+def test_a_loopback_worker_of_a_remote_cluster_does_not_let_jobs_call_its_machine() -> None:
+    worker = replace(SETTINGS, worker=True, node_id="w1", peers={"n1": "10.0.0.1:7101"})
+    assert worker.egress_rules().refusal("127.0.0.1") is not None
