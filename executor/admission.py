@@ -8,12 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from yarl import URL
-
 from executor.admission_processes import check_command, check_container
 from executor.http_call import METHODS, header_fault
 from executor.http_signature import HEADER_PREFIX, signing_key
-from executor.http_url import url_fault
+from executor.http_url import parse_url, split_credentials, url_fault
 from executor.references import has_reference, needs_filling, reference_faults, with_placeholders
 from executor.success_codes import parse_success_codes
 
@@ -90,7 +88,7 @@ def _check_url(text: Any, headers: Mapping[str, str], allow_link_local: bool) ->
     fault = url_fault(text, allow_link_local)
     if fault is not None:
         yield "target.url", fault
-    elif URL(text).raw_user is not None and any(name.lower() == "authorization" for name in headers):
+    elif split_credentials(parse_url(text))[1] and any(name.lower() == "authorization" for name in headers):
         yield "target.url", "has credentials and there is an Authorization header too; keep one of them"
 
 

@@ -24,7 +24,8 @@ CPU_S_MAX = 30 * 24 * 3600
 OPEN_FILES_MIN, OPEN_FILES_MAX = 8, 1_000_000
 
 _COMPONENT = r"[a-z0-9]+(?:(?:__|[._]|-+)[a-z0-9]+)*"
-_HOST = r"[A-Za-z0-9.-]+(?::\d{1,5})?"
+_HOST = r"[A-Za-z0-9][A-Za-z0-9.-]*(?::\d{1,5})?"
+"""Never `..`: the image becomes part of a path in the engine's API."""
 _IMAGE = re.compile(
     rf"(?:{_HOST}/)?{_COMPONENT}(?:/{_COMPONENT})*(?::\w[\w.-]{{0,127}})?(?:@sha256:[0-9a-f]{{64}})?", re.ASCII
 )

@@ -12,6 +12,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 
 from executor.interface import OutputSink
+from executor.pacing import Pacer
 
 READ_BYTES = 64 * 1024
 """As much as a pipe holds."""
@@ -95,6 +96,8 @@ class Child:
         self._process = spawned.process
         self._output_end = spawned.output
         self._output: OutputSink = output
+        self._pending = bytearray()
+        self._pacer = Pacer()
         self._tell_end = on_end
         self._rest: asyncio.TimerHandle | None = None
         self._handle = spawned.handle
@@ -141,9 +144,13 @@ class Child:
         if not data:
             self._close_output()
             return
-        self._output.write(data)
         self._loop.remove_reader(self._output_end)
-        self._rest = self._loop.call_later(READ_REST_S, self._read_on)
+        self._pending += data
+        self._write_pending()
+
+    def _write_pending(self) -> None:
+        pause_s = max(self._pacer.feed(self._pending, self._output.write), READ_REST_S)
+        self._rest = self._loop.call_later(pause_s, self._write_pending if self._pending else self._read_on)
 
     def _read_on(self) -> None:
         self._rest = None
@@ -154,6 +161,7 @@ class Child:
         if self._output_end < 0:
             return
         self._close_reader()
+        self._output.write(bytes(self._pending))
         with contextlib.suppress(BlockingIOError):
             for _ in range(LAST_READS_MAX):
                 self._output.write(os.read(self._output_end, READ_BYTES))

@@ -15,6 +15,7 @@ from typing import Any
 from executor.egress import Address, AddressRefused, embedded_addresses, refusal
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
+_LOCALHOST = {4: ipaddress.ip_address("127.0.0.1"), 6: ipaddress.ip_address("::1")}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -35,8 +36,10 @@ class EgressRules:
         plain = ipaddress.ip_address(address.partition("%")[0])
         if _is_in(_as_called(plain), self.allow):
             return None
-        candidates = (plain, *embedded_addresses(plain))
-        if not self.allow_loopback and any(one.is_loopback or one.is_unspecified for one in candidates):
+        candidates = [plain, *embedded_addresses(plain)]
+        if any(one.is_unspecified or one == _LOCALHOST[6] for one in candidates):
+            candidates += (_LOCALHOST[plain.version], _LOCALHOST[4])  # they reach the same local listeners
+        if not self.allow_loopback and any(one.is_loopback for one in candidates):
             return f"{address} is this machine; start the node with --allow-egress {_span(plain)} to let jobs call it"
         if any(_is_in(one, self.deny) for one in candidates):
             return f"{address} is among the addresses that this node does not call (--deny-egress)"

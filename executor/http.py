@@ -18,14 +18,14 @@ from executor.egress_rules import EgressRules
 from executor.http_call import HttpCall, build_call, is_accepted
 from executor.http_detail import describe_error, describe_status, retry_after_s
 from executor.http_redirect import REDIRECTS_MAX, STATUSES, RedirectRefused, redirected
+from executor.http_session import open_session
 from executor.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from executor.pacing import Pacer
 from executor.text import one_line
 
 CONNECTIONS_MAX = 512
 """Attempts on the wire at once on this node, below the usual 1,024 file descriptors. The others wait, and the
 waiting is not counted against their timeout."""
-CONNECT_TIMEOUT_S = 10.0
-"""One address of a host; an attempt's own timeout may end it earlier."""
 KEEPALIVE_S = 1.0
 """Idle connections serve a burst, then go: a server that closes an old one just as it is used would cost the run an
 attempt."""
@@ -151,19 +151,12 @@ class HttpExecutor:
 
     def _open_session(self) -> aiohttp.ClientSession:
         if self._session is None:
-            connector = aiohttp.TCPConnector(
+            self._session = open_session(
+                self._rules,
+                self._resolver,
                 limit=CONNECTIONS_MAX,
                 keepalive_timeout=KEEPALIVE_S,
                 ttl_dns_cache=RESOLVE_CACHE_S,
-                resolver=self._resolver or aiohttp.ThreadedResolver(),
-                socket_factory=self._rules.guarded_socket,
-            )
-            self._session = aiohttp.ClientSession(
-                connector=connector,
-                cookie_jar=aiohttp.DummyCookieJar(),
-                timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S),
-                trust_env=False,
-                auto_decompress=False,
             )
         return self._session
 
@@ -176,10 +169,10 @@ def _is_to_be_followed(call: HttpCall, response: aiohttp.ClientResponse) -> bool
 
 async def _hand_on(response: aiohttp.ClientResponse, output: OutputSink) -> None:
     """Read the answer to its end, or to ANSWER_BYTES_MAX."""
-    received = 0
+    received, pacer = 0, Pacer()
     async for chunk in response.content.iter_any():
         received += len(chunk)
-        output.write(chunk)
+        await pacer.feed_all(chunk, output.write)
         if received > ANSWER_BYTES_MAX:
             response.close()
             return

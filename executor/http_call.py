@@ -10,11 +10,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from aiohttp import BasicAuth
 from multidict import CIMultiDict
 from yarl import URL
 
 from executor.http_signature import signature_headers, signing_key
+from executor.http_url import parse_url, split_credentials
 from executor.interface import Assignment
 from executor.references import BODY_IS_SECRET
 from executor.success_codes import parse_success_codes
@@ -112,15 +112,12 @@ def _signing_key(secret: str) -> bytes:
 def _url(text: str, own: Mapping[str, str]) -> tuple[URL, dict[str, str]]:
     """The URL, and its user part as a header: so that it goes where the URL says, and no further."""
     try:
-        url = URL(text)
-        login = BasicAuth.from_url(url, encoding="utf-8")
+        url, authorization = split_credentials(parse_url(text))
     except (ValueError, TypeError):
         raise ValueError("its url is not one") from None
-    if login is None:
-        return url, {}
-    if any(name.lower() == "authorization" for name in own):
+    if authorization and any(name.lower() == "authorization" for name in own):
         raise ValueError("its url has credentials and there is an Authorization header too")
-    return url.with_user(None), {"Authorization": login.encode()}
+    return url, authorization
 
 
 def is_accepted(status: int, headers: Mapping[str, str]) -> bool:

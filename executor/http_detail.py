@@ -16,7 +16,8 @@ from yarl import URL
 
 from executor.egress import AddressRefused
 from executor.http_redirect import RedirectRefused
-from executor.http_url import plain_url
+from executor.http_session import HeadTooLarge
+from executor.http_url import InvalidUrl, plain_url, resolve_location
 from executor.text import one_line
 
 _RETRY_AFTER_STATUSES = frozenset({429, 503})
@@ -64,14 +65,14 @@ def _http_date(text: str) -> datetime:
 
 def _where(base: URL, location: str) -> str:
     try:
-        return plain_url(base.join(URL(location)))
+        return plain_url(resolve_location(base, location))
     except ValueError:
         return "an invalid address"
 
 
 def _describe(error: BaseException) -> str:
     match error:
-        case RedirectRefused():
+        case RedirectRefused() | HeadTooLarge():
             return str(error)
         case aiohttp.ClientConnectorDNSError():
             return f"cannot resolve {error.host}: {_os_reason(error.os_error)}"
@@ -87,7 +88,7 @@ def _describe(error: BaseException) -> str:
             return "the answer ended before it was complete"
         case aiohttp.ClientResponseError():
             return "the answer is not valid HTTP"
-        case aiohttp.InvalidURL() | aiohttp.NonHttpUrlClientError():
+        case InvalidUrl() | aiohttp.InvalidURL() | aiohttp.NonHttpUrlClientError():
             return "the target's url is not valid"
         case aiohttp.ClientError():
             return "the connection was closed without an answer"

@@ -14,7 +14,7 @@ from multidict import CIMultiDict
 from yarl import URL
 
 from executor.http_call import DEFAULT_HEADERS, HttpCall
-from executor.http_url import plain_url, url_fault
+from executor.http_url import InvalidUrl, plain_url, resolve_location, url_fault
 
 REDIRECTS_MAX = 5
 """Of one attempt; more are a loop, or a target that should be told its address."""
@@ -39,10 +39,10 @@ def redirected(call: HttpCall, status: int, headers: Mapping[str, str], *, allow
 
 def _next_url(base: URL, location: str, allow_link_local: bool) -> URL:
     try:
-        url = base.join(URL(location)).with_user(None).with_fragment(None)
+        url = resolve_location(base, location)
         fault = url_fault(str(url), allow_link_local)
-    except ValueError:
-        raise RedirectRefused("redirected to an invalid address") from None
+    except InvalidUrl as error:
+        raise RedirectRefused(f"redirected to an invalid address: it {error}") from None
     if fault is not None:
         raise RedirectRefused(f"redirected to an address that cannot be called: it {fault}")
     if base.scheme == "https" and url.scheme == "http":

@@ -19,6 +19,10 @@ NAME_CHARS_MAX = 63
 NAME_PATTERN = rf"[a-z0-9][a-z0-9._-]{{0,{NAME_CHARS_MAX - 1}}}"
 NAME_WORDS = f"1 to {NAME_CHARS_MAX} of a-z 0-9 . _ -, the first a letter or digit"
 SHOWN_CHARS_MAX = 40
+REFERENCES_MAX = 64
+"""Per target, escapes included. Bounds the work of filling a target and of masking its output."""
+EXPANSION_BYTES_MAX = 64 * 1024
+"""Secret values inserted into one target, counting every repetition."""
 _PLACE = re.compile(r"\$(?P<escape>\$)?\{(?P<inner>\{?\s*secrets?\b[^}\n]*)(?P<end>\}?)", re.IGNORECASE)
 _INNER = re.compile(rf"secret:({NAME_PATTERN})", re.ASCII)
 _NAME = re.compile(NAME_PATTERN, re.ASCII)
@@ -47,10 +51,23 @@ def is_reference(text: str) -> bool:
 def filled(target: Mapping[str, Any], value_of: ValueOf) -> dict[str, Any]:
     """The target with each reference replaced: in the url, headers, body and signing_secret of an http target, and in
     the env of containers and commands. A value keeps its characters everywhere but in a url, where it is
-    percent-encoded. Passes on what `value_of` raises; raises ValueError for a url whose host would come of a secret."""
+    percent-encoded. Passes on what `value_of` raises; raises ValueError for a url whose host would come of a secret,
+    or as soon as the values exceed EXPANSION_BYTES_MAX."""
     if _is_head_filled(target.get("url")):
         raise ValueError("the target is not valid: its url has a secret where the host stands")
-    whole = _fill(target, value_of)
+    inserted_bytes = 0
+
+    def counted(name: str) -> str:
+        nonlocal inserted_bytes
+        value = value_of(name)
+        inserted_bytes += len(value.encode())
+        if inserted_bytes > EXPANSION_BYTES_MAX:
+            raise ValueError(
+                f"the secrets of the target expand to more than {EXPANSION_BYTES_MAX // 1024} KiB; use fewer references"
+            )
+        return value
+
+    whole = _fill(target, counted)
     return whole | {BODY_IS_SECRET: True} if _is_body_secret(target) else whole
 
 
@@ -62,7 +79,12 @@ def needs_filling(target: Mapping[str, Any]) -> bool:
 def reference_faults(target: Mapping[str, Any]) -> Iterator[Fault]:
     """What is wrong with the references of a target: misspelt ones, and those in places that are not filled."""
     kind = str(target.get("type"))
+    references = 0
     for path, text in _texts(target):
+        references += len(_PLACE.findall(text))
+        if references > REFERENCES_MAX:
+            yield path, f"brings the target to more than {REFERENCES_MAX} secret references; use fewer"
+            return
         if (misspelt := _misspelt(text)) is not None:
             yield path, _misspelt_message(misspelt)
         elif path == "target.url" and _is_head_filled(text):

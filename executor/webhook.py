@@ -10,6 +10,8 @@ from aiohttp.abc import AbstractResolver
 
 from executor.egress_rules import EgressRules
 from executor.http_detail import describe_error, describe_status
+from executor.http_session import open_session
+from executor.http_url import parse_url, split_credentials
 
 TIMEOUT_S = 10.0
 """From the look-up to the head of the answer. A receiver that takes longer is asked again."""
@@ -47,23 +49,14 @@ class WebhookSender:
             await self._session.close()
 
     async def _post(self, url: str, body: bytes, headers: Mapping[str, str]) -> str | None:
+        address, authorization = split_credentials(parse_url(url))
         # The answer's body is of no use: the connection is closed with it, however long it is.
-        async with self._open_session().post(url, data=body, headers=dict(headers), allow_redirects=False) as response:
+        async with self._open_session().post(
+            address, data=body, headers={**headers, **authorization}, allow_redirects=False
+        ) as response:
             return None if 200 <= response.status < 300 else describe_status(response)
 
     def _open_session(self) -> aiohttp.ClientSession:
         if self._session is None:
-            connector = aiohttp.TCPConnector(
-                limit=CONNECTIONS_MAX,
-                force_close=True,
-                resolver=self._resolver or aiohttp.ThreadedResolver(),
-                socket_factory=self._rules.guarded_socket,
-            )
-            self._session = aiohttp.ClientSession(
-                connector=connector,
-                cookie_jar=aiohttp.DummyCookieJar(),
-                timeout=aiohttp.ClientTimeout(total=None),
-                trust_env=False,
-                auto_decompress=False,
-            )
+            self._session = open_session(self._rules, self._resolver, limit=CONNECTIONS_MAX, force_close=True)
         return self._session

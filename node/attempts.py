@@ -310,7 +310,8 @@ class Attempts:
         except (SecretMissing, ValueError) as error:
             return Outcome(kind=OutcomeKind.FAILED, detail=one_line(str(error)))
         assignment = replace(work.assignment(started_ms), target=given.target, traceparent=traceparent)
-        return given.outcome(await executor.run(assignment, output))
+        with given.masking(output) as sink:
+            return given.outcome(await executor.run(assignment, sink))
 
     def _report_starts(self) -> None:
         now_s = self._clock.monotonic()

@@ -3,7 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import closing
+from dataclasses import replace
+from io import BytesIO
 
+import msgspec
+
+from executor.masking import MaskedOutput, masked
+from executor.pacing import Pacer
 from node.afterwards import seen_afterwards
 from node.clock import Clock
 from node.completion_values import COMPLETION_TEXT_LENGTH_MAX
@@ -11,6 +18,7 @@ from node.interface import Completion, Fenced, Heartbeat, HoraeError, NotFound, 
 from node.reads import Reads
 from node.retry import retry_at_ms
 from node.runlogs import RunLogs
+from node.target_secrets import TargetSecrets
 from statemachine.commands import AnyReply, Complete, LeaseReply
 from statemachine.commands import Heartbeat as Beat
 from statemachine.limits import INT_MAX
@@ -69,6 +77,34 @@ class Completions:
         if run is None or job is None:
             return None
         return retry_at_ms(job, run.retries + 1, now_ms=now_ms, retry_after_s=None, random=self._random)
+
+
+class ReportMasking:
+    """Masks a run's secrets in what its target reports through the API, before that is replicated or stored."""
+
+    def __init__(self, reads: Reads, secrets: TargetSecrets) -> None:
+        self._reads = reads
+        self._secrets = secrets
+
+    async def text(self, run_id: str, text: str | None) -> str | None:
+        """Return a detail or progress line with the secrets masked."""
+        return text and masked(text[:COMPLETION_TEXT_LENGTH_MAX], await self._values(run_id))
+
+    async def completion(self, run_id: str, completion: Completion) -> Completion:
+        """Return the completion with the secrets masked in its detail and output."""
+        output = completion.output
+        if output and (values := await self._values(run_id)):
+            buffer = BytesIO()
+            with closing(MaskedOutput(buffer, values)) as sink:
+                await Pacer().feed_all(output, sink.write)
+            output = buffer.getvalue()
+        return replace(completion, detail=await self.text(run_id, completion.detail), output=output)
+
+    async def _values(self, run_id: str) -> tuple[str, ...]:
+        with self._reads.open_at(await self._reads.stand_at()) as (snapshot, _):
+            run = snapshot.run(run_id)
+            job = None if run is None else snapshot.job_version(run.job_id, run.job_version) or snapshot.job(run.job_id)
+        return () if job is None else self._secrets.values(job.team, msgspec.to_builtins(job.target))
 
 
 def keep_completion(logs: RunLogs, run: Run, token: int, output: bytes, node: str) -> None:

@@ -9,15 +9,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Mapping
 from typing import Protocol
-from urllib.parse import urlsplit
 
 import msgspec
 
 from node.clock import Clock
 from node.config import NodeConfig
+from node.isolation import contain
 from node.messages import body_of, headers_of, message_id
 from node.sealing import Sealer
 from node.target_secrets import SecretMissing, TargetSecrets
@@ -28,13 +28,16 @@ from statemachine.codec import encode_command
 from statemachine.history_commands import ReportNotification
 from statemachine.history_records import Notification
 from statemachine.limits import DETAIL_LENGTH_MAX
+from statemachine.targets import host_of
 
 DELIVER_EVERY_S = 0.5
 """How often the leader's node looks for notifications that are due."""
-DELIVERIES_MAX = 32
+DELIVERIES_MAX = 64
 """Messages under way at once."""
+TEAM_MAX = 16
+"""Of those, for one team: its hanging receivers must not delay other teams."""
 RECEIVER_MAX = 4
-"""Of those, to one receiver."""
+"""Of a team's, to one receiver."""
 REPORTED_MAX = 4_096
 """Places of the outbox that are known to be empty although this node's copy of the state may show them yet."""
 
@@ -62,7 +65,8 @@ class DeliveryLoop:
         self._source = source
         self._clock = clock
         self._sender = sender
-        self._under_way: dict[Place, str] = {}
+        self._under_way: dict[Place, tuple[str, str]] = {}
+        """Team and receiver of each delivery in progress."""
         self._reported: dict[Place, None] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -85,19 +89,24 @@ class DeliveryLoop:
         """Start what is due and has a place."""
         if self._log.status.role is not Role.LEADER:
             return
-        busy = Counter(self._under_way.values())
+        busy: defaultdict[str, list[str]] = defaultdict(list)
+        for team, receiver in self._under_way.values():
+            busy[team].append(receiver)
         with self._source.view() as view:
             for notification in view.notifications_until(self._clock.wall_ms()):
                 if len(self._under_way) >= DELIVERIES_MAX:
                     return
-                self._maybe_start(notification, busy)
+                self._maybe_start(notification, busy[notification.team])
 
-    def _maybe_start(self, notification: Notification, busy: Counter[str]) -> None:
-        place, receiver = (notification.next_ms, notification.number), urlsplit(notification.url).netloc
-        if place in self._under_way or place in self._reported or busy[receiver] >= RECEIVER_MAX:
+    def _maybe_start(self, notification: Notification, busy: list[str]) -> None:
+        """Start a delivery if there is room. `busy` lists the receivers of the team's deliveries in progress."""
+        place, receiver = (notification.next_ms, notification.number), host_of(notification.url)
+        if place in self._under_way or place in self._reported:
             return
-        busy[receiver] += 1
-        self._under_way[place] = receiver
+        if len(busy) >= TEAM_MAX or busy.count(receiver) >= RECEIVER_MAX:
+            return
+        busy.append(receiver)
+        self._under_way[place] = notification.team, receiver
         task = asyncio.get_running_loop().create_task(self._deliver(place, notification))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -109,6 +118,9 @@ class DeliveryLoop:
                 fields = {"run_id": notification.run_id, "job_id": notification.job_id}
                 logger.warning("notification %s was not delivered: %s", message_id(notification), error, extra=fields)
             await self._report(place, error)
+        except Exception as bug:
+            contain("notification", f"job {notification.job_id}", bug)
+            await self._report(place, "internal error; see the node's log")  # backs off, and is given up in the end
         finally:
             del self._under_way[place]
 

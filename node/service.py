@@ -13,7 +13,7 @@ from node.backfills import Backfills
 from node.backup import Backups
 from node.calendars import Calendars
 from node.clock import Clock
-from node.completions import keep_completion
+from node.completions import ReportMasking, keep_completion
 from node.cursors import decode_cursor, encode_cursor
 from node.draining import Draining
 from node.freshness import QuorumProbe
@@ -62,6 +62,8 @@ from node.schedule import ScheduleSpec
 from node.sealing import Sealer
 from node.service_parts import ServiceParts
 from node.skew import ClockSkews
+from node.state_view import ReaderSource
+from node.target_secrets import TargetSecrets
 from node.team_secrets import TeamSecrets
 from node.teams import Teams
 from node.tokens import Tokens
@@ -125,6 +127,7 @@ class Service(Reads, ServiceParts):
             random_bytes=random_bytes,
             sealer=Sealer(identity.cluster_secret),
         )
+        self._masking = ReportMasking(self, TargetSecrets(ReaderSource(reader), Sealer(identity.cluster_secret)))
         self._log = log
         self._logs = logs
         self._run_events = RunEvents(log)
@@ -188,13 +191,14 @@ class Service(Reads, ServiceParts):
         return await self._writes.cancel_run(run_id, reason=reason)
 
     async def complete_run(self, run_id: str, *, token: int, completion: Completion) -> Run:
+        completion = await self._masking.completion(run_id, completion)
         run = await self._writes.completions.complete(run_id, token, completion, log_node=self._identity.node)
         if completion.output is not None:
             keep_completion(self._logs, run, token, completion.output, self._identity.node)
         return run
 
     async def heartbeat_run(self, run_id: str, *, token: int, progress: str | None = None) -> Heartbeat:
-        return await self._writes.completions.heartbeat(run_id, token, progress)
+        return await self._writes.completions.heartbeat(run_id, token, await self._masking.text(run_id, progress))
 
     async def redrive_run(self, run_id: str) -> Run:
         return await self._writes.redriving.one(run_id)

@@ -5,13 +5,13 @@ What this node has applied is enough: a claim comes after all that was acknowled
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from contextlib import AbstractContextManager
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Protocol
 
-from executor.interface import Outcome
-from executor.masking import masked
+from executor.interface import Outcome, OutputSink
+from executor.masking import MaskedOutput, masked
 from executor.references import filled, needs_filling
 from node.sealing import CannotOpen, NoClusterSecret, Sealer
 from statemachine.secret_records import Secret
@@ -48,6 +48,15 @@ class Given:
             return outcome
         return replace(outcome, detail=masked(outcome.detail, self.values))
 
+    @contextmanager
+    def masking(self, output: OutputSink) -> Iterator[OutputSink]:
+        """Yield a sink that masks the values before they reach `output`."""
+        if not self.values:
+            yield output
+            return
+        with closing(MaskedOutput(output, self.values)) as sink:
+            yield sink
+
     def told(self, text: str) -> str:
         """`text` without the values."""
         return masked(text, self.values)
@@ -74,6 +83,19 @@ class TargetSecrets:
 
             whole = filled(target, value_of)
         return Given(target=whole, values=tuple(values.values()))
+
+    def values(self, team: str, target: Mapping[str, Any]) -> tuple[str, ...]:
+        """Return the current values of the secrets that the target refers to, without those that are missing."""
+        values: dict[str, str] = {}
+        with self._source.view() as view, suppress(ValueError):  # too large to fill, so it was never sent
+
+            def value_of(name: str) -> str:
+                with suppress(SecretMissing):
+                    values[name] = self._opened(view.secret(team, name), team, name)
+                return values.get(name, "")
+
+            filled(target, value_of)
+        return tuple(values.values())
 
     def _opened(self, secret: Secret | None, team: str, name: str) -> str:
         if secret is None:

@@ -7,8 +7,8 @@ limited share of the slots. Scores are kept per team: a team can make any target
 
 from __future__ import annotations
 
+import re
 from typing import Any
-from urllib.parse import urlsplit
 
 import msgspec
 
@@ -22,7 +22,7 @@ from statemachine.tables import Tables
 def target_name(target: Target) -> str | None:
     """What a target's runs have in common that may be slow; None: they run in no time."""
     if isinstance(target, HttpTarget):
-        return f"host {_host_of(target.url)}"
+        return f"host {host_of(target.url)}"
     if isinstance(target, ContainerTarget):
         return f"image {target.image}"
     if isinstance(target, CommandTarget):
@@ -30,11 +30,10 @@ def target_name(target: Target) -> str | None:
     return None
 
 
-def _host_of(url: str) -> str:
-    try:
-        return urlsplit(url).netloc.rpartition("@")[2].lower()
-    except ValueError:
-        return url
+def host_of(url: str) -> str:
+    """Slice `host:port` out of an admitted URL. Never raises, and uses no library: replicas must agree on it."""
+    authority = re.split("[/?#]", url.partition("://")[2], maxsplit=1)[0]
+    return authority.rpartition("@")[2].lower()
 
 
 class Targets:

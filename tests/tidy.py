@@ -42,7 +42,10 @@ ONLY_IN: dict[str, tuple[str, str]] = {
         "the state's storage is statemachine's, the log's is raftlog's: use their readers",
     ),
     "pysyncobj": (r"raftlog/.*", "use raftlog.interface"),
-    "time": (r"node/clock\.py", "take a node.clock.Clock, a callable, or the time itself as an argument"),
+    "time": (
+        r"node/clock\.py|executor/pacing\.py",
+        "take a node.clock.Clock, a callable, or the time itself as an argument",
+    ),
     "pickle": (r"(?!)", "use msgspec or msgpack: a pickle runs code"),
     "shelve": (r"(?!)", "use msgspec or msgpack: a shelf is a pickle"),
     "marshal": (r"(?!)", "use msgspec or msgpack"),

@@ -17,6 +17,8 @@ import pytest
 from bench.api import Api, spread
 from bench.local_cluster import LocalCluster
 from tests.cluster.conditions import api_time, create, final_runs_of, http_target
+from tests.executor import floods
+from tests.executor.servers import serving_raw
 
 Talk = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 FLOOD_PARTS = 2_000
@@ -127,3 +129,28 @@ async def test_a_node_outlives_its_targets(cluster: LocalCluster, api: Api) -> N
     assert all(detail and "\n" not in detail and "Error" not in detail for detail in details.values()), details
     assert len(set(details.values())) > 4, details
     assert "unhandled" not in cluster.log_tail("n1", lines=10_000)
+
+
+def peak_memory_mib(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) // 1024
+
+
+async def test_floods_and_secret_expansion_cost_only_their_own_runs(cluster: LocalCluster, api: Api) -> None:
+    before_mib = peak_memory_mib(cluster.pid("n1"))
+    await api.call("PUT", "/v1/secrets/big", json={"value": "x" * 16384})
+    job = {"name": "rejected", "schedule": "@every 1s", "target": {"type": "noop"}}
+    for path, fields in {
+        "notify.url": {"notify": {"url": "http://u:p[@[::1]:9/", "on": ["late"], "late_s": 0}},
+        "target.body": {"target": http_target("http://127.0.0.1:9/", body="${secret:big}" * 5000)},
+    }.items():
+        status, problem = await api.once("POST", "/v1/jobs", json=job | fields)
+        assert (status, [error["path"] for error in problem["errors"]]) == (422, [path])
+    async with serving_raw(floods.flood("102")) as interim, serving_raw(floods.flood("tiny chunks")) as chunks:
+        targets = [http_target(interim), http_target(chunks), http_target(chunks, body="${secret:big}" * 64)] * 16
+        once = {"run_at": api_time(time.time() + 1), "timeout_s": 2, "max_retries": 0}
+        jobs = await asyncio.gather(
+            *(create(api, f"j{number}", target=target, **once) for number, target in enumerate(targets))
+        )
+        runs = [(await final_runs_of(api, job["job_id"]))[0] for job in jobs]
+    assert {attempt["outcome"] for run in runs for attempt in run["attempts"]} == {"failed", "timed_out"}
+    assert peak_memory_mib(cluster.pid("n1")) - before_mib < 64

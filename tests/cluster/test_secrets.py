@@ -37,7 +37,7 @@ class Target:
         self.seen.append((request.path, request.query.get("k"), dict(request.headers), await request.text()))
         if request.path.startswith("/bad/"):
             return web.Response(status=302, headers={"Location": "elsewhere"})
-        return web.Response(status=200, text="thanks")
+        return web.Response(status=200, text=f"echo {request.raw_path} {json.dumps(self.seen[-1])}")
 
 
 @pytest.fixture
@@ -58,7 +58,14 @@ def drafts(url: str) -> Iterator[tuple[str, dict[str, Any]]]:
     yield "refused", http_target(f"http://127.0.0.1:1/{reference}?k={reference}", **full)
     yield "missing", http_target(url, headers={"X-Key": "${secret:other}"})
     said = {"env": {"KEY": reference}}
-    yield "command", {"type": "command", "argv": ["/bin/sh", "-c", 'test "${#KEY}" -gt 30 && exit 7'], **said}
+    yield (
+        "command",
+        {
+            "type": "command",
+            "argv": ["/bin/sh", "-c", 'env; printf %s "$KEY" | base64; test "${#KEY}" -gt 30 && exit 7'],
+            **said,
+        },
+    )
     yield "no command", {"type": "command", "argv": ["/nowhere/program"], **said}
 
 
@@ -96,6 +103,7 @@ async def test_its_value_reaches_its_targets_and_is_nowhere_else(tmp_path: Path,
     assert f"/bad/{VALUE}/n" in [path for path, *_ in target.seen], "a notification"
     where = [place for place, data in everything(root, texts) if holds(data)]
     assert where == []
+    assert all(any(echo in text for text in texts) for echo in ("echo /good/***?k=***", "KEY=***\n"))
     assert any(b"Bearer ${secret:key}" in data for _, data in everything(root, texts)), "the search finds what is there"
 
 

@@ -70,7 +70,7 @@ def test_a_valid_target_has_no_faults(target: dict[str, Any]) -> None:
         (http(url="http:///path"), "target.url", "host"),
         (http(url="http://example.com:99999/"), "target.url", "not a valid URL"),
         (http(url="http://[::1/"), "target.url", "not a valid URL"),
-        (http(url="http://[v1.fe80::a]/"), "target.url", "cannot exist"),
+        (http(url="http://[v1.fe80::a]/"), "target.url", "not a valid URL"),
         (http(url="http://.example.com/"), "target.url", "cannot exist"),
         (http(url="http://example..com/"), "target.url", "cannot exist"),
         (http(url=f"http://{'a' * 64}.example.com/"), "target.url", "cannot exist"),

@@ -78,3 +78,24 @@ async def test_a_name_and_a_redirect_that_lead_to_the_own_machine_lead_nowhere()
     assert all("is this machine" in (outcome.detail or "") for outcome in outcomes)
     assert "is this machine" in (told or "")
     assert recorder.requests == []
+
+
+@pytest.mark.parametrize(
+    "address",
+    ["0.0.0.0", "::", "::1", "::ffff:0.0.0.0", "::ffff:127.0.0.1", "64:ff9b::", "64:ff9b::7f00:1", "2002:7f00:1::"],
+)
+def test_denying_loopback_denies_its_aliases(address: str) -> None:
+    assert EgressRules().refusal(address) is None
+    assert EgressRules(deny=parse_networks("127.0.0.0/8")).refusal(address) is not None
+
+
+@pytest.mark.parametrize("host", ["0.0.0.0", "0", "0x0", "2130706433", "127.1", "[::ffff:0:0]", "localhost"])
+async def test_neither_targets_nor_webhooks_reach_denied_loopback(host: str) -> None:
+    rules, recorder = EgressRules(deny=parse_networks("127.0.0.0/8")), Recorder()
+    http, sender = HttpExecutor(rules=rules), WebhookSender(rules=rules)
+    async with serving(recorder.record) as url:
+        await run(http, assignment(url.replace("127.0.0.1", host)))
+        await sender.send(url.replace("127.0.0.1", host), b"{}", {})
+    await http.close()
+    await sender.close()
+    assert recorder.requests == []

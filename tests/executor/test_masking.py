@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
-from urllib.parse import quote
+import html
+import json
+from base64 import b64encode
+from contextlib import closing
+from io import BytesIO
+from urllib.parse import quote, quote_plus
 
 import pytest
 from hypothesis import given
@@ -10,7 +15,7 @@ from hypothesis import strategies as st
 from yarl import URL
 
 from executor.http_url import plain_url
-from executor.masking import masked
+from executor.masking import MaskedOutput, masked
 from executor.text import one_line
 
 
@@ -57,3 +62,46 @@ def test_nothing_longer_than_chance_is_left_of_a_value_in_a_line(value: str, bef
     told = masked(one_line(f"{before} {value} after"), [value])
     shown = one_line(value)
     assert not any(shown[:length] in told for length in range(5, len(shown) + 1) if "*" not in shown[:length])
+
+
+def streamed(text: str, values: list[str], size: int) -> str:
+    output, data = BytesIO(), text.encode()
+    with closing(MaskedOutput(output, values)) as sink:
+        for start in range(0, len(data), size):
+            sink.write(data[start : start + size])
+    return output.getvalue().decode()
+
+
+@given(values=st.lists(st.text("abcü\n", min_size=4, max_size=200), min_size=1, max_size=3), size=st.integers(1, 300))
+def test_a_stream_is_masked_wherever_it_is_split(values: list[str], size: int) -> None:
+    assert streamed("".join(f"<{value}>" for value in values), values, size) == "<***>" * len(values)
+
+
+@pytest.mark.parametrize("size", [1, 7, 4096])
+@pytest.mark.parametrize("value", ['p@ss "wörd"/&?>>', "".join(map(str, range(200)))], ids=["short", "long"])
+def test_common_encodings_are_masked_in_a_stream(value: str, size: int) -> None:
+    data = value.encode()
+    for form in (
+        value * 2,
+        quote(value),
+        quote_plus(value),
+        json.dumps(value)[1:-1],
+        html.escape(value),
+        data.hex(),
+        b64encode(data).decode(),
+    ):
+        assert streamed(f"<{form}>", [value], size) == "<***>"
+    for user in (b"a:", b"ab:", b"abc:"):
+        assert len(streamed(b64encode(user + data).decode(), [value], size)) <= len("YWJjOn***A==")
+
+
+def test_prefixed_lines_and_truncated_values_are_masked() -> None:
+    assert streamed("> first-line\r\n> second-line\r\n", ["first-line\nsecond-line"], 3) == "> ***\r\n> ***\r\n"
+    assert streamed("key=hunter2-an", ["hunter2-and-more"], 3) == "key=***"
+    assert streamed("the hunt", ["hunter2-and-more"], 3) == "the hunt"
+
+
+def test_live_output_is_held_back_only_while_it_may_be_a_secret() -> None:
+    output = BytesIO()
+    MaskedOutput(output, ["hunter2"]).write(b"line\nhunt")
+    assert output.getvalue() == b"line\n"

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from yarl import URL
 
 from executor import check_target
-from executor.references import filled, is_reference, is_secret_name, needs_filling
+from executor.references import filled, is_reference, is_secret_name, needs_filling, reference_faults
 
 VALUES = {"key": "s3cret", "a.b-c_9": 'q"\n& ä/%', "x": "xyz"}
 URL_TARGET = {"type": "http", "url": "https://a.example/hook"}
@@ -204,3 +204,15 @@ def test_what_is_one_reference_and_nothing_else_is_known() -> None:
 )
 def test_names(name: str, fits: bool) -> None:
     assert is_secret_name(name) is fits
+
+
+@pytest.mark.parametrize("path", ["url", "body", "headers.A", "env.A"])
+def test_expansion_is_bounded(path: str) -> None:
+    field, _, key = path.partition(".")
+    text = "http://a.example/" + "${secret:a}" * 5000
+    target = {"type": "http", field: {key: text} if key else text}
+    assert [found for found, _ in reference_faults(target)] == [f"target.{path}"]
+    opened = []
+    with pytest.raises(ValueError, match="64 KiB"):
+        filled(target, lambda name: opened.append(name) or "x" * 16384)
+    assert len(opened) == 5

@@ -12,7 +12,8 @@ import msgspec
 import pytest
 
 from node.config import NodeConfig
-from node.delivery import DELIVERIES_MAX, RECEIVER_MAX, DeliveryLoop
+from node.delivery import DELIVERIES_MAX, RECEIVER_MAX, TEAM_MAX, DeliveryLoop
+from node.isolation import error_counts
 from node.state_view import ReaderSource
 from raftlog.errors import NoQuorum, OutcomeUnknown
 from raftlog.interface import Role
@@ -59,7 +60,7 @@ async def turn(loop: DeliveryLoop) -> None:
     await loop.wait_idle()
 
 
-def die(idle: LiveNode, *job_ids: str, url: str = URL, secret: str | None = None) -> None:
+def die(idle: LiveNode, *job_ids: str, url: str = URL, secret: str | None = None, team: str = "t") -> None:
     """Jobs whose one run dies, and a renewal that settles it."""
     with idle.snapshot() as snapshot:
         session = snapshot.session("n1")
@@ -74,7 +75,7 @@ def die(idle: LiveNode, *job_ids: str, url: str = URL, secret: str | None = None
         job = Job(
             job_id=job_id,
             name=f"job {job_id}",
-            team="t",
+            team=team,
             target=NoopTarget(),
             max_retries=0,
             notify=notify,
@@ -203,7 +204,7 @@ async def test_the_places_are_bounded(idle: LiveNode) -> None:
     receiver.open.clear()
     loop = loop_of(idle, receiver)
     for number in range(DELIVERIES_MAX + 2):
-        die(idle, f"J{number}", url=f"http://{number}.example/")
+        die(idle, f"J{number}", url=f"http://{number}.example/", team=f"t{number}")
     loop.turn()
     await asyncio.sleep(0)
     assert len(receiver.messages) == DELIVERIES_MAX
@@ -253,3 +254,28 @@ async def test_nothing_that_is_owed_is_lost_over_crashes_and_lost_answers(idle: 
         taken.update(receiver.ids()[seen:])
     assert {message_id.split("-")[1].split(".")[0] for message_id in taken} == set(names)
     assert len(taken) == len(names)
+
+
+async def test_one_teams_hanging_receivers_leave_room_for_others(idle: LiveNode) -> None:
+    receiver = Receiver()
+    for number in range(DELIVERIES_MAX):
+        die(idle, f"A{number}", url=f"http://hang{number}.example/")
+    die(idle, "B", team="other")
+    await turn(loop_of(idle, receiver))
+    assert (len(receiver.messages), receiver.messages[-1][0]) == (TEAM_MAX + 1, URL)
+
+
+async def test_an_error_in_one_notification_costs_only_that_one(
+    idle: LiveNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Buggy(Receiver):
+        async def send(self, url: str, body: bytes, headers: Mapping[str, str]) -> str | None:
+            assert url == URL
+            return None
+
+    monkeypatch.setitem(error_counts, "notification", 0)
+    die(idle, "A", url="http://u:p[@[::1]:9/")
+    die(idle, "B")
+    await turn(loop_of(idle, Buggy()))
+    assert [(one.job_id, one.tries) for one in owed(idle)] == [("A", 1)]
+    assert error_counts["notification"] == 1

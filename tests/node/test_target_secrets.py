@@ -17,7 +17,17 @@ from aiohttp.test_utils import TestServer
 
 from executor import build_executors
 from executor.interface import Assignment, Outcome, OutcomeKind, OutputSink
-from node.interface import CommandTarget, ContainerTarget, HttpTarget, JobDraft, Run, RunState, SecretDraft, Target
+from node.interface import (
+    CommandTarget,
+    Completion,
+    ContainerTarget,
+    HttpTarget,
+    JobDraft,
+    Run,
+    RunState,
+    SecretDraft,
+    Target,
+)
 from node.sealing import Sealer
 from node.target_secrets import SecretMissing, TargetSecrets
 from statemachine.secret_records import Secret
@@ -268,3 +278,14 @@ async def test_what_breaks_inside_is_logged_without_a_value(node: LiveNode, capl
     assert "internal error" in (run.attempts[0].detail or "")
     assert "RuntimeError" in caplog.text
     assert "hunter2" not in caplog.text
+
+
+async def test_reports_of_an_async_target_are_masked(node: LiveNode, sink: Sink) -> None:
+    await node.service.put_secret("key", SecretDraft(value=VALUE))
+    sink.answer = {"status": 202, "headers": {"Horae-Completion": "async"}}
+    run = await node.wait_for_run(await begun(node, HttpTarget(url=sink.url, body="${secret:key}")), RunState.RUNNING)
+    await node.service.heartbeat_run(run.run_id, token=run.token, progress=VALUE)
+    completion = Completion(outcome="failed", detail=VALUE, output=f"<{VALUE}>".encode())
+    await node.service.complete_run(run.run_id, token=run.token, completion=completion)
+    assert (await node.service.run_log(run.run_id)).output == b"<***>"
+    assert b"hunter2" not in b"".join(node.log.commands)

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
 from node import tokens
 from node.access_keys import digest_of_token
-from node.interface import Conflict, Invalid, NotFound, TokenDraft, Unauthorized
+from node.interface import ANONYMOUS, CALLER, Caller, Conflict, Invalid, NotFound, TokenDraft, Unauthorized
+from statemachine.codec import encode_command
 from tests.node.conftest import LiveNode
+from tests.statemachine.driver import open_session
 
 
 async def test_a_token_lets_its_holder_in_as_it_says(idle: LiveNode) -> None:
@@ -67,3 +70,15 @@ async def test_limits_are_named(idle: LiveNode, monkeypatch: pytest.MonkeyPatch)
         await idle.service.create_token(TokenDraft(name="b", role="viewer"))
     with pytest.raises(Conflict, match="name"):
         await idle.service.create_token(TokenDraft(name="a", role="viewer"))
+
+
+async def test_an_anonymous_request_is_rejected_once_its_node_catches_up(idle: LiveNode) -> None:
+    assert not await idle.service.requires_tokens()
+    admitted = CALLER.set(Caller(caller_id=ANONYMOUS, name=ANONYMOUS, role="admin"))
+    session = open_session("n2", 1, now_ms=idle.clock.wall_ms(), slots=0, ahead=0)
+    idle.log.apply([encode_command(msgspec.structs.replace(session, requires_tokens=True))])
+    with pytest.raises(Unauthorized):
+        await idle.service.jobs()
+    with pytest.raises(Unauthorized):
+        await idle.service.create_token(TokenDraft(name="late", role="admin"))
+    CALLER.reset(admitted)

@@ -21,7 +21,7 @@ SLOW_URL = "http://slow.example/hook"
     ("target", "name"),
     [
         (HttpTarget(url="https://user:secret@A.example:8443/x?y"), "host a.example:8443"),
-        (HttpTarget(url="http://[bad/"), "host http://[bad/"),
+        (HttpTarget(url="http://[bad/"), "host [bad"),
         (ContainerTarget(image="busybox:1"), "image busybox:1"),
         (CommandTarget(argv=("/bin/report", "-v")), "program /bin/report"),
         (NoopTarget(), None),

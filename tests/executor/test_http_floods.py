@@ -1,0 +1,106 @@
+"""Hostile responses cost bounded work, and throttling loses no data."""
+
+import asyncio
+import gzip
+import socket
+
+import pytest
+from aiohttp import web
+from aiohttp.client_proto import ResponseHandler
+
+from executor import WebhookSender, pacing
+from executor.http import HttpExecutor
+from executor.http_session import HEAD_BYTES_MAX
+from executor.interface import OutcomeKind
+from tests.executor.floods import FLOODS, flood
+from tests.executor.outputs import KeptOutput
+from tests.executor.servers import assignment, outcome_of, run, serving_raw
+from tests.executor.test_http_limits import self_signed
+
+
+@pytest.fixture
+def parsed(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The size of each piece that reaches aiohttp's parser."""
+    sizes: list[int] = []
+    parse = ResponseHandler.data_received
+
+    def counting(protocol: ResponseHandler, data: bytes) -> None:
+        sizes.append(len(data))
+        parse(protocol, data)
+
+    monkeypatch.setattr(ResponseHandler, "data_received", counting)
+    return sizes
+
+
+@pytest.mark.parametrize("name", sorted(FLOODS.keys() - {"tiny chunks", "chunk extension"}))
+async def test_a_flooding_target_is_disconnected(http: HttpExecutor, parsed: list[int], name: str) -> None:
+    async with serving_raw(flood(name)) as url:
+        outcome = await run(http, assignment(url))
+    assert outcome.kind == (OutcomeKind.SUCCEEDED if name == "responses" else OutcomeKind.FAILED)
+    assert sum(parsed) <= 2 * HEAD_BYTES_MAX
+
+
+async def test_a_flooding_webhook_receiver_is_disconnected(parsed: list[int]) -> None:
+    sender = WebhookSender()
+    async with serving_raw(flood("102")) as url:
+        assert await sender.send(url, b"{}", {}) is not None
+    await sender.close()
+    assert sum(parsed) <= 2 * HEAD_BYTES_MAX
+
+
+@pytest.mark.parametrize("name", ["tiny chunks", "chunk extension"])
+async def test_an_expensive_body_yields_to_the_event_loop(
+    http: HttpExecutor, parsed: list[int], monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    monkeypatch.setattr(pacing, "QUANTUM_S", 1e-9)  # one slice per turn on any machine
+    per_turn = []
+    async with serving_raw(flood(name)) as url:
+        attempt = asyncio.create_task(run(http, assignment(url)))
+        while sum(per_turn) < 20 * pacing.SLICE_BYTES and not attempt.done():
+            parsed.clear()
+            await asyncio.sleep(0)
+            per_turn.append(sum(parsed))
+        attempt.cancel()
+        await asyncio.wait([attempt])
+    assert 0 < max(per_turn) <= 2 * pacing.SLICE_BYTES
+
+
+def test_busy_streams_share_one_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pacing, "_paused_until", [])
+    monkeypatch.setattr(pacing, "WAKEUP_S", 1000)
+    monkeypatch.setattr(pacing, "CHARGE_MAX_S", 100)
+    assert [pacing.Pacer().feed(bytearray(1), lambda data: None) for _ in range(3)] == [300, 700, 1100]
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+@pytest.mark.parametrize("framing", ["length", "chunked", "close"])
+async def test_a_throttled_response_is_complete_although_the_server_has_closed(
+    http: HttpExecutor, output: KeptOutput, monkeypatch: pytest.MonkeyPatch, scheme: str, framing: str
+) -> None:
+    monkeypatch.setattr(pacing, "QUANTUM_S", 0.0002)
+    parts = [b"%0100d" % number for number in range(6000)]
+    body = b"".join(parts)
+    rest = {
+        "length": b"Content-Length: %d\r\n\r\n%s" % (len(body), body),
+        "chunked": b"Transfer-Encoding: chunked\r\n\r\n%s0\r\n\r\n"
+        % b"".join(b"64\r\n%s\r\n" % part for part in parts),
+        "close": b"\r\n" + body,
+    }[framing]
+
+    def serve(listener: socket.socket) -> None:
+        connection = listener.accept()[0]
+        with self_signed().wrap_socket(connection, server_side=True) if scheme == "https" else connection as peer:
+            peer.recv(65536)
+            peer.sendall(FLOODS["102"][1] * 100 + b"HTTP/1.1 200 OK\r\n" + rest)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        call = assignment(f"{scheme}://127.0.0.1:{listener.getsockname()[1]}", method="GET", verify_tls=False)
+        outcome, _ = await asyncio.gather(run(http, call, output), asyncio.to_thread(serve, listener))
+    assert (outcome.kind, len(output.data)) == (OutcomeKind.SUCCEEDED, len(body))
+    assert output.data == body
+
+
+async def test_a_compression_bomb_is_not_decompressed(http: HttpExecutor, output: KeptOutput) -> None:
+    bomb = gzip.compress(bytes(1 << 20))
+    await outcome_of(http, web.Response(body=bomb, headers={"Content-Encoding": "gzip"}), output)
+    assert output.data == bomb
