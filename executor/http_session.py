@@ -38,7 +38,7 @@ def open_session(
     connector = aiohttp.TCPConnector(
         resolver=resolver or aiohttp.ThreadedResolver(), socket_factory=rules.guarded_socket, **connector_options
     )
-    connector._factory = partial(_BoundedProtocol, loop=asyncio.get_running_loop())
+    connector._factory = partial[ResponseHandler](_BoundedProtocol, loop=asyncio.get_running_loop())
     return aiohttp.ClientSession(
         connector=connector,
         cookie_jar=aiohttp.DummyCookieJar(),

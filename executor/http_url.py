@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from urllib.parse import urljoin
 
 from aiohttp import BasicAuth
 from yarl import URL
@@ -45,7 +46,7 @@ def parse_url(text: str) -> URL:
 def resolve_location(base: URL, location: str) -> URL:
     """Resolve a Location header, without its credentials and fragment. Raises InvalidUrl."""
     try:
-        text = str(base.join(URL(location)))
+        text = urljoin(str(base), str(URL(location)))  # URL.join would unescape the path of `base`
     except (ValueError, IndexError):
         raise InvalidUrl("is not a valid URL") from None
     return parse_url(text).with_user(None).with_fragment(None)
