@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 
 from executor.interface import OutputSink
-from executor.pacing import Pacer
+from executor.pacing import PacedStream
 
 READ_BYTES = 64 * 1024
 """As much as a pipe holds."""
@@ -95,9 +95,7 @@ class Child:
         self._loop = asyncio.get_running_loop()
         self._process = spawned.process
         self._output_end = spawned.output
-        self._output: OutputSink = output
-        self._pending = bytearray()
-        self._pacer = Pacer()
+        self._stream = PacedStream(output.write, self._on_written)
         self._tell_end = on_end
         self._rest: asyncio.TimerHandle | None = None
         self._handle = spawned.handle
@@ -121,7 +119,7 @@ class Child:
 
     def mute(self) -> None:
         """Drop what it still puts out: nobody waits for it any more."""
-        self._output = NO_OUTPUT
+        self._stream.consume = NO_OUTPUT.write
 
     def signal_group(self, number: signal.Signals) -> None:
         """To all of its group. The number of the group cannot be another's: its leader is not waited for before."""
@@ -145,12 +143,11 @@ class Child:
             self._close_output()
             return
         self._loop.remove_reader(self._output_end)
-        self._pending += data
-        self._write_pending()
+        self._stream.write(data)
 
-    def _write_pending(self) -> None:
-        pause_s = max(self._pacer.feed(self._pending, self._output.write), READ_REST_S)
-        self._rest = self._loop.call_later(pause_s, self._write_pending if self._pending else self._read_on)
+    def _on_written(self) -> None:
+        if self._output_end >= 0:
+            self._rest = self._loop.call_later(READ_REST_S, self._read_on)
 
     def _read_on(self) -> None:
         self._rest = None
@@ -161,10 +158,11 @@ class Child:
         if self._output_end < 0:
             return
         self._close_reader()
-        self._output.write(bytes(self._pending))
+        self._stream.consume(bytes(self._stream.pending))
+        self._stream.pending.clear()
         with contextlib.suppress(BlockingIOError):
             for _ in range(LAST_READS_MAX):
-                self._output.write(os.read(self._output_end, READ_BYTES))
+                self._stream.consume(os.read(self._output_end, READ_BYTES))
         self._close_output()
 
     def _close_reader(self) -> None:

@@ -18,7 +18,7 @@ from executor.engine import Engine, EngineAway, EngineError
 from executor.engine_frames import Frames, NotFrames
 from executor.interface import Assignment, Outcome, OutcomeKind, OutputSink, Unavailable
 from executor.owner import Owner
-from executor.pacing import Pacer
+from executor.pacing import write_paced
 from executor.text import one_line
 
 CONTAINERS_MAX = 128
@@ -143,7 +143,7 @@ class ContainerExecutor:
 
 async def _copy(stream: aiohttp.StreamReader, output: OutputSink) -> None:
     """The container's output to the sink, until it ends or the engine breaks off; neither decides how the run ends."""
-    frames, pacer = Frames(), Pacer()
+    frames = Frames()
 
     def write(data: bytes) -> None:
         for piece in frames.feed(data):
@@ -151,7 +151,7 @@ async def _copy(stream: aiohttp.StreamReader, output: OutputSink) -> None:
 
     try:
         async for data in stream.iter_any():
-            await pacer.feed_all(data, write)
+            await write_paced(data, write)
     except NotFrames as error:
         output.write(f"[{error}: the rest is missing]\n".encode())
     except (aiohttp.ClientError, OSError):

@@ -20,7 +20,7 @@ from executor.http_detail import describe_error, describe_status, retry_after_s
 from executor.http_redirect import REDIRECTS_MAX, STATUSES, RedirectRefused, redirected
 from executor.http_session import open_session
 from executor.interface import Assignment, Outcome, OutcomeKind, OutputSink
-from executor.pacing import Pacer
+from executor.pacing import write_paced
 from executor.text import one_line
 
 CONNECTIONS_MAX = 512
@@ -169,10 +169,10 @@ def _is_to_be_followed(call: HttpCall, response: aiohttp.ClientResponse) -> bool
 
 async def _hand_on(response: aiohttp.ClientResponse, output: OutputSink) -> None:
     """Read the answer to its end, or to ANSWER_BYTES_MAX."""
-    received, pacer = 0, Pacer()
+    received = 0
     async for chunk in response.content.iter_any():
         received += len(chunk)
-        await pacer.feed_all(chunk, output.write)
+        await write_paced(chunk, output.write)
         if received > ANSWER_BYTES_MAX:
             response.close()
             return

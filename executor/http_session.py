@@ -17,7 +17,7 @@ from aiohttp.client_proto import ResponseHandler
 from aiohttp.http import RawResponseMessage
 
 from executor.egress_rules import EgressRules
-from executor.pacing import Pacer
+from executor.pacing import CURRENT_TEAM, PacedStream
 
 HEAD_BYTES_MAX = 128 * 1024
 """Interim (1xx) responses and the final headers together. A 102 every 20 s fits for a day."""
@@ -38,7 +38,7 @@ def open_session(
     connector = aiohttp.TCPConnector(
         resolver=resolver or aiohttp.ThreadedResolver(), socket_factory=rules.guarded_socket, **connector_options
     )
-    connector._factory = partial[ResponseHandler](_BoundedProtocol, loop=asyncio.get_running_loop())
+    connector._factory = partial(_BoundedProtocol, loop=asyncio.get_running_loop())  # type: ignore[assignment]
     return aiohttp.ClientSession(
         connector=connector,
         cookie_jar=aiohttp.DummyCookieJar(),
@@ -54,8 +54,7 @@ class _BoundedProtocol(ResponseHandler):
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(loop)
-        self._pacer = Pacer()
-        self._unparsed = bytearray()
+        self._stream = PacedStream(self._parse, self._on_drained)
         self._is_throttled = False
         self._head_bytes = 0
         self._has_response = False
@@ -63,7 +62,7 @@ class _BoundedProtocol(ResponseHandler):
 
     @property
     def should_close(self) -> bool:
-        return bool(self._unparsed) or super().should_close
+        return bool(self._stream.pending) or super().should_close
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -73,16 +72,17 @@ class _BoundedProtocol(ResponseHandler):
 
     def set_response_params(self, **params: Any) -> None:
         """Called before each request on this connection."""
-        self._pacer, self._head_bytes, self._has_response = Pacer(), 0, False
+        self._stream.team, self._head_bytes, self._has_response = CURRENT_TEAM.get(), 0, False
         super().set_response_params(**params)
 
     def data_received(self, data: bytes) -> None:
         if not data:  # aiohttp resumes its own parser this way
             super().data_received(data)
             return
-        self._unparsed += data
-        if not self._is_throttled:
-            self._parse_pending()
+        self._stream.write(data)
+        if self._stream.pending:
+            self._is_throttled = True
+            self._pause_transport_reading()
 
     def feed_data(self, data: tuple[RawResponseMessage, aiohttp.StreamReader], size: int = 0) -> None:
         status = data[0].code
@@ -98,25 +98,25 @@ class _BoundedProtocol(ResponseHandler):
             self._pause_transport_reading()
 
     def connection_lost(self, exc: BaseException | None) -> None:
-        if self._unparsed and self.transport is not None:
-            self._deferred_loss = partial(super().connection_lost, exc)  # the response may be complete in _unparsed
+        if self._stream.pending and self.transport is not None:
+            self._deferred_loss = partial(super().connection_lost, exc)  # the response may already be complete
         else:
             super().connection_lost(exc)
 
-    def _parse_pending(self) -> None:
-        was_throttled, pause_s = self._is_throttled, self._pacer.feed(self._unparsed, self._parse)
-        self._is_throttled = pause_s > 0
-        if self._is_throttled:
-            self._pause_transport_reading()
-            self._loop.call_later(pause_s, self._parse_pending)
-        elif self._deferred_loss is not None:
+    def close(self) -> None:
+        self._stream.pending.clear()
+        super().close()
+
+    def _on_drained(self) -> None:
+        was_throttled, self._is_throttled = self._is_throttled, False
+        if self._deferred_loss is not None:
             self._deferred_loss()
         elif was_throttled and not (self._reading_paused or self._buffer_paused):
             self._resume_transport_reading()
 
     def _parse(self, data: bytes) -> None:
         if self.transport is None or self.exception() is not None:
-            self._unparsed.clear()
+            self._stream.pending.clear()
             return
         super().data_received(data)
         if self.exception() is not None and self._payload is not None and not self._payload.is_eof():

@@ -1,58 +1,113 @@
 """Limit the CPU time that target output takes from the event loop.
 
-The cost of a byte depends on the target (chunk sizes, secrets to mask), so the limit is on measured time. A stream runs
-for one quantum and then pauses long enough that all busy streams together use CPU_SHARE. Most responses take less than
-a quantum and never pause.
+The cost of a byte depends on the target (chunk sizes, secrets to mask), so the limit is on measured time. Output is
+processed immediately while the budget lasts. After that, streams queue and teams take turns.
 """
 
 from __future__ import annotations
 
 import asyncio
-import heapq
 import time
+from collections import deque
 from collections.abc import Callable
+from contextvars import ContextVar
+from weakref import WeakKeyDictionary
 
 CPU_SHARE = 0.25
+BUDGET_S = 0.01
+"""CPU time for all streams together before the event loop gets a turn."""
 QUANTUM_S = 0.001
-CHARGE_MAX_S = 0.02
-"""A longer measurement is a garbage collection, not the stream's own work."""
-WAKEUP_S = 0.00005
-"""Charged per measurement for the system call and the wakeup that precede it."""
+"""CPU time for one stream before the next gets a turn."""
+WAKEUP_S = 0.00002
+"""Charged per turn for the system call and the wakeup that precede it."""
 SLICE_BYTES = 2048
-"""Processed between two checks of the quantum."""
+"""Processed between two measurements."""
 
-_paused_until: list[float] = []
-"""Heap of the times at which paused streams resume. Shared by the whole process, as the event loop is."""
+CURRENT_TEAM: ContextVar[str] = ContextVar("current_team", default="")
+"""The team that is charged for the streams that this task creates."""
 
 
-class Pacer:
-    """The CPU account of one stream."""
+class PacedStream:
+    """Passes data to `consume` in slices, and calls `on_drained` whenever it has caught up. Neither may raise. The
+    producer must stop reading while `pending` is not empty, and may clear it to discard the rest."""
+
+    def __init__(self, consume: Callable[[bytes], None], on_drained: Callable[[], None]) -> None:
+        self.consume = consume
+        self.on_drained = on_drained
+        self.pending = bytearray()
+        self.team = CURRENT_TEAM.get()
+
+    def write(self, data: bytes) -> None:
+        is_queued = bool(self.pending)
+        self.pending += data
+        if not is_queued:
+            loop = asyncio.get_running_loop()
+            (_budgets.get(loop) or _budgets.setdefault(loop, _Budget())).submit(self)
+
+
+async def write_paced(data: bytes, consume: Callable[[bytes], None]) -> None:
+    """Pass all of `data` to `consume` within the budget. Raises what `consume` raises."""
+    drained = asyncio.Event()
+    errors: list[Exception] = []
+
+    def guarded(piece: bytes) -> None:
+        try:
+            if not errors:
+                consume(piece)
+        except Exception as error:
+            errors.append(error)
+
+    stream = PacedStream(guarded, drained.set)
+    try:
+        stream.write(data)
+        await drained.wait()
+    finally:
+        stream.pending.clear()
+    if errors:
+        raise errors[0]
+
+
+class _Budget:
+    """The budget of one event loop, and the streams that wait for it."""
 
     def __init__(self) -> None:
-        self._used_s = 0.0
+        self._waiting: dict[str, deque[PacedStream]] = {}
+        """By team, in the order of their turns."""
+        self._spent_s = 0.0
+        self._refilled_s = time.monotonic()
 
-    def feed(self, pending: bytearray, consume: Callable[[bytes], None]) -> float:
-        """Move slices from `pending` to `consume` until it is empty or the quantum is used up. Return the seconds to
-        pause before the next call; 0 means that everything was consumed."""
-        started_s = time.thread_time() - self._used_s - WAKEUP_S
-        while pending and self._used_s < QUANTUM_S:
-            data = bytes(pending[:SLICE_BYTES])
-            del pending[:SLICE_BYTES]
-            consume(data)
-            self._used_s = time.thread_time() - started_s
-        return 0.0 if self._used_s < QUANTUM_S else self._pause_s()
+    def submit(self, stream: PacedStream) -> None:
+        self._waiting.setdefault(stream.team, deque()).append(stream)
+        if self._spent_s < BUDGET_S:
+            self._dispatch()
 
-    async def feed_all(self, data: bytes, consume: Callable[[bytes], None]) -> None:
-        """Pass all of `data` to `consume`, pausing as needed."""
-        pending = bytearray(data)
-        while pause_s := self.feed(pending, consume):  # noqa: ASYNC110  (a rate limit, not polling)
-            await asyncio.sleep(pause_s)
+    def _refill(self) -> None:
+        self._spent_s, self._refilled_s = 0.0, time.monotonic()
+        self._dispatch()
 
-    def _pause_s(self) -> float:
-        now_s = time.monotonic()
-        while _paused_until and _paused_until[0] <= now_s:
-            heapq.heappop(_paused_until)
-        pause_s = min(self._used_s, CHARGE_MAX_S) * ((len(_paused_until) + 1) / CPU_SHARE - 1)
-        heapq.heappush(_paused_until, now_s + pause_s)
-        self._used_s = 0.0
-        return pause_s
+    def _dispatch(self) -> None:
+        while self._waiting and self._spent_s < BUDGET_S:
+            team = next(iter(self._waiting))
+            streams = self._waiting.pop(team)
+            self._run(streams[0])
+            if streams[0].pending:
+                streams.rotate(-1)
+            else:
+                streams.popleft().on_drained()
+            if streams:
+                self._waiting[team] = streams
+        if self._spent_s >= BUDGET_S:
+            delay_s = self._refilled_s + self._spent_s / CPU_SHARE - time.monotonic()
+            asyncio.get_running_loop().call_later(max(delay_s, QUANTUM_S), self._refill)
+
+    def _run(self, stream: PacedStream) -> None:
+        started_s, used_s = time.thread_time(), 0.0
+        while stream.pending and used_s < QUANTUM_S:
+            data = bytes(stream.pending[:SLICE_BYTES])
+            del stream.pending[:SLICE_BYTES]
+            stream.consume(data)
+            used_s = time.thread_time() - started_s
+        self._spent_s += used_s + WAKEUP_S
+
+
+_budgets: WeakKeyDictionary[asyncio.AbstractEventLoop, _Budget] = WeakKeyDictionary()

@@ -20,6 +20,7 @@ from typing import Protocol
 
 from executor import describe_missing
 from executor.interface import Executor, InstantExecutor, Outcome, OutcomeKind
+from executor.pacing import CURRENT_TEAM
 from executor.text import one_line
 from node.backlog import Backlog
 from node.clock import Clock
@@ -310,6 +311,7 @@ class Attempts:
         except (SecretMissing, ValueError) as error:
             return Outcome(kind=OutcomeKind.FAILED, detail=one_line(str(error)))
         assignment = replace(work.assignment(started_ms), target=given.target, traceparent=traceparent)
+        CURRENT_TEAM.set(work.definition.job.team)
         with given.masking(output) as sink:
             return given.outcome(await executor.run(assignment, sink))
 

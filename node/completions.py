@@ -10,7 +10,7 @@ from io import BytesIO
 import msgspec
 
 from executor.masking import MaskedOutput, masked
-from executor.pacing import Pacer
+from executor.pacing import write_paced
 from node.afterwards import seen_afterwards
 from node.clock import Clock
 from node.completion_values import COMPLETION_TEXT_LENGTH_MAX
@@ -96,7 +96,7 @@ class ReportMasking:
         if output and (values := await self._values(run_id)):
             buffer = BytesIO()
             with closing(MaskedOutput(buffer, values)) as sink:
-                await Pacer().feed_all(output, sink.write)
+                await write_paced(output, sink.write)
             output = buffer.getvalue()
         return replace(completion, detail=await self.text(run_id, completion.detail), output=output)
 

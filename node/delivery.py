@@ -15,6 +15,7 @@ from typing import Protocol
 
 import msgspec
 
+from executor.pacing import CURRENT_TEAM
 from node.clock import Clock
 from node.config import NodeConfig
 from node.isolation import contain
@@ -112,6 +113,7 @@ class DeliveryLoop:
         task.add_done_callback(self._tasks.discard)
 
     async def _deliver(self, place: Place, notification: Notification) -> None:
+        CURRENT_TEAM.set(notification.team)
         try:
             error = await self._send(notification)
             if error is not None:

@@ -11,6 +11,7 @@ import pytest
 from executor.child_process import READ_BYTES
 from executor.command import CommandExecutor
 from executor.interface import Assignment, Outcome, OutcomeKind
+from executor.pacing import SLICE_BYTES
 from tests.executor.commands import attempt, is_gone, marked, shell, until
 from tests.executor.outputs import KeptOutput
 
@@ -176,7 +177,7 @@ async def test_endless_output_does_not_take_the_loop_for_itself(command: Command
 
     counted = Counted()
     await command.run(attempt("yes", timeout_s=0.3), counted)
-    assert 0 < counted.reads <= 300  # 1.3 s, if it did not listen to SIGTERM
+    assert 0 < counted.reads <= 300 * READ_BYTES // SLICE_BYTES  # 1.3 s, if it did not listen to SIGTERM
 
 
 async def test_a_descendant_that_keeps_the_pipe_open_does_not_keep_the_run(

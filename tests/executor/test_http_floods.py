@@ -53,6 +53,7 @@ async def test_an_expensive_body_yields_to_the_event_loop(
     http: HttpExecutor, parsed: list[int], monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     monkeypatch.setattr(pacing, "QUANTUM_S", 1e-9)  # one slice per turn on any machine
+    monkeypatch.setattr(pacing, "BUDGET_S", 1e-9)
     per_turn = []
     async with serving_raw(flood(name)) as url:
         attempt = asyncio.create_task(run(http, assignment(url)))
@@ -65,11 +66,16 @@ async def test_an_expensive_body_yields_to_the_event_loop(
     assert 0 < max(per_turn) <= 2 * pacing.SLICE_BYTES
 
 
-def test_busy_streams_share_one_budget(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pacing, "_paused_until", [])
-    monkeypatch.setattr(pacing, "WAKEUP_S", 1000)
-    monkeypatch.setattr(pacing, "CHARGE_MAX_S", 100)
-    assert [pacing.Pacer().feed(bytearray(1), lambda data: None) for _ in range(3)] == [300, 700, 1100]
+async def test_teams_take_turns_when_the_budget_is_spent(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pacing, "BUDGET_S", 1e-9)
+    order: list[bytes] = []
+
+    async def write(team: str) -> None:
+        pacing.CURRENT_TEAM.set(team)
+        await pacing.write_paced(team.encode(), order.append)
+
+    await asyncio.gather(*map(write, ["flood"] * 20 + ["other"]))
+    assert order.index(b"other") == 2
 
 
 @pytest.mark.parametrize("scheme", ["http", "https"])
@@ -77,7 +83,8 @@ def test_busy_streams_share_one_budget(monkeypatch: pytest.MonkeyPatch) -> None:
 async def test_a_throttled_response_is_complete_although_the_server_has_closed(
     http: HttpExecutor, output: KeptOutput, monkeypatch: pytest.MonkeyPatch, scheme: str, framing: str
 ) -> None:
-    monkeypatch.setattr(pacing, "QUANTUM_S", 0.0002)
+    monkeypatch.setattr(pacing, "QUANTUM_S", 0.0001)
+    monkeypatch.setattr(pacing, "BUDGET_S", 0.0001)
     parts = [b"%0100d" % number for number in range(6000)]
     body = b"".join(parts)
     rest = {
