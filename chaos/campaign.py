@@ -41,6 +41,8 @@ class Campaign:
     """Numbers of the faults that are injected, of 1 to `steps`; None: all."""
     brief: bool = False
     """See `Plan.brief`."""
+    hostile: bool = False
+    """See `Plan.hostile`."""
 
     @property
     def numbers(self) -> tuple[int, ...]:
@@ -52,8 +54,8 @@ class Campaign:
         """What runs one of its seeds again."""
         chosen = "" if self.faults == FAULT_KINDS else f" --faults {','.join(self.faults)}"
         only = "" if self.only is None else f" --only {','.join(map(str, self.numbers)) or 'none'}"
-        brief = " --brief" if self.brief else ""
-        return f"horae chaos sim --seed {seed} --nodes {self.nodes} --steps {self.steps}{brief}{chosen}{only}"
+        flags = (" --brief" if self.brief else "") + (" --hostile" if self.hostile else "")
+        return f"horae chaos sim --seed {seed} --nodes {self.nodes} --steps {self.steps}{flags}{chosen}{only}"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -84,6 +86,7 @@ def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> S
     plan = Plan.draw(
         seed, nodes=campaign.nodes, steps=campaign.steps, faults=campaign.faults, only=frozenset(campaign.numbers)
     )
+    plan = plan.hostile() if campaign.hostile else plan
     root = Path(tempfile.mkdtemp(prefix="horae-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None))
     cluster = SimulatedCluster(seed, plan.brief() if campaign.brief else plan, root)
     try:

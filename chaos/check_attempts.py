@@ -6,8 +6,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from chaos.history import Claimed, History, Violation
-from chaos.history_questions import redriven_runs
-from node.interface import AttemptOutcome, Job, Run, RunState
+from chaos.history_questions import is_witnessed, redriven_runs
+from node.interface import AttemptOutcome, Run, RunState
 
 
 def successes_were_seen(history: History) -> Iterator[Violation]:
@@ -21,10 +21,6 @@ def successes_were_seen(history: History) -> Iterator[Violation]:
             if (run.run_id, run.token) not in answered:
                 what = f"{state.node}: run {run.run_id} succeeded under token {run.token}; no target said so"
                 yield Violation(promise="I4", what=what)
-
-
-def is_witnessed(history: History, job: Job | None) -> bool:
-    return job is not None and type(job.target).__struct_config__.tag in history.witnessed
 
 
 def attempts_are_numbered(history: History) -> Iterator[Violation]:

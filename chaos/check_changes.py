@@ -6,17 +6,17 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from chaos.history import Effect, History, Operation, Violation
-from chaos.history_questions import latest_state
+from chaos.history_questions import first_deliveries, latest_state
 from node.interface import RunKind
 
 CHANGES = ("pause", "resume", "update")
 
 
 def old_definitions_start_nothing(history: History) -> Iterator[Violation]:
-    """I8: once a pause, a resume or an update is acknowledged as effective, no run of an earlier definition makes its
-    first attempt."""
+    """I8: once a pause, a resume or an update is acknowledged as effective, no run of an earlier definition reaches
+    its target for the first time."""
     runs = latest_state(history).runs
-    for change, effect in _first_attempts_behind(history):
+    for change, effect in _first_deliveries_after(history):
         run = runs.get(effect.run_id)
         if run is not None and change.version is not None and run.job_version < change.version:
             what = (
@@ -30,7 +30,7 @@ def paused_starts_nothing(history: History) -> Iterator[Violation]:
     """I8: from a pause that is effective until somebody asks for the next change of the job, no tick of it starts; what
     is asked for by hand does."""
     runs = latest_state(history).runs
-    for change, effect in _first_attempts_behind(history):
+    for change, effect in _first_deliveries_after(history):
         run = runs.get(effect.run_id)
         if change.kind != "pause" or run is None or run.kind is not RunKind.SCHEDULED:
             continue
@@ -39,12 +39,11 @@ def paused_starts_nothing(history: History) -> Iterator[Violation]:
             yield Violation(promise="I8", what=what)
 
 
-def _first_attempts_behind(history: History) -> Iterator[tuple[Operation, Effect]]:
-    """Effective changes, with each first attempt of their job that began after they were acknowledged."""
+def _first_deliveries_after(history: History) -> Iterator[tuple[Operation, Effect]]:
+    """Effective changes, with each first delivery of their job that began after they were acknowledged."""
     effects: defaultdict[str, list[Effect]] = defaultdict(list)
-    for effect in history.effects:
-        if effect.attempt == 1:
-            effects[effect.job_id].append(effect)
+    for effect in first_deliveries(history):
+        effects[effect.job_id].append(effect)
     for change in history.operations:
         if change.kind in CHANGES and change.answer == "ok" and change.effective and change.subject is not None:
             for effect in effects[change.subject]:

@@ -32,7 +32,7 @@ def tokens_rise(history: History) -> Iterator[Violation]:
 
 
 def effects_have_claims(history: History) -> Iterator[Violation]:
-    """I1: whoever calls a target holds a claim of that run, and calls once a claim; I4: within the attempts allowed."""
+    """I1: whoever calls a target holds a claim of that run, and calls once a claim."""
     claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
     called: set[tuple[str, int]] = set()
     for effect in history.effects:
@@ -43,7 +43,4 @@ def effects_have_claims(history: History) -> Iterator[Violation]:
             yield Violation(promise="I1", what=what)
         elif key in called:
             yield Violation(promise="I1", what=f"run {effect.run_id} was started twice under token {effect.token}")
-        elif effect.attempt > claim.attempts_max:
-            what = f"run {effect.run_id}: attempt {effect.attempt} of {claim.attempts_max}"
-            yield Violation(promise="I4", what=what)
         called.add(key)

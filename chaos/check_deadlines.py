@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from chaos.history import Claimed, Finished, History, Violation
+from chaos.history import Claimed, History, Violation
+from chaos.history_questions import first_deliveries, jobs_with_constant
 from node.interface import FINAL_STATES
 
 ENFORCED_S = 15.0
@@ -31,23 +32,13 @@ def deadlines_are_enforced(history: History) -> Iterator[Violation]:
 
 
 def nothing_begins_too_late(history: History) -> Iterator[Violation]:
-    """I4: no run begins for the first time after its job's `start_deadline_s`, on a right clock. What is handed out
-    later, since the cluster's clock lags behind an outage, is withdrawn by its holder."""
-    allowed_s = {
-        job.job_id: job.start_deadline_s
-        for state in history.states
-        for job in state.jobs.values()
-        if job.start_deadline_s is not None and job.version == 1
-    }
-    begun = {(entry.run_id, entry.token) for entry in history.truth if isinstance(entry, Finished)}
-    effects_s = {(effect.run_id, effect.token): effect.at_s for effect in history.effects}
-    for entry in history.truth:
-        if isinstance(entry, Claimed) and entry.token == 1 and entry.job_id in allowed_s:
-            key = entry.run_id, entry.token
-            begun_s = effects_s.get(key, entry.at_s if key in begun else None)
-            if begun_s is None:
-                continue
-            late_s = (history.wall_ms(begun_s) - entry.release_ms) / 1000 - allowed_s[entry.job_id]
+    """I4: no run reaches its target for the first time after its job's `start_deadline_s`, under whatever token."""
+    allowed_s = {job.job_id: job.start_deadline_s for job in jobs_with_constant(history, "start_deadline_s")}
+    releases_ms = {(one.run_id, one.token): one.release_ms for one in history.truth if isinstance(one, Claimed)}
+    for call in first_deliveries(history):
+        deadline_s, release_ms = allowed_s.get(call.job_id), releases_ms.get((call.run_id, call.token))
+        if deadline_s is not None and release_ms is not None:
+            late_s = (history.wall_ms(call.at_s) - release_ms) / 1000 - deadline_s
             if late_s > CLOCKS_S:
-                what = f"run {entry.run_id} began {late_s:.1f} s after it had to have begun"
+                what = f"run {call.run_id} began {late_s:.1f} s after it had to have begun"
                 yield Violation(promise="I4", what=what)

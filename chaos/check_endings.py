@@ -17,7 +17,7 @@ from chaos.history import (
     Violation,
     Withdrawn,
 )
-from chaos.history_questions import runs_of
+from chaos.history_questions import is_witnessed, latest_state, requested_definitions, runs_of
 from node.interface import FINAL_STATES, Job, RunKind, RunState
 
 FOLLOWED_S = 15.0
@@ -39,6 +39,24 @@ def limits_are_exact(history: History) -> Iterator[Violation]:
             for run in made:
                 if run.due_ms < (job.starts_at_ms or 0) or run.due_ms > (job.ends_at_ms or run.due_ms):
                     yield Violation(promise="I2", what=f"{where} has a run of {run.due_ms}, outside of its times")
+
+
+def max_runs_counts_executions(history: History) -> Iterator[Violation]:
+    """I2: at most `max_runs` ticks of a job reach its target, and the job does not stop ticking before that many
+    have."""
+    state = latest_state(history)
+    called = {call.run_id for call in history.effects}
+    deleted = {one.subject for one in history.operations if one.kind == "delete"}
+    for job_id, (draft, *_) in requested_definitions(history).items():
+        job = state.jobs.get(job_id)
+        if job is None or draft.max_runs is None or not is_witnessed(history, draft):
+            continue
+        runs = runs_made(state, job_id)
+        executed = sum(run.run_id in called for run in runs)
+        has_stopped = state.next_ms.get(job_id) is None and all(run.state in FINAL_STATES for run in runs)
+        may_stop = job_id in deleted or job.paused_ms is not None or draft.ends_at is not None
+        if executed > draft.max_runs or (executed < draft.max_runs and has_stopped and not may_stop):
+            yield Violation(promise="I2", what=f"job {job_id} executed {executed} ticks; max_runs is {draft.max_runs}")
 
 
 def jobs_go_when_they_are_over(history: History) -> Iterator[Violation]:

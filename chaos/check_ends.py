@@ -6,7 +6,9 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from chaos.history import History, SessionOpened, SessionOver, Violation
+from chaos.history_questions import latest_state
 from chaos.requests import AGAIN_S, ANSWER_S, RETRIES_MAX
+from chaos.workload_hostile import STALL_TIMEOUT_S
 
 REQUEST_S_MAX = RETRIES_MAX * (ANSWER_S + AGAIN_S) + 1.0
 TARGETS_ASK = ("complete", "heartbeat")
@@ -47,9 +49,11 @@ def every_session_ends(history: History) -> Iterator[Violation]:
 def every_call_ends(history: History) -> Iterator[Violation]:
     """No node that lives leaves the call of a target open."""
     ended = {(end.run_id, end.token, end.node) for end in history.effect_ends}
+    hostile = set(latest_state(history).hostile_jobs)
     for effect in history.effects:
+        limit_s = CALL_S_MAX + (STALL_TIMEOUT_S if effect.job_id in hostile else 0.0)
         open_s = history.end_s - effect.at_s
         key = (effect.run_id, effect.token, effect.node)
-        if open_s > CALL_S_MAX and key not in ended and not history.went_down(effect.node, effect.at_s, history.end_s):
+        if open_s > limit_s and key not in ended and not history.went_down(effect.node, effect.at_s, history.end_s):
             what = f"{effect.node}: the call of run {effect.run_id} has been open for {open_s:.0f} s"
             yield Violation(promise="ends", what=what)

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from chaos.history import Claimed, History, Violation
+from chaos.history_questions import first_deliveries, latest_state
 
 RECOVERED_S = 10.0
 """So long after the healing, what faults had held up has been worked off."""
@@ -23,7 +24,7 @@ def rarely_late(history: History) -> Iterator[Violation]:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Lateness:
-    """Seconds from the release to the call of the target, first attempts only; of nothing: zeros."""
+    """Seconds from the release to the call of the target, first deliveries only; of nothing: zeros."""
 
     count: int
     p50_s: float
@@ -58,11 +59,12 @@ def lateness_of(history: History, from_s: float = 0.0, until_s: float = float("i
 
 
 def delays_of(history: History) -> Iterator[tuple[float, float]]:
-    """Of each first attempt: when it was released, and how much later its target was called. In seconds."""
+    """Of each first delivery: when it was released, and how much later its target was called. In seconds."""
     claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
-    for effect in history.effects:
+    hostile = set(latest_state(history).hostile_jobs)
+    for effect in first_deliveries(history):
         claim = claims.get((effect.run_id, effect.token))
-        if claim is not None and effect.attempt == 1:
+        if claim is not None and effect.job_id not in hostile:
             release_s = (claim.release_ms - history.epoch_ms) / 1000
             yield release_s, (history.wall_ms(effect.at_s) - claim.release_ms) / 1000
 

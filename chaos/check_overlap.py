@@ -6,10 +6,13 @@ from collections import defaultdict
 from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
+from chaos.check_sessions import KILLED_S
 from chaos.history import (
+    TEAR_S,
     Claimed,
     Completed,
     Detached,
+    Effect,
     Finished,
     History,
     Redriven,
@@ -18,7 +21,7 @@ from chaos.history import (
     Violation,
     Withdrawn,
 )
-from chaos.history_questions import redriven_runs
+from chaos.history_questions import jobs_with_constant, redriven_runs
 from node.interface import Run, RunKind, RunState, SkipReason
 
 REASONS = frozenset(reason.value for reason in SkipReason)
@@ -41,6 +44,33 @@ def no_two_at_once(history: History) -> Iterator[Violation]:
                 what = f"job {job_id}: run {span.run_id} was handed out while {before[0].run_id} was under way"
                 yield Violation(promise="I7", what=what)
             under_way.append(span)
+
+
+def calls_do_not_overlap(history: History) -> Iterator[Violation]:
+    """I7: the target of a job that forbids overlaps never serves two of its runs at once, also across pauses and
+    updates. A call whose node was stopped or killed is judged by I9, one that was completed early (202) by I4."""
+    exclusive = {
+        job.job_id
+        for job in jobs_with_constant(history, "overlap_policy", "max_concurrent")
+        if job.overlap_policy != "allow" and job.max_concurrent in (None, 1)
+    }
+    allowed = _allowed(history)
+    ends_s = {(end.run_id, end.token): end.at_s for end in history.effect_ends}
+    completed = {(one.run_id, one.token) for one in history.truth if isinstance(one, Completed)}
+    previous: dict[str, Effect] = {}
+    for call in sorted(history.effects, key=lambda call: call.at_s):
+        if call.job_id not in exclusive or call.run_id in allowed:
+            continue
+        other, previous[call.job_id] = previous.get(call.job_id), call
+        if other is None or (other.run_id, other.token) in completed:
+            continue
+        was_away = any(
+            away.node in (other.node, call.node) and away.from_s <= call.at_s and other.at_s <= away.until_s + TEAR_S
+            for away in history.absences
+        )
+        if ends_s.get((other.run_id, other.token), 0.0) > call.at_s + KILLED_S and not was_away:
+            what = f"run {call.run_id} reached its target at {call.at_s:.3f}, during the call of {other.run_id}"
+            yield Violation(promise="I7", what=what)
 
 
 class Span(NamedTuple):

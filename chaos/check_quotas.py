@@ -17,6 +17,7 @@ from chaos.history import (
     Violation,
     Withdrawn,
 )
+from chaos.history_questions import jobs_with_constant
 from node.interface import RunState
 
 HELD = (RunState.CLAIMED, RunState.RUNNING)
@@ -48,9 +49,8 @@ def jobs_hold_no_more(history: History) -> Iterator[Violation]:
     """I7: no more claims of a job's runs are held than its `max_concurrent`, at any index."""
     most = {
         job.job_id: job.max_concurrent
-        for state in history.states
-        for job in state.jobs.values()
-        if job.max_concurrent is not None and job.version == 1
+        for job in jobs_with_constant(history, "max_concurrent")
+        if job.max_concurrent is not None
     }
     held: defaultdict[str, dict[str, tuple[str, int]]] = defaultdict(dict)
     for entry in history.truth:

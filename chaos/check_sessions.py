@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from chaos.history import Claimed, History, SessionOver, Violation
+from chaos.history_questions import first_deliveries
 
 KILLED_S = 0.1
 """So soon after a node may be expected to have killed its attempts, their targets have noticed."""
@@ -59,14 +60,14 @@ def _sessions(history: History) -> dict[tuple[str, int], tuple[str, int]]:
 
 
 def deleted_starts_nothing(history: History) -> Iterator[Violation]:
-    """I8: once a delete is acknowledged, no run of the job makes its first attempt."""
+    """I8: once a delete is acknowledged, no run of the job reaches its target for the first time."""
     deleted = {
         operation.subject: operation.ended_s
         for operation in history.operations
         if operation.kind == "delete" and operation.answer == "ok" and operation.effective is not False
     }
-    for effect in history.effects:
+    for effect in first_deliveries(history):
         deleted_s = deleted.get(effect.job_id)
-        if deleted_s is not None and effect.attempt == 1 and effect.at_s > deleted_s:
+        if deleted_s is not None and effect.at_s > deleted_s:
             what = f"run {effect.run_id} started at {effect.at_s:.3f}, its job was deleted by {deleted_s:.3f}"
             yield Violation(promise="I8", what=what)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from chaos.history import FinalState, History, Operation, Violation
 from chaos.history_questions import redriven_runs
-from node.interface import FINAL_STATES, RunState
+from node.interface import FINAL_STATES
 
 SETTLED_S = 35.0
 """So long after its release, or after the healing, a run of the workload is final: three attempts of 4 s, two back-offs
@@ -36,18 +36,6 @@ def nothing_rests(history: History) -> Iterator[Violation]:
             rests_s = (history.wall_ms(history.end_s) - since_ms) / 1000
             if rests_s > SETTLED_S:
                 what = f"{state.node}: run {run.run_id} is {run.state.value} {rests_s:.0f} s after it could have ended"
-                yield Violation(promise="I4", what=what)
-
-
-def used_up_before_dead(history: History) -> Iterator[Violation]:
-    """I4: a run is dead only when its attempts are used up."""
-    for state in history.states:
-        for run in state.runs.values():
-            is_cut = run.reason == "run_timeout"
-            if run.state is RunState.DEAD and len(run.attempts) < run.attempts_max and not is_cut:
-                what = (
-                    f"{state.node}: run {run.run_id} is dead after {len(run.attempts)} of {run.attempts_max} attempts"
-                )
                 yield Violation(promise="I4", what=what)
 
 

@@ -27,8 +27,10 @@ from chaos.history_targets import Completed as Completed
 from chaos.history_targets import Detached as Detached
 from chaos.history_targets import Pruned as Pruned
 from chaos.history_targets import Told as Told
-from node.interface import Backfill, Job, Run
+from node.interface import Backfill, Job, JobDraft, Run
 
+HOSTILE_TEAM, BYSTANDER_TEAM = "hostile", "bystander"
+"""The teams of the hostile-tenant workload, and the names of their clients."""
 TEAR_S = 0.5
 """So long after a pause has ended, a step that was torn from its check is done."""
 EARLY_S = 0.1
@@ -39,13 +41,15 @@ Answer = Literal["ok", "fail", "info"]
 
 Asked = Literal["create", "delete", "run_now", "cancel", "quota", "read", "read_run", "list", "list_runs"]
 AskedOfJobs = Literal["pause", "resume", "update"]
-AskedOddly = Literal["repeat", "misuse", "excess"]
+AskedOddly = Literal["repeat", "misuse", "excess", "flood", "attack"]
 AskedByTargets = Literal["complete", "heartbeat"]
 AskedOfPolicies = Literal["plan", "backfill", "cancel_backfill", "redrive", "redrive_dead", "calendar"]
 OperationKind = Asked | AskedOfJobs | AskedOddly | AskedByTargets | AskedOfPolicies
 """plan: a dry run of a backfill; redrive_dead: all dead runs of a job.
 
-repeat: a create again under its key; misuse: another create under that key; excess: one that is beyond a limit."""
+repeat: a create again under its key; misuse: another create under that key; excess: one that is beyond a limit.
+
+flood: the hostile team creates a valid job; attack: any other request of that team. `name` names the attack."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -77,6 +81,10 @@ class Operation:
     subject: str | None = None
     name: str | None = None
     """create: the job's name."""
+    draft: JobDraft | None = None
+    """create, update: the definition that the client sent."""
+    job_id: str | None = None
+    """run_now, backfill: the job to run."""
     local: bool = False
     """A read with consistency=local."""
     next_ms: int | None = None
@@ -153,10 +161,18 @@ class Claimed:
     job_id: str
     token: int
     attempt: int
-    attempts_max: int
     node: str
     session: int
     release_ms: int
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Started:
+    """The start of an attempt was committed."""
+
+    index: int
+    run_id: str
+    token: int
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -210,7 +226,7 @@ class QuotaSet:
     max_concurrent: int | None
 
 
-OfRuns = Fired | Claimed | Finished | Withdrawn | Detached | Completed | Pruned
+OfRuns = Fired | Claimed | Started | Finished | Withdrawn | Detached | Completed | Pruned
 Truth = Defined | OfRuns | SessionOpened | SessionOver | BucketsGiven | QuotaSet | PolicyTruth
 
 
@@ -288,6 +304,8 @@ class FinalState:
     held: Mapping[str, int] = field(default_factory=dict)
     """Of each team with jobs: the claims that it is charged with."""
     backfills: Mapping[str, Backfill] = field(default_factory=dict)
+    hostile_jobs: Sequence[str] = ()
+    """Ids of the hostile team's jobs. They are left out of the other fields: their runs may wait for ever."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -28,7 +28,9 @@ class Answered(HoraeError):
 class NodeHttp:
     """Where a node is asked. `ask` may raise NodeGone or a HoraeError."""
 
-    def __init__(self, session: aiohttp.ClientSession, url: str) -> None:
+    def __init__(self, session: aiohttp.ClientSession, url: str, token: str | None = None) -> None:
+        """`token` overrides the session's own."""
+        self._token = token
         self._session = session
         self._url = url
 
@@ -37,7 +39,13 @@ class NodeHttp:
     ) -> tuple[Any, Mapping[str, str]]:
         sent = {"Content-Type": "application/json"} if body is not None else {}
         sent |= {"Idempotency-Key": key} if key is not None else {}
-        data = None if body is None else msgspec.json.encode(body)
+        return await self.send(method, path, None if body is None else msgspec.json.encode(body), sent)
+
+    async def send(
+        self, method: str, path: str, data: bytes | None, headers: dict[str, str]
+    ) -> tuple[Any, Mapping[str, str]]:
+        """Send a raw body; return the decoded JSON response (None if it is not JSON) and its headers."""
+        sent = headers if self._token is None else headers | {"Authorization": f"Bearer {self._token}"}
         sends: list[None] = []
         try:
             async with self._session.request(

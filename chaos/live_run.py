@@ -17,6 +17,7 @@ from bench.local_cluster import ENTRY
 from chaos import live_sink
 from chaos.history import About, Absence, Claimed, Effect, EffectEnd, FinalState, History, Told, Truth, Violation
 from chaos.history_file import write_history
+from chaos.live_attacks import hostile_workload
 from chaos.live_client import HttpScheduler, LiveClient
 from chaos.live_cluster import LiveCluster
 from chaos.live_faults import KINDS, draw_schedule
@@ -26,6 +27,7 @@ from chaos.replica_replay import Replayed, replay
 from chaos.replica_state import Leftovers, final_state
 from chaos.requests import Call
 from chaos.verdict import violations_of
+from chaos.workload_hostile import FAULT_FREE_S, HostileWorkload
 
 CLIENTS = 3
 JOBS_A_CLIENT = 4
@@ -50,12 +52,15 @@ class LivePlan:
     nemeses: tuple[str, ...] = KINDS
     isolated: bool = True
     """Namespaces; without them there are only kills and pauses."""
+    hostile: bool = False
+    """Run the hostile-tenant workload instead of the ordinary one."""
     entry: str = ENTRY
     commit: str = ""
 
     @property
     def command(self) -> str:
         chosen = "" if self.nemeses == KINDS else f" --nemesis {','.join(self.nemeses)}"
+        chosen += " --hostile" if self.hostile else ""
         return f"horae chaos live --seed {self.seed} --nodes {self.nodes} --duration {self.duration_s:g}s{chosen}"
 
 
@@ -97,7 +102,7 @@ class LiveRun:
         )
         self._epoch_ms = wall_ms() - round(self._cluster.now() * 1000)
         self._say = say
-        self._clients: list[LiveClient] = []
+        self._clients: list[LiveClient | HostileWorkload] = []
         self._leftovers = Leftovers()
         self._drained_s: float | None = None
         self._caught_up_s: float | None = None
@@ -112,7 +117,8 @@ class LiveRun:
             nemeses = Nemeses(cluster, schedule, self._plan.seed)
             if not await cluster.wait_ready(READY_S):
                 raise TimeoutError(f"the nodes were not ready {READY_S:g} s after their start")
-            work = self._begin_work(await cluster.let_in())
+            session = await cluster.let_in()
+            work = await self._begin_attack(session) if self._plan.hostile else self._begin_work(session)
             await nemeses.run(cluster.now() + self._plan.duration_s)
             if cluster.handovers:
                 self._say(
@@ -131,6 +137,14 @@ class LiveRun:
             faults=Counter(fault.kind for fault in history.faults),
         )
 
+    async def _begin_attack(self, session: aiohttp.ClientSession) -> list[asyncio.Task[None]]:
+        """Start the hostile-tenant workload and let it run without faults for a while."""
+        workload = await hostile_workload(self._cluster, session, random.Random(self._plan.seed), self._epoch_ms)
+        self._clients.append(workload)
+        task = asyncio.create_task(workload.work())
+        await asyncio.sleep(FAULT_FREE_S)
+        return [task]
+
     def _begin_work(self, session: aiohttp.ClientSession) -> list[asyncio.Task[None]]:
         """Clients that ask any node."""
         cluster = self._cluster
@@ -142,13 +156,14 @@ class LiveRun:
         dice = random.Random(f"work {self._plan.seed}")
         every_s = dice.choice(CALL_EVERY_S)
         names = tuple(cluster.nodes)
-        self._clients = [
+        clients = [
             LiveClient(f"c{number}", names, reach, cluster.now, random.Random(dice.random()), self._epoch_ms)
             for number in range(CLIENTS)
         ]
-        for client in self._clients:
+        self._clients += clients
+        for client in clients:
             client.sink_url = cluster.sink_url
-        return [asyncio.create_task(client.work(every_s, JOBS_A_CLIENT)) for client in self._clients]
+        return [asyncio.create_task(client.work(every_s, JOBS_A_CLIENT)) for client in clients]
 
     async def _heal(self, work: Sequence[asyncio.Task[None]]) -> None:
         """The nemeses have healed their faults; once every process is up again, nothing more goes wrong: how long this

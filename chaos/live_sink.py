@@ -19,6 +19,7 @@ import msgspec
 from aiohttp import web
 
 from chaos.receiving import LOST, MESSAGE_ID, REFUSED, is_refusable
+from chaos.workload_hostile import INTERIM, STALL
 from node.clock import SystemClock
 
 ENTRY = "from chaos.live_sink import main; main()"
@@ -98,7 +99,7 @@ def read_record(path: Path) -> Iterator[Line]:
 def takes_s(script: str, dice: random.Random) -> float:
     if script == "slow":
         return dice.uniform(0.8, 3.0)
-    if script == "hang" and dice.random() < 0.3:
+    if script == STALL or (script == "hang" and dice.random() < 0.3):
         return HANGS_S
     return dice.uniform(0.001, 0.05)
 
@@ -157,9 +158,13 @@ class Sink:
 
     async def _act(self, request: web.Request, dice: random.Random) -> Literal["succeeded", "failed"]:
         script = request.match_info["script"]
+        while script == INTERIM:  # until the caller hangs up
+            await request.writer.write(b"HTTP/1.1 102 Processing\r\n\r\n" * 2000)
+            await asyncio.sleep(0.01)
         await asyncio.sleep(takes_s(script, dice))
         if script == "deadly" and dice.random() < 0.1 and request.transport is not None:
             request.transport.abort()  # the effect stands, the report of it is lost
+            return "failed"
         return "failed" if script == "broken" or (script == "failing" and dice.random() < 0.7) else "succeeded"
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from typing import Protocol
 
-from chaos.history import FinalState
+from chaos.history import HOSTILE_TEAM, FinalState
 from node.interface import FINAL_STATES, Job, Run
 from statemachine.snapshot import Snapshot
 
@@ -22,7 +22,7 @@ class ApplierView(Protocol):
 
 def final_state(node: str, snapshot: Snapshot, job_ids: Iterable[str]) -> FinalState:
     """`job_ids`: jobs to look for besides those that live: deleted ones are in no list."""
-    known = sorted({*job_ids, *(job.job_id for job in snapshot.jobs(limit=JOBS_MAX))})
+    known = _judged_jobs(snapshot, job_ids)
     jobs: Mapping[str, Job] = {job_id: job for job_id in known if (job := snapshot.job(job_id)) is not None}
     return FinalState(
         node=node,
@@ -33,7 +33,12 @@ def final_state(node: str, snapshot: Snapshot, job_ids: Iterable[str]) -> FinalS
         runs={run.run_id: run for job_id in known for run in runs_of(snapshot, job_id)},
         backfills={one.backfill_id: one for job_id in known for one in snapshot.backfills_of(job_id)},
         held={team: snapshot.team_use(team).held for team in sorted({job.team for job in jobs.values()})},
+        hostile_jobs=[job.job_id for job in snapshot.jobs(limit=JOBS_MAX) if job.team == HOSTILE_TEAM],
     )
+
+
+def _judged_jobs(snapshot: Snapshot, job_ids: Iterable[str]) -> list[str]:
+    return sorted({*job_ids, *(job.job_id for job in snapshot.jobs(limit=JOBS_MAX) if job.team != HOSTILE_TEAM)})
 
 
 def runs_of(snapshot: Snapshot, job_id: str) -> list[Run]:
@@ -49,7 +54,7 @@ def runs_of(snapshot: Snapshot, job_id: str) -> list[Run]:
 
 def _unfinished(snapshot: Snapshot, job_ids: Iterable[str], released_before_ms: int) -> Iterator[Run]:
     """The runs that were released before then and are not final."""
-    for job_id in sorted({*job_ids, *(job.job_id for job in snapshot.jobs(limit=JOBS_MAX))}):
+    for job_id in _judged_jobs(snapshot, job_ids):
         yield from (run for run in runs_of(snapshot, job_id) if _is_unfinished(run, released_before_ms))
 
 

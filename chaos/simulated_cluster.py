@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Coroutine, Sequence
 from functools import partial
 from hashlib import blake2b
 from pathlib import Path
@@ -26,9 +26,11 @@ from chaos.simulated_node import SimulatedNode
 from chaos.simulated_plan import HEAL_S, Plan
 from chaos.simulated_receiver import ReceiverWitness
 from chaos.simulated_truth import TruthLog
+from chaos.simulated_zombies import race_with_zombie
 from chaos.virtual_loop import Process, VirtualLoop
 from chaos.workload import Client
 from chaos.workload_completions import CompletingTarget
+from chaos.workload_hostile import FAULT_FREE_S, HostileWorkload
 from executor.interface import Assignment
 from node.isolation import error_counts
 from raftlog.interface import LogStatus
@@ -37,6 +39,8 @@ from statemachine.snapshot import Snapshot
 CLIENTS = 2
 READERS = 1
 READ_EVERY_S = 0.3
+HOSTILE_SELECTORS = 100
+"""Fewer than in a live run: CPU time is not simulated, so more would show nothing new."""
 FAULTS_S_MAX = 600.0
 LEADER_POLL_S = 0.05
 JOINS_S = (0.5, 8.0)
@@ -61,6 +65,7 @@ class SimulatedCluster:
         self.members = tuple(f"n{number}" for number in range(1, plan.nodes + 1))
         self.network = Network(self.loop, plan, seed, self.note)
         self.truth = TruthLog(self.loop.time, lambda fact: self.note("applied", fact))
+        self.truth.on_claimed = partial(race_with_zombie, self)
         self.witness = Witness(self.loop.time, self.note)
         self.witness.on_accepted = self._on_accepted
         self.receiver = ReceiverWitness(self.loop.time, self.note)
@@ -71,7 +76,7 @@ class SimulatedCluster:
             for name in (*self.members, *self.workers)
         }
         self.network.stations.update(self.nodes)
-        self.clients = [self._client(number) for number in range(CLIENTS + READERS)]
+        self.clients: list[Client | HostileWorkload] = []
         self.targets: list[CompletingTarget] = []
         """Those that took an attempt over."""
         self.faults = Faults(self)
@@ -114,12 +119,11 @@ class SimulatedCluster:
             joins_s = random.Random(f"join {self.seed}").uniform(*JOINS_S)
             self.loop.call_later(joins_s, self.nodes[name].boot, context=WORLD)
         self._watch()
-        jobs = self.plan.jobs // CLIENTS + 1
-        works = [client.work(self.plan.call_every_s, jobs) for client in self.clients[:CLIENTS]]
-        looks = [client.look(READ_EVERY_S) for client in self.clients[CLIENTS:]]
-        for work in (*works, *looks):
+        for work in self._hostile_workload() if self.plan.is_hostile else self._ordinary_workload():
             self.loop.call_soon(self.loop.create_task, work, context=self._user.context)
-        self.loop.call_later(3.0, self.faults.start, self._heal, context=WORLD)
+        self.loop.call_later(
+            FAULT_FREE_S if self.plan.is_hostile else 3.0, self.faults.start, self._heal, context=WORLD
+        )
         try:
             self._run_both_phases()
         except Exception as error:
@@ -162,6 +166,26 @@ class SimulatedCluster:
             for process in node.dead:
                 process.bury()
         self._user.bury()
+
+    def _ordinary_workload(self) -> list[Coroutine[None, None, None]]:
+        clients = [self._client(number) for number in range(CLIENTS + READERS)]
+        self.clients += clients
+        jobs = self.plan.jobs // CLIENTS + 1
+        works = [client.work(self.plan.call_every_s, jobs) for client in clients[:CLIENTS]]
+        return works + [client.look(READ_EVERY_S) for client in clients[CLIENTS:]]
+
+    def _hostile_workload(self) -> list[Coroutine[None, None, None]]:
+        dice = random.Random(f"hostile {self.seed}")
+        workload = HostileWorkload(
+            lambda name: Requests(name, tuple(self.nodes), self._reach, self.loop.time, dice),
+            sink_url="http://sink.example",
+            epoch_ms=self.plan.epoch_ms,
+            slots=self.plan.slots * len(self.nodes),
+            selectors=HOSTILE_SELECTORS,
+            more_attacks={},
+        )
+        self.clients.append(workload)
+        return [workload.work()]
 
     def _client(self, number: int) -> Client:
         dice = random.Random(f"client {self.seed} {number}")

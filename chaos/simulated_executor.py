@@ -9,6 +9,7 @@ from typing import Protocol
 
 from chaos.history import Effect, EffectEnd
 from chaos.workload_drafts import LATER
+from chaos.workload_hostile import INTERIM, STALL
 from executor.interface import Assignment, Outcome, OutcomeKind, OutputSink
 
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
@@ -143,7 +144,7 @@ class ScriptedHttp:
     def _takes_s(self, script: str) -> float:
         if script == "slow":
             return self._dice.uniform(0.8, 3.0)
-        if script == "hang" and self._dice.random() < 0.3:
+        if script in (STALL, INTERIM) or (script == "hang" and self._dice.random() < 0.3):
             return float("inf")
         return self._dice.uniform(0.001, 0.05)
 

@@ -324,9 +324,9 @@ class SimulatedNode:
         """Give the leadership to another, as a node that leaves does."""
         self._ask("transfer", lambda log: log.transfer_leadership())
 
-    def propose_again(self, command: bytes) -> None:
+    def propose_again(self, command: bytes, noted_as: str = "echo") -> None:
         """Propose what somebody has proposed before."""
-        self._ask("echo", lambda log: log.propose(command, lane=Lane.WORK))
+        self._ask(noted_as, lambda log: log.propose(command, lane=Lane.WORK))
 
     def _ask(self, what: str, question: Callable[[LogClient], Awaitable[object]]) -> None:
         async def ask(log: LogClient) -> None:

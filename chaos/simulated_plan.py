@@ -71,6 +71,8 @@ class Plan:
     """There is a node besides that only runs: it joins, dies, leaves, and comes back."""
     worker_goes: bool = False
     """Once it is killed it stays away."""
+    is_hostile: bool = False
+    """Run the hostile-tenant workload instead of the ordinary one."""
     only: frozenset[int] | None = None
     """Numbers of the faults that are injected, of 1 to `steps`; None: all."""
 
@@ -117,6 +119,17 @@ class Plan:
         """The same faults in quick succession, under the least work that is drawn, and no waiting for what comes
         late."""
         return replace(self, fault_every_s=0.5, calm_s=CALM_S, jobs=3, call_every_s=2.0)
+
+    def hostile(self) -> Plan:
+        """The hostile-tenant workload, with a network and clocks good enough that any delay is the scheduler's."""
+        return replace(
+            self,
+            is_hostile=True,
+            delay_s=min(self.delay_s, 0.02),
+            delay_tail_s=min(self.delay_tail_s, 0.01),
+            clock_offset_s=min(self.clock_offset_s, 0.05),
+            calm_s=CALM_S + RECOVERED_S,
+        )
 
     def _long(self) -> Plan:
         """The same, but it lasts until history goes; with less work, which costs as much time."""

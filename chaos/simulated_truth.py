@@ -17,6 +17,7 @@ from chaos.history import (
     QuotaSet,
     SessionOpened,
     SessionOver,
+    Started,
     Truth,
     Withdrawn,
 )
@@ -45,6 +46,8 @@ class TruthLog:
         self.failures: dict[int, str] = {}
         """Exceptions that apply contained, by log index. Each one fails the run."""
         self.forgotten = Forgotten()
+        self.on_claimed: Callable[[Claimed], None] = lambda claim: None
+        """Called when the first replica applies a claim."""
         self._now = now
         self._tell = tell
         self._facts: dict[int, bytes] = {}
@@ -81,7 +84,10 @@ class TruthLog:
             commanded |= _jobs_changed_by(command)
             self.truth.extend(_of_command(index, self._now(), command, decode_reply(reply)))
         for event in applied.events:
-            self.truth.extend(_of_event(index, self._now(), event, commanded))
+            for entry in _of_event(index, self._now(), event, commanded):
+                self.truth.append(entry)
+                if isinstance(entry, Claimed):
+                    self.on_claimed(entry)
         self.truth.extend(self.forgotten.of(index, self._now(), applied))
 
 
@@ -125,6 +131,8 @@ def _of_command(index: int, at_s: float, command: c.Command, reply: c.AnyReply) 
                 code=reply.code,
             )
         ]
+    if isinstance(command, c.Start) and reply.code == "ok":
+        return [Started(index=index, run_id=command.run_id, token=command.token)]
     if isinstance(command, c.Withdraw):
         return [Withdrawn(index=index, run_id=command.run_id, token=command.token, code=reply.code)]
     if isinstance(command, c.AssignBuckets) and isinstance(reply, c.AssignReply):
@@ -193,7 +201,6 @@ def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Seq
                     job_id=claim.job_id,
                     token=claim.token,
                     attempt=claim.attempt,
-                    attempts_max=claim.attempts_max,
                     node=event.topic,
                     session=claim.session,
                     release_ms=claim.release_ms,

@@ -28,13 +28,33 @@ from chaos.check_completions import (
     unheard_targets_time_out,
 )
 from chaos.check_deadlines import deadlines_are_enforced, nothing_begins_too_late
-from chaos.check_endings import failing_jobs_are_paused, jobs_go_when_they_are_over, limits_are_exact
+from chaos.check_definitions import dropped_runs_have_a_cause, stored_jobs_match_requests
+from chaos.check_delivery import (
+    at_most_once_calls,
+    at_most_once_is_not_repeated,
+    dead_runs_used_their_retries,
+    retries_stay_within_budget,
+)
+from chaos.check_endings import (
+    failing_jobs_are_paused,
+    jobs_go_when_they_are_over,
+    limits_are_exact,
+    max_runs_counts_executions,
+)
 from chaos.check_ends import every_call_ends, every_request_ends, every_session_ends
 from chaos.check_fleet import tags_are_kept, the_gone_hold_nothing, workers_only_run
 from chaos.check_healing import all_caught_up, backlog_drained, leader_soon, leader_stays
+from chaos.check_isolation import (
+    attacks_harm_no_node,
+    bystander_requests,
+    bystander_requests_succeed,
+    bystander_ticks,
+    bystander_ticks_are_on_time,
+    valid_floods_are_accepted,
+)
 from chaos.check_lateness import RECOVERED_S, lateness_of, rarely_late
 from chaos.check_notifications import every_notification_arrives, nothing_else_is_told, recoveries_are_told
-from chaos.check_overlap import exclusive_jobs, held_within_room, no_two_at_once, skips_say_why
+from chaos.check_overlap import calls_do_not_overlap, exclusive_jobs, held_within_room, no_two_at_once, skips_say_why
 from chaos.check_overrides import (
     allowed_is_not_dropped,
     overrides_are_kept,
@@ -65,7 +85,6 @@ from chaos.check_state import (
     nothing_broke,
     nothing_rests,
     replicas_agree,
-    used_up_before_dead,
 )
 from chaos.check_ticks import every_tick_accounted, one_run_a_tick
 from chaos.history import (
@@ -107,6 +126,7 @@ PROMISES: Mapping[str, str] = {
     "I9": "A lapsed node starts nothing and has killed what it ran",
     "I10": "Reads are linearizable; local ones are no older than they say",
     "I11": "Runs start in time",
+    "isolation": "A hostile team does not affect other teams",
     "fleet": "Runs go where their tags are; workers only run",
     "told": "Who asks what becomes of runs is told at least once, and of nothing else",
     "kept": "History stays as long as it was promised, and goes then",
@@ -218,13 +238,22 @@ CHECKS: tuple[Check, ...] = (
     Check(promise="I1", checker=effects_have_claims, looked_at=_effects, noun="calls of targets"),
     Check(promise="I2", checker=every_tick_accounted, looked_at=_runs(), noun="runs and skips of all nodes"),
     Check(promise="I2", checker=nothing_given_up_early, looked_at=_truths(Fired), noun="firings"),
+    Check(promise="I2", checker=max_runs_counts_executions, looked_at=_effects, noun="calls of targets"),
+    Check(
+        promise="I2",
+        checker=dropped_runs_have_a_cause,
+        looked_at=_runs(RunState.SKIPPED, RunState.CANCELLED),
+        noun="skipped and cancelled runs",
+    ),
     Check(promise="I3", checker=tokens_rise, looked_at=_truths(Claimed, Finished), noun="claims and results"),
     Check(promise="I3", checker=late_comers_are_excused, looked_at=_effects, noun="calls of targets"),
     Check(promise="I3", checker=old_completions_are_fenced, looked_at=_truths(Completed), noun="completions"),
     Check(promise="I4", checker=nothing_rests, looked_at=_runs(), noun="runs and skips of all nodes"),
     Check(promise="I4", checker=deadlines_are_enforced, looked_at=_runs(), noun="runs and skips of all nodes"),
     Check(promise="I4", checker=nothing_begins_too_late, looked_at=_truths(Claimed), noun="claims"),
-    Check(promise="I4", checker=used_up_before_dead, looked_at=_runs(RunState.DEAD), noun="dead runs"),
+    Check(promise="I4", checker=dead_runs_used_their_retries, looked_at=_runs(RunState.DEAD), noun="dead runs"),
+    Check(promise="I4", checker=retries_stay_within_budget, looked_at=_effects, noun="calls of targets"),
+    Check(promise="I4", checker=at_most_once_is_not_repeated, looked_at=at_most_once_calls, noun="at_most_once calls"),
     Check(promise="I4", checker=successes_were_seen, looked_at=_runs(RunState.SUCCEEDED), noun="runs that succeeded"),
     Check(promise="I4", checker=attempts_are_numbered, looked_at=_runs(), noun="runs and skips of all nodes"),
     Check(
@@ -236,10 +265,14 @@ CHECKS: tuple[Check, ...] = (
     Check(promise="I4", checker=unheard_targets_time_out, looked_at=_truths(Detached), noun="attempts taken over"),
     Check(promise="I4", checker=heartbeats_extend, looked_at=_operations("heartbeat"), noun="heartbeats"),
     Check(promise="I5", checker=nothing_acknowledged_lost, looked_at=_operations(*WRITES), noun="acknowledged writes"),
+    Check(promise="I5", checker=stored_jobs_match_requests, looked_at=_operations("create"), noun="jobs"),
     Check(promise="I5", checker=keys_answer_once, looked_at=_asked("repeat", "misuse"), noun="keys used again"),
     Check(promise="I5", checker=repeats_are_not_refused, looked_at=_asked("repeat"), noun="creates repeated"),
     Check(promise="I6", checker=replicas_agree, looked_at=lambda history: len(history.states), noun="final states"),
     Check(promise="I7", checker=no_two_at_once, looked_at=_exclusive_runs, noun="runs of jobs that allow no overlap"),
+    Check(
+        promise="I7", checker=calls_do_not_overlap, looked_at=_exclusive_runs, noun="runs of jobs that allow no overlap"
+    ),
     Check(promise="I7", checker=skips_say_why, looked_at=_runs(RunState.SKIPPED), noun="skips"),
     Check(promise="I7", checker=held_within_room, looked_at=_truths(Claimed), noun="claims"),
     Check(promise="I7", checker=quotas_hold, looked_at=_truths(QuotaSet), noun="quotas"),
@@ -264,6 +297,20 @@ CHECKS: tuple[Check, ...] = (
         noun="starts after the recovery",
     ),
     Check(promise="I11", checker=nothing_starts_early, looked_at=_effects, noun="calls of targets"),
+    Check(
+        promise="isolation",
+        checker=bystander_ticks_are_on_time,
+        looked_at=lambda history: len(bystander_ticks(history)),
+        noun="ticks",
+    ),
+    Check(
+        promise="isolation",
+        checker=bystander_requests_succeed,
+        looked_at=lambda history: len(bystander_requests(history)),
+        noun="requests",
+    ),
+    Check(promise="isolation", checker=attacks_harm_no_node, looked_at=_asked("attack", "flood"), noun="attacks"),
+    Check(promise="isolation", checker=valid_floods_are_accepted, looked_at=_asked("flood"), noun="hostile jobs"),
     Check(promise="fleet", checker=tags_are_kept, looked_at=_tagged, noun="runs of certain nodes"),
     Check(promise="fleet", checker=workers_only_run, looked_at=_claims_of_workers, noun="claims of workers"),
     Check(promise="fleet", checker=the_gone_hold_nothing, looked_at=_down_at_the_end, noun="nodes that went for good"),

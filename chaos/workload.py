@@ -29,6 +29,8 @@ from node.interface import (
 LIFTS_MAX = 5
 """How often a client asks that a quota be lifted before it goes home."""
 SINCE: tuple[ResumeFrom, ...] = ("now", "paused_at")
+REACTS = 0.3
+"""Fraction of the requests that meet a failed node after which the client throttles and pauses."""
 MISUSED = 0.5
 """Part of the keys that are used again, for something else."""
 UNFINISHED = tuple(state for state in RunState if state not in FINAL_STATES)
@@ -72,7 +74,7 @@ class Client:
         """A job of any kind, or this one."""
         draft, key = draft or self.draft(), self._requests.key()
         made = await self._requests.repeat(
-            "create", lambda scheduler: scheduler.create_job(draft, idempotency_key=key), name=draft.name
+            "create", lambda scheduler: scheduler.create_job(draft, idempotency_key=key), name=draft.name, draft=draft
         )
         if made is not None:
             self._known.jobs.append(made.job_id)
@@ -104,9 +106,20 @@ class Client:
 
     async def pause(self) -> None:
         if self._known.jobs:
-            job_id, key = self._dice.choice(self._known.jobs), self._requests.key()
-            call = lambda scheduler: scheduler.pause_job(job_id, reason="chaos", idempotency_key=key)  # noqa: E731
-            await self._requests.repeat("pause", call, subject=job_id)
+            await self._pause(self._dice.choice(self._known.jobs))
+
+    async def _pause(self, job_id: str) -> None:
+        key = self._requests.key()
+        call = lambda scheduler: scheduler.pause_job(job_id, reason="chaos", idempotency_key=key)  # noqa: E731
+        await self._requests.repeat("pause", call, subject=job_id)
+
+    async def throttle_and_pause(self) -> None:
+        """React to a node failure like an operator: lower the team's quota and pause its job. The runs that the node
+        held then wait behind the quota while the pause takes effect."""
+        jobs = [one.job_id for one in self._known.made if one.draft.team == LIMITED_TEAM]
+        if jobs:
+            await self.set_quota(TeamDraft(max_concurrent=1))
+            await self._pause(self._dice.choice(jobs))
 
     async def resume(self) -> None:
         if self._known.jobs:
@@ -121,7 +134,7 @@ class Client:
             draft, job_id = self._dice.choice(known)
             changed = self._drafts.changed(draft)
             call = lambda scheduler: scheduler.update_job(job_id, changed)  # noqa: E731
-            await self._requests.repeat("update", call, subject=job_id)
+            await self._requests.repeat("update", call, subject=job_id, draft=changed)
 
     async def run_now(self) -> None:
         if self._known.jobs:
@@ -130,7 +143,7 @@ class Client:
             call = lambda scheduler: scheduler.run_now(  # noqa: E731
                 job_id, args=args, overlap_policy=policy, idempotency_key=key
             )
-            run = await self._requests.repeat("run_now", call, args=as_json(args), overlap_policy=policy)
+            run = await self._requests.repeat("run_now", call, job_id=job_id, args=as_json(args), overlap_policy=policy)
             if run is not None:
                 self._known.runs.append(run.run_id)
 
@@ -187,6 +200,8 @@ class Client:
         ]
         while not self._leaving:
             await self._dice.choice(acts)()
+            if self._requests.answered[-1].tries > 1 and not self._leaving and self._dice.random() < REACTS:
+                await self.throttle_and_pause()
             await asyncio.sleep(self._dice.expovariate(1 / every_s))
         await self._lift_quota()
 

@@ -50,6 +50,7 @@ class Backfills:
                 idempotency_key=key,
             ),
             asked=asked,
+            job_id=asked.job_id,
             args=as_json(args),
             overlap_policy=policy,
         )

@@ -102,7 +102,7 @@ class Drafts:
             name=f"{self._client}-{serial}",
             target=HttpTarget(url="http://sink.example/quick"),
             timeout_s=ATTEMPT_S,
-            max_retries=1,
+            max_retries=self._dice.choice([0, 1]),
             backoff_base_s=1.0,
             schedule=f"@every {STEADY_S}s",
             args={"of": serial},

@@ -69,6 +69,9 @@ class Policies:
         times: dict[str, Any] = {"schedule": f"@every {self._dice.choice([1, 2, 3])}s"}
         if which < 0.7:
             times["max_runs"] = self._dice.choice(RUNS_MAX)
+        if which < 0.45:  # ticks that are skipped for an overlap must not count
+            slow = HttpTarget(url="http://sink.example/slow")
+            times |= {"schedule": "@every 1s", "overlap_policy": "skip", "target": slow}
         if self._dice.random() < 0.5:
             times["starts_at"] = self._text(now_s + self._dice.uniform(*STARTS_IN_S))
         if which >= 0.6:

@@ -52,6 +52,7 @@ def _nemeses(context: click.Context, parameter: click.Parameter, text: str | Non
     "--duration", default="10m", show_default=True, callback=_duration_s, help="Of the faults; judging comes on top."
 )
 @click.option("--nemesis", callback=_nemeses, help="Only these, separated by commas.  [default: all]")
+@click.option("--hostile", is_flag=True, help="Run the hostile-tenant workload instead of the ordinary one.")
 @click.option("--out", type=click.Path(file_okay=False, path_type=Path), help="Keep everything here, passed or not.")
 @click.option("--report", "page", type=PAGE, help="Write a page about the run here.")
 @click.option("--verbose", is_flag=True, help="Show the faults as they come.")
@@ -60,6 +61,7 @@ def live(
     nodes: str,
     duration: float,
     nemesis: tuple[str, ...] | None,
+    hostile: bool,
     out: Path | None,
     page: Path | None,
     verbose: bool,
@@ -75,7 +77,7 @@ def live(
       horae chaos live --nodes 5 --nemesis kill,pause,partition --seed 7
     """
     clock = SystemClock()
-    plan = _plan(secrets.randbelow(SEEDS) if seed is None else seed, int(nodes), duration, nemesis)
+    plan = _plan(secrets.randbelow(SEEDS) if seed is None else seed, int(nodes), duration, nemesis, hostile=hostile)
     root = Path(tempfile.mkdtemp(prefix="horae-chaos-")) if out is None else out
     root.mkdir(parents=True, exist_ok=True)
     say = click.echo if verbose else _silent
@@ -96,7 +98,7 @@ def live(
         shutil.rmtree(root)
 
 
-def _plan(seed: int, nodes: int, duration_s: float, nemesis: tuple[str, ...] | None) -> LivePlan:
+def _plan(seed: int, nodes: int, duration_s: float, nemesis: tuple[str, ...] | None, *, hostile: bool) -> LivePlan:
     missing = missing_tools()
     kinds = nemesis or KINDS
     possible = kinds if not missing else tuple(kind for kind in kinds if kind in WITHOUT_NAMESPACES)
@@ -114,6 +116,7 @@ def _plan(seed: int, nodes: int, duration_s: float, nemesis: tuple[str, ...] | N
         nodes=nodes,
         duration_s=duration_s,
         nemeses=possible,
+        hostile=hostile,
         isolated=not missing,
         commit=commit_of_build(),
     )

@@ -51,6 +51,7 @@ def _numbers(context: click.Context, parameter: click.Parameter, value: str | No
 @click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True)
 @click.option("--steps", type=click.IntRange(0, 1000), default=12, show_default=True, help="Faults injected a seed.")
 @click.option("--brief", is_flag=True, help="Few jobs, faults close together, no long calm: quicker seeds.")
+@click.option("--hostile", is_flag=True, help="Run the hostile-tenant workload instead of the ordinary one.")
 @click.option("--faults", callback=_kinds, help="Only these kinds, separated by commas.  [default: all]")
 @click.option("--only", callback=_numbers, help="Only the faults of these numbers, of 1 to --steps; or none.")
 @click.option("--jobs", type=click.IntRange(1), help="Seeds at once, a process each.  [default: one a processor]")
@@ -65,6 +66,7 @@ def sim(
     nodes: str,
     steps: int,
     brief: bool,
+    hostile: bool,
     faults: tuple[str, ...],
     only: tuple[int, ...] | None,
     jobs: int | None,
@@ -96,6 +98,7 @@ def sim(
         nodes=int(nodes),
         steps=steps,
         brief=brief,
+        hostile=hostile,
         faults=faults,
         only=only,
         commit=commit_of_build() if keep else "",
