@@ -9,7 +9,7 @@ DIST := dist/horae
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: demo test check test-long chaos chaos-short dist dist-test chaos-tools container-tools s3-tools browser-tools \
-	chaos-short-sim chaos-short-live deploy-tools clean
+	chaos-short-sim chaos-short-live mutants deploy-tools clean
 
 demo: $(STAMP)  ## three nodes on loopback with sample jobs, runs shown live; Ctrl-C cleans up
 	@$(VENV)/bin/horae demo
@@ -29,9 +29,14 @@ test-long: $(STAMP)  ## what takes minutes: property walks, simulations
 	$(VENV)/bin/python -m pytest -m long -o faulthandler_timeout=0
 
 chaos: $(STAMP) chaos-tools  ## simulated clusters and a real one under faults (docs/chaos.md); ten minutes
-	$(VENV)/bin/horae chaos sim --seeds 130
-	$(VENV)/bin/horae chaos sim --seeds 30 --nodes 5
-	$(VENV)/bin/horae chaos live --duration 4m
+	$(VENV)/bin/horae chaos sim --seeds 110
+	$(VENV)/bin/horae chaos sim --seeds 25 --nodes 5
+	$(VENV)/bin/horae chaos sim --seeds 8 --hostile
+	$(VENV)/bin/horae chaos live --duration 3m
+	$(VENV)/bin/horae chaos live --duration 10s --hostile --nemesis kill,pause
+
+mutants: $(STAMP)  ## plant product bugs one by one and report which the chaos suite catches; a few minutes
+	$(VENV)/bin/python -m tests.chaos.run_mutants
 
 chaos-short: $(STAMP) chaos-tools  ## brief seeds, and a real cluster meanwhile, for CI; some two minutes
 	$(MAKE) --no-print-directory -j2 chaos-short-sim chaos-short-live

@@ -19,6 +19,8 @@ from chaos.verdict import violations_of
 
 MEMORY_DISK = Path("/dev/shm")
 FAULT_KINDS = tuple(KINDS)
+STEPS = 12
+"""Faults per seed, by default."""
 NOT_JUDGED = "broken"
 """The promise under which a seed fails whose simulation did not come to an end."""
 COLLECTED_AFTER = 50_000

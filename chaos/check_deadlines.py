@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from chaos.history import Claimed, History, Violation
+from chaos.history import Claimed, Finished, History, Violation
 from chaos.history_questions import first_deliveries, jobs_with_constant
 from node.interface import FINAL_STATES
 
@@ -18,9 +18,10 @@ than 10 s off and comes back after an outage before it has heard the others."""
 
 def deadlines_are_enforced(history: History) -> Iterator[Violation]:
     """I4: no run that has not begun by its deadline, or takes longer than it may, is left as it is."""
+    called = {call.run_id for call in history.effects}
     for state in history.states:
         for run in state.runs.values():
-            begun = run.end_by_ms is not None or bool(run.attempts) or run.node is not None
+            begun = run.end_by_ms is not None or run.run_id in called or run.node is not None
             deadline_ms = run.end_by_ms if begun else run.start_by_ms
             if run.state in FINAL_STATES or deadline_ms is None:
                 continue
@@ -32,13 +33,18 @@ def deadlines_are_enforced(history: History) -> Iterator[Violation]:
 
 
 def nothing_begins_too_late(history: History) -> Iterator[Violation]:
-    """I4: no run reaches its target for the first time after its job's `start_deadline_s`, under whatever token."""
+    """I4: no run reaches its target for the first time after its job's `start_deadline_s`, under whatever token. Where
+    no call was recorded, a first claim that led to a result stands in for it."""
     allowed_s = {job.job_id: job.start_deadline_s for job in jobs_with_constant(history, "start_deadline_s")}
-    releases_ms = {(one.run_id, one.token): one.release_ms for one in history.truth if isinstance(one, Claimed)}
-    for call in first_deliveries(history):
-        deadline_s, release_ms = allowed_s.get(call.job_id), releases_ms.get((call.run_id, call.token))
-        if deadline_s is not None and release_ms is not None:
-            late_s = (history.wall_ms(call.at_s) - release_ms) / 1000 - deadline_s
+    finished = {(one.run_id, one.token) for one in history.truth if isinstance(one, Finished) and one.code == "ok"}
+    delivered_s = {(call.run_id, call.token): call.at_s for call in first_deliveries(history)}
+    for entry in history.truth:
+        if isinstance(entry, Claimed) and (deadline_s := allowed_s.get(entry.job_id)) is not None:
+            key = entry.run_id, entry.token
+            begun_s = delivered_s.get(key, entry.at_s if entry.token == 1 and key in finished else None)
+            if begun_s is None:
+                continue
+            late_s = (history.wall_ms(begun_s) - entry.release_ms) / 1000 - deadline_s
             if late_s > CLOCKS_S:
-                what = f"run {call.run_id} began {late_s:.1f} s after it had to have begun"
+                what = f"run {entry.run_id} began {late_s:.1f} s after it had to have begun"
                 yield Violation(promise="I4", what=what)

@@ -57,7 +57,7 @@ class _Cycle:
 
     @property
     def at_most_once(self) -> bool:
-        return all(getattr(draft, "delivery", "") == "at_most_once" for draft in self.drafts)
+        return all(draft.delivery == "at_most_once" for draft in self.drafts)
 
 
 def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from chaos.check_ticks import has_had_all, runs_made
+from chaos.check_ticks import has_had_all, runs_counted, runs_made
 from chaos.history import (
     ChangedItself,
     Claimed,
@@ -14,10 +14,11 @@ from chaos.history import (
     FinalState,
     Finished,
     History,
+    Started,
     Violation,
     Withdrawn,
 )
-from chaos.history_questions import is_witnessed, latest_state, requested_definitions, runs_of
+from chaos.history_questions import first_deliveries, is_witnessed, latest_state, requested_definitions, runs_of
 from node.interface import FINAL_STATES, Job, RunKind, RunState
 
 FOLLOWED_S = 15.0
@@ -34,8 +35,8 @@ def limits_are_exact(history: History) -> Iterator[Violation]:
         for job in state.jobs.values():
             made = runs_made(state, job.job_id)
             where = f"{state.node}: job {job.job_id}"
-            if job.max_runs is not None and len(made) > job.max_runs:
-                yield Violation(promise="I2", what=f"{where} has made {len(made)} runs of its ticks, of {job.max_runs}")
+            if job.max_runs is not None and (counted := runs_counted(state, job.job_id)) > job.max_runs:
+                yield Violation(promise="I2", what=f"{where} has made {counted} runs of its ticks, of {job.max_runs}")
             for run in made:
                 if run.due_ms < (job.starts_at_ms or 0) or run.due_ms > (job.ends_at_ms or run.due_ms):
                     yield Violation(promise="I2", what=f"{where} has a run of {run.due_ms}, outside of its times")
@@ -43,9 +44,12 @@ def limits_are_exact(history: History) -> Iterator[Violation]:
 
 def max_runs_counts_executions(history: History) -> Iterator[Violation]:
     """I2: at most `max_runs` ticks of a job reach its target, and the job does not stop ticking before that many
-    have."""
+    have. A tick whose node was lost after its start was committed may count: nobody can know whether it ran."""
     state = latest_state(history)
-    called = {call.run_id for call in history.effects}
+    called = {call.run_id for call in first_deliveries(history)}
+    started = {(one.run_id, one.token) for one in history.truth if isinstance(one, Started)}
+    started -= {(one.run_id, one.token) for one in history.truth if isinstance(one, Withdrawn) and one.code == "ok"}
+    maybe_called = called | {run_id for run_id, _ in started}
     deleted = {one.subject for one in history.operations if one.kind == "delete"}
     for job_id, (draft, *_) in requested_definitions(history).items():
         job = state.jobs.get(job_id)
@@ -53,9 +57,10 @@ def max_runs_counts_executions(history: History) -> Iterator[Violation]:
             continue
         runs = runs_made(state, job_id)
         executed = sum(run.run_id in called for run in runs)
+        is_short = sum(run.run_id in maybe_called for run in runs) < draft.max_runs
         has_stopped = state.next_ms.get(job_id) is None and all(run.state in FINAL_STATES for run in runs)
         may_stop = job_id in deleted or job.paused_ms is not None or draft.ends_at is not None
-        if executed > draft.max_runs or (executed < draft.max_runs and has_stopped and not may_stop):
+        if executed > draft.max_runs or (is_short and has_stopped and not may_stop):
             yield Violation(promise="I2", what=f"job {job_id} executed {executed} ticks; max_runs is {draft.max_runs}")
 
 

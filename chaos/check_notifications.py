@@ -78,8 +78,10 @@ def _events_of(notify: Notify, run: Run) -> Iterator[tuple[str, int | None, int]
 
 
 def _is_late(notify: Notify, run: Run, attempt: Attempt) -> bool:
-    """Only the first can be: the others wait for their back-off. Of one that was lost it may not be known."""
-    if attempt.attempt > 1 or attempt.outcome is AttemptOutcome.LOST or attempt.started_ms is None:
+    """Only the first attempt that started can be late, whatever its number. Of a lost one it may not be known."""
+    earlier = [one for one in run.attempts if one.attempt < attempt.attempt]
+    is_first = all(one.outcome is AttemptOutcome.LOST and one.started_ms is None for one in earlier)
+    if not is_first or attempt.outcome is AttemptOutcome.LOST or attempt.started_ms is None:
         return False
     return attempt.started_ms - run.release_ms >= notify.late_s * 1000
 

@@ -95,8 +95,14 @@ def _ticks_between(job: Job, from_ms: int, until_ms: int) -> set[int]:
 
 
 def has_had_all(state: FinalState, job: Job) -> bool:
-    """Whether as many ticks became runs as the job may have."""
-    return job.max_runs is not None and len(runs_made(state, job.job_id)) >= job.max_runs
+    """Whether the job's `max_runs` is used up."""
+    return job.max_runs is not None and runs_counted(state, job.job_id) >= job.max_runs
+
+
+def runs_counted(state: FinalState, job_id: str) -> int:
+    """Count the ticks that executed or still may, by their records. check_endings.py compares with the target."""
+    dropped = (RunState.SKIPPED, RunState.CANCELLED)
+    return sum(run.state not in dropped or bool(run.attempts) for run in runs_made(state, job_id))
 
 
 def runs_made(state: FinalState, job_id: str) -> list[Run]:

@@ -55,6 +55,8 @@ LIMITED_TEAM = "limited"
 LIMITED_PERIODS_S = (3, 5)
 SPECIAL = 0.3
 """Part of the jobs that have one of the rarer policies."""
+AT_MOST_ONCE = 0.3
+"""Fraction of the ordinary jobs that must not be repeated after a node loss."""
 STEADY_S = 2
 QUOTAS = (1, 2, 3, None)
 BY_THE_WALL: tuple[tuple[str, str], ...] = (
@@ -121,6 +123,7 @@ class Drafts:
             timeout_s=ATTEMPT_S,
             max_retries=self._dice.choice([0, 2]),
             backoff_base_s=1.0,
+            delivery="at_most_once" if self._dice.random() < AT_MOST_ONCE else "at_least_once",
             priority=self._dice.choice([2, 5, 9]),
             overlap_policy=self._dice.choice(["allow", "allow", "skip", "queue_one", "queue_all", "replace"]),
             jitter_s=self._dice.choice([0.0, 0.0, 0.7]),

@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 
 from bench.machine import commit_of_build
-from chaos.campaign import FAULT_KINDS, Campaign, SeedVerdict
+from chaos.campaign import FAULT_KINDS, STEPS, Campaign, SeedVerdict
 from chaos.history_file import write_history
 from chaos.seed_workers import run_campaign
 from chaos.shrinking import shrink_seed
@@ -49,7 +49,7 @@ def _numbers(context: click.Context, parameter: click.Parameter, value: str | No
 @click.option("--seed", default=0, show_default=True, help="The first seed.")
 @click.option("--seeds", type=click.IntRange(1), default=1, show_default=True, help="How many.")
 @click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True)
-@click.option("--steps", type=click.IntRange(0, 1000), default=12, show_default=True, help="Faults injected a seed.")
+@click.option("--steps", type=click.IntRange(0, 1000), default=STEPS, show_default=True, help="Faults injected a seed.")
 @click.option("--brief", is_flag=True, help="Few jobs, faults close together, no long calm: quicker seeds.")
 @click.option("--hostile", is_flag=True, help="Run the hostile-tenant workload instead of the ordinary one.")
 @click.option("--faults", callback=_kinds, help="Only these kinds, separated by commas.  [default: all]")

@@ -18,7 +18,7 @@ from chaos.history import (
     SessionOpened,
     SessionOver,
 )
-from node.interface import Job, NoopTarget, Run, RunKind, RunState
+from node.interface import Job, JobDraft, NoopTarget, Run, RunKind, RunState
 
 EPOCH_MS = 1_000_000_000_000
 JOB, GONE = "job1", "job2"
@@ -80,7 +80,6 @@ def claimed(due_s: int, token: int = 1, **changes: Any) -> Claimed:
         "job_id": JOB,
         "token": token,
         "attempt": token,
-        "attempts_max": 3,
         "node": "n1",
         "session": 1,
         "release_ms": EPOCH_MS + due_s * 1000,
@@ -117,6 +116,12 @@ def finished(due_s: int, token: int = 1, code: str = "ok") -> Finished:
 
 def operation(kind: Any, subject: str) -> Operation:
     return Operation(kind=kind, node="n1", invoked_s=0.4, ended_s=6.0, answer="ok", subject=subject)
+
+
+def create(**changes: Any) -> Operation:
+    """The request that created `job()`."""
+    values: dict[str, Any] = {"name": JOB, "team": "t", "schedule": "@every 2s", "target": NoopTarget()}
+    return replace(operation("create", JOB), draft=JobDraft(**{**values, **changes}))
 
 
 DUE_S = (2, 4, 6, 8)

@@ -16,8 +16,13 @@ One = TypeVar("One")
 Mutation = Callable[[History, random.Random], History]
 
 
+class NothingToMutate(Exception):
+    """The history has nothing of the kind that the mutation changes."""
+
+
 def pick(dice: random.Random, found: Sequence[One]) -> One:
-    assert found, "the recorded run has nothing of that kind: pick another seed"
+    if not found:
+        raise NothingToMutate
     return found[dice.randrange(len(found))]
 
 

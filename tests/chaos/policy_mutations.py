@@ -63,7 +63,8 @@ def exclude_every_day(history: History, dice: random.Random) -> History:
 def make_a_run_too_many(history: History, dice: random.Random) -> History:
     job = pick(dice, [job for job in history.states[0].jobs.values() if job.max_runs is not None])
     made = [run for run in history.states[0].runs.values() if run.job_id == job.job_id and run.kind == "scheduled"]
-    more = [msgspec.structs.replace(made[0], run_id=f"{number}-more") for number in range(job.max_runs or 0)]
+    run = pick(dice, [one for one in made if one.state is RunState.SUCCEEDED])
+    more = [msgspec.structs.replace(run, run_id=f"{number}-more") for number in range(job.max_runs or 0)]
     states = [replace(state, runs={**state.runs, **{one.run_id: one for one in more}}) for state in history.states]
     return replace(history, states=states)
 

@@ -1,5 +1,5 @@
 """Runs that must fail: a guard of the product is switched off, and a checker that looks for what it guards sees it.
-(tests/chaos/test_simulation.py has those of leases, tokens and acknowledgements.)"""
+(tests/chaos/test_simulation.py has those of leases and acknowledgements; `make mutants` runs many more.)"""
 
 from __future__ import annotations
 
@@ -9,41 +9,25 @@ import pytest
 
 from chaos import workload_drafts
 from chaos.campaign import Campaign, run_seed
-from node import healer, plans
+from node import healer
 from node.clock import SystemClock
 from node.config import ClusterSettings
-from node.interface import Consistency
-from node.reads import Reads
 from node.tick_loop import TickLoop
-from statemachine import fire, machine, overlap, resting
-from statemachine.commands import BackfillReply, CancelBackfill
+from statemachine import resting
+from tests.chaos.mutants import MUTANTS
 from tests.chaos.searching import SEARCHED_MAX, seen_by
 
 
 @pytest.mark.slow
-def test_reads_that_wait_for_no_barrier_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reads_that_wait_for_no_barrier_are_caught() -> None:
     """A node that is cut off answers from what it has, and says that it is fresh: the indexes show it, and without
     them what it says of the names of jobs does."""
-
-    async def at_once(self: Reads, consistency: Consistency = "linearizable") -> int:
-        return 0 if consistency == "local" else 1
-
-    monkeypatch.setattr(Reads, "stand_at", at_once)
 
     def both(found: list[str]) -> bool:
         return any("held by" in what for what in found) and any("stood at" in what for what in found)
 
-    assert seen_by("I10", 6, both, steps=4, faults=("isolate", "partition"))
-
-
-@pytest.mark.slow
-def test_overlaps_that_nobody_judges_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    def nobody(work: Any, job_id: str) -> Any:
-        """The state machine sees no other run of the job."""
-        return overlap._Standing([], is_catching_up=False, parked=None)
-
-    monkeypatch.setattr(overlap, "_standing_of", nobody)
-    assert seen_by("I7", 1, steps=2, faults=("kill",))
+    with MUTANTS["read-without-barrier"].planted():
+        assert seen_by("I10", 6, both, steps=4, faults=("isolate", "partition"))
 
 
 @pytest.mark.slow
@@ -86,23 +70,3 @@ def test_owners_that_release_nothing_are_caught_and_an_impatient_healer_makes_up
     ):
         monkeypatch.setattr(module, name, value)
     assert what_rests(seed) == []
-
-
-@pytest.mark.slow
-def test_days_off_that_nobody_looks_at_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(plans, "closed_days_of", lambda calendars, job: None)
-    assert seen_by("I2", 3, lambda found: any("day that is excluded" in what for what in found), steps=2)
-
-
-@pytest.mark.slow
-def test_runs_that_nobody_counts_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A job goes on after the last of the runs that it may have."""
-    monkeypatch.setattr(fire, "within_limit", lambda work, job, item: item)
-    assert seen_by("I2", 2, lambda found: any("has made" in what for what in found), steps=2)
-
-
-@pytest.mark.slow
-def test_backfills_whose_cancel_is_forgotten_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is acknowledged, and the backfill goes on."""
-    monkeypatch.setitem(machine._HANDLERS, CancelBackfill, lambda work, command: BackfillReply())
-    assert seen_by("I8", 6, lambda found: any("backfill" in what for what in found), steps=2)

@@ -10,7 +10,7 @@ from chaos.check_deadlines import deadlines_are_enforced, nothing_begins_too_lat
 from chaos.history import History
 from chaos.verdict import Checker
 from node.interface import Run, RunState
-from tests.chaos.histories import EPOCH_MS, GOOD, claimed, effect, finished, job, run, state
+from tests.chaos.histories import EPOCH_MS, GOOD, claimed, create, effect, finished, job, run, state
 
 
 def left(one: Run) -> History:
@@ -31,6 +31,7 @@ BAD: list[tuple[str, Checker, History, str]] = [
     ("a run that never began", deadlines_are_enforced, left(run(4, RunState.QUEUED, start_by_ms=SOON_MS)), "queued"),
     ("one that goes on", deadlines_are_enforced, left(run(4, RunState.RETRYING, end_by_ms=SOON_MS)), "retrying"),
     ("one that begins too late", nothing_begins_too_late, begun(23.0), "13.0 s after"),
+    ("one whose job was resumed", nothing_begins_too_late, begun(23.0, version=3), "13.0 s after"),
     ("one that waits at its node", nothing_begins_too_late, begun(5.0, effect_s=24.0, ended=False), "14.0 s after"),
 ]
 GOOD_ONES: dict[str, tuple[Checker, History]] = {
@@ -42,7 +43,10 @@ GOOD_ONES: dict[str, tuple[Checker, History]] = {
     ),
     "one that begins in time": (nothing_begins_too_late, begun(9.0)),
     "one that was withdrawn": (nothing_begins_too_late, begun(23.0, ended=False)),
-    "one whose job was changed": (nothing_begins_too_late, begun(23.0, version=2)),
+    "one whose deadline was changed": (
+        nothing_begins_too_late,
+        replace(begun(23.0, version=2), operations=[create(), replace(create(start_deadline_s=6.0), kind="update")]),
+    ),
 }
 
 

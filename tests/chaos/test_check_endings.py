@@ -68,12 +68,6 @@ CREATE = replace(operation("create", JOB), invoked_s=1.0, ended_s=2.0, name=JOB)
 
 BAD: list[tuple[str, Checker, History, str]] = [
     ("a run too many", limits_are_exact, over(*THREE, max_runs=2), "made 3 runs"),
-    (
-        "a run too many that was skipped",
-        limits_are_exact,
-        over(*THREE[:2], run(6, RunState.SKIPPED, reason="overlap: 4-job1"), max_runs=2),
-        "made 3 runs",
-    ),
     ("a tick before its time", limits_are_exact, over(*THREE, starts_at_ms=at_ms(3)), "outside of its times"),
     ("a tick after it", limits_are_exact, over(*THREE, ends_at_ms=at_ms(5)), "outside of its times"),
     ("a job that ends too soon", every_tick_accounted, over(*THREE, max_runs=4), "neither run nor skip"),

@@ -14,7 +14,6 @@ from chaos.check_state import (
     nothing_broke,
     nothing_rests,
     replicas_agree,
-    used_up_before_dead,
 )
 from chaos.check_ticks import every_tick_accounted, one_run_a_tick
 from chaos.history import Fault, Fired, History, SessionOpened, SessionOver
@@ -70,14 +69,7 @@ BAD: list[tuple[str, Checker, History, str]] = [
     ("effect without claim", effects_have_claims, with_effects(effect(8, 2)), "without a claim"),
     ("effect on another node", effects_have_claims, with_effects(effect(8, node="n2")), "without a claim"),
     ("started twice", effects_have_claims, with_effects(effect(8)), "started twice"),
-    (
-        "too many attempts",
-        effects_have_claims,
-        replace(with_truth(claimed(8, 4)), effects=[effect(8, 4)]),
-        "attempt 4 of 3",
-    ),
     ("stuck", nothing_rests, with_runs(*RUNS, run(7, RunState.CLAIMED)), "is claimed"),
-    ("dead too soon", used_up_before_dead, with_runs(run(7, RunState.DEAD, attempts_max=3)), "0 of 3 attempts"),
     ("job lost", nothing_acknowledged_lost, replace(GOOD, states=[state(RUNS, jobs={})]), "is lost"),
     (
         "delete lost",
@@ -153,8 +145,9 @@ def test_a_lone_wrong_clock_is_excused_until_three_nodes_have_sessions() -> None
         assert (list(nothing_given_up_early(history)) == []) is excused, truth
 
 
-def test_lateness_is_that_of_first_attempts() -> None:
-    history = with_effects(effect(8, 2, at_s=30.0), effect(8, at_s=9.5))
+def test_lateness_is_that_of_first_deliveries() -> None:
+    history = with_effects(effect(8, 2, at_s=30.0), effect(10, 2, at_s=11.5))
+    history = replace(history, truth=[*history.truth, claimed(8, 2), claimed(10, 2)])
     late = lateness_of(history)
     assert (late.count, late.max_s) == (5, 1.5)
     assert lateness_of(history, from_s=7.0).count == 2

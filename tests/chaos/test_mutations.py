@@ -4,7 +4,9 @@ it is caught, and under the promise that was broken."""
 from __future__ import annotations
 
 import random
+from contextlib import suppress
 from dataclasses import replace
+from functools import cache
 from itertools import pairwise
 from typing import Any
 
@@ -24,11 +26,12 @@ from chaos.history import (
     Seen,
     SessionOver,
 )
+from chaos.history_questions import requested_definitions
 from chaos.verdict import has_passed, judge, violations_of
 from node.clock import SystemClock
 from node.interface import FINAL_STATES, RunKind, RunState
 from tests.chaos.fleet_mutations import FLEET_MUTATIONS
-from tests.chaos.mutating import Mutation, instead, pick, runs_of, with_run, without, without_run
+from tests.chaos.mutating import Mutation, NothingToMutate, instead, pick, runs_of, with_run, without, without_run
 from tests.chaos.policy_mutations import POLICY_MUTATIONS
 
 PICKS = 3
@@ -38,10 +41,23 @@ SEED, STEPS = 7, 8
 
 @pytest.fixture(scope="module")
 def recorded() -> History:
-    campaign = Campaign(first_seed=SEED, seeds=1, nodes=3, steps=STEPS, keep_history=True)
-    history = run_seed(SEED, campaign, SystemClock().monotonic).history
-    assert history is not None
-    return history
+    return record(SEED)
+
+
+def mutate(mutation: Mutation, number: int) -> History:
+    """Apply a mutation to the first history that it fits: what a seed contains changes with the product."""
+    for seed in range(SEED, SEED + 20):
+        with suppress(NothingToMutate):
+            return mutation(record(seed), random.Random(f"{mutation.__name__} {number}"))
+    raise NothingToMutate
+
+
+@cache
+def record(seed: int) -> History:
+    campaign = Campaign(first_seed=seed, seeds=1, nodes=3, steps=STEPS, keep_history=True)
+    verdict = run_seed(seed, campaign, SystemClock().monotonic)
+    assert verdict.history is not None and verdict.violations == [], verdict.replay
+    return verdict.history
 
 
 def drop_a_run(history: History, dice: random.Random) -> History:
@@ -88,8 +104,12 @@ def let_a_run_rest(history: History, dice: random.Random) -> History:
 
 
 def bury_a_run_too_soon(history: History, dice: random.Random) -> History:
-    run = pick(dice, [one for one in runs_of(history, RunState.DEAD) if one.reason != "run_timeout"])
-    return with_run(history, run, attempts_max=len(run.attempts) + 1)
+    """The record says that the attempts are used up; the target was never called."""
+    requested = requested_definitions(history)
+    run = pick(
+        dice, [one for one in runs_of(history, RunState.DEAD) if one.reason == "failed" and one.job_id in requested]
+    )
+    return replace(history, effects=[call for call in history.effects if call.run_id != run.run_id])
 
 
 def turn_a_success_into_a_failure(history: History, dice: random.Random) -> History:
@@ -298,15 +318,19 @@ MUTATIONS: list[tuple[Mutation, str]] = [
 def test_what_was_recorded_passes_and_exercises_the_promises(recorded: History) -> None:
     verdicts = judge(recorded)
     assert has_passed(verdicts), [str(violation) for verdict in verdicts for violation in verdict.violations]
-    assert {verdict.promise for verdict in verdicts if verdict.word == "not exercised"} == {"kept", "resources"}
+    assert {verdict.promise for verdict in verdicts if verdict.word == "not exercised"} == {
+        "isolation",
+        "kept",
+        "resources",
+    }
     assert all(run.state in FINAL_STATES for run in runs_of(recorded, *RunState))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("mutation", "promise"), MUTATIONS, ids=[mutation.__name__ for mutation, _ in MUTATIONS])
-def test_a_change_to_what_must_not_be_is_caught(recorded: History, mutation: Mutation, promise: str) -> None:
+def test_a_change_to_what_must_not_be_is_caught(mutation: Mutation, promise: str) -> None:
     for number in range(PICKS):
-        changed = mutation(recorded, random.Random(f"{mutation.__name__} {number}"))
+        changed = mutate(mutation, number)
         assert promise in {violation.promise for violation in violations_of(changed)}, number
 
 

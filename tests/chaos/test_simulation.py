@@ -7,7 +7,6 @@ import subprocess
 import sys
 import time
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -20,9 +19,7 @@ from chaos.simulated_plan import CALM_S, FORGETS_S, HEAL_S, Plan
 from node.clock import SystemClock
 from node.config import ClusterSettings
 from node.interface import FINAL_STATES
-from raftlog import outbox
-from statemachine import attempts
-from statemachine.commands import PlainReply
+from tests.chaos.mutants import MUTANTS
 from tests.chaos.searching import seen_by
 
 ROOT = Path(__file__).resolve().parent.parent.parent
@@ -135,24 +132,10 @@ def _trace(seed: int, salt: str) -> str:
 
 
 @pytest.mark.slow
-def test_acknowledgements_that_leave_before_the_commit_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_acknowledgements_that_leave_before_the_commit_are_caught() -> None:
     """A run that must fail: what nodes acknowledge is not on their disks yet when they are killed."""
-    monkeypatch.setattr(outbox, "IMMEDIATE", outbox.IMMEDIATE | outbox.HELD)
-    monkeypatch.setattr(outbox, "HELD", frozenset())
-    assert seen_by("broken", 29, steps=10, faults=("kill-chain",))
-
-
-@pytest.mark.slow
-def test_results_under_old_tokens_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A run that must fail: the state machine looks at no token, and a zombie's result counts."""
-
-    def held_by_anyone(work: Any, command: Any, move: Any) -> Any:
-        found = work.run(command.run_id)
-        known = found is not None and attempts.allows(found, move)
-        return found if known else PlainReply(code="illegal_state")
-
-    monkeypatch.setattr(attempts, "held_run", held_by_anyone)
-    assert seen_by("I3", 13, steps=3, faults=("pause", "isolate"))
+    with MUTANTS["ack-before-fsync"].planted():
+        assert seen_by("broken", 29, steps=10, faults=("kill-chain",))
 
 
 @pytest.mark.slow
