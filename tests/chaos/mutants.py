@@ -105,7 +105,7 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.headroom:admits", "free > held or free > headroom(capacity)", "free > 0", hostile=True
     ),
     # Requests and replication
-    "max-retries-zero-means-default": Mutant("node.admission:ADMIT", "draft.max_retries", "draft.max_retries or 3"),
+    "max-retries-zero-means-default": Mutant("node.admission:admit", "draft.max_retries", "draft.max_retries or 3"),
     "idempotency-key-forgotten": Mutant("statemachine.idempotency:entry_of", "IDEMPOTENCY_KEPT_MS", "7"),
     "read-without-barrier": Mutant("node.reads:Reads.stand_at", "await self._probe.barrier(BARRIER_TIMEOUT_S)", "1"),
     "ack-before-fsync": Mutant("raftlog.outbox:Outbox.put", "self.held.append", "self.immediate.append"),
