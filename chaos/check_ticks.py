@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from dataclasses import replace
 
 from chaos.calendar_ticks import ticks_of
 from chaos.history import Defined, FinalState, Fired, History, Violation
+from chaos.history_questions import latest_state
 from node.interface import Job, Run, RunKind, RunState, SkipReason
 
 BOUND_MS = 10_000
@@ -24,21 +26,35 @@ TAKEN_BACK = (SkipReason.PAUSED.value, SkipReason.SUPERSEDED.value)
 def one_run_a_tick(history: History) -> Iterator[Violation]:
     """I1: no tick was fired twice, nor both fired and skipped, by one definition of its job. A later one may come to a
     tick that an earlier one had fired ahead: there is one run of it all the same, since its name is the tick."""
-    seen: Counter[tuple[str, int, int]] = Counter()
-    for entry in history.truth:
-        if isinstance(entry, Fired):
-            seen.update((entry.job_id, entry.version, due_ms) for due_ms in entry.runs_ms)
+    fires = _fires(history)
+    seen = Counter((entry.job_id, entry.version, due_ms) for entry in fires for due_ms in entry.runs_ms)
     for (job_id, _, due_ms), count in seen.items():
         if count > 1:
             yield Violation(promise="I1", what=f"job {job_id} was fired {count} times for {due_ms}")
-    for entry in history.truth:
-        if isinstance(entry, Fired):
-            for from_ms, until_ms, _, reason in entry.skips:
-                for job_id, version, due_ms in seen:
-                    if (job_id, version) == (entry.job_id, entry.version) and from_ms <= due_ms <= until_ms:
-                        yield Violation(
-                            promise="I1", what=f"job {job_id}: {due_ms} has a run and is skipped ({reason})"
-                        )
+    for entry in fires:
+        for from_ms, until_ms, _, reason in entry.skips:
+            for job_id, version, due_ms in seen:
+                if (job_id, version) == (entry.job_id, entry.version) and from_ms <= due_ms <= until_ms:
+                    yield Violation(promise="I1", what=f"job {job_id}: {due_ms} has a run and is skipped ({reason})")
+
+
+def _fires(history: History) -> list[Fired]:
+    """Return the accepted Fires. `max_runs` may cut one short after its first tick; the next Fire then shows where."""
+    limited = {job.job_id for job in latest_state(history).jobs.values() if job.max_runs is not None}
+    next_start_ms: dict[tuple[str, int], int] = {}
+    fires = []
+    for entry in reversed(history.truth):
+        if not isinstance(entry, Fired):
+            continue
+        key = entry.job_id, entry.version
+        start_ms = min([*entry.runs_ms, *(skip[0] for skip in entry.skips)])
+        cut_ms, next_start_ms[key] = next_start_ms.get(key, start_ms), start_ms
+        if entry.job_id in limited and cut_ms > start_ms:
+            runs_ms = [due_ms for due_ms in entry.runs_ms if due_ms < cut_ms]
+            fires.append(replace(entry, runs_ms=runs_ms, skips=[skip for skip in entry.skips if skip[0] < cut_ms]))
+        else:
+            fires.append(entry)
+    return fires
 
 
 def every_tick_accounted(history: History) -> Iterator[Violation]:

@@ -10,8 +10,8 @@ import pytest
 
 from chaos.check_endings import failing_jobs_are_paused, jobs_go_when_they_are_over, limits_are_exact
 from chaos.check_reads import names_are_registers
-from chaos.check_ticks import every_tick_accounted
-from chaos.history import ChangedItself, Completed, Defined, History, Operation, Seen
+from chaos.check_ticks import every_tick_accounted, one_run_a_tick
+from chaos.history import ChangedItself, Completed, Defined, Fired, History, Operation, Seen
 from chaos.verdict import Checker
 from node.interface import Run, RunState
 from tests.chaos.histories import EPOCH_MS, GOOD, JOB, claimed, finished, job, operation, run, skip, state
@@ -211,3 +211,11 @@ def test_a_bad_history_is_caught(checker: Checker, bad: History, says: str) -> N
 @pytest.mark.parametrize(("checker", "good"), GOOD_ONES.values(), ids=GOOD_ONES)
 def test_what_is_right_or_excused_passes(checker: Checker, good: History) -> None:
     assert [str(violation) for violation in checker(good)] == []
+
+
+def test_fire_cut_short_by_max_runs_is_continued_but_not_repeated() -> None:
+    first = Fired(index=1, job_id=JOB, runs_ms=[at_ms(2), at_ms(4)], skips=[])
+    rest = replace(first, runs_ms=[at_ms(4)])
+    assert not any(one_run_a_tick(over(truth=[first, rest], max_runs=1)))
+    assert any(one_run_a_tick(over(truth=[first, first], max_runs=1)))
+    assert any(one_run_a_tick(over(truth=[first, rest])))
