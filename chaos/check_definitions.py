@@ -7,12 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime
+from typing import Any
 
 import msgspec
 
 from chaos.check_backfills import backfill_of
 from chaos.history import History, Operation, Violation
-from chaos.history_questions import latest_state, requested_definitions
+from chaos.history_questions import latest_state, requested_definitions, requested_retries
 from node.interface import Job, JobDraft, Run, RunState
 
 _DEFAULTED = ("tz", "misfire_policy")
@@ -28,7 +29,8 @@ def stored_jobs_match_requests(history: History) -> Iterator[Violation]:
 
 
 def _differences(job: Job, draft: JobDraft) -> list[str]:
-    expected = msgspec.structs.asdict(draft) | {
+    expected: dict[str, Any] = msgspec.structs.asdict(draft) | {
+        "max_retries": requested_retries(draft),
         "args": msgspec.json.encode(draft.args),
         "expressions": (draft.schedule,) if isinstance(draft.schedule, str) else tuple(draft.schedule or ()),
         "exclude_calendars": tuple(draft.exclude_calendars),

@@ -22,7 +22,7 @@ from chaos.history import (
     Violation,
     Withdrawn,
 )
-from chaos.history_questions import is_witnessed, latest_state, requested_definitions
+from chaos.history_questions import is_witnessed, latest_state, requested_definitions, requested_retries
 from node.interface import JobDraft, RunState
 
 LOSSES_MAX = 10
@@ -72,7 +72,7 @@ def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:
         if run.reason == "run_timeout" and any(draft.run_timeout_s for draft in drafts):
             continue
         cycle = last_cycles.get(run.run_id) or _Cycle(run_id=run.run_id, drafts=drafts)
-        budget = 1 + min(draft.max_retries for draft in drafts)
+        budget = 1 + min(map(requested_retries, drafts))
         timeout_s = min(draft.timeout_s for draft in drafts)
         failures = sum(not claim.is_lost and _has_failed(history, claim, timeout_s) for claim in cycle.claims)
         if failures < budget and not _may_end_lost(cycle):
@@ -87,7 +87,7 @@ def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:
 def retries_stay_within_budget(history: History) -> Iterator[Violation]:
     """I4: not counting lost attempts, a target is called at most 1 + `max_retries` times for a run."""
     for cycle in _cycles(history):
-        budget = 1 + max(draft.max_retries for draft in cycle.drafts)
+        budget = 1 + max(map(requested_retries, cycle.drafts))
         called = [claim for claim in cycle.claims if claim.call is not None]
         if sum(not claim.is_lost for claim in called[:-1]) >= budget:
             what = f"run {cycle.run_id} was delivered again after the {budget} attempts that its job allows"

@@ -40,6 +40,13 @@ def requested_definitions(history: History, *, current: bool = False) -> dict[st
     return drafts
 
 
+def requested_retries(draft: JobDraft) -> int:
+    """Return `max_retries`, or its documented default."""
+    if draft.max_retries is not None:
+        return draft.max_retries
+    return 0 if draft.delivery == "at_most_once" else 3
+
+
 def jobs_with_constant(history: History, *fields: str) -> list[Job]:
     """Return the jobs in which no client changed any of `fields`. Pausing and resuming change none."""
     changed = {

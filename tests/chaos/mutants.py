@@ -89,7 +89,7 @@ MUTANTS: dict[str, Mutant] = {
     # Scheduling policies
     "max-runs-counts-skips": Mutant("statemachine.lifecycle:change", "refund(work, new)", "pass"),
     "max-runs-ignored": Mutant("statemachine.fire:_move_on", "job.max_runs is not None", "False"),
-    "misfire-not-recorded": Mutant("statemachine.fire:_move_on", "in item.skips", "in ()"),
+    "misfire-not-recorded": Mutant("statemachine.fire:_move_on", "record_skip(work, job, ticks, row)", "pass"),
     "calendar-ignored": Mutant("node.plans:closed_days_of", "not job.exclude_calendars", "True"),
     "overlap-off-by-one": Mutant("statemachine.overlap:_may_go", "< limit", "<= limit"),
     "catch-up-runs-in-parallel": Mutant("statemachine.overlap:_may_go", "not standing.active", "True"),
@@ -100,12 +100,12 @@ MUTANTS: dict[str, Mutant] = {
     ),
     # Dispatch
     "quota-off-by-one": Mutant("statemachine.handout:_Team.is_full", "held >= self.quota or", "held > self.quota or"),
-    "run-on-ignored": Mutant("statemachine.handout:_Dispatcher._rooms_for", "len(need) == 1", "True"),
-    "no-headroom": Mutant(
-        "statemachine.headroom:admits", "free > held or free > headroom(capacity)", "free > 0", hostile=True
-    ),
+    "run-on-ignored": Mutant("statemachine.handout:_Dispatcher._rooms_for", "len(need) > 1", "False"),
+    "no-headroom": Mutant("statemachine.headroom:admits", "headroom(capacity)", "0", hostile=True),
     # Requests and replication
-    "max-retries-zero-means-default": Mutant("node.admission:admit", "draft.max_retries", "draft.max_retries or 3"),
+    "max-retries-zero-means-default": Mutant(
+        "node.admission:admit", "draft.max_retries is None", "not draft.max_retries"
+    ),
     "idempotency-key-forgotten": Mutant("statemachine.idempotency:entry_of", "IDEMPOTENCY_KEPT_MS", "7"),
     "read-without-barrier": Mutant("node.reads:Reads.stand_at", "await self._probe.barrier(BARRIER_TIMEOUT_S)", "1"),
     "ack-before-fsync": Mutant("raftlog.outbox:Outbox.put", "self.held.append", "self.immediate.append"),

@@ -1,4 +1,4 @@
-"""`make mutants`: plant each bug of mutants.py, run the seeds of `make chaos` against it, and report what they catch."""
+"""`make mutants`: plant each bug of mutants.py, run the seeds of `make chaos` against it, and report the outcome."""
 
 from __future__ import annotations
 

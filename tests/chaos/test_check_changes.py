@@ -57,7 +57,7 @@ GOOD_ONES: dict[str, tuple[Checker, History]] = {
     ),
     "a later attempt": (
         old_definitions_start_nothing,
-        replace(LATER, effects=[replace(LATER.effects[0], attempt=2)]),
+        replace(LATER, effects=[replace(LATER.effects[0], at_s=3.0), replace(LATER.effects[0], attempt=2, token=2)]),
     ),
     "a tick of a job that is resumed": (
         paused_starts_nothing,

@@ -14,7 +14,7 @@ from tests.chaos.histories import EPOCH_MS, GOOD, claimed, create, effect, finis
 
 
 def left(one: Run) -> History:
-    return replace(GOOD, states=[state([one])])
+    return replace(GOOD, states=[state([one])], effects=[])
 
 
 def begun(at_s: float, version: int = 1, *, effect_s: float | None = None, ended: bool = True) -> History:

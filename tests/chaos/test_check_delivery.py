@@ -23,7 +23,7 @@ ONCE = {"delivery": "at_most_once"}
 
 def history_of(steps: str, **requested: Any) -> History:
     """Build one dead run. Each step is a claim that was lost while `unstarted`, after its start was `committed` or
-    after the target was `called`; one that `failed` at the target; a `phantom` failure without a call; or a `redrive`."""
+    after the target was `called`; one that `failed` at the target; a `phantom` failure (no call); or a `redrive`."""
     truth: list[Truth] = []
     calls, ends = [], []
     for token, step in enumerate(steps.split(), start=1):
@@ -40,37 +40,62 @@ def history_of(steps: str, **requested: Any) -> History:
     return replace(GOOD, operations=[create(**requested)], truth=truth, effects=calls, effect_ends=ends, states=states)
 
 
-@pytest.mark.parametrize(
-    ("checker", "steps", "requested", "is_violation"),
-    [
-        (dead_runs_used_their_retries, "unstarted", {"max_retries": 0}, True),
-        (dead_runs_used_their_retries, "called", {"max_retries": 0}, True),
-        (dead_runs_used_their_retries, "phantom", {"max_retries": 0}, True),
-        (dead_runs_used_their_retries, "called failed", {"max_retries": 1}, True),
-        (dead_runs_used_their_retries, "failed called failed", {"max_retries": 1}, False),
-        (dead_runs_used_their_retries, "failed failed redrive failed", {"max_retries": 1}, True),
-        (dead_runs_used_their_retries, "called " * 9, {}, True),
-        (dead_runs_used_their_retries, "called " * 10, {}, False),
-        (dead_runs_used_their_retries, "unstarted", ONCE, True),
-        (dead_runs_used_their_retries, "committed", ONCE, False),
-        (retries_stay_within_budget, "failed called", {"max_retries": 0}, True),
-        (retries_stay_within_budget, "called called failed", {"max_retries": 0}, False),
-        (retries_stay_within_budget, "failed redrive failed", {"max_retries": 0}, False),
-        (at_most_once_is_not_repeated, "called called", ONCE, True),
-        (at_most_once_is_not_repeated, "called called", {}, False),
-        (at_most_once_is_not_repeated, "unstarted failed called", ONCE, False),
-        (at_most_once_is_not_repeated, "called redrive called", ONCE, False),
-        (max_runs_counts_executions, "unstarted", {"max_runs": 1}, True),
-        (max_runs_counts_executions, "failed failed", {"max_runs": 2}, True),
-        (max_runs_counts_executions, "failed failed", {"max_runs": 1}, False),
-        (max_runs_counts_executions, "committed", {"max_runs": 1}, False),
-        (stored_jobs_match_requests, "", {}, False),
-        (stored_jobs_match_requests, "", {"max_retries": 0}, True),
-        (stored_jobs_match_requests, "", {"schedule": "@every 3s"}, True),
-    ],
-)
-def test_verdict(checker: Checker, steps: str, requested: dict[str, Any], is_violation: bool) -> None:
-    assert any(checker(history_of(steps, **requested))) is is_violation
+def skipped(reason: str, **requested: Any) -> History:
+    return replace(GOOD, operations=[create(**requested)], states=[state([run(8, RunState.SKIPPED, reason=reason)])])
+
+
+RESUMED = replace(GOOD, states=[state([], jobs={JOB: job(overlap_policy="skip", version=3)})])
+BAD: list[tuple[str, Checker, History, str]] = [
+    ("never delivered", dead_runs_used_their_retries, history_of("unstarted", max_retries=0), "I4"),
+    ("not redelivered", dead_runs_used_their_retries, history_of("called", max_retries=0), "I4"),
+    ("phantom failure", dead_runs_used_their_retries, history_of("phantom", max_retries=0), "I4"),
+    ("loss used a retry", dead_runs_used_their_retries, history_of("called failed", max_retries=1), "I4"),
+    (
+        "redrive without budget",
+        dead_runs_used_their_retries,
+        history_of("failed failed redrive failed", max_retries=1),
+        "I4",
+    ),
+    ("nine losses", dead_runs_used_their_retries, history_of("called " * 9), "I4"),
+    ("unstarted claim", dead_runs_used_their_retries, history_of("unstarted", **ONCE), "I4"),
+    ("extra retry", retries_stay_within_budget, history_of("failed called", max_retries=0), "I4"),
+    ("repeated", at_most_once_is_not_repeated, history_of("called called", **ONCE), "I4"),
+    ("never executed", max_runs_counts_executions, history_of("unstarted", max_runs=1), "I2"),
+    ("retry counted as a tick", max_runs_counts_executions, history_of("failed failed", max_runs=2), "I2"),
+    ("other retries", stored_jobs_match_requests, history_of("", max_retries=0), "I5"),
+    ("other schedule", stored_jobs_match_requests, history_of("", schedule="@every 3s"), "I5"),
+    ("overlap is allowed", dropped_runs_have_a_cause, skipped("overlap: 2"), "I2"),
+    ("no deadline", dropped_runs_have_a_cause, skipped("deadline"), "I2"),
+    ("never paused", dropped_runs_have_a_cause, skipped("paused"), "I2"),
+    ("overlap after a resume", calls_do_not_overlap, replace(RESUMED, effect_ends=[effect_end(2, at_s=5.0)]), "I7"),
+]
+VALID: list[tuple[Checker, History]] = [
+    (dead_runs_used_their_retries, history_of("failed called failed", max_retries=1)),
+    (dead_runs_used_their_retries, history_of("called " * 10)),
+    (dead_runs_used_their_retries, history_of("committed", **ONCE)),
+    (retries_stay_within_budget, history_of("called called failed", max_retries=0)),
+    (retries_stay_within_budget, history_of("failed redrive failed", max_retries=0)),
+    (at_most_once_is_not_repeated, history_of("called called")),
+    (at_most_once_is_not_repeated, history_of("unstarted failed called", **ONCE)),
+    (at_most_once_is_not_repeated, history_of("called redrive called", **ONCE)),
+    (max_runs_counts_executions, history_of("failed failed", max_runs=1)),
+    (max_runs_counts_executions, history_of("committed", max_runs=1)),
+    (stored_jobs_match_requests, history_of("")),
+    (dropped_runs_have_a_cause, skipped("overlap: 2", overlap_policy="skip")),
+    (dropped_runs_have_a_cause, skipped("deadline", start_deadline_s=1)),
+    (dropped_runs_have_a_cause, skipped("paused", pause_on_failure=1)),
+    (calls_do_not_overlap, RESUMED),
+]
+
+
+@pytest.mark.parametrize(("checker", "history", "promise"), [bad[1:] for bad in BAD], ids=[bad[0] for bad in BAD])
+def test_violation_is_caught(checker: Checker, history: History, promise: str) -> None:
+    assert [violation.promise for violation in checker(history)] == [promise]
+
+
+@pytest.mark.parametrize(("checker", "history"), VALID)
+def test_valid_history_passes(checker: Checker, history: History) -> None:
+    assert list(checker(history)) == []
 
 
 @pytest.mark.parametrize(("kind", "checker"), [("pause", paused_starts_nothing), ("delete", deleted_starts_nothing)])
@@ -78,23 +103,3 @@ def test_first_delivery_counts_whatever_its_attempt_number(kind: str, checker: C
     change = replace(operation(kind, JOB), ended_s=9.5, effective=True)
     assert any(checker(replace(history_of("unstarted called"), operations=[change])))
     assert not any(checker(replace(history_of("failed called"), operations=[change])))
-
-
-@pytest.mark.parametrize(
-    ("reason", "requested"),
-    [
-        ("overlap: 2", {"overlap_policy": "skip"}),
-        ("deadline", {"start_deadline_s": 1}),
-        ("paused", {"pause_on_failure": 1}),
-    ],
-)
-def test_skip_needs_a_requested_cause(reason: str, requested: dict[str, Any]) -> None:
-    history = replace(GOOD, states=[state([run(8, RunState.SKIPPED, reason=reason)])])
-    assert any(dropped_runs_have_a_cause(replace(history, operations=[create()])))
-    assert not any(dropped_runs_have_a_cause(replace(history, operations=[create(**requested)])))
-
-
-def test_overlapping_calls_are_caught_after_the_job_was_paused_and_resumed() -> None:
-    history = replace(GOOD, states=[state([], jobs={JOB: job(overlap_policy="skip", version=3)})])
-    assert not any(calls_do_not_overlap(history))
-    assert any(calls_do_not_overlap(replace(history, effect_ends=[effect_end(2, at_s=5.0)])))

@@ -121,7 +121,12 @@ GOOD_ONES: dict[str, tuple[Checker, History]] = {
     "one that nobody asked for": (ARRIVES, history(RETRIED, notify=ONLY_DEAD)),
     "a skip that was somebody's wish": (ARRIVES, history(ended(RunState.SKIPPED, reason="paused"))),
     "a start in time": (ARRIVES, history(ended(RunState.SUCCEEDED, attempt(1, SUCCEEDED, late_s=0.5)))),
-    "a late second attempt": (ARRIVES, history(ended(RunState.SUCCEEDED, attempt(2, SUCCEEDED, late_s=9.0)))),
+    "a late second attempt": (
+        ARRIVES,
+        history(
+            ended(RunState.SUCCEEDED, attempt(1, AttemptOutcome.LOST, late_s=0.1), attempt(2, SUCCEEDED, late_s=9.0))
+        ),
+    ),
     "a run that was lost": (ARRIVES, history(ended(RunState.SUCCEEDED, attempt(1, AttemptOutcome.LOST, late_s=9.0)))),
     "what ended just now": (ARRIVES, history(JUST_NOW)),
     "a job that wants to be told seldom": (ARRIVES, history(DEAD, notify=SLOW_TO_TELL)),

@@ -108,7 +108,7 @@ BAD: list[tuple[str, Checker, History, str]] = [
     ("a failure that counts", attempts_are_numbered, with_runs(run(2, attempts=attempts(FAILED))), "did not"),
     ("a zombie's call", late_comers_are_excused, with_effects(effect(8, 2), effect(8, 1, at_s=9.3)), "under token 1"),
     ("a zombie that was awake", late_comers_are_excused, replace(TORN, absences=[paused(2.0, 8.0)]), "under token 1"),
-    ("started after its delete", deleted_starts_nothing, with_effects(effect(8, job_id=GONE)), "was deleted by"),
+    ("started after its delete", deleted_starts_nothing, with_effects(effect(9, job_id=GONE)), "was deleted by"),
     ("started after the lapse", lapsed_starts_nothing, with_effects(effect(8, at_s=60.5)), "its session ended"),
     ("not killed at the lapse", lapsed_has_killed, running_at_the_end(61.0), "until 61"),
     ("never ended", lapsed_has_killed, running_at_the_end(None), "until 95"),

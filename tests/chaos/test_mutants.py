@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from statemachine.headroom import admits
 
+from statemachine.headroom import admits
 from tests.chaos.mutants import MUTANTS, StaleMutant
 from tests.chaos.run_mutants import hunt
 
@@ -25,8 +25,8 @@ def test_stale_mutant_is_an_error(change: dict[str, str]) -> None:
 
 def test_mutant_affects_existing_imports_and_is_removed_afterwards() -> None:
     with MUTANTS["no-headroom"].planted():
-        assert admits(100, 99, 99)
-    assert not admits(100, 99, 99)
+        assert admits(100, 99, 99, 1)
+    assert not admits(100, 99, 99, 1)
 
 
 @pytest.mark.slow

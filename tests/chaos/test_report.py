@@ -81,7 +81,7 @@ def test_it_says_where_it_comes_from_and_what_held() -> None:
         assert said in page.text
     assert "real processes" in page.text
     assert "I10 Reads are linearizable" in page.text
-    assert (len(page.of_class("chip")), len(page.of_class("kept"))) == (18, 15)
+    assert (len(page.of_class("chip")), len(page.of_class("kept"))) == (19, 15)
     assert "15 kept, 3 not exercised (I10, told, kept)" in page.text
 
 

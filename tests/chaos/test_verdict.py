@@ -14,8 +14,10 @@ from tests.chaos import (
     test_check_changes,
     test_check_completions,
     test_check_deadlines,
+    test_check_delivery,
     test_check_endings,
     test_check_fleet,
+    test_check_isolation,
     test_check_notifications,
     test_check_overrides,
     test_check_quotas,
@@ -42,7 +44,7 @@ def test_every_checker_has_a_bad_history() -> None:
     modules = (
         *(test_check_cancels, test_check_changes, test_check_quotas, test_check_reads, test_check_recovery),
         *(test_check_completions, test_check_deadlines, test_check_requests, test_check_work, test_checkers),
-        *(test_check_fleet, test_check_notifications, test_check_retention),
+        *(test_check_fleet, test_check_notifications, test_check_retention, test_check_delivery, test_check_isolation),
         *(
             test_check_backfills,
             test_check_redrives,
