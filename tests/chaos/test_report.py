@@ -82,7 +82,7 @@ def test_it_says_where_it_comes_from_and_what_held() -> None:
     assert "real processes" in page.text
     assert "I10 Reads are linearizable" in page.text
     assert (len(page.of_class("chip")), len(page.of_class("kept"))) == (19, 15)
-    assert "15 kept, 3 not exercised (I10, told, kept)" in page.text
+    assert "15 kept, 4 not exercised (I10, isolation, told, kept)" in page.text
 
 
 def test_it_says_how_much_was_looked_at() -> None:

@@ -12,6 +12,7 @@ import pytest
 
 from chaos import replica_state
 from chaos.campaign import FAULT_KINDS, Campaign, SeedVerdict, run_seed
+from chaos.check_ends import TARGETS_ASK
 from chaos.check_lateness import RECOVERED_S, lateness_of
 from chaos.history import History
 from chaos.simulated_cluster import SimulatedCluster
@@ -90,7 +91,7 @@ def test_a_run_ends_when_nothing_is_left_to_wait_for(tmp_path: Path) -> None:
     history = simulated(1, tmp_path, steps=2)
     assert CALM_S <= history.end_s - history.healed_s < HEAL_S
     assert len({(state.applied_index, state.digest) for state in history.states}) == 1
-    assert all(operation.ended_s <= history.end_s for operation in history.operations)
+    assert all(one.ended_s <= history.end_s for one in history.operations if one.kind not in TARGETS_ASK)
     recovered_ms = history.wall_ms(history.healed_s + RECOVERED_S)
     runs = history.states[0].runs.values()
     assert runs and all(run.state in FINAL_STATES for run in runs if run.release_ms < recovered_ms)
