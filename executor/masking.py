@@ -21,6 +21,7 @@ from urllib.parse import quote
 from yarl import URL
 
 from executor.interface import OutputSink
+from executor.pacing import call_paced
 from executor.text import DETAIL_CHARS_MAX, printable_line
 
 MASK = "***"
@@ -35,6 +36,8 @@ LINES_MAX = 128
 ANCHOR_BYTES = 64
 """A stream is masked from where this much of a value matches, so at most this much output is ever held back."""
 CUT = "…"
+UNPACED_VALUES_MAX, UNPACED_CHARS_MAX = 4, 1024
+"""Masking a detail for this many values, of this total length, costs less than the attempt itself."""
 
 
 def masked(text: str, values: Sequence[str]) -> str:
@@ -55,6 +58,13 @@ def masked(text: str, values: Sequence[str]) -> str:
     hidden = {at for start, end in spans for at in range(start, end)}
     runs = groupby(range(len(text)), key=hidden.__contains__)
     return "".join(MASK if is_hidden else "".join(text[at] for at in run) for is_hidden, run in runs)
+
+
+async def masked_paced(text: str, values: Sequence[str]) -> str:
+    """Like `masked`, but many or large values wait for the CPU budget: hundreds of attempts may time out at once."""
+    if len(values) <= UNPACED_VALUES_MAX and sum(map(len, values)) <= UNPACED_CHARS_MAX:
+        return masked(text, values)
+    return await call_paced(lambda: masked(text, values))
 
 
 class MaskedOutput:

@@ -11,6 +11,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextvars import ContextVar
+from typing import TypeVar
 from weakref import WeakKeyDictionary
 
 CPU_SHARE = 0.25
@@ -23,6 +24,7 @@ WAKEUP_S = 0.00002
 SLICE_BYTES = 2048
 """Processed between two measurements."""
 
+T = TypeVar("T")
 CURRENT_TEAM: ContextVar[str] = ContextVar("current_team", default="")
 """The team that is charged for the streams that this task creates."""
 
@@ -65,6 +67,13 @@ async def write_paced(data: bytes, consume: Callable[[bytes], None]) -> None:
         stream.pending.clear()
     if errors:
         raise errors[0]
+
+
+async def call_paced(function: Callable[[], T]) -> T:
+    """Call `function` in the current team's next turn, and charge its time to the budget."""
+    results: list[T] = []
+    await write_paced(b"\0", lambda _: results.append(function()))
+    return results[0]
 
 
 class _Budget:

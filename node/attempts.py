@@ -313,7 +313,7 @@ class Attempts:
         assignment = replace(work.assignment(started_ms), target=given.target, traceparent=traceparent)
         CURRENT_TEAM.set(work.definition.job.team)
         with given.masking(output) as sink:
-            return given.outcome(await executor.run(assignment, sink))
+            return await given.outcome(await executor.run(assignment, sink))
 
     def _report_starts(self) -> None:
         now_s = self._clock.monotonic()

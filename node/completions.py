@@ -9,8 +9,8 @@ from io import BytesIO
 
 import msgspec
 
-from executor.masking import MaskedOutput, masked
-from executor.pacing import write_paced
+from executor.masking import MaskedOutput, masked_paced
+from executor.pacing import CURRENT_TEAM, write_paced
 from node.afterwards import seen_afterwards
 from node.clock import Clock
 from node.completion_values import COMPLETION_TEXT_LENGTH_MAX
@@ -88,7 +88,7 @@ class ReportMasking:
 
     async def text(self, run_id: str, text: str | None) -> str | None:
         """Return a detail or progress line with the secrets masked."""
-        return text and masked(text[:COMPLETION_TEXT_LENGTH_MAX], await self._values(run_id))
+        return text and await masked_paced(text[:COMPLETION_TEXT_LENGTH_MAX], await self._values(run_id))
 
     async def completion(self, run_id: str, completion: Completion) -> Completion:
         """Return the completion with the secrets masked in its detail and output."""
@@ -104,7 +104,10 @@ class ReportMasking:
         with self._reads.open_at(await self._reads.stand_at()) as (snapshot, _):
             run = snapshot.run(run_id)
             job = None if run is None else snapshot.job_version(run.job_id, run.job_version) or snapshot.job(run.job_id)
-        return () if job is None else self._secrets.values(job.team, msgspec.to_builtins(job.target))
+        if job is None:
+            return ()
+        CURRENT_TEAM.set(job.team)
+        return self._secrets.values(job.team, msgspec.to_builtins(job.target))
 
 
 def keep_completion(logs: RunLogs, run: Run, token: int, output: bytes, node: str) -> None:

@@ -137,7 +137,7 @@ class DeliveryLoop:
         except (SecretMissing, ValueError) as fault:
             return str(fault)
         error = await self._sender.send(filled.url, body, headers)
-        return None if error is None else given.told(error)
+        return None if error is None else await given.told(error)
 
     async def _report(self, place: Place, error: str | None) -> None:
         """If the log does not answer, the notification is still owed, and is sent again."""

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Protocol
 
 from executor.interface import Outcome, OutputSink
-from executor.masking import MaskedOutput, masked
+from executor.masking import MaskedOutput, masked_paced
 from executor.references import filled, needs_filling
 from node.sealing import CannotOpen, NoClusterSecret, Sealer
 from statemachine.secret_records import Secret
@@ -42,11 +42,11 @@ class Given:
     target: Mapping[str, Any] = field(repr=False)
     values: tuple[str, ...] = field(default=(), repr=False)
 
-    def outcome(self, outcome: Outcome) -> Outcome:
+    async def outcome(self, outcome: Outcome) -> Outcome:
         """The same, with no value in what it says."""
         if outcome.detail is None or not self.values:
             return outcome
-        return replace(outcome, detail=masked(outcome.detail, self.values))
+        return replace(outcome, detail=await self.told(outcome.detail))
 
     @contextmanager
     def masking(self, output: OutputSink) -> Iterator[OutputSink]:
@@ -57,9 +57,9 @@ class Given:
         with closing(MaskedOutput(output, self.values)) as sink:
             yield sink
 
-    def told(self, text: str) -> str:
+    async def told(self, text: str) -> str:
         """`text` without the values."""
-        return masked(text, self.values)
+        return await masked_paced(text, self.values)
 
 
 class TargetSecrets:

@@ -175,3 +175,7 @@ def test_a_node_may_allow_link_local() -> None:
 )
 def test_a_host_that_may_exist_is_accepted(host: str) -> None:
     assert check_target(http(url=f"http://{host}/hook")) == []
+
+
+def test_an_image_name_cannot_traverse_the_engine_api() -> None:
+    assert [path for path, _ in check_target({"type": "container", "image": "../containers/other"})] == ["target.image"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import html
 import json
 from base64 import b64encode
@@ -15,7 +16,7 @@ from hypothesis import strategies as st
 from yarl import URL
 
 from executor.http_url import plain_url
-from executor.masking import MaskedOutput, masked
+from executor.masking import MaskedOutput, masked, masked_paced
 from executor.text import one_line
 
 
@@ -105,3 +106,11 @@ def test_live_output_is_held_back_only_while_it_may_be_a_secret() -> None:
     output = BytesIO()
     MaskedOutput(output, ["hunter2"]).write(b"line\nhunt")
     assert output.getvalue() == b"line\n"
+
+
+async def test_masking_details_of_large_secrets_waits_for_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("executor.pacing.BUDGET_S", 1e-9)
+    tasks = [asyncio.create_task(masked_paced("bad key xxxxxxxx", ["x" * 16384])) for _ in range(5)]
+    await asyncio.sleep(0)
+    assert not tasks[-1].done()
+    assert await asyncio.gather(*tasks) == ["bad key ***"] * 5

@@ -59,11 +59,11 @@ def test_a_target_is_given_the_secrets_of_its_own_team() -> None:
         secrets.given("blue", URL | {"body": "${secret:key}"})
 
 
-def test_a_target_without_references_is_the_same() -> None:
+async def test_a_target_without_references_is_the_same() -> None:
     given = TargetSecrets(kept(), Sealer(b"")).given("red", URL)
     assert given.target is URL and given.values == ()
     outcome = Outcome(kind=OutcomeKind.FAILED, detail="hunter2")
-    assert given.outcome(outcome) is outcome
+    assert (await given.outcome(outcome)) is outcome
 
 
 @pytest.mark.parametrize(
@@ -83,11 +83,11 @@ def test_what_is_moved_to_another_name_does_not_open() -> None:
         TargetSecrets(source, SEALER).given("red", URL | {"body": "${secret:other}"})
 
 
-def test_what_is_said_of_an_outcome_holds_no_value() -> None:
+async def test_what_is_said_of_an_outcome_holds_no_value() -> None:
     given = TargetSecrets(kept(("red", "key")), SEALER).given("red", URL | {"body": "${secret:key}"})
-    told = given.outcome(Outcome(kind=OutcomeKind.FAILED, status=500, detail=f"it said {VALUE}"))
+    told = await given.outcome(Outcome(kind=OutcomeKind.FAILED, status=500, detail=f"it said {VALUE}"))
     assert (told.status, told.detail) == (500, "it said ***")
-    assert given.outcome(Outcome(kind=OutcomeKind.SUCCEEDED)).detail is None
+    assert (await given.outcome(Outcome(kind=OutcomeKind.SUCCEEDED))).detail is None
 
 
 # --- on a whole node
