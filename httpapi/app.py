@@ -8,11 +8,14 @@ from collections.abc import Callable
 from aiohttp import web
 
 from httpapi.authorization import Access, authorized
+from httpapi.connections import CONNECTIONS, Connections
 from httpapi.event_stream import EventStreams
 from httpapi.forwarding import Peers
 from httpapi.guard import Guard
-from httpapi.middleware import REQUESTS_MAX, WRITES_MAX, bounded, guarded, harden, logged, problems
-from httpapi.rate_limit import REQUESTS_PER_S_DEFAULT, rate_limited
+from httpapi.middleware import guarded, harden, logged, problems
+from httpapi.rate_limit import REQUESTS_PER_S_DEFAULT, failures_rate_limited, rate_limited
+from httpapi.request_limits import REQUESTS_MAX, WRITES_MAX, bounded, with_tenant
+from httpapi.revocation import until_revoked
 from httpapi.routes_audit import AuditRoutes
 from httpapi.routes_backfills import BackfillRoutes
 from httpapi.routes_backup import BackupRoutes
@@ -33,6 +36,7 @@ from httpapi.routes_tokens import TokenRoutes
 from httpapi.routes_ui import UiRoutes
 from httpapi.routes_upcoming import UpcomingRoutes
 from httpapi.scoped import ScopedScheduler
+from httpapi.time_slices import TimeSlices
 from node.interface import Scheduler
 
 
@@ -56,14 +60,17 @@ def build_app(
     `requests_per_s` is what one client may ask for (0: no limit). `access` says who is let in, `peer_tls` how other
     nodes prove who they are (None: nodes do not speak TLS). `more_metrics` is what /metrics has beside those of the
     scheduler, as exposition. `access_log=True` logs a structured record a request. Serve it with server.py."""
+    slices = TimeSlices()
     middlewares = [logged()] if access_log else []
-    middlewares += [problems(), guarded(Guard(address)), rate_limited(requests_per_s)]
-    middlewares += [bounded(requests_max, writes_max), authorized(scheduler, access)]
+    middlewares += [problems(slices), guarded(Guard(address)), failures_rate_limited(requests_per_s)]
+    middlewares += [authorized(scheduler, access), with_tenant(scheduler), rate_limited(requests_per_s)]
+    middlewares += [until_revoked, bounded(slices, requests_max, writes_max)]
     scheduler = ScopedScheduler(scheduler)
     peers = Peers(node, peer_tls)
     app = web.Application(middlewares=middlewares)
+    app[CONNECTIONS] = Connections()
     app.add_routes(JobRoutes(scheduler).table())
-    app.add_routes(BatchRoutes(scheduler).table())
+    app.add_routes(BatchRoutes(scheduler, slices).table())
     app.add_routes(JobChangeRoutes(scheduler).table())
     app.add_routes(BackfillRoutes(scheduler).table())
     app.add_routes(CalendarRoutes(scheduler).table())
@@ -73,7 +80,7 @@ def build_app(
     app.add_routes(TokenRoutes(scheduler).table())
     app.add_routes(SecretRoutes(scheduler).table())
     app.add_routes(AuditRoutes(scheduler).table())
-    streams = EventStreams()
+    streams = EventStreams(slices)
     app.on_shutdown.append(streams.close)
     app.add_routes(LogRoutes(scheduler, peers=peers, streams=streams).table())
     app.add_routes(BackupRoutes(scheduler).table())

@@ -18,9 +18,12 @@ from httpapi import render
 from httpapi.fields import build
 from httpapi.parsing import BODY_BYTES_MAX, BODY_TIMEOUT_S, check_idempotency_key, decode_json
 from httpapi.problem import TooSlow, Unexpected, problem, unreadable_body
+from httpapi.time_slices import TimeSlices
 from node.interface import HoraeError, JobDraft, Overloaded, Scheduler, TooLarge
 
 BATCH_LINES_MAX = 10_000
+TRAILING_BLANKS_MAX = 100
+"""Blank lines tolerated after a full batch."""
 BATCH_BYTES_MAX = 32 * 1024 * 1024
 LINE_BYTES_MAX = BODY_BYTES_MAX
 """As long as a job that is sent alone."""
@@ -59,6 +62,7 @@ async def lines_of(request: web.Request) -> AsyncIterator[bytes]:
             yield _whole(rest)
             rest = bytearray(other)
         _check_length(rest)
+        await asyncio.sleep(0)  # reading buffered data does not yield
     if rest:
         yield _whole(rest)
 
@@ -91,7 +95,8 @@ class Batch:
     """The creates of one request. `key`: of the request; a line without a key of its own has KEY:NUMBER, so that the
     request may be repeated as it is."""
 
-    def __init__(self, scheduler: Scheduler, *, key: str | None) -> None:
+    def __init__(self, scheduler: Scheduler, slices: TimeSlices, *, key: str | None) -> None:
+        self._slices = slices
         self._scheduler = scheduler
         self._key = key
         self._room = asyncio.Semaphore(IN_FLIGHT_MAX)
@@ -102,8 +107,12 @@ class Batch:
         verdicts: asyncio.Queue[Awaitable[Json] | None] = asyncio.Queue()
         tasks: set[asyncio.Task[Any]] = set()
         begin = partial(_begin, tasks)
+
+        async def read() -> None:
+            await self._slices.run(self._read(lines, verdicts, begin))
+
         # No TaskGroup: it would make an error of the GeneratorExit by which a generator hears that nobody reads on.
-        reading = begin(self._read(lines, verdicts, begin))
+        reading = begin(read())
         try:
             while (coming := await verdicts.get()) is not None:
                 yield await coming
@@ -124,12 +133,13 @@ class Batch:
         try:
             async for line in lines:
                 number += 1
-                if not line.strip():
-                    continue
-                if number > BATCH_LINES_MAX:
+                is_blank = not line.strip()
+                if number > BATCH_LINES_MAX + (TRAILING_BLANKS_MAX if is_blank else 0):
                     raise TooLarge(f"More than {BATCH_LINES_MAX} lines; send this one and what follows in another.")
-                await self._room.acquire()
-                verdicts.put_nowait(begin(self._verdict(number, line)))
+                if not is_blank:
+                    for _ in range(_weight(line)):
+                        await self._room.acquire()
+                    verdicts.put_nowait(begin(self._verdict(number, line)))
         except HoraeError as error:
             verdicts.put_nowait(begin(_refused_rest(max(number, 1), error)))
         finally:
@@ -137,7 +147,7 @@ class Batch:
 
     async def _verdict(self, number: int, line: bytes) -> Json:
         try:
-            return {"line": number, **await self._create(number, line)}
+            return {"line": number, **await self._slices.run(self._create(number, line))}
         except HoraeError as error:
             return _refused(number, error)
         except Exception as fault:
@@ -145,7 +155,8 @@ class Batch:
             logger.error("line %d of a batch failed: id=%s", number, occurrence, exc_info=fault)
             return _refused(number, Unexpected(f"{Unexpected.__doc__} Id: {occurrence}"))
         finally:
-            self._room.release()
+            for _ in range(_weight(line)):
+                self._room.release()
 
     async def _create(self, number: int, line: bytes) -> Json:
         draft = build(JobDraft, decode_json(line, what="The line"))
@@ -160,6 +171,11 @@ class Batch:
                     raise
                 await asyncio.sleep(OVERLOADED_WAIT_S)
         raise AssertionError("the last try returns or raises")
+
+
+def _weight(line: bytes) -> int:
+    """Count a long line as several, which keeps about LINE_BYTES_MAX of JSON in flight: decoded, it is far larger."""
+    return max(len(line) * IN_FLIGHT_MAX // LINE_BYTES_MAX, 1)
 
 
 def _begin(tasks: set[asyncio.Task[Any]], work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:

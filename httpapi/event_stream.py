@@ -13,36 +13,35 @@ from collections.abc import AsyncIterator
 from aiohttp import web
 
 from httpapi.answers import write_piece
-from httpapi.authorization import still_may
 from httpapi.log_events import HEARTBEAT, Event, encoded
-from node.interface import Overloaded
+from httpapi.time_slices import TimeSlices
+from node.interface import SharedLimit
 
-STREAMS_MAX = 256
+STREAMS_MAX = 512
 """Streams of a node at once; the next is told to come back. Each looks at the state twice a second."""
 HEARTBEAT_S = 15.0
 """Below the minute after which proxies give up on a connection in which nothing comes."""
 FIRST_EVENT_S = 1.0
 """So long the answer waits for its first event: what is refused until then is a proper error."""
-LOOK_AGAIN_S = 30.0
-"""How often it is asked whether the reader's token is good yet: a stream may be open for weeks."""
 HEADERS = {"Content-Type": "text/event-stream; charset=utf-8", "Cache-Control": "no-cache", "X-Accel-Buffering": "no"}
 
 
 class EventStreams:
     """All streams of a node."""
 
-    def __init__(self) -> None:
+    def __init__(self, slices: TimeSlices) -> None:
+        self._slices = slices
+        self._limit = SharedLimit("open streams", STREAMS_MAX)
         self._open: set[asyncio.Task[object]] = set()
 
     async def serve(self, request: web.Request, events: AsyncIterator[Event]) -> web.StreamResponse:
         """Answer with these events, until they end or nobody reads them. What `events` raises at first is raised."""
-        if len(self._open) >= STREAMS_MAX:
-            raise Overloaded(f"{STREAMS_MAX} streams are open on this node; try again in a moment, or another node.")
         task = asyncio.current_task()
         assert task is not None, "a handler is a task"
         self._open.add(task)
         try:
-            return await _serve(request, events)
+            with self._limit.hold():
+                return await _serve(request, _Upcoming(events, self._slices))
         finally:
             self._open.discard(task)
 
@@ -52,35 +51,26 @@ class EventStreams:
             task.cancel()
 
 
-async def _serve(request: web.Request, events: AsyncIterator[Event]) -> web.StreamResponse:
+async def _serve(request: web.Request, upcoming: _Upcoming) -> web.StreamResponse:
     response = web.StreamResponse(headers=HEADERS)
-    upcoming = _Upcoming(events)
     try:
         first = await upcoming.wait(FIRST_EVENT_S)
         await response.prepare(request)
         with contextlib.suppress(ConnectionError):
             await write_piece(request, response, first)
-            checked_s = _now_s()
             while not upcoming.ended:
-                if _now_s() - checked_s >= LOOK_AGAIN_S:
-                    if not await still_may(request):
-                        break
-                    checked_s = _now_s()
                 await write_piece(request, response, await upcoming.wait(HEARTBEAT_S))
     finally:
         await upcoming.close()
     return response
 
 
-def _now_s() -> float:
-    return asyncio.get_running_loop().time()
-
-
 class _Upcoming:
     """The next event, waited for in pieces of time."""
 
-    def __init__(self, events: AsyncIterator[Event]) -> None:
+    def __init__(self, events: AsyncIterator[Event], slices: TimeSlices) -> None:
         self._events = events
+        self._slices = slices
         self._next: asyncio.Task[Event | None] | None = None
         self.ended = False
 
@@ -97,7 +87,7 @@ class _Upcoming:
         return b"" if event is None else encoded(event)
 
     async def _take(self) -> Event | None:
-        return await anext(self._events, None)
+        return await self._slices.run(anext(self._events, None))
 
     async def close(self) -> None:
         if self._next is not None:

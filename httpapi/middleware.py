@@ -1,4 +1,4 @@
-"""What surrounds every request: the guard, the limit on requests at once, the access log, and the one place where
+"""What surrounds every request: the guard, the access log, and the one place where
 exceptions become problem documents."""
 
 from __future__ import annotations
@@ -15,32 +15,24 @@ from aiohttp.web_exceptions import HTTPException
 
 from httpapi.guard import Guard
 from httpapi.problem import (
-    SAFE_METHODS,
     MethodNotAllowed,
     NoSuchPath,
     Unexpected,
     problem_response,
     unreadable_body,
 )
-from node.interface import HoraeError, Overloaded
+from httpapi.time_slices import TimeSlices
+from node.interface import HoraeError
 
-REQUESTS_MAX = 2_048
-"""Requests that are worked on at once; the next one is told to come back (429). Probes and metrics are not counted."""
-WRITES_MAX = 256
-"""Of these, requests that change something: what one group commit takes from a node in a fifth of a second. More at
-once would only wait, and the node's own loops with them."""
-REFUSAL_WAIT_S = 0.2
-"""How long a refusal takes: who asks again at once, whatever Retry-After says, would cost this node more than the work
-that it refuses."""
 PATH_LENGTH_COMPARED = 100
 """Of a path that is not there, when the one that was meant is looked for."""
-UNCOUNTED_PATHS = frozenset({"/healthz", "/readyz", "/metrics"})
+
 
 logger = logging.getLogger("horae.http")
 access_logger = logging.getLogger("horae.http.access")
 
 
-def problems() -> Middleware:
+def problems(slices: TimeSlices) -> Middleware:
     """Every exception leaves as problem+json; what nobody expected is logged under an id that the answer repeats."""
 
     @web.middleware
@@ -50,7 +42,7 @@ def problems() -> Middleware:
         except HoraeError as error:
             return problem_response(error, method=request.method)
         except HTTPException as refusal:
-            return _from_aiohttp(request, refusal)
+            return await slices.run(_from_aiohttp(request, refusal))  # suggesting a path takes milliseconds
         except (HttpProcessingError, web.RequestPayloadError) as fault:
             # A body that does not unpack, or whose sender has gone; the latter nobody will read.
             return problem_response(unreadable_body(fault), method=request.method)
@@ -60,7 +52,7 @@ def problems() -> Middleware:
     return middleware
 
 
-def _from_aiohttp(request: web.Request, refusal: HTTPException) -> web.StreamResponse:
+async def _from_aiohttp(request: web.Request, refusal: HTTPException) -> web.StreamResponse:
     if isinstance(refusal, web.HTTPMethodNotAllowed):
         allowed = ", ".join(sorted(refusal.allowed_methods))
         error: HoraeError = MethodNotAllowed(f"{request.path} knows {allowed}, not {refusal.method}.")
@@ -89,31 +81,6 @@ def guarded(guard: Guard) -> Middleware:
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         guard.check(request)
         return await handler(request)
-
-    return middleware
-
-
-def bounded(requests_max: int = REQUESTS_MAX, writes_max: int = WRITES_MAX) -> Middleware:
-    """At most `requests_max` requests at once, `writes_max` of them writes; a clear 429 beyond, before anything of the
-    body is read, rather than ever longer waits for everybody."""
-    running = writing = 0
-
-    @web.middleware
-    async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-        nonlocal running, writing
-        if request.path in UNCOUNTED_PATHS:
-            return await handler(request)
-        writes = request.method not in SAFE_METHODS
-        if running >= requests_max or (writes and writing >= writes_max):
-            await asyncio.sleep(REFUSAL_WAIT_S)
-            raise Overloaded
-        running += 1
-        writing += writes
-        try:
-            return await handler(request)
-        finally:
-            running -= 1
-            writing -= writes
 
     return middleware
 

@@ -31,6 +31,8 @@ BODY_TIMEOUT_S = 30.0
 NESTING_MAX = 64
 """Lists and objects inside one another. Python's own limit is no limit for a client: what one request could still read,
 another with more of the stack in use could not show."""
+VALUES_MAX = 70_000
+"""JSON values in a body; more than the largest `args` can hold. Decoding costs time per value, not per byte."""
 IDENTIFIER_LENGTH_MAX = 200
 """Of any id or word that is looked for."""
 ID_LENGTH_MAX = 40
@@ -40,6 +42,7 @@ IDEMPOTENCY_KEY_LENGTH_MAX = 255
 T = TypeVar("T", bound=msgspec.Struct)
 
 _IDENTIFIER = re.compile(r"[0-9A-Za-z_-]+")
+_STRING = re.compile(rb'"(?:[^"\\]++|\\.)*+"?')
 _ENTITY_TAG = re.compile(r'"?([0-9]{1,15})"?')
 _KEY = re.compile(r"[\x21-\x7e](?:[\x20-\x7e]*[\x21-\x7e])?")
 
@@ -100,6 +103,8 @@ async def _collect(request: web.Request) -> bytes:
         body += chunk
         if len(body) > BODY_BYTES_MAX:
             raise _too_large()
+        if not request.content.at_eof():
+            await asyncio.sleep(0)  # reading buffered data does not yield
     return bytes(body)
 
 
@@ -111,6 +116,8 @@ def decode_json(body: bytes, what: str = "The body") -> Any:
     """JSON text as plain values. Raises Malformed, saying where it broke; `what` is what it calls the text."""
     if not body:
         raise Malformed(f"{what} is empty; a JSON object is expected.")
+    if _count_values(body) > VALUES_MAX and _count_values(_without_strings(body)) > VALUES_MAX:
+        raise Malformed(f"{what} has more than {VALUES_MAX} JSON values.")
     try:
         value = msgspec.json.decode(body)
     except RecursionError:
@@ -121,6 +128,14 @@ def decode_json(body: bytes, what: str = "The body") -> Any:
         raise _too_deep()
     json.loads(body, object_pairs_hook=partial(_refuse_repeats, what))
     return value
+
+
+def _count_values(text: bytes) -> int:
+    return text.count(b",") + text.count(b"[") + text.count(b"{")
+
+
+def _without_strings(text: bytes) -> bytes:
+    return _STRING.sub(b"", text, count=2 * VALUES_MAX)
 
 
 def _refuse_repeats(what: str, members: list[tuple[str, Any]]) -> None:

@@ -13,11 +13,14 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
+from httpapi.fields import ERRORS_MAX
 from node.interface import HoraeError, Malformed
 
 CONTENT_TYPE = "application/problem+json"
 RETRY_AFTER_S = 1
 """What a client is told to wait after 429 and 503: elections and queues move within a second."""
+TEXT_LENGTH_MAX = 2_000
+"""Error texts may quote the request, so they are truncated."""
 SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 """The methods that change nothing; a failure of any other one says whether it may have happened."""
 
@@ -104,10 +107,13 @@ def problem(error: HoraeError, *, write: bool, instance: str | None = None) -> d
         "type": problem_type(error),
         "title": HTTPStatus(error.status).phrase,
         "status": error.status,
-        "detail": str(error),
+        "detail": str(error)[:TEXT_LENGTH_MAX],
     }
     if error.errors:
-        members["errors"] = [{"path": field.path, "message": field.message} for field in error.errors]
+        members["errors"] = [
+            {"path": field.path[:TEXT_LENGTH_MAX], "message": field.message[:TEXT_LENGTH_MAX]}
+            for field in error.errors[:ERRORS_MAX]
+        ]
     if write:
         members["outcome"] = "definite" if error.definite else "indefinite"
     if instance is not None:

@@ -1,6 +1,6 @@
 """How many requests a client may make in a second: a bucket of tokens each, which fills as time passes.
 
-The limit on requests at once (middleware.py) keeps the node whole; this one keeps one client from taking all of it.
+The limit on requests at once (request_limits.py) keeps the node whole; this one keeps one client from taking all of it.
 """
 
 from __future__ import annotations
@@ -14,8 +14,9 @@ from collections.abc import Callable
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
-from httpapi.middleware import UNCOUNTED_PATHS
 from httpapi.problem import TooMany
+from httpapi.request_limits import UNCOUNTED_PATHS
+from node.interface import TENANT, Unauthorized
 
 REQUESTS_PER_S_DEFAULT = 500
 """Far above what a person, a script or a dashboard asks; below what would starve the others."""
@@ -69,20 +70,46 @@ def _loop_time_s() -> float:
 
 
 def rate_limited(per_s: float) -> Middleware:
-    """Beyond the rate a 429 whose Retry-After says when there is a token. Probes and metrics are not counted."""
-    limit = RateLimit(per_s, _loop_time_s)
+    """Limit the request rate per address and tenant, so that teams behind one proxy do not share a bucket."""
+    check = _rate_check(per_s)
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
+        check(request)
+        return await handler(request)
+
+    return middleware
+
+
+def failures_rate_limited(per_s: float) -> Middleware:
+    """Limit the rate of failed authentications per address. Valid tokens from that address are not affected."""
+    check = _rate_check(per_s)
+
+    @web.middleware
+    async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
+        try:
+            return await handler(request)
+        except Unauthorized as error:
+            if error.definite:
+                check(request)
+            raise
+
+    return middleware
+
+
+def _rate_check(per_s: float) -> Callable[[web.Request], None]:
+    """Return a function that counts a request and raises TooMany above the rate. Probes and metrics are exempt."""
+    limit = RateLimit(per_s, _loop_time_s)
+
+    def check(request: web.Request) -> None:
         client = client_of(request.remote)
         if per_s and client is not None and request.path not in UNCOUNTED_PATHS:
-            wait_s = limit.wait_s(client)
+            wait_s = limit.wait_s(f"{client} {TENANT.get().name}")
             if wait_s:
                 raise TooMany(
                     f"More than {per_s:g} requests a second come from {client} (requests_per_s). "
                     "Wait for as long as Retry-After says; many jobs go in one POST /v1/jobs:batch.",
                     retry_after_s=math.ceil(wait_s),
                 )
-        return await handler(request)
 
-    return middleware
+    return check

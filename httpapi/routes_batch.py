@@ -14,15 +14,20 @@ from httpapi.parameters import IDEMPOTENCY_KEY
 from httpapi.parsing import IDEMPOTENCY_KEY_LENGTH_MAX, idempotency_key
 from httpapi.problem import UnsupportedMediaType
 from httpapi.query import Query
-from node.interface import FieldError, Invalid, JobDraft, Scheduler, TooLarge
+from httpapi.time_slices import TimeSlices
+from node.interface import FieldError, Invalid, JobDraft, Scheduler, SharedLimit, TooLarge
 
 NDJSON_TYPES = frozenset({NDJSON, "application/ndjson", "application/jsonl", "application/x-jsonlines"})
+BATCHES_MAX = 16
+"""Batches in progress on a node; each may hold BATCH_BYTES_MAX in memory. Others wait."""
 NUMBER_LENGTH = 6
 """Of what a line's number adds to the request's key."""
 
 
 class BatchRoutes:
-    def __init__(self, scheduler: Scheduler) -> None:
+    def __init__(self, scheduler: Scheduler, slices: TimeSlices) -> None:
+        self._slices = slices
+        self._limit = SharedLimit("concurrent batches", BATCHES_MAX)
         self._scheduler = scheduler
 
     def table(self) -> list[web.RouteDef]:
@@ -54,9 +59,13 @@ class BatchRoutes:
             raise UnsupportedMediaType(f"Send a JSON object a line with Content-Type: {NDJSON}.")
         if (request.content_length or 0) > BATCH_BYTES_MAX:
             raise TooLarge(f"The body is larger than {BATCH_BYTES_MAX} bytes; send it in parts.")
+        async with self._limit.wait_and_hold():
+            return await self._respond(request, Batch(self._scheduler, self._slices, key=key))
+
+    async def _respond(self, request: web.Request, batch: Batch) -> web.StreamResponse:
         response = web.StreamResponse(headers={"Content-Type": NDJSON})
         await response.prepare(request)
-        verdicts = Batch(self._scheduler, key=key).verdicts(lines_of(request))
+        verdicts = batch.verdicts(lines_of(request))
         with contextlib.suppress(ConnectionError):
             async with contextlib.aclosing(verdicts):
                 async for verdict in verdicts:

@@ -10,17 +10,21 @@ import socket
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Any
+from typing import Any, cast
 
 from aiohttp import web
 from aiohttp.http_exceptions import ContentEncodingError, HttpProcessingError
 
+from httpapi.connections import CONNECTIONS, Connections
 from httpapi.fields import shorten
 from httpapi.middleware import harden_headers
 from httpapi.problem import ExpectationFailed, Unexpected, problem_response
 from node.interface import Malformed
 
 BACKLOG = 1024
+READ_BUFFER_BYTES = 32 * 1024
+"""Bounds how much of a body aiohttp parses and decompresses before a handler asks for it."""
+TLS_HANDSHAKE_S = 10.0
 ENCODING_UNKNOWN = "The body's Content-Encoding cannot be read: send it as it is, or packed with gzip or deflate."
 
 logger = logging.getLogger("horae.http")
@@ -28,6 +32,20 @@ logger = logging.getLogger("horae.http")
 
 class ProblemHandler(web.RequestHandler):
     """One connection. Everything that aiohttp would answer by itself leaves as problem+json."""
+
+    def __init__(self, manager: web.Server, connections: Connections) -> None:
+        no_log: Any = None  # the middleware logs requests; aiohttp's types know no connection without a log
+        super().__init__(manager, loop=asyncio.get_running_loop(), access_log=no_log, read_bufsize=READ_BUFFER_BYTES)
+        self._connections = connections
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._tracked = cast("asyncio.Transport", transport)  # aiohttp clears self.transport before connection_lost
+        self._connections.add(self._tracked)
+        super().connection_made(transport)
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        self._connections.remove(self._tracked)
+        super().connection_lost(exc)
 
     def handle_error(
         self,
@@ -60,6 +78,10 @@ class ProblemHandler(web.RequestHandler):
             resp = problem_response(refusal, method=request.method)
             resp.force_close()  # whether a body follows is for the client to decide
             harden_headers(resp)
+        if not request.content.is_eof() and ("Content-Encoding" in request.headers or request.content_length is None):
+            # aiohttp would decode the unread rest without yielding. A closing connection discards it undecoded.
+            resp.force_close()
+            self.close()
         return await super().finish_response(request, resp, start_time)
 
 
@@ -93,10 +115,14 @@ async def serving(
     await runner.setup()
     loop = asyncio.get_running_loop()
     manager: Any = runner.server
-    no_log: Any = None  # the middleware logs requests; aiohttp's types know no connection without a log
+    connections = app.get(CONNECTIONS) or Connections()
     try:
         server = await loop.create_server(
-            lambda: ProblemHandler(manager, loop=loop, access_log=no_log), sock=listening, backlog=BACKLOG, ssl=tls
+            lambda: ProblemHandler(manager, connections),
+            sock=listening,
+            backlog=BACKLOG,
+            ssl=tls,
+            ssl_handshake_timeout=None if tls is None else TLS_HANDSHAKE_S,
         )
         try:
             yield

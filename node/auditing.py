@@ -33,6 +33,7 @@ def _audited(command: Command, caller: Caller) -> Audited:
         caller=caller.name[:NAME_LENGTH_MAX],
         address=caller.address[:WORD_LENGTH_MAX],
         command=encode_command(command),
+        caller_team=caller.team,
     )
 
 

@@ -5,8 +5,9 @@ Like the ticker: what it proposes is a compare-and-set, and an answer that was l
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import zip_longest
 from typing import Protocol
 
 from node.isolation import contain
@@ -19,6 +20,10 @@ from statemachine.policy_records import Backfill
 
 LOOK_EVERY_MS = 200
 """How often the backfills are looked at: each is read anew then."""
+STEPS_IN_FLIGHT_MAX = 16
+"""Unanswered steps. They share the log's work lane with the ticker's commands."""
+LOOK_S = 0.02
+"""Computation time after which the remaining backfills wait for the next look."""
 BACKLOG_MS = 1_000
 """How long one whose step was refused, or not answered, is left alone."""
 POISON_MS = 60_000
@@ -48,7 +53,11 @@ class Stepped:
 class BackfillSteps:
     """One node's part of all backfills."""
 
-    def __init__(self, *, node: str, plans: PlanCache) -> None:
+    def __init__(self, *, node: str, plans: PlanCache, monotonic: Callable[[], float] = lambda: 0.0) -> None:
+        self._monotonic = monotonic
+        self._turns: dict[str, int] = {}
+        """The turn in which each backfill was last looked at."""
+        self._turn = 0
         self._node = node
         self._plans = plans
         self._next_look_ms = 0
@@ -68,8 +77,27 @@ class BackfillSteps:
             key: until for key, until in self._waits.items() if until is None or now_ms < until <= now_ms + POISON_MS
         }
         self._last_ms, self._next_look_ms = now_ms, now_ms + LOOK_EVERY_MS
-        found = [self._maybe_step(now_ms, view, backfill, owned) for backfill in view.active_backfills()]
-        return [command for command in found if command is not None]
+        steps: list[StepBackfill] = []
+        room = STEPS_IN_FLIGHT_MAX - sum(until is None for until in self._waits.values())
+        backfills = self._in_fair_order(view.active_backfills())
+        deadline_s = self._monotonic() + LOOK_S
+        for backfill in backfills:
+            if len(steps) >= room or self._monotonic() >= deadline_s:
+                break
+            self._turns[backfill.backfill_id] = self._turn = self._turn + 1
+            if (step := self._maybe_step(now_ms, view, backfill, owned)) is not None:
+                steps.append(step)
+        return steps
+
+    def _in_fair_order(self, active: Iterable[Backfill]) -> list[Backfill]:
+        """Interleave the teams; the least recently served team and backfill go first."""
+        backfills = list(active)
+        self._turns = {one.backfill_id: self._turns.get(one.backfill_id, 0) for one in backfills}
+        by_team: dict[str, list[Backfill]] = {}
+        for backfill in sorted(backfills, key=lambda one: self._turns[one.backfill_id]):
+            by_team.setdefault(backfill.team, []).append(backfill)
+        queues = sorted(by_team.values(), key=lambda queue: self._turns[queue[-1].backfill_id])
+        return [backfill for row in zip_longest(*queues) for backfill in row if backfill is not None]
 
     def _maybe_step(
         self, now_ms: int, view: BackfillView, backfill: Backfill, owned: Mapping[int, int]

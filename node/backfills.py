@@ -9,6 +9,7 @@ from typing import Any
 from node.admission import make_plan, parse_args
 from node.afterwards import seen_afterwards
 from node.clock import Clock
+from node.closed_days import ClosedDays
 from node.cursors import backfills_of
 from node.interface import (
     REASON_LENGTH_MAX,
@@ -21,16 +22,19 @@ from node.interface import (
     Invalid,
     NotFound,
 )
-from node.misfire import last_open, next_open
 from node.pages import page_of
 from node.plans import closed_days_of
 from node.proposing import Proposing, expect_ok, other_body
 from node.reads import Reads, live_job
+from node.scans import in_turns
 from node.schedule import instant_text
 from statemachine.commands import BackfillReply, CancelBackfill, StartBackfill
 from statemachine.limits import BACKFILLS_ACTIVE_MAX
 from statemachine.records import OverlapPolicy
 from statemachine.snapshot import Snapshot
+
+PLAN_PART_MS = 366 * 86_400_000
+"""The time span that a dry run counts without yielding."""
 
 
 class Backfills:
@@ -43,23 +47,20 @@ class Backfills:
         self._make_id = make_id
 
     async def plan(self, job_id: str, *, from_ms: int, to_ms: int) -> BackfillPlan:
-        """A count of ticks; those of excluded days are counted out span by span."""
+        """Count the ticks on open days, yielding to the event loop between parts of the range."""
         _check_range(from_ms, to_ms, self._clock.wall_ms())
         index = await self._reads.stand_at()
         with self._reads.open_at(index) as (snapshot, _):
             job = live_job(snapshot, job_id)
             closed = closed_days_of(snapshot, job)
         ticks = make_plan(job).ticks
-        first_ms = next_open(ticks, closed, from_ms - 1)
-        if first_ms is None or first_ms >= to_ms:
-            return BackfillPlan(count=0, first_ms=None, last_ms=None)
-        if closed is None:
-            last_ms, excluded = ticks.last_between(from_ms - 1, to_ms - 1), 0
-        else:
-            last_ms = last_open(ticks, closed, from_ms - 1, to_ms - 1)
-            spans = closed.spans(from_ms, to_ms)
-            excluded = sum(ticks.count_between(begin_ms - 1, end_ms - 1) for begin_ms, end_ms in spans)
-        count = ticks.count_between(from_ms - 1, to_ms - 1) - excluded
+        count, first_ms, last_part = 0, None, None
+        async for begin_ms, end_ms in in_turns(_open_parts(closed, from_ms, to_ms)):
+            if found := ticks.count_between(begin_ms - 1, end_ms - 1):
+                first_ms = first_ms if count else ticks.next(begin_ms - 1)
+                last_part = (begin_ms - 1, end_ms - 1)
+                count += found
+        last_ms = None if last_part is None else ticks.last_between(*last_part)
         return BackfillPlan(count=count, first_ms=first_ms, last_ms=last_ms)
 
     async def start(
@@ -93,7 +94,9 @@ class Backfills:
         if reply.code == "idempotency_conflict":
             raise other_body()
         if reply.code == "backfills_limit":
-            raise Conflict(f"{BACKFILLS_ACTIVE_MAX} backfills are running already; wait for one, or cancel it.")
+            raise Conflict(
+                f"The team has used its share of {BACKFILLS_ACTIVE_MAX} running backfills; wait for one, or cancel it."
+            )
         if reply.code != "existing":
             expect_ok(reply)
         assert isinstance(reply, BackfillReply) and reply.backfill_id is not None
@@ -144,6 +147,15 @@ class Backfills:
             found = snapshot.backfill(backfill_id)
             assert found is not None, "a backfill that was answered exists"
             return BackfillView(backfill=found, outstanding=_outstanding(snapshot, backfill_id))
+
+
+def _open_parts(closed: ClosedDays | None, from_ms: int, to_ms: int) -> Iterator[tuple[int, int]]:
+    """Split a range into half-open parts of at most PLAN_PART_MS that contain no excluded day."""
+    excluded = [] if closed is None else closed.spans(from_ms, to_ms)
+    for closed_ms, reopened_ms in (*excluded, (to_ms, to_ms)):
+        for begin_ms in range(from_ms, closed_ms, PLAN_PART_MS):
+            yield begin_ms, min(begin_ms + PLAN_PART_MS, closed_ms)
+        from_ms = reopened_ms
 
 
 def _outstanding(snapshot: Snapshot, backfill_id: str) -> int:

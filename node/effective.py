@@ -50,7 +50,7 @@ class Effect:
 
     async def _held(self, job_id: str, before_version: int, index: int) -> Held:
         held: dict[str, int] = {}
-        with self._reads.open_at(index) as (snapshot, _):
+        async with self._reads.scan_at(index) as (snapshot, _):
             for number, run_id in enumerate(snapshot.claims_of_job(job_id), start=1):
                 run = None if run_id is None else snapshot.run(run_id)
                 if run is not None and _is_unstarted(run) and _is_affected(run, before_version):

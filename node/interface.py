@@ -24,6 +24,7 @@ from node.calendar_interface import CalendarPage as CalendarPage
 from node.calendar_interface import CalendarScheduler
 from node.callers import ANONYMOUS as ANONYMOUS
 from node.callers import CALLER as CALLER
+from node.callers import CLUSTER_KEY as CLUSTER_KEY
 from node.callers import Caller as Caller
 from node.cluster_interface import ClusterScheduler
 from node.cluster_interface import ClusterView as ClusterView
@@ -81,6 +82,10 @@ from node.secret_interface import SecretDraft as SecretDraft
 from node.secret_interface import SecretPage as SecretPage
 from node.secret_interface import SecretScheduler
 from node.secret_interface import SecretView as SecretView
+from node.shared_limit import TENANT as TENANT
+from node.shared_limit import UNAUTHENTICATED as UNAUTHENTICATED
+from node.shared_limit import SharedLimit as SharedLimit
+from node.shared_limit import Tenant as Tenant
 from node.team_interface import TeamDraft as TeamDraft
 from node.team_interface import TeamView as TeamView
 from node.text_rules import identifier_fault as identifier_fault

@@ -6,26 +6,21 @@ which costs a microsecond each; the loop has its turns in between.
 
 from __future__ import annotations
 
-import asyncio
 from bisect import insort
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from node.cursors import JOBS, decode_cursor, encode_cursor
 from node.interface import Invalid, JobFilter, JobSort, Malformed
+from node.scans import PAGE_BYTES_MAX, in_turns, stored_bytes, take_page
 from statemachine.limits import TIME_MS_MAX
 from statemachine.records import Job
 from statemachine.snapshot import DuePlace, Snapshot
-
-T = TypeVar("T")
 
 JOBS_SCAN_MAX = 10_000
 """Jobs that one page looks at before it answers what it has, and where to go on."""
 NAMES_SCAN_MAX = 200_000
 """Jobs that are put in order of name; more must be narrowed down."""
-TURN = 500
-"""Jobs that are looked at before the loop has its turn."""
 NO_TICK = "-"
 """In a cursor by next tick: the place is among the jobs that have none."""
 
@@ -58,20 +53,21 @@ async def find_jobs(snapshot: Snapshot, where: JobFilter, sort: JobSort | None, 
     if sort == "next_run_at":
         return await _by_tick(snapshot, where, place, limit)
     if where.state == "quarantined":
-        return await _take(snapshot.quarantined_jobs(place), where, lambda job: job.job_id, limit)
-    return await _take(snapshot.jobs_after(where.team, where.name, place), where, lambda job: job.job_id, limit)
+        return await _take(snapshot.quarantined_jobs(place), where.fits, lambda job: job.job_id, limit)
+    return await _take(snapshot.jobs_after(where.team, where.name, place), where.fits, lambda job: job.job_id, limit)
 
 
-async def _take(jobs: Iterable[Job], where: JobFilter, place: Callable[[Job], str], limit: int) -> Found:
-    found, last, looked_at = Found(), None, 0
+async def _take(jobs: Iterable[Job], fits: Callable[[Job], bool], place: Callable[[Job], str], limit: int) -> Found:
+    found, last, looked_at, size = Found(), None, 0, 0
     async for job in in_turns(jobs):
-        if len(found.jobs) == limit or looked_at == JOBS_SCAN_MAX:
+        if len(found.jobs) == limit or looked_at == JOBS_SCAN_MAX or size >= PAGE_BYTES_MAX:
             found.place = last
             return found
         looked_at += 1
         last = place(job)
-        if where.fits(job):
+        if fits(job):
             found.jobs.append(job)
+            size += stored_bytes(job)
     return found
 
 
@@ -93,8 +89,8 @@ async def _by_name(snapshot: Snapshot, where: JobFilter, place: str | None, limi
         if where.fits(job):
             insort(first, key)
             del first[limit + 1 :]
-    jobs = [snapshot.job(job_id) for _, job_id in first[:limit]]
-    last = "\0".join(first[limit - 1]) if len(first) > limit else None
+    jobs, more = take_page((snapshot.job(job_id) for _, job_id in first), limit)
+    last = "\0".join(first[len(jobs) - 1]) if more else None
     return Found(jobs=[job for job in jobs if job is not None], place=last)
 
 
@@ -110,11 +106,15 @@ async def _by_tick(snapshot: Snapshot, where: JobFilter, place: str | None, limi
                 standing[job_id] = f"{due_ms}:{bucket}:{job_id}"
                 yield job
         for job in snapshot.jobs_after(where.team, where.name, after_id):
-            if job.job_id not in standing and snapshot.next_run_ms(job.job_id) is None:
-                standing[job.job_id] = f"{NO_TICK}:{job.job_id}"
-                yield job
+            standing[job.job_id] = f"{NO_TICK}:{job.job_id}"
+            yield job
 
-    return await _take(jobs(), where, lambda job: standing[job.job_id], limit)
+    def fits(job: Job) -> bool:
+        # Filtered here, not in jobs(), so that jobs already listed by their tick count against the scan limit.
+        is_repeat = standing[job.job_id].startswith(NO_TICK) and snapshot.next_run_ms(job.job_id) is not None
+        return not is_repeat and where.fits(job)
+
+    return await _take(jobs(), fits, lambda job: standing[job.job_id], limit)
 
 
 def _tick_place(place: str | None) -> tuple[DuePlace | None, str | None]:
@@ -128,11 +128,3 @@ def _tick_place(place: str | None) -> tuple[DuePlace | None, str | None]:
         return (int(due_ms), int(bucket), job_id), None
     except ValueError:
         raise Malformed("The cursor is not valid; begin without one.") from None
-
-
-async def in_turns(items: Iterable[T]) -> AsyncIterator[T]:
-    """The items; the loop has its turn after some of them."""
-    for number, item in enumerate(items, 1):
-        yield item
-        if number % TURN == 0:
-            await asyncio.sleep(0)

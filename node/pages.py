@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from itertools import islice
 from typing import TypeVar
 
 from node.cursors import decode_cursor, encode_cursor
 from node.interface import Consistency, Page
 from node.reads import Reads
+from node.scans import take_page
 from statemachine.snapshot import Snapshot
 
 T = TypeVar("T")
@@ -29,6 +29,6 @@ async def page_of(
     after = decode_cursor(listing, cursor)
     index = await reads.stand_at(consistency)
     with reads.open_at(index) as (snapshot, read):
-        items = list(islice(items_after(snapshot, after), limit + 1))
-    more = encode_cursor(listing, place_of(items[limit - 1])) if len(items) > limit else None
-    return Page(items=items[:limit], next_cursor=more, read=read)
+        items, has_more = take_page(items_after(snapshot, after), limit)
+    more = encode_cursor(listing, place_of(items[-1])) if has_more else None
+    return Page(items=items, next_cursor=more, read=read)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from contextlib import nullcontext
+from dataclasses import dataclass, field
 
 from node.auditing import with_caller
 from node.callers import CALLER
@@ -24,12 +25,15 @@ from node.interface import (
     Unavailable,
 )
 from node.reads import Reads
+from node.shared_limit import SharedLimit
 from raftlog import errors as log_errors
 from raftlog.interface import Lane, Log
 from statemachine.codec import decode_reply, encode_command
 from statemachine.commands import AnyReply, Command, NoteAction
 
 WRITE_TIMEOUT_S = 10.0
+CLIENT_BYTES_MAX = 512 * 1024
+"""Client commands in the log's queue at once. That queue is FIFO, so a tenant's backlog waits outside of it."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -40,6 +44,7 @@ class Sources:
     make_id: Callable[[], str]
     random: Callable[[], float]
     allow_link_local: bool = False
+    client_lane: SharedLimit = field(default_factory=lambda: SharedLimit("pending changes", CLIENT_BYTES_MAX))
 
 
 class Proposing:
@@ -66,7 +71,10 @@ class Proposing:
     async def propose(self, command: Command, *, lane: Lane = Lane.CLIENT) -> AnyReply:
         try:
             data = encode_command(with_caller(command))
-            reply = decode_reply(await self._log.propose(data, lane=lane, timeout_s=WRITE_TIMEOUT_S))
+            deadline_s = self._sources.clock.monotonic() + WRITE_TIMEOUT_S
+            async with self._sources.client_lane.wait_and_hold(len(data)) if lane is Lane.CLIENT else nullcontext():
+                timeout_s = deadline_s - self._sources.clock.monotonic()
+                reply = decode_reply(await self._log.propose(data, lane=lane, timeout_s=timeout_s))
         except log_errors.LogError as error:
             raise _translated(error) from error
         if reply.code == "internal_error":

@@ -7,8 +7,8 @@ says how old it may be.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 
 from node.admission import make_plan
 from node.cursors import dead_of, decode_cursor, encode_cursor, runs_of
@@ -33,13 +33,17 @@ from node.isolation import contain
 from node.job_listing import cursor_of, find_jobs, place_of
 from node.misfire import next_open
 from node.plans import closed_days_of
+from node.scans import in_turns, take_page
+from node.shared_limit import SharedLimit
 from node.waiting_reasons import explained
 from raftlog.errors import LogError
 from statemachine.reader import StateReader
 from statemachine.records import Job, Run, RunState
-from statemachine.snapshot import Snapshot
+from statemachine.snapshot import RunsPage, Snapshot
 
 BARRIER_TIMEOUT_S = 5.0
+SCANS_MAX = 32
+"""Snapshots held across an await. Each takes one of LMDB's reader slots, which the node's own loops need too."""
 
 
 class Reads:
@@ -48,6 +52,7 @@ class Reads:
     def __init__(self, *, reader: StateReader, probe: QuorumProbe) -> None:
         self._reader = reader
         self._probe = probe
+        self._scans = SharedLimit("concurrent scans", SCANS_MAX)
 
     async def job(self, job_id: str, *, consistency: Consistency = "linearizable") -> tuple[JobView, Read]:
         index = await self.stand_at(consistency)
@@ -83,9 +88,9 @@ class Reads:
     ) -> JobPage:
         place = place_of(sort, cursor)
         index = await self.stand_at(consistency)
-        with self.open_at(index) as (snapshot, read):
+        async with self.scan_at(index) as (snapshot, read):
             found = await find_jobs(snapshot, where, sort, place, limit)
-            items = [_view(snapshot, job) for job in found.jobs]
+            items = [_view(snapshot, job) async for job in in_turns(found.jobs)]
         return JobPage(items=items, next_cursor=cursor_of(sort, found.place), read=read)
 
     async def run(self, run_id: str, *, consistency: Consistency = "linearizable") -> tuple[Run, Read]:
@@ -113,7 +118,7 @@ class Reads:
         with self.open_at(index) as (snapshot, read):
             if snapshot.job(job_id) is None:
                 raise NotFound(f"There is no job {job_id}.")
-            page = snapshot.runs_of_job(job_id, states, from_ms, to_ms, before, limit)
+            page = _truncated(snapshot.runs_of_job(job_id, states, from_ms, to_ms, before, limit))
             items = [explained(snapshot, run) for run in page.items]
         more = None if page.next_key is None else encode_cursor(runs_of(job_id), page.next_key)
         return RunPage(items=items, next_cursor=more, read=read)
@@ -129,7 +134,7 @@ class Reads:
         before = decode_cursor(dead_of(team), cursor)
         index = await self.stand_at(consistency)
         with self.open_at(index) as (snapshot, read):
-            page = snapshot.dead_runs(team, before_key=before, limit=limit)
+            page = _truncated(snapshot.dead_runs(team, before_key=before, limit=limit))
         more = None if page.next_key is None else encode_cursor(dead_of(team), page.next_key)
         return RunPage(items=page.items, next_cursor=more, read=read)
 
@@ -141,6 +146,13 @@ class Reads:
             return await self._probe.barrier(BARRIER_TIMEOUT_S)
         except LogError as error:
             raise Unavailable from error
+
+    @asynccontextmanager
+    async def scan_at(self, index: int) -> AsyncIterator[tuple[Snapshot, Read]]:
+        """Like `open_at`, for a snapshot that stays open across an await. Also raises Overloaded."""
+        async with self._scans.wait_and_hold():
+            with self.open_at(index) as opened:
+                yield opened
 
     @contextmanager
     def open_at(self, index: int) -> Iterator[tuple[Snapshot, Read]]:
@@ -164,6 +176,11 @@ def live_job(snapshot: Snapshot, job_id: str) -> Job:
     if job is None or job.deleted_ms is not None:
         raise NotFound(f"There is no job {job_id}.")
     return job
+
+
+def _truncated(page: RunsPage) -> RunsPage:
+    items, more = take_page(page.items, len(page.items))
+    return RunsPage(items, items[-1].run_id) if more else page
 
 
 def _view(snapshot: Snapshot, job: Job) -> JobView:

@@ -76,6 +76,8 @@ class RunEvents:
             if not events:
                 self._news.clear()
                 await self._news.wait()
+            else:
+                await asyncio.sleep(0)  # a consumer that filters out every event would never yield
             for event in events:
                 after = event.place
                 yield event

@@ -130,8 +130,8 @@ class Runtime:
             log=log,
             source=source,
             clock=clock,
-            ticker=_ticker(config, plans),
-            backfills=BackfillSteps(node=config.node, plans=plans),
+            ticker=_ticker(config, plans, clock),
+            backfills=BackfillSteps(node=config.node, plans=plans, monotonic=clock.monotonic),
             session=lambda: self.worker.session,
         )
         self._duties = DutyLoop(config=config, log=log, source=source, clock=clock)
@@ -299,7 +299,7 @@ class Runtime:
             await self._logs.prune(clock_ms - self._config.logs_keep_days * DAY_MS)
 
 
-def _ticker(config: NodeConfig, plans: PlanCache) -> Ticker:
+def _ticker(config: NodeConfig, plans: PlanCache, clock: Clock) -> Ticker:
     return Ticker(
         node=config.node,
         plans=plans,
@@ -307,4 +307,5 @@ def _ticker(config: NodeConfig, plans: PlanCache) -> Ticker:
         fires_max=config.fires_in_flight_max,
         releases_max=config.releases_in_flight_max,
         rescan_every_ms=round(config.rescan_every_s * 1000),
+        monotonic=clock.monotonic,
     )

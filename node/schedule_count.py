@@ -89,7 +89,10 @@ def _grid(period_s: int, offset_s: int, day: int) -> int:
         return 0
     every = period_s // shared  # of the minutes m with 60 m = offset (mod period), one in so many is on the grid
     residue = offset_s // shared * pow(60 // shared, -1, every) % every if every > 1 else 0
-    return _every_nth(every) << (residue - day * MINUTES_A_DAY) % every & ((1 << MINUTES_A_DAY) - 1)
+    first = (residue - day * MINUTES_A_DAY) % every
+    if first >= MINUTES_A_DAY:  # shifting by a period of years would build an integer of many megabytes
+        return 0
+    return _every_nth(every) << first & ((1 << MINUTES_A_DAY) - 1)
 
 
 @lru_cache(maxsize=1024)

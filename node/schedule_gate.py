@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import lru_cache
+from typing import cast
 
 from node.schedule_errors import InvalidSchedule
 from node.schedule_fields import DAY, MONTH, FieldKind, Hashed, Refused
@@ -12,6 +13,7 @@ from node.schedule_pattern import Draw, canonical, pattern_of
 from node.schedule_remedies import remedy
 
 EXPRESSIONS_KEPT_MAX = 8192
+_MIDNIGHT = cast("Cron", parse("0 0 * * *"))
 
 
 def read_expression(text: str, index: int | None = None) -> Cron | Every:
@@ -29,8 +31,9 @@ def accept(text: str) -> Cron | Every:
     """Reads an expression that comes, whichever job it belongs to. Raises Refused."""
     expression = parse(text)
     if isinstance(expression, Cron):
+        dates = expression._replace(minute=_MIDNIGHT.minute, hour=_MIDNIGHT.hour)  # the time of day is irrelevant
         for draw in _unluckiest_draws(expression):
-            if not pattern_of(canonical(expression, draw)).dates.comes():
+            if not pattern_of(canonical(dates, draw)).dates.comes():
                 raise Refused("this date never comes", DAY.name)
     return expression
 

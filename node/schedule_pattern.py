@@ -7,7 +7,7 @@ every range, weekday and hashed value as we do. Days that depend on the month, a
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -20,6 +20,8 @@ from node.schedule_grammar import Cron
 
 MINUTES_A_DAY = 1440
 PATTERNS_KEPT_MAX = 8192
+SPANS_WRITTEN_MAX = 8
+"""A longer list is passed to croniter as its distinct values: croniter is slow on overlapping ranges."""
 Draw = Callable[[FieldKind, Hashed], int]
 """Chooses the first value of a hashed item, from the job's id."""
 
@@ -147,7 +149,10 @@ def _picks(field: Field) -> tuple[DayPick, ...]:
     return tuple(sorted({item for item in field.items if isinstance(item, DayPick)}))
 
 
-def _text(kind: FieldKind, spans: Iterable[Span]) -> str:
+def _text(kind: FieldKind, spans: Sequence[Span]) -> str:
+    if len(spans) > SPANS_WRITTEN_MAX:
+        values = set().union(*(range(span.first, span.last + 1, span.step) for span in spans))
+        return ",".join(map(str, sorted(values)))
     texts = [_span_text(kind, span) for span in spans]
     return ",".join(texts) if texts and "*" not in texts else "*"  # in a list, croniter keeps "*" beside the numbers
 

@@ -32,9 +32,18 @@ class CronTicks:
         self.zone = zone
         self.catches_gaps = gap == "after" and not pattern.wildcard
         self.fold: FoldPolicy = fold if fold != "default" else "both" if pattern.wildcard else "first"
+        self._last_search: tuple[int, int | None] = (0, 0)
 
     def next(self, after_s: int) -> int | None:
         """The first tick later than `after_s`; None when none comes."""
+        # A union asks every member at each of its ticks, and a member that never ticks searches decades to say so.
+        from_s, found_s = self._last_search
+        if after_s < from_s or (found_s is not None and after_s >= found_s):
+            found_s = self._search(after_s)
+            self._last_search = (after_s, found_s)
+        return found_s
+
+    def _search(self, after_s: int) -> int | None:
         at_s = max(after_s + 1, FIRST_S)
         give_up_s = self._give_up_s(at_s)
         while at_s <= give_up_s:

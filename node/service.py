@@ -325,7 +325,7 @@ class Service(Reads, ServiceParts):
         index = await self.stand_at(consistency)
         now_ms = self._clock.wall_ms()
         until_ms = now_ms + round(within_s * 1000)
-        with self.open_at(index) as (snapshot, read):
+        async with self.scan_at(index) as (snapshot, read):
             found = await upcoming(snapshot, now_ms=now_ms, until_ms=until_ms, team=team, after=after, limit=limit + 1)
         items = found[:limit]
         more = encode_cursor(UPCOMING, place_of(items[-1])) if len(found) > limit else None

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
-from node.ticker import BUCKET_AFTER_ALL, DueTick, TimerDue
+from node.tick_queue import DueTick
+from node.ticker import BUCKET_AFTER_ALL, TimerDue
 from statemachine.healing_commands import Place
 from statemachine.healing_queries import Looked
 from statemachine.history_records import Notification
@@ -58,11 +59,12 @@ class SnapshotView:
     def due_ticks(self, after: DueTick | None, until_ms: int) -> Iterator[DueTick]:
         place = None if after is None else (after.due_ms, after.bucket, after.job_id)
         for due_ms, bucket, job_id, entry in self.snapshot.due_until(until_ms, after=place):
-            yield DueTick(due_ms, bucket, job_id, entry.version)
+            yield DueTick(due_ms, bucket, job_id, entry.version, entry.team)
 
-    def timers_until(self, until_ms: int) -> Iterator[TimerDue]:
-        for at_ms, bucket, run_id, entry in self.snapshot.timers_until(until_ms):
-            yield TimerDue(at_ms, bucket, run_id, entry.token)
+    def timers_until(self, until_ms: int, after: TimerDue | None = None) -> Iterator[TimerDue]:
+        place = None if after is None else (after.at_ms, after.bucket, after.run_id)
+        for at_ms, bucket, run_id, entry in self.snapshot.timers_until(until_ms, after=place):
+            yield TimerDue(at_ms, bucket, run_id, entry.token, entry.team)
 
     def deadlines_until(self, until_ms: int) -> Iterator[tuple[int, int, str]]:
         return self.snapshot.deadlines_until(until_ms)

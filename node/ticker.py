@@ -9,8 +9,10 @@ fate is not known is simply read again.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import islice
 from typing import NamedTuple, Protocol
 
 from node.config import COVER_MS
@@ -18,6 +20,7 @@ from node.isolation import contain
 from node.look_ahead import DueCount, LookAhead
 from node.misfire import Account, Closed, Ticks, account_ticks, without_recorded
 from node.plans import JobSource, Plan, PlanCache
+from node.tick_queue import DueTick, TickQueue
 from statemachine.clock import is_off
 from statemachine.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, FireItem, Release
 from statemachine.keys import parse_run_id
@@ -28,8 +31,21 @@ SETTLE_MS = 2_000
 """How long an accepted tick is not read again: the state that this node reads may lag behind the reply it got."""
 RETRY_MS = 250
 """How soon a refused or failed proposal is read again."""
-ITEMS_A_STEP_MAX = 2 * FIRE_ITEMS_MAX
-"""Ticks that one step turns into proposals: about 10 ms of work, then others have their turn."""
+STEP_FIRES_MAX = 2
+STEP_S = 0.02
+"""A step ends after STEP_FIRES_MAX commands or this much computation, whichever comes first."""
+FIRE_RECORDS_MAX = 1_024
+"""Runs and skips at which a Fire is full. Bounds its size, its apply time and the wait of the commands behind it."""
+RUN_COST_S = 0.000_05
+"""Computation time that counts as much as one run against a team's turn."""
+SCAN_ROWS_MAX = 4_096
+"""Rows of the `due` index that one step reads."""
+REREAD_ROWS_PER_MS = 50
+REREAD_DELAY_MAX_MS = 2_000
+"""A long scan delays the next one in proportion, so that rereading a backlog does not crowd out firing it."""
+SWEEP_EVERY_MS = 500
+SWEEP_TEAM_MAX = 256
+"""Timers per team that one sweep releases ahead of another team's backlog."""
 BACKLOG_MS = 1_000
 """How long a job that catches up is left alone when enough of its runs wait."""
 POISON_MS = 60_000
@@ -42,15 +58,6 @@ TIMER_AHEAD_MS = 200
 logger = logging.getLogger(__name__)
 
 
-class DueTick(NamedTuple):
-    """An entry of the `due` index: the tick that a job stands at. Sorts as its key does."""
-
-    due_ms: int
-    bucket: int
-    job_id: str
-    version: int
-
-
 class TimerDue(NamedTuple):
     """An entry of the timers: a run that its bucket's owner releases then."""
 
@@ -58,6 +65,7 @@ class TimerDue(NamedTuple):
     bucket: int
     run_id: str
     token: int
+    team: str = ""
 
 
 class TickerView(DueCount, JobSource, Protocol):
@@ -67,8 +75,8 @@ class TickerView(DueCount, JobSource, Protocol):
         """In order, from just behind `after` (None: from the beginning), up to and including `until_ms`."""
         ...
 
-    def timers_until(self, until_ms: int) -> Iterable[TimerDue]:
-        """In order, from the beginning, up to and including `until_ms`."""
+    def timers_until(self, until_ms: int, after: TimerDue | None = None) -> Iterable[TimerDue]:
+        """In order, from just behind `after` (None: from the beginning), up to and including `until_ms`."""
         ...
 
     def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
@@ -138,7 +146,16 @@ class Ticker:
         fires_max: int,
         releases_max: int,
         rescan_every_ms: int,
+        monotonic: Callable[[], float] = lambda: 0.0,
     ) -> None:
+        self._monotonic = monotonic
+        self._queue = TickQueue()
+        self._rewind_ms: int | None = None
+        self._next_reread_ms = 0
+        self._rows_read = 0
+        self._sweep_at: TimerDue | None = None
+        self._swept: Counter[str] = Counter()
+        self._next_sweep_ms = 0
         self._node = node
         self._plans = plans
         self._look_ahead = look_ahead
@@ -177,8 +194,8 @@ class Ticker:
         self._maybe_rescan(now_ms)
         fires = self._fires(now_ms, view, owned)
         releases, wake_ms = self._releases(now_ms, view, owned)
-        more = bool(owned) and not self._read_all and self._fires_in_flight < self._fires_max
-        return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more)
+        more = bool(owned) and (not self._read_all or (bool(self._queue) and self._fires_in_flight < self._fires_max))
+        return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more or self._sweep_at is not None)
 
     def _take(self, now_ms: int, event: TickerEvent) -> None:
         match event:
@@ -207,19 +224,24 @@ class Ticker:
     def _on_clock_set_back(self) -> None:
         """Every instant kept here is of the old clock: waiting for one could stall the jobs for as long as it
         jumped."""
-        self._next_rescan_ms = 0
+        self._next_rescan_ms = self._next_reread_ms = self._next_sweep_ms = 0
         self._pending = {key: None for key, until in self._pending.items() if until is None}
         self._releasing = {key: None for key, until in self._releasing.items() if until is None}
         self._look_ahead.probe_now()
 
     def _read_from(self, at_ms: int) -> None:
-        """Make the next step read again from this instant, if it was read already."""
+        """Make the next scan start at this instant, if it was read already."""
         if self._read_to is not None and at_ms <= self._read_to.due_ms:
-            self._read_to = DueTick(at_ms - 1, BUCKET_AFTER_ALL, "", 0)
+            self._rewind_ms = at_ms if self._rewind_ms is None else min(at_ms, self._rewind_ms)
 
     def _maybe_rescan(self, now_ms: int) -> None:
-        """Forget what has settled and read the whole look-ahead again, once the last reading got to its end."""
-        if now_ms < self._next_rescan_ms or not (self._read_all or self._read_to is None):
+        """Rewind the scan, but only after it reached its end: a backlog must not hide the ticks behind it."""
+        if self._read_to is not None and (not self._read_all or now_ms < self._next_reread_ms):
+            return
+        if self._read_to is not None and self._rewind_ms is not None:
+            self._read_to = DueTick(self._rewind_ms - 1, BUCKET_AFTER_ALL, "", 0)
+        self._rewind_ms = None
+        if now_ms < self._next_rescan_ms:
             return
         self._next_rescan_ms = now_ms + self._rescan_every_ms
         self._read_to = None
@@ -229,23 +251,55 @@ class Ticker:
 
     def _fires(self, now_ms: int, view: TickerView, owned: Mapping[int, int]) -> list[Fire]:
         horizon_ms = now_ms + self._look_ahead.reach_ms(now_ms, view)
-        room = min((self._fires_max - self._fires_in_flight) * FIRE_ITEMS_MAX, ITEMS_A_STEP_MAX)
+        if not owned:
+            return []
+        self._scan(now_ms, horizon_ms, view, owned)
+        fires: list[Fire] = []
+        deadline_s = self._monotonic() + STEP_S
+        for _ in range(min(self._fires_max - self._fires_in_flight, STEP_FIRES_MAX)):
+            items = self._next_items(now_ms, horizon_ms, view, owned, deadline_s)
+            if not items:
+                break
+            fires.append(Fire(now_ms=now_ms, node=self._node, items=tuple(items)))
+        self._fires_in_flight += len(fires)
+        return fires
+
+    def _scan(self, now_ms: int, horizon_ms: int, view: TickerView, owned: Mapping[int, int]) -> None:
+        """Queue this node's ticks from the next rows of the index."""
+        ticks = list(islice(view.due_ticks(self._read_to, horizon_ms), SCAN_ROWS_MAX))
+        for tick in ticks:
+            self._read_to = tick
+            if tick.bucket in owned and (tick.job_id, tick.due_ms) not in self._pending:
+                self._queue.add(tick)
+        self._read_all = len(ticks) < SCAN_ROWS_MAX
+        if not self._read_all:
+            self._rows_read += len(ticks)
+        elif self._rows_read:
+            if now_ms >= self._next_reread_ms:
+                self._next_reread_ms = now_ms + min(self._rows_read // REREAD_ROWS_PER_MS, REREAD_DELAY_MAX_MS)
+            self._rows_read = 0
+
+    def _next_items(
+        self, now_ms: int, horizon_ms: int, view: TickerView, owned: Mapping[int, int], deadline_s: float
+    ) -> list[FireItem]:
+        """Take ticks from the queue until one Fire is full or the step's time is up."""
         items: list[FireItem] = []
-        self._read_all = False
         memo: Memo = {}
-        if room > 0 and owned:
-            for tick in view.due_ticks(self._read_to, horizon_ms):
-                if len(items) >= room:
-                    break
-                self._read_to = tick
-                epoch = owned.get(tick.bucket)
-                if epoch is not None and (tick.job_id, tick.due_ms) not in self._pending:
-                    item = self._maybe_item(now_ms, horizon_ms, view, tick, epoch, memo)
-                    if item is not None:
-                        items.append(item)
-            else:
-                self._read_all = True
-        return self._pack(now_ms, items)
+        records = 0
+        while self._queue and len(items) < FIRE_ITEMS_MAX and records < FIRE_RECORDS_MAX:
+            started_s = self._monotonic()
+            if started_s >= deadline_s:
+                break
+            tick = self._queue.pop()
+            if tick.bucket not in owned or tick.due_ms > horizon_ms or (tick.job_id, tick.due_ms) in self._pending:
+                continue  # changed while it was queued; a later scan finds it again
+            item = self._maybe_item(now_ms, horizon_ms, view, tick, owned[tick.bucket], memo)
+            size = 1 if item is None else len(item.runs) + len(item.skips)
+            self._queue.charge(tick.team, size + (self._monotonic() - started_s) / RUN_COST_S)
+            records += size
+            if item is not None:
+                items.append(item)
+        return items
 
     def _maybe_item(
         self,
@@ -260,7 +314,7 @@ class Ticker:
         try:
             plan = self._plans.plan(view, tick.job_id, tick.version)
             if plan is None:
-                self._pending[tick.job_id, tick.due_ms] = now_ms + SETTLE_MS
+                del self._pending[tick.job_id, tick.due_ms]  # a newer version may stand at the same tick
                 return None
             account = _account(plan, tick.due_ms, self._past_ms, horizon_ms + COVER_MS, memo)
             skips = account.skips
@@ -283,19 +337,12 @@ class Ticker:
             next_ms=account.next_ms,
         )
 
-    def _pack(self, now_ms: int, items: Sequence[FireItem]) -> list[Fire]:
-        fires = [
-            Fire(now_ms=now_ms, node=self._node, items=tuple(items[start : start + FIRE_ITEMS_MAX]))
-            for start in range(0, len(items), FIRE_ITEMS_MAX)
-        ]
-        self._fires_in_flight += len(fires)
-        return fires
-
     def _releases(self, now_ms: int, view: TickerView, owned: Mapping[int, int]) -> tuple[list[Release], int | None]:
         """The runs of a job are to begin in order: one whose release was refused holds back the later ones, and missed
         ticks that are being made runs of hold back what was made before."""
         releases: list[Release] = []
         held_back = set(self._catching_up)
+        sweep_at, self._sweep_at = self._sweep_at, None
         in_flight = sum(until is None for until in self._releasing.values())
         for timer in view.timers_until(now_ms + TIMER_AHEAD_MS) if owned else ():
             key = (timer.run_id, timer.token)
@@ -309,10 +356,33 @@ class Ticker:
             if timer.at_ms > now_ms:
                 return releases, timer.at_ms
             if in_flight + len(releases) >= self._releases_max:
+                if sweep_at is None and now_ms >= self._next_sweep_ms:
+                    sweep_at, self._swept = timer, Counter({timer.team: SWEEP_TEAM_MAX})
+                if sweep_at is not None and in_flight < 2 * self._releases_max:
+                    releases += self._sweep(now_ms, view.timers_until(now_ms, sweep_at), owned)
                 break
             self._releasing[key] = None
             releases.append(Release(now_ms=now_ms, run_id=timer.run_id, token=timer.token))
         return releases, None
+
+    def _sweep(self, now_ms: int, timers: Iterable[TimerDue], owned: Mapping[int, int]) -> list[Release]:
+        """Look behind one team's backlog of timers and release the first ones of every other team."""
+        self._next_sweep_ms = now_ms + SWEEP_EVERY_MS
+        held_back = self._catching_up | {_job_of(run_id) for run_id, _ in self._refused}
+        releases: list[Release] = []
+        for rows, timer in enumerate(timers, 1):
+            key = (timer.run_id, timer.token)
+            if self._swept[timer.team] < SWEEP_TEAM_MAX and timer.bucket in owned and key not in self._releasing:
+                if _job_of(timer.run_id) in held_back:
+                    self._swept[timer.team] = SWEEP_TEAM_MAX  # later runs of that job must not overtake this one
+                else:
+                    self._swept[timer.team] += 1
+                    self._releasing[key] = None
+                    releases.append(Release(now_ms=now_ms, run_id=timer.run_id, token=timer.token))
+            if rows == SCAN_ROWS_MAX or len(releases) == self._releases_max:
+                self._sweep_at = timer
+                break
+        return releases
 
 
 def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, memo: Memo) -> Account:

@@ -71,7 +71,7 @@ class Tokens:
                 errors=[FieldError(path="name", message=message)],
             )
         if reply.code == "tokens_limit":
-            raise Conflict(f"There are {TOKENS_MAX} tokens already; revoke some first.")
+            raise Conflict(f"The team has used its share of {TOKENS_MAX} tokens; revoke some first.")
         expect_ok(reply)
         return TokenCreated(token=token, text=text)
 

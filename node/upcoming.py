@@ -6,13 +6,15 @@ import heapq
 from collections.abc import AsyncIterator, Iterator
 from itertools import islice
 
+from msgspec.structs import replace
+
 from node.admission import make_plan
 from node.interface import Invalid, Malformed, Upcoming
-from node.job_listing import in_turns
 from node.misfire import next_open
 from node.plans import Plan, closed_days_of
+from node.scans import in_turns
 from node.schedule import InvalidSchedule
-from statemachine.records import Job, RunState
+from statemachine.records import Job, NoopTarget, RunState
 from statemachine.snapshot import Snapshot
 
 UPCOMING = "upcoming"
@@ -91,8 +93,9 @@ async def _ticks(snapshot: Snapshot, since_ms: int, until_ms: int, team: str | N
     heap: list[tuple[int, str, int, Plan]] = []
     looked_into = 0
     async for due_ms, job in _jobs(snapshot, until_ms, team):
-        while heap and heap[0][0] < due_ms:
-            yield _pop(heap, until_ms)
+        if heap and heap[0][0] < due_ms:
+            async for tick in in_turns(_pop_before(heap, due_ms, until_ms)):
+                yield tick
         looked_into += 1
         if looked_into > JOBS_MAX:
             raise Invalid.of_field(
@@ -101,8 +104,8 @@ async def _ticks(snapshot: Snapshot, since_ms: int, until_ms: int, team: str | N
         plan = _plan(snapshot, job)
         if plan is not None:
             _push(heap, plan, max(due_ms, since_ms - plan.jitter_ms) - 1, until_ms)
-    while heap:
-        yield _pop(heap, until_ms)
+    async for tick in in_turns(_pop_before(heap, until_ms + 1, until_ms)):
+        yield tick
 
 
 async def _jobs(snapshot: Snapshot, until_ms: int, team: str | None) -> AsyncIterator[tuple[int, Job]]:
@@ -113,13 +116,15 @@ async def _jobs(snapshot: Snapshot, until_ms: int, team: str | None) -> AsyncIte
             assert job is not None, "a job that is due must exist"
             yield due_ms, job
         return
-    due: list[tuple[int, Job]] = []
+    due: list[tuple[int, str]] = []
     async for job in in_turns(islice(snapshot.jobs_after(team), JOBS_MAX + 1)):
         next_ms = snapshot.next_run_ms(job.job_id)
         if next_ms is not None and next_ms <= until_ms:
-            due.append((next_ms, job))
-    for one in sorted(due, key=lambda one: one[0]):
-        yield one
+            due.append((next_ms, job.job_id))
+    async for next_ms, job_id in in_turns(sorted(due)):
+        job = snapshot.job(job_id)
+        assert job is not None, "a listed job must exist"
+        yield next_ms, job
 
 
 def _plan(snapshot: Snapshot, job: Job) -> Plan | None:
@@ -127,7 +132,9 @@ def _plan(snapshot: Snapshot, job: Job) -> Plan | None:
         plan = make_plan(job)
     except InvalidSchedule:
         return None  # written by another version: what it means is not known here
-    return Plan(job=job, ticks=plan.ticks, jitter_ms=plan.jitter_ms, closed=closed_days_of(snapshot, job))
+    # Up to JOBS_MAX plans are held at once, so drop the fields that can be large.
+    slim = replace(job, target=NoopTarget(), args=b"", labels={}, notify=None)
+    return Plan(job=slim, ticks=plan.ticks, jitter_ms=plan.jitter_ms, closed=closed_days_of(snapshot, job))
 
 
 def _push(heap: list[tuple[int, str, int, Plan]], plan: Plan, after_ms: int, until_ms: int) -> None:
@@ -136,7 +143,8 @@ def _push(heap: list[tuple[int, str, int, Plan]], plan: Plan, after_ms: int, unt
         heapq.heappush(heap, (tick_ms + plan.jitter_ms, plan.job.job_id, tick_ms, plan))
 
 
-def _pop(heap: list[tuple[int, str, int, Plan]], until_ms: int) -> Upcoming:
-    at_ms, job_id, tick_ms, plan = heapq.heappop(heap)
-    _push(heap, plan, tick_ms, until_ms)
-    return Upcoming(at_ms=at_ms, due_ms=tick_ms, job_id=job_id, name=plan.job.name, team=plan.job.team)
+def _pop_before(heap: list[tuple[int, str, int, Plan]], before_ms: int, until_ms: int) -> Iterator[Upcoming]:
+    while heap and heap[0][0] < before_ms:
+        at_ms, job_id, tick_ms, plan = heapq.heappop(heap)
+        _push(heap, plan, tick_ms, until_ms)
+        yield Upcoming(at_ms=at_ms, due_ms=tick_ms, job_id=job_id, name=plan.job.name, team=plan.job.team)

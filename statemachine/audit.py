@@ -10,6 +10,7 @@ from typing import NamedTuple
 from statemachine import commands as c
 from statemachine.access import requires_tokens
 from statemachine.audit_records import AuditEntry
+from statemachine.capacity import within_share
 from statemachine.codec import (
     Undecodable,
     decode_audit_entry,
@@ -19,17 +20,19 @@ from statemachine.codec import (
     decode_token,
     encode,
 )
-from statemachine.keys import U64
+from statemachine.keys import U64, team_prefix
 from statemachine.limits import (
     AUDIT_ENTRIES_MAX,
     AUDIT_KEPT_MS,
     AUDIT_PRUNE_MAX,
+    AUDIT_TEAM_MIN,
     CALENDAR_NAME_LENGTH_MAX,
     JOB_ID_LENGTH_MAX,
     NAME_LENGTH_MAX,
     SECRET_NAME_LENGTH_MAX,
     TEAM_LENGTH_MAX,
 )
+from statemachine.team_counts import add_to_count, count_of
 from statemachine.team_secrets import secret_of
 from statemachine.token_records import ANONYMOUS
 from statemachine.work import Work
@@ -73,9 +76,12 @@ def audited(work: Work, command: c.Audited, handle: Handle) -> c.Reply:
         version_before=before.version,
         version_after=after.version,
         code=reply.code,
+        caller_team=command.caller_team,
     )
     work.transaction.put(U64.pack(entry.number), encode(entry), db=work.tables.audit, append=True)
-    _prune(work)
+    work.transaction.put(_team_key(entry), b"", db=work.tables.audit_by_team)
+    add_to_count(work, work.tables.audit_counts, entry.caller_team, 1)
+    _prune(work, entry.caller_team)
     return reply
 
 
@@ -173,13 +179,33 @@ def _next_number(work: Work) -> int:
     return int(U64.unpack(cursor.key())[0]) + 1 if cursor.last() else 1
 
 
-def _prune(work: Work) -> None:
-    """The newest is never one of them: it was put just now."""
-    table = work.tables.audit
+def _team_key(entry: AuditEntry) -> bytes:
+    return team_prefix(entry.caller_team or "") + U64.pack(entry.number)
+
+
+def _prune(work: Work, team: str | None) -> None:
+    """Remove old entries after `team` added one. The newest is never one of them."""
     for _ in range(AUDIT_PRUNE_MAX):
-        cursor = work.transaction.cursor(db=table)
-        cursor.first()
-        count = work.transaction.stat(table)["entries"]
-        if count <= AUDIT_ENTRIES_MAX and decode_audit_entry(cursor.value()).at_ms > work.now_ms - AUDIT_KEPT_MS:
+        entry = _next_to_prune(work, team)
+        if entry is None:
             return
-        cursor.delete()
+        work.transaction.delete(U64.pack(entry.number), db=work.tables.audit)
+        work.transaction.delete(_team_key(entry), db=work.tables.audit_by_team)
+        add_to_count(work, work.tables.audit_counts, entry.caller_team, -1)
+
+
+def _next_to_prune(work: Work, team: str | None) -> AuditEntry | None:
+    """A team over its share overwrites its own entries, so that it cannot erase the history of others."""
+    cursor = work.transaction.cursor(db=work.tables.audit)
+    cursor.first()
+    oldest = decode_audit_entry(cursor.value())
+    if oldest.at_ms <= work.now_ms - AUDIT_KEPT_MS:
+        return oldest
+    held, used = count_of(work, work.tables.audit_counts, team), work.transaction.stat(work.tables.audit)["entries"]
+    if held <= AUDIT_TEAM_MIN or within_share(
+        held=held, used=used, capacity=AUDIT_ENTRIES_MAX, use_reserve=team is None
+    ):
+        return oldest if used > AUDIT_ENTRIES_MAX else None
+    own = work.transaction.cursor(db=work.tables.audit_by_team)
+    own.set_range(team_prefix(team or ""))
+    return decode_audit_entry(work.transaction.get(own.key()[-U64.size :], db=work.tables.audit))

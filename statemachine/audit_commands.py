@@ -19,6 +19,7 @@ class Audited(Command, frozen=True, kw_only=True, tag="audited"):
     caller: Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
     address: Word
     command: bytes
+    caller_team: Word | None = None
 
 
 class NoteAction(Command, frozen=True, kw_only=True, tag="note_action"):

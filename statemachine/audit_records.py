@@ -27,3 +27,5 @@ class AuditEntry(Record, frozen=True, kw_only=True):
     """None: it has no versions, or is not there."""
     code: str = "ok"
     """'ok', or why it was refused."""
+    caller_team: str | None = None
+    """The team whose share of the audit log this entry uses; None for cluster-wide callers."""

@@ -14,6 +14,7 @@ import msgspec
 
 from statemachine.access import missing_grant
 from statemachine.aftermath import maybe_remove
+from statemachine.capacity import within_share
 from statemachine.codec import decode_backfill, encode
 from statemachine.commands import BackfillReply, CancelBackfill, StartBackfill, StepBackfill
 from statemachine.idempotency import entry_of, remember
@@ -48,7 +49,8 @@ def start_backfill(work: Work, command: StartBackfill) -> BackfillReply:
     if command.to_ms > work.now_ms:
         return BackfillReply(code="clock_off", detail="what is to come is the schedule's")
     if _backfill(work, command.backfill_id) is None:
-        if work.transaction.stat(work.tables.active_backfills)["entries"] >= BACKFILLS_ACTIVE_MAX:
+        teams = [team for _, team in work.transaction.cursor(db=work.tables.active_backfills)]
+        if not within_share(held=teams.count(job.team.encode()), used=len(teams), capacity=BACKFILLS_ACTIVE_MAX):
             return BackfillReply(code="backfills_limit")
         _begin(work, job, command)
     return BackfillReply(backfill_id=command.backfill_id)
@@ -128,7 +130,7 @@ def _begin(work: Work, job: Job, command: StartBackfill) -> None:
     )
     _put(work, backfill)
     work.transaction.put(pair_of_backfill(backfill.job_id, backfill.backfill_id), b"", db=work.tables.job_backfills)
-    work.transaction.put(backfill.backfill_id.encode(), b"", db=work.tables.active_backfills)
+    work.transaction.put(backfill.backfill_id.encode(), backfill.team.encode(), db=work.tables.active_backfills)
     made = IdempotencyEntry(
         digest=command.body_digest, job_id=job.job_id, created_ms=work.now_ms, run_id=backfill.backfill_id
     )

@@ -192,7 +192,7 @@ def timer_key(run: Run) -> bytes:
 
 
 def timer_value(run: Run) -> bytes:
-    return encode(TimerEntry(token=run.token, kind=_TIMERS[run.state]))
+    return encode(TimerEntry(token=run.token, kind=_TIMERS[run.state], team=run.team))
 
 
 def outstanding_key(run: Run) -> bytes:

@@ -22,7 +22,9 @@ TEAMS_MAX = 10_000
 WEIGHT_MAX = 1000
 TOKENS_MAX = 10_000
 """API tokens at once."""
-AUDIT_ENTRIES_MAX = 100_000
+AUDIT_TEAM_MIN = 1_000
+"""A team's share of the audit log is never smaller than this."""
+AUDIT_ENTRIES_MAX = 200_000
 """Records of changes that are kept: some 20 MB."""
 AUDIT_KEPT_MS = 400 * 24 * 3600 * 1000
 """How long at most: a year, and time to look back at it."""

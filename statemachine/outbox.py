@@ -11,10 +11,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from statemachine.capacity import within_share
 from statemachine.codec import decode_notification, encode
 from statemachine.commands import PlainReply, ReportNotification
 from statemachine.history_records import Notification
-from statemachine.keys import U64, outbox_key
+from statemachine.keys import outbox_key
 from statemachine.limits import (
     NOTIFICATION_BACK_OFF_MAX_MS,
     NOTIFICATION_BACK_OFF_MS,
@@ -23,6 +24,7 @@ from statemachine.limits import (
     OUTBOX_TEAM_MAX,
 )
 from statemachine.tables import OUTBOX_KEY, Tables
+from statemachine.team_counts import add_to_count, count_of
 from statemachine.work import Work
 
 _OUTBOX = Struct(">QQ")
@@ -31,8 +33,8 @@ _OUTBOX = Struct(">QQ")
 def owe(work: Work, notification: Notification) -> bool:
     """Let a notification leave as soon as possible, under the next number; False if there is no room for it."""
     number, pending = read_outbox(work.transaction, work.tables)
-    team_pending = _pending_of(work, notification.team)
-    if pending >= OUTBOX_MAX or team_pending >= OUTBOX_TEAM_MAX:
+    team_pending = count_of(work, work.tables.outbox_counts, notification.team)
+    if team_pending >= OUTBOX_TEAM_MAX or not within_share(held=team_pending, used=pending, capacity=OUTBOX_MAX):
         work.count("notifications_failed")
         return False
     _put(work, replace(notification, number=number, next_ms=work.now_ms))
@@ -77,16 +79,7 @@ def _put(work: Work, notification: Notification) -> None:
     work.transaction.put(key, encode(notification), db=work.tables.outbox)
 
 
-def _pending_of(work: Work, team: str) -> int:
-    value = work.transaction.get(team.encode(), db=work.tables.outbox_counts)
-    return 0 if value is None else int(U64.unpack(value)[0])
-
-
 def _store_counts(work: Work, team: str, next_number: int, change: int) -> None:
     _, pending = read_outbox(work.transaction, work.tables)
     work.transaction.put(OUTBOX_KEY, _OUTBOX.pack(next_number, pending + change), db=work.tables.meta)
-    count = _pending_of(work, team) + change
-    if count:
-        work.transaction.put(team.encode(), U64.pack(count), db=work.tables.outbox_counts)
-    else:
-        work.transaction.delete(team.encode(), db=work.tables.outbox_counts)
+    add_to_count(work, work.tables.outbox_counts, team, change)

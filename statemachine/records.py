@@ -403,6 +403,8 @@ class DueEntry(Record, frozen=True, kw_only=True):
 
     version: int
     """The job version that this tick belongs to."""
+    team: str = ""
+    """Lets the ticker queue ticks per team without reading their jobs."""
 
 
 class TimerEntry(Record, frozen=True, kw_only=True):
@@ -411,6 +413,7 @@ class TimerEntry(Record, frozen=True, kw_only=True):
 
     token: int
     kind: Literal["release", "retry", "lease"]
+    team: str = ""
 
 
 class TargetScore(Record, frozen=True, kw_only=True):

@@ -53,7 +53,7 @@ class Tables:
     team_use: Any  # team → TeamUse: what it has and holds, counted where it changes
     backfills: Any  # backfill_id → Backfill
     job_backfills: Any  # job_id \0 backfill_id → nothing
-    active_backfills: Any  # backfill_id → nothing: those that are running
+    active_backfills: Any  # backfill_id → team: those that are running
     backfill_runs: Any  # backfill_id \0 run_id → nothing: runs that are not over
     calendars: Any  # name → Calendar
     calendar_jobs: Any  # calendar \0 job_id → nothing: live jobs that name it
@@ -73,7 +73,7 @@ class Tables:
     active_by_job: Any  # job_id \0 run_id → c for catch-up: released runs that an overlap policy looks at
     parked: Any  # job_id \0 release_ms run_id → c for catch-up: released runs that others of the job hold back
     outbox: Any  # next_ms, number → Notification
-    outbox_counts: Any  # team → how many of the outbox are its
+    outbox_counts: Any  # team \0 → how many of the outbox are its
     sessions: Any  # node → Session
     ended_sessions: Any  # node \0 incarnation → nothing: claims may still have to be given back
     buckets: Any  # bucket → BucketOwner
@@ -83,8 +83,11 @@ class Tables:
     results: Any  # node \0 incarnation, seq → replies
     tokens: Any  # token_id → Token
     token_names: Any  # digest of name → token_id
+    token_counts: Any  # team \0 → number of its tokens
     secrets: Any  # team \0 name → Secret
     audit: Any  # number, in order → AuditEntry
+    audit_by_team: Any  # caller's team \0 number → nothing
+    audit_counts: Any  # caller's team \0 → number of its audit entries
     rotation: Any  # need → the key of `waiting` at which its scan resumes (queue_scan.py)
 
 

@@ -7,6 +7,7 @@ from itertools import islice
 
 import msgspec
 
+from statemachine.capacity import within_share
 from statemachine.codec import decode_secret, encode
 from statemachine.commands import DeleteSecret, PutSecret, SecretReply
 from statemachine.keys import secret_key, team_prefix
@@ -59,14 +60,12 @@ def secret_of(work: Work, team: str, name: str) -> Secret | None:
 
 def _full(work: Work, team: str) -> str | None:
     """Why there cannot be one more."""
-    if work.transaction.stat(work.tables.secrets)["entries"] >= SECRETS_MAX:
-        return f"the cluster has {SECRETS_MAX} secrets"
     prefix = team_prefix(team)
     cursor = work.transaction.cursor(db=work.tables.secrets)
-    if not cursor.set_range(prefix):
-        return None
-    keys = islice(cursor.iternext(values=False), SECRETS_TEAM_MAX)
+    keys = list(islice(cursor.iternext(values=False), SECRETS_TEAM_MAX)) if cursor.set_range(prefix) else []
     own = sum(1 for key in keys if key.startswith(prefix))
+    if not within_share(held=own, used=work.transaction.stat(work.tables.secrets)["entries"], capacity=SECRETS_MAX):
+        return f"team {team} has used its share of the cluster's {SECRETS_MAX} secrets"
     return f"team {team} has {SECRETS_TEAM_MAX} secrets" if own == SECRETS_TEAM_MAX else None
 
 

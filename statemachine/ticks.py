@@ -120,7 +120,7 @@ def last_version(transaction: Any, tables: Tables, job_id: str) -> Job | None:
 def stand_at(work: Work, job: Job, due_ms: int) -> None:
     """Enter the job's next tick into the index."""
     key = due_key(due_ms, bucket_of(job.job_id), job.job_id)
-    work.transaction.put(key, encode(DueEntry(version=job.version)), db=work.tables.due)
+    work.transaction.put(key, encode(DueEntry(version=job.version, team=job.team)), db=work.tables.due)
 
 
 def leave_tick(work: Work, job: Job) -> None:

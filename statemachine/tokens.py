@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from statemachine.capacity import within_share
 from statemachine.codec import decode_token, encode
 from statemachine.commands import CreateToken, RevokeToken, TokenReply
 from statemachine.keys import pair_prefix
@@ -17,6 +18,7 @@ from statemachine.limits import (
     TOKEN_ID_LENGTH_MAX,
     TOKENS_MAX,
 )
+from statemachine.team_counts import add_to_count, count_of
 from statemachine.token_records import Token
 from statemachine.work import Work
 
@@ -30,8 +32,10 @@ def create_token(work: Work, command: CreateToken) -> TokenReply:
     tables, name_key = work.tables, pair_prefix(token.name)
     if work.transaction.get(name_key, db=tables.token_names) is not None or _token(work, token.token_id) is not None:
         return TokenReply(code="token_name_taken")
-    if work.transaction.stat(tables.tokens)["entries"] >= TOKENS_MAX:
+    held, used = count_of(work, tables.token_counts, token.team), work.transaction.stat(tables.tokens)["entries"]
+    if not within_share(held=held, used=used, capacity=TOKENS_MAX, use_reserve=token.team is None):
         return TokenReply(code="tokens_limit")
+    add_to_count(work, tables.token_counts, token.team, 1)
     stored = msgspec.structs.replace(token, created_ms=work.now_ms)
     work.transaction.put(token.token_id.encode(), encode(stored), db=tables.tokens)
     work.transaction.put(name_key, token.token_id.encode(), db=tables.token_names)
@@ -43,6 +47,7 @@ def revoke_token(work: Work, command: RevokeToken) -> TokenReply:
     token = _token(work, command.token_id)
     if token is None or command.team not in (None, token.team):
         return TokenReply(code="unknown_token")
+    add_to_count(work, work.tables.token_counts, token.team, -1)
     work.transaction.delete(command.token_id.encode(), db=work.tables.tokens)
     work.transaction.delete(pair_prefix(token.name), db=work.tables.token_names)
     return TokenReply()

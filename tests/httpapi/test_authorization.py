@@ -9,9 +9,10 @@ from typing import Any
 
 import msgspec
 import pytest
+from aiohttp import ClientPayloadError
 from aiohttp.test_utils import TestClient, TestServer
 
-from httpapi import event_stream
+from httpapi import event_stream, revocation
 from httpapi.app import build_app
 from httpapi.authorization import Access
 from httpapi.client import Client, Refused
@@ -125,7 +126,7 @@ async def test_one_connections_callers_are_told_apart(api: TestClient, twin: Twi
 async def test_a_stream_ends_when_its_token_is_revoked(
     api: TestClient, twin: Twin, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(event_stream, "LOOK_AGAIN_S", 0.0)
+    monkeypatch.setattr(revocation, "RECHECK_S", 0.001)
     monkeypatch.setattr(event_stream, "HEARTBEAT_S", 0.01)
     monkeypatch.setattr(event_stream, "FIRST_EVENT_S", 0.01)
     headers = await shown(twin, "viewer")
@@ -136,7 +137,8 @@ async def test_a_stream_ends_when_its_token_is_revoked(
         twin.broken = None
         await twin.revoke_token(next(iter(twin.tokens_by_id)))
         async with asyncio.timeout(10):
-            await answer.content.read()
+            with pytest.raises(ClientPayloadError):
+                await answer.content.read()
 
 
 # --- roles

@@ -260,10 +260,13 @@ async def test_a_reader_that_does_not_read_costs_no_memory_and_is_cut_off(
     answer.close()
 
 
-async def test_there_are_no_more_streams_than_a_node_can_bear(
-    twin: Twin, twin_api: TestClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.fixture
+def one_stream(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(event_stream, "STREAMS_MAX", 1)
+
+
+@pytest.mark.usefixtures("one_stream")
+async def test_there_are_no_more_streams_than_a_node_can_bear(twin: Twin, twin_api: TestClient) -> None:
     run_id = await queued(twin)
     first = await twin_api.get(f"/v1/runs/{run_id}/log?follow=1")
     assert (await twin_api.get(f"/v1/runs/{run_id}/log?follow=1")).status == 429

@@ -9,7 +9,8 @@ import pytest
 import node.job_listing
 from node.cursors import encode_cursor
 from node.interface import Invalid, JobDraft, JobFilter, JobSort, Malformed, NoopTarget
-from node.job_listing import in_turns, listing_of
+from node.job_listing import listing_of
+from node.scans import TURN, in_turns
 from tests.node.conftest import LiveNode
 
 
@@ -56,6 +57,6 @@ async def test_the_loop_has_its_turns() -> None:
             await asyncio.sleep(0)
 
     task = asyncio.create_task(others())
-    assert [item async for item in in_turns(range(node.job_listing.TURN * 3))] == list(range(node.job_listing.TURN * 3))
+    assert [item async for item in in_turns(range(TURN * 3))] == list(range(TURN * 3))
     task.cancel()
     assert turns >= 3

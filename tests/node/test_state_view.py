@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from node.state_view import SnapshotView
-from node.ticker import BUCKET_AFTER_ALL, DueTick
+from node.tick_queue import DueTick
+from node.ticker import BUCKET_AFTER_ALL
 from statemachine.codec import encode_command
 from statemachine.commands import PutJob
 from statemachine.keys import bucket_of

@@ -8,17 +8,18 @@ import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
+from msgspec.structs import replace
 
 from node.admission import make_plan
 from node.config import COVER_MS, ClusterSettings
 from node.look_ahead import LookAhead
-from node.plans import PlanCache
+from node.plans import Plan, PlanCache
 from node.schedule import ScheduleSpec, compile_schedule
+from node.tick_queue import DueTick
 from node.ticker import (
     RETRY_MS,
     SETTLE_MS,
     Appeared,
-    DueTick,
     Fired,
     Moved,
     Released,
@@ -26,6 +27,7 @@ from node.ticker import (
     TickerStep,
     TimerDue,
 )
+from statemachine.codec import encode_command
 from statemachine.commands import FIRE_ITEMS_MAX, Fire, FireRun, FireSkip
 from statemachine.limits import CLOCK_OFF_MS
 from statemachine.policy_records import Calendar
@@ -72,7 +74,7 @@ class State:
 
     def add(self, job: Job, first_ms: int, bucket: int = 0) -> None:
         self.jobs[job.job_id] = job
-        self.due[job.job_id] = DueTick(first_ms, bucket, job.job_id, job.version)
+        self.due[job.job_id] = DueTick(first_ms, bucket, job.job_id, job.version, job.team)
 
     def job(self, job_id: str) -> Job | None:
         return self.jobs.get(job_id)
@@ -86,8 +88,8 @@ class State:
                 self.reads += 1
                 yield tick
 
-    def timers_until(self, until_ms: int) -> Iterable[TimerDue]:
-        return [timer for timer in sorted(self.timers) if timer.at_ms <= until_ms]
+    def timers_until(self, until_ms: int, after: TimerDue | None = None) -> Iterable[TimerDue]:
+        return [timer for timer in sorted(self.timers) if timer.at_ms <= until_ms and (after is None or timer > after)]
 
     def due_counts(self, from_ms: int, until_ms: int, *, window_ms: int, instants_max: int) -> dict[int, int]:
         counts: dict[int, int] = {}
@@ -398,3 +400,47 @@ class Outages(RuleBasedStateMachine):
 
 TestOutages = pytest.mark.slow(Outages.TestCase)
 TestOutages.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)
+
+
+def test_a_backlog_of_one_team_does_not_delay_another_team() -> None:
+    state = State()
+    for number in range(6_000):
+        state.add(job_of(f"j{number}", "@every 1s"), BEGIN_MS - 50_000)
+    state.add(replace(job_of("other", "@every 1s"), team="blue"), BEGIN_MS)
+    one = ticker()
+    first, second = one.step(BEGIN_MS, state, OWNED), one.step(BEGIN_MS, state, OWNED, [Appeared(at_ms=0)])
+    assert ("other", BEGIN_MS) in items_of(second)
+    assert all(len(encode_command(fire)) < 64 * 1024 for fire in first.fires), "the log rejects oversized commands"
+
+
+def test_expensive_schedules_end_the_turn_and_the_step() -> None:
+    state, compiled = State(), []
+    for number in range(100):
+        state.add(job_of(f"j{number}", "@every 1h"), BEGIN_MS)
+        state.add(replace(job_of(f"other{number}", "@every 1h"), team="blue"), BEGIN_MS)
+
+    def plan(job: Job) -> Plan:
+        compiled.append(job.team)
+        return make_plan(job)
+
+    one = Ticker(
+        node="n1",
+        plans=PlanCache(plan),
+        look_ahead=LookAhead(CLUSTER),
+        fires_max=8,
+        releases_max=16,
+        rescan_every_ms=1000,
+        monotonic=lambda: 0.008 * compiled.count("default"),
+    )
+    assert one.step(BEGIN_MS, state, OWNED).more
+    assert (compiled.count("default"), compiled.count("blue")) == (3, 100)
+
+
+def test_a_backlog_of_timers_does_not_delay_another_team() -> None:
+    state = State()
+    state.timers = [TimerDue(BEGIN_MS - 1, 0, f"r{number}", 1, "red") for number in range(6_000)]
+    state.timers.append(TimerDue(BEGIN_MS, 0, "other", 1, "blue"))
+    one = ticker()
+    assert one.step(BEGIN_MS, state, OWNED).more
+    step = one.step(BEGIN_MS, state, OWNED)
+    assert ([release.run_id for release in step.releases], step.more) == (["other"], False)

@@ -158,3 +158,13 @@ def test_entries_are_read_newest_first_from_a_place(driver: Driver) -> None:
 def test_no_secret_of_a_change_is_in_its_record(driver: Driver) -> None:
     asked(driver, put_job("A", args=b'"hunter2"'))
     assert b"hunter2" not in b"".join(driver.table("audit").values())
+
+
+def test_a_team_cannot_erase_the_entries_of_others(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(audit, "AUDIT_ENTRIES_MAX", 16)
+    monkeypatch.setattr(audit, "AUDIT_TEAM_MIN", 2)
+    note = encode_command(c.NoteAction(now_ms=NOW_MS, verb="note"))
+    for team in [None, "blue", *["red"] * 40]:
+        driver.apply(c.Audited(now_ms=NOW_MS, caller_id="T", caller="ci", address="", command=note, caller_team=team))
+    assert [entry.number for entry in entries(driver)] == [42, 41, 40, 39, 38, 2, 1]
+    assert len(driver.table("audit_by_team")) == 7

@@ -38,10 +38,17 @@ def test_so_many_runs_of_a_backfill_are_not_over_at_once(owned: Driver) -> None:
 
 
 def test_so_many_backfills_run_at_once(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("statemachine.backfills.BACKFILLS_ACTIVE_MAX", 2)
+    monkeypatch.setattr("statemachine.backfills.BACKFILLS_ACTIVE_MAX", 4)
     owned.put("A")
     assert [start(owned, backfill_id) for backfill_id in ("b", "c", "d", "b")] == ["ok", "ok", "backfills_limit", "ok"]
     with owned.snapshot() as snapshot:
         assert [one.backfill_id for one in snapshot.backfills_of("A")] == ["b", "c"]
         assert [one.backfill_id for one in snapshot.backfills_of("A", "b")] == ["c"]
         assert snapshot.backfill("") is None and snapshot.backfill("z") is None
+
+
+def test_one_team_cannot_take_all_backfills(owned: Driver) -> None:
+    owned.put("A", team="red")
+    owned.put("B", team="blue")
+    assert [start(owned, f"b{number}") for number in range(256)].count("ok") == 112
+    assert owned.apply(StartBackfill(now_ms=NOW_MS, backfill_id="x", job_id="B", from_ms=0, to_ms=1)).reply.code == "ok"

@@ -98,3 +98,10 @@ def test_there_is_a_limit_on_tokens(driver: Driver, monkeypatch: pytest.MonkeyPa
     assert [create(driver, token_id).code for token_id in ("T1", "T2")] == ["ok", "tokens_limit"]
     assert revoke(driver) == "ok"
     assert create(driver, "T2").code == "ok"
+
+
+def test_teams_leave_tokens_for_each_other_and_for_admins(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tokens, "TOKENS_MAX", 16)
+    created = [sum(create(driver, f"{team}{n}", team=team).code == "ok" for n in range(16)) for team in "abcde"]
+    assert created == [7, 4, 2, 1, 0]
+    assert create(driver, "root").code == "ok"

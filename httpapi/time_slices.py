@@ -1,0 +1,118 @@
+"""Share the event loop between request handlers and the node's own loops.
+
+asyncio runs every ready task before it polls again, so 500 requests of 20 ms each would stall lease renewal for ten
+seconds. Handlers therefore run in time slices. Each step of a handler (the code between two suspensions) is timed and
+charged to its tenant. Once a slice is spent, further steps wait, and the tenant that has used the least goes first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import types
+from collections import deque
+from collections.abc import Awaitable, Generator
+from dataclasses import dataclass, field
+from itertools import chain, islice
+from typing import Any, TypeVar
+
+from node.interface import TENANT, Tenant
+
+T = TypeVar("T")
+
+SLICE_S = 0.02
+"""Handler time per loop iteration. A step cannot be interrupted, so the last one may overrun."""
+PENALTY_MAX_S = 0.5
+"""A step longer than a slice suspends its tenant for as long as it took, up to this."""
+WAKEUPS_MAX = 128
+"""Steps woken per slice. Those that no longer fit keep their place in the queue."""
+
+
+@dataclass(slots=True)
+class _Account:
+    used_s: float = 0.0
+    is_suspended: bool = False
+    waiters: deque[asyncio.Event] = field(default_factory=deque)
+
+
+class TimeSlices:
+    """A fair queue for the CPU time of one event loop."""
+
+    def __init__(self) -> None:
+        self._accounts: dict[Tenant, _Account] = {}
+        self._spent_s = 0.0
+        self._is_contended = False
+        self._is_scheduled = False
+
+    @types.coroutine
+    def run(self, work: Awaitable[T]) -> Generator[Any, None, T]:
+        """Await `work` on the current tenant's time. Tasks that it creates need their own call."""
+        tenant, steps, clock = TENANT.get(), work.__await__(), asyncio.get_running_loop().time
+        error: BaseException | None = None
+        while True:
+            if error is None and self._must_wait(tenant):
+                try:
+                    yield from self._wait(tenant).__await__()
+                except asyncio.CancelledError as cancelled:
+                    error = cancelled
+            started_s = clock()
+            try:
+                awaited = steps.send(None) if error is None else steps.throw(error)
+            except StopIteration as stop:
+                result: T = stop.value
+                return result
+            finally:
+                error = None
+                self._charge(tenant, clock() - started_s)
+            try:
+                yield awaited
+            except (Exception, asyncio.CancelledError) as thrown:
+                error = thrown
+
+    def _account(self, tenant: Tenant) -> _Account:
+        return self._accounts.get(tenant) or self._accounts.setdefault(tenant, _Account())
+
+    def _must_wait(self, tenant: Tenant) -> bool:
+        return self._is_contended or self._spent_s >= SLICE_S or self._account(tenant).is_suspended
+
+    async def _wait(self, tenant: Tenant) -> None:
+        account, woken = self._account(tenant), asyncio.Event()
+        account.waiters.append(woken)
+        try:
+            while True:
+                self._schedule()
+                await woken.wait()
+                if self._spent_s < SLICE_S and not account.is_suspended:
+                    return
+                woken.clear()
+        finally:
+            account.waiters.remove(woken)
+
+    def _charge(self, tenant: Tenant, seconds: float) -> None:
+        account = self._account(tenant)
+        account.used_s += seconds
+        self._spent_s += seconds
+        if seconds > SLICE_S:
+            account.is_suspended = True
+            asyncio.get_running_loop().call_later(min(seconds, PENALTY_MAX_S), self._resume, account)
+        self._schedule()
+
+    def _resume(self, account: _Account) -> None:
+        account.is_suspended = False
+        self._schedule()
+
+    def _schedule(self) -> None:
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._start_slice)
+
+    def _start_slice(self) -> None:
+        self._is_scheduled, self._spent_s = False, 0.0
+        self._accounts = {tenant: one for tenant, one in self._accounts.items() if one.waiters or one.is_suspended}
+        ready = sorted((one for one in self._accounts.values() if not one.is_suspended), key=lambda one: one.used_s)
+        self._is_contended = bool(ready)
+        # Usage is relative to the least-served tenant, so that a newcomer starts level with it.
+        least_s = ready[0].used_s if ready else 0.0
+        for account in ready:
+            account.used_s -= least_s
+        for woken in islice(chain.from_iterable(account.waiters for account in ready), WAKEUPS_MAX):
+            woken.set()

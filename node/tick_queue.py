@@ -1,0 +1,64 @@
+"""Per-team queues of due ticks, so that one team's backlog does not delay another team."""
+
+from __future__ import annotations
+
+import heapq
+from collections import OrderedDict
+from typing import NamedTuple
+
+TEAM_TICKS_MAX = 50_000
+"""Ticks queued per team. The rest stay in the `due` index until a later scan."""
+TURN_COST = 64
+"""The work that a team may cause before the next team's turn, in runs."""
+
+
+class DueTick(NamedTuple):
+    """An entry of the `due` index: the tick that a job stands at. Sorts as its key does."""
+
+    due_ms: int
+    bucket: int
+    job_id: str
+    version: int
+    team: str = ""
+
+
+class TickQueue:
+    """Round-robin between teams; earliest tick first within a team."""
+
+    def __init__(self) -> None:
+        self._heaps: OrderedDict[str, list[DueTick]] = OrderedDict()
+        self._queued: set[DueTick] = set()
+        self._turn_cost = 0.0
+
+    def __len__(self) -> int:
+        return len(self._queued)
+
+    def add(self, tick: DueTick) -> None:
+        """Queue a tick once. A full queue accepts only a tick that is due before all of its others."""
+        if tick in self._queued:
+            return
+        heap = self._heaps.setdefault(tick.team, [])
+        if len(heap) >= TEAM_TICKS_MAX:
+            if tick.due_ms >= heap[0].due_ms:
+                return
+            self._queued.remove(heap.pop())
+        heapq.heappush(heap, tick)
+        self._queued.add(tick)
+
+    def pop(self) -> DueTick:
+        """Remove the next tick of the team whose turn it is. The queue must not be empty."""
+        team, heap = next(iter(self._heaps.items()))
+        tick = heapq.heappop(heap)
+        self._queued.remove(tick)
+        if not heap:
+            del self._heaps[team]
+            self._turn_cost = 0.0
+        return tick
+
+    def charge(self, team: str, cost: float) -> None:
+        """Record the cost of the tick just popped, and end its team's turn if that is used up."""
+        if team in self._heaps:
+            self._turn_cost += cost
+            if self._turn_cost >= TURN_COST:
+                self._heaps.move_to_end(team)
+                self._turn_cost = 0.0
