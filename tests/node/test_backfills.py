@@ -166,7 +166,7 @@ async def test_so_many_backfills_run_at_once_and_no_more(idle: LiveNode, monkeyp
     monkeypatch.setattr("statemachine.backfills.BACKFILLS_ACTIVE_MAX", 1)
     job_id = (await idle.service.create_job(draft())).job_id
     first = await idle.service.start_backfill(job_id, from_ms=0, to_ms=HOUR_MS)
-    with pytest.raises(Conflict, match="running already"):
+    with pytest.raises(Conflict, match="share"):
         await idle.service.start_backfill(job_id, from_ms=0, to_ms=HOUR_MS)
     await idle.service.cancel_backfill(first.backfill.backfill_id)
     await idle.service.start_backfill(job_id, from_ms=0, to_ms=HOUR_MS)

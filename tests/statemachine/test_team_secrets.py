@@ -123,4 +123,7 @@ def test_all_teams_have_so_many_secrets_and_no_more(driver: Driver, monkeypatch:
     monkeypatch.setattr(team_secrets, "SECRETS_MAX", 1)
     assert put(driver).code == "ok"
     refused = put(driver, team="blue")
-    assert (refused.code, refused.detail) == ("secrets_limit", "the cluster has 1 secrets")
+    assert (refused.code, refused.detail) == (
+        "secrets_limit",
+        "team blue has used its share of the cluster's 1 secrets",
+    )
