@@ -114,7 +114,7 @@ def keep_completion(logs: RunLogs, run: Run, token: int, output: bytes, node: st
     """Keep what the target of an attempt put out. Not if another node does: this is a repeat then."""
     for attempt in run.attempts:
         if (attempt.token, attempt.log_node) == (token, node):
-            log = logs.open(run.run_id, attempt.attempt)
+            log = logs.open(run.run_id, attempt.attempt, run.team)
             log.write(output)
             logs.close(log)
 

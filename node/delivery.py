@@ -25,6 +25,7 @@ from node.target_secrets import SecretMissing, TargetSecrets
 from node.views import StateSource
 from raftlog.errors import LogError
 from raftlog.interface import Lane, Log, Role
+from statemachine.capacity import within_share
 from statemachine.codec import encode_command
 from statemachine.history_commands import ReportNotification
 from statemachine.history_records import Notification
@@ -35,8 +36,6 @@ DELIVER_EVERY_S = 0.5
 """How often the leader's node looks for notifications that are due."""
 DELIVERIES_MAX = 64
 """Messages under way at once."""
-TEAM_MAX = 16
-"""Of those, for one team: its hanging receivers must not delay other teams."""
 RECEIVER_MAX = 4
 """Of a team's, to one receiver."""
 REPORTED_MAX = 4_096
@@ -104,7 +103,8 @@ class DeliveryLoop:
         place, receiver = (notification.next_ms, notification.number), host_of(notification.url)
         if place in self._under_way or place in self._reported:
             return
-        if len(busy) >= TEAM_MAX or busy.count(receiver) >= RECEIVER_MAX:
+        has_room = within_share(held=len(busy), used=len(self._under_way), capacity=DELIVERIES_MAX, use_reserve=True)
+        if not has_room or busy.count(receiver) >= RECEIVER_MAX:
             return
         busy.append(receiver)
         self._under_way[place] = notification.team, receiver

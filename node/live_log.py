@@ -28,7 +28,8 @@ logger = logging.getLogger(__name__)
 class LiveLog:
     """An executor's OutputSink. Of the event loop's thread only, as all of it."""
 
-    def __init__(self, run_id: str, attempt: int, files: LiveFiles) -> None:
+    def __init__(self, run_id: str, attempt: int, files: LiveFiles, team: str = "") -> None:
+        self.team = team
         self.run_id = run_id
         self.attempt = attempt
         self.files = files

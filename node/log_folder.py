@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
@@ -29,6 +30,8 @@ FOLDER_DIGITS = 6
 FOLDER_SHIFT = (12 - FOLDER_DIGITS) * 4
 SHRUNK_TO = 0.95
 """Of what a node may keep: it is not at its limit again with the next log."""
+LARGE_BYTES = 32 * 1024
+"""Files above this size are accounted per team; tracking every small log would cost too much memory."""
 SEGMENTS_MIN = 64
 """So many segments hold what a node may keep, at least: for want of room they go as a whole."""
 _FOLDER = re.compile(rf"[0-9a-f]{{{FOLDER_DIGITS}}}\Z")
@@ -51,6 +54,8 @@ class LogFolder:
         self._lock = Lock()
         self._bytes: dict[str, int] = {}
         """What each folder takes of the disk, once `measure` has looked."""
+        self._large: dict[str, dict[str, tuple[str, int]]] = {}
+        """Team and size of the large logs that this process wrote, by folder and file name."""
 
     # --- attempts that run
 
@@ -74,7 +79,7 @@ class LogFolder:
 
     # --- attempts that have ended
 
-    def keep(self, run_id: str, attempt: int, log: KeptLog) -> None:
+    def keep(self, run_id: str, attempt: int, log: KeptLog, team: str = "") -> None:
         """Raises OSError when the disk refuses."""
         data = packed(log)
         path = self._file(run_id, attempt)
@@ -88,6 +93,9 @@ class LogFolder:
                 fresh.unlink(missing_ok=True)
             raise
         self._count(path.parent.name, disk_bytes_of(len(data)))
+        if team and len(data) > LARGE_BYTES:
+            with self._lock:
+                self._large.setdefault(path.parent.name, {})[path.name] = (team, disk_bytes_of(len(data)))
 
     def keep_small(self, logs: Sequence[tuple[str, int, KeptLog]]) -> None:
         """Many at once, each a run's id, an attempt and its log. All or, of each folder, none. Raises OSError when the
@@ -113,11 +121,8 @@ class LogFolder:
     def remove(self, run_id: str, attempts: int) -> None:
         """Forget the logs of a run that had so many attempts."""
         for attempt in range(1, attempts + 1):
-            path = self._file(run_id, attempt)
-            size = _size(path)
             with contextlib.suppress(OSError):
-                path.unlink()
-                self._count(path.parent.name, -size)
+                self._remove_file(self._file(run_id, attempt))
         folder = run_id[:FOLDER_DIGITS]
         with contextlib.suppress(OSError):
             names = [_name(run_id, attempt) for attempt in range(1, attempts + 1)]
@@ -198,11 +203,33 @@ class LogFolder:
         """Remove the logs of the runs that were due first, until there is room again. Returns the bytes freed."""
         excess = before = self.disk_bytes
         excess -= round(self._bytes_max * SHRUNK_TO) if self.is_too_large else before
+        excess -= self._trim_largest_team(excess)
         for name in self._folders():
             if excess <= 0:
                 break
             excess -= self._remove_folder(name) if self._bytes.get(name, 0) <= excess else self._thin_out(name, excess)
         return before - self.disk_bytes
+
+    def _trim_largest_team(self, excess: int) -> int:
+        """Free up to `excess` bytes from a team that holds more than half of the space. Returns the bytes freed."""
+        with self._lock:
+            files = [(name, *entry) for folder in self._large.values() for name, entry in folder.items()]
+        held: Counter[str] = Counter()
+        for _, team, size in files:
+            held[team] += size
+        freed = 0
+        for name, team, _ in sorted(files):
+            if freed < min(excess, held[team] - self._bytes_max // 2):
+                freed += self._remove_file(self._path / name[:FOLDER_DIGITS] / name)
+        return freed
+
+    def _remove_file(self, path: Path) -> int:
+        size = _size(path)
+        path.unlink(missing_ok=True)
+        with self._lock:
+            self._large.get(path.parent.name, {}).pop(path.name, None)
+        self._count(path.parent.name, -size)
+        return size
 
     def _thin_out(self, name: str, excess: int) -> int:
         """A segment's name begins with the due time of its first log, as a file's does."""
@@ -211,17 +238,19 @@ class LogFolder:
         for path in sorted(kept):
             if freed >= excess:
                 break
-            freed += _size(path)
             if path.name.endswith(SEGMENT_SUFFIX):
+                size = _size(path)
                 self._segments.remove_segment(path)
+                self._count(name, -size)
             else:
-                path.unlink(missing_ok=True)
-        self._count(name, -freed)
+                size = self._remove_file(path)
+            freed += size
         return freed
 
     def _remove_folder(self, name: str) -> int:
         self._segments.remove_folder(name)
         with self._lock:
+            self._large.pop(name, None)
             return self._bytes.pop(name, 0)
 
     def _folders(self) -> list[str]:

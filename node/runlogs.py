@@ -53,9 +53,9 @@ class RunLogs:
 
     # --- an attempt's own
 
-    def open(self, run_id: str, attempt: int) -> LiveLog:
+    def open(self, run_id: str, attempt: int, team: str = "") -> LiveLog:
         """Where an attempt puts out from now on."""
-        live = LiveLog(run_id, attempt, self._folder.live_files(run_id, attempt))
+        live = LiveLog(run_id, attempt, self._folder.live_files(run_id, attempt), team)
         self._live[run_id, attempt] = live
         return live
 
@@ -79,7 +79,7 @@ class RunLogs:
     async def _pack(self, live: LiveLog) -> None:
         try:
             log = await live.kept()
-            await asyncio.to_thread(self._folder.keep, live.run_id, live.attempt, log)
+            await asyncio.to_thread(self._folder.keep, live.run_id, live.attempt, log, live.team)
         except OSError as error:
             self._on_lost([live.run_id], error)
         else:

@@ -294,7 +294,7 @@ class Worker:
         self._reporter.report(start, self._on_answered)
 
     def open_log(self, work: Work) -> LiveLog:
-        return self._logs.open(work.claim.run_id, work.claim.attempt)
+        return self._logs.open(work.claim.run_id, work.claim.attempt, work.definition.job.team)
 
     def close_log(self, log: LiveLog) -> int | None:
         return self._logs.close(log)

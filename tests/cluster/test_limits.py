@@ -46,7 +46,7 @@ class Callers:
         return json.loads(text or "null")
 
     async def create(self, team: str, name: str, schedule: Any, **fields: Any) -> str:
-        job = {"name": name, "team": team, "schedule": schedule, "target": NOOP} | fields
+        job = {"name": name, "team": team, "schedule": schedule, "tz": "UTC", "target": NOOP} | fields
         return str((await self.ok(team, "POST /v1/jobs", job))["job_id"])
 
 

@@ -18,6 +18,7 @@ import httpapi.batch
 from httpapi import examples
 from httpapi.batch import LINE_BYTES_MAX, Batch, lines_of
 from httpapi.problem import TooSlow
+from httpapi.time_slices import TimeSlices
 from node.interface import HoraeError, JobCreated, JobDraft, Malformed, Overloaded, TooLarge
 from tests.httpapi.twin import Twin
 
@@ -106,7 +107,7 @@ async def test_who_reads_no_verdicts_any_more_ends_the_batch_in_order(
 
     monkeypatch.setattr(twin, "create_job", slow)
     before = asyncio.all_tasks()
-    verdicts = Batch(twin, key=None).verdicts(lines())
+    verdicts = Batch(twin, TimeSlices(), key=None).verdicts(lines())
     assert (await anext(verdicts))["status"] == 400
     await begun.wait()
     await verdicts.aclose()

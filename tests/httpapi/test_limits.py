@@ -22,7 +22,7 @@ from node.schedule import ScheduleSpec, compile_schedule
 from tests.httpapi.test_authorization import ASKING, shown
 from tests.httpapi.twin import NOW_MS, Twin
 
-JOB = {"schedule": "@daily", "target": {"type": "noop"}}
+JOB = {"schedule": "@daily", "tz": "UTC", "target": {"type": "noop"}}
 
 
 @pytest.fixture
@@ -105,7 +105,8 @@ async def test_an_error_response_is_bounded(api: TestClient) -> None:
 @pytest.mark.parametrize("sort", [{}, {"sort": "name"}, {"sort": "next_run_at"}])
 async def test_pages_of_large_jobs_are_short_and_complete(api: TestClient, sort: dict[str, str]) -> None:
     for number in range(12):
-        await api.post("/v1/jobs", json=JOB | {"name": f"j{number}", "args": {"a": "x" * 60_000}})
+        response = await api.post("/v1/jobs", json=JOB | {"name": f"j{number}", "args": {"a": "x" * 60_000}})
+        assert response.status == 201, await response.text()
     first = await (await api.get("/v1/jobs", params=sort)).json()
     second = await (await api.get("/v1/jobs", params=sort | {"cursor": first["next_cursor"]})).json()
     assert (len(first["items"]), len(second["items"]), second["next_cursor"]) == (9, 3, None)

@@ -17,6 +17,6 @@ async def test_a_sender_that_goes_is_no_fault_of_ours() -> None:
         yield b'{"name"'
         raise ConnectionResetError(104, "Connection reset by peer")
 
-    request: Any = SimpleNamespace(content_length=None, content=SimpleNamespace(iter_any=pieces))
+    request: Any = SimpleNamespace(content_length=None, content=SimpleNamespace(iter_any=pieces, at_eof=lambda: False))
     with pytest.raises(Malformed):
         await read_body(request)

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from node.config import NodeConfig
-from node.delivery import DELIVERIES_MAX, RECEIVER_MAX, TEAM_MAX, DeliveryLoop
+from node.delivery import DELIVERIES_MAX, RECEIVER_MAX, DeliveryLoop
 from node.isolation import error_counts
 from node.state_view import ReaderSource
 from raftlog.errors import NoQuorum, OutcomeUnknown
@@ -262,7 +262,7 @@ async def test_one_teams_hanging_receivers_leave_room_for_others(idle: LiveNode)
         die(idle, f"A{number}", url=f"http://hang{number}.example/")
     die(idle, "B", team="other")
     await turn(loop_of(idle, receiver))
-    assert (len(receiver.messages), receiver.messages[-1][0]) == (TEAM_MAX + 1, URL)
+    assert (len(receiver.messages), receiver.messages[-1][0]) == (DELIVERIES_MAX // 2 + 1, URL)
 
 
 async def test_an_error_in_one_notification_costs_only_that_one(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -173,3 +174,13 @@ def test_a_small_log_that_waits_for_the_store_is_a_file_of_its_own(folder: LogFo
     assert folder.waiting() == [name] and folder.read_waiting(name) == packed(ONE)
     with pytest.raises(OSError, match="not kept"):
         folder.make_wait(RUN_ID, 2)
+
+
+def test_a_team_with_large_logs_evicts_its_own_first(tmp_path: Path) -> None:
+    folder = LogFolder(tmp_path, bytes_max=1_000_000)
+    large = KeptLog(head=Random(1).randbytes(50_000))
+    for due_ms, team in enumerate(["blue", *["red"] * 40]):
+        folder.keep(run_id(due_ms), 1, large, team)
+        folder.shrink()
+    assert not folder.is_too_large
+    assert [folder.read(run_id(due_ms), 1) is not None for due_ms in (0, 1, 40)] == [True, False, True]

@@ -11,6 +11,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from msgspec.structs import replace
 
 from node.admission import make_plan
+from node.backfill_steps import STEPS_IN_FLIGHT_MAX, BackfillSteps
 from node.config import COVER_MS, ClusterSettings
 from node.look_ahead import LookAhead
 from node.plans import Plan, PlanCache
@@ -29,8 +30,9 @@ from node.ticker import (
 )
 from statemachine.codec import encode_command
 from statemachine.commands import FIRE_ITEMS_MAX, Fire, FireRun, FireSkip
+from statemachine.keys import bucket_of
 from statemachine.limits import CLOCK_OFF_MS
-from statemachine.policy_records import Calendar
+from statemachine.policy_records import Backfill, Calendar
 from statemachine.records import Job, NoopTarget
 
 CLUSTER = ClusterSettings()
@@ -444,3 +446,26 @@ def test_a_backlog_of_timers_does_not_delay_another_team() -> None:
     assert one.step(BEGIN_MS, state, OWNED).more
     step = one.step(BEGIN_MS, state, OWNED)
     assert ([release.run_id for release in step.releases], step.more) == (["other"], False)
+
+
+def test_backfill_steps_are_bounded_and_alternate_between_teams() -> None:
+    class Backfilling(State):
+        def active_backfills(self) -> Iterator[Backfill]:
+            for number, team in enumerate([*["red"] * 100, "blue"]):
+                yield Backfill(
+                    backfill_id=f"{team}{number}",
+                    job_id="a",
+                    team=team,
+                    from_ms=0,
+                    to_ms=BEGIN_MS,
+                    next_ms=0,
+                    created_ms=0,
+                )
+
+        def backfill_outstanding(self, backfill_id: str) -> int:
+            return 0
+
+    state = Backfilling()
+    state.add(job_of("a", "@every 1s"), BEGIN_MS)
+    steps = BackfillSteps(node="n1", plans=PlanCache(make_plan)).step(BEGIN_MS, state, {bucket_of("a"): 1})
+    assert (len(steps), steps[1].backfill_id) == (STEPS_IN_FLIGHT_MAX, "blue100")
