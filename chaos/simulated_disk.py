@@ -151,9 +151,9 @@ class SimulatedLogFolder(LogFolder):
         )
         self._machine = machine
 
-    def keep(self, run_id: str, attempt: int, log: KeptLog) -> None:
+    def keep(self, run_id: str, attempt: int, log: KeptLog, team: str = "") -> None:
         self._machine.maybe_refuse_log()
-        super().keep(run_id, attempt, log)
+        super().keep(run_id, attempt, log, team)
 
     def keep_small(self, logs: Sequence[tuple[str, int, KeptLog]]) -> None:
         self._machine.maybe_refuse_log()

@@ -108,6 +108,11 @@ async def _collect(request: web.Request) -> bytes:
     return bytes(body)
 
 
+def has_undecoded_body(request: web.BaseRequest) -> bool:
+    """Return whether part of a compressed or chunked body has not been decoded yet."""
+    return not request.content.is_eof() and ("Content-Encoding" in request.headers or request.content_length is None)
+
+
 def _too_large() -> TooLarge:
     return TooLarge(f"The body is larger than {BODY_BYTES_MAX} bytes.")
 

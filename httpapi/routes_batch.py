@@ -11,7 +11,7 @@ from httpapi.answers import write_piece
 from httpapi.batch import BATCH_BYTES_MAX, Batch, encoded, lines_of
 from httpapi.operations import NDJSON, Answer, Operation, describes
 from httpapi.parameters import IDEMPOTENCY_KEY
-from httpapi.parsing import IDEMPOTENCY_KEY_LENGTH_MAX, idempotency_key
+from httpapi.parsing import IDEMPOTENCY_KEY_LENGTH_MAX, has_undecoded_body, idempotency_key
 from httpapi.problem import UnsupportedMediaType
 from httpapi.query import Query
 from httpapi.time_slices import TimeSlices
@@ -64,6 +64,8 @@ class BatchRoutes:
 
     async def _respond(self, request: web.Request, batch: Batch) -> web.StreamResponse:
         response = web.StreamResponse(headers={"Content-Type": NDJSON})
+        if has_undecoded_body(request):
+            response.force_close()  # if the batch ends early, the connection closes; headers cannot say so later
         await response.prepare(request)
         verdicts = batch.verdicts(lines_of(request))
         with contextlib.suppress(ConnectionError):

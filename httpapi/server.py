@@ -18,6 +18,7 @@ from aiohttp.http_exceptions import ContentEncodingError, HttpProcessingError
 from httpapi.connections import CONNECTIONS, Connections
 from httpapi.fields import shorten
 from httpapi.middleware import harden_headers
+from httpapi.parsing import has_undecoded_body
 from httpapi.problem import ExpectationFailed, Unexpected, problem_response
 from node.interface import Malformed
 
@@ -78,7 +79,7 @@ class ProblemHandler(web.RequestHandler):
             resp = problem_response(refusal, method=request.method)
             resp.force_close()  # whether a body follows is for the client to decide
             harden_headers(resp)
-        if not request.content.is_eof() and ("Content-Encoding" in request.headers or request.content_length is None):
+        if has_undecoded_body(request):
             # aiohttp would decode the unread rest without yielding. A closing connection discards it undecoded.
             resp.force_close()
             self.close()
