@@ -109,7 +109,9 @@ class FirstStart:
             if isinstance(command, Start) and command.intent and self.run_id is None:
                 self.run_id = command.run_id
                 blocked.update(() if renews else [node.name])
-                await asyncio.sleep(delay_s)
+                delivered = asyncio.Event()
+                asyncio.get_running_loop().call_later(delay_s, delivered.set)  # virtual time
+                await delivered.wait()
                 blocked.clear()
                 if lose_reply:
                     raise OutcomeUnknown
