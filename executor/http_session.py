@@ -18,6 +18,7 @@ from aiohttp.http import RawResponseMessage
 
 from executor.egress_rules import EgressRules
 from executor.pacing import CURRENT_TEAM, PacedStream
+from executor.resolver import SystemResolver
 
 HEAD_BYTES_MAX = 128 * 1024
 """Interim (1xx) responses and the final headers together. A 102 every 20 s fits for a day."""
@@ -36,7 +37,7 @@ def open_session(
     """Create a session that enforces the egress rules and response limits. It keeps no cookies, ignores proxy settings
     and never decompresses."""
     connector = aiohttp.TCPConnector(
-        resolver=resolver or aiohttp.ThreadedResolver(), socket_factory=rules.guarded_socket, **connector_options
+        resolver=resolver or SystemResolver(), socket_factory=rules.guarded_socket, **connector_options
     )
     connector._factory = partial(_BoundedProtocol, loop=asyncio.get_running_loop())  # type: ignore[assignment]
     return aiohttp.ClientSession(
