@@ -33,7 +33,7 @@ def a_run(state: RunState, **fields: object) -> Run:
         "node": "n1",
         "session": 1,
     }
-    return Run(state=state, **(usual | fields))  # type: ignore[arg-type]
+    return Run(state=state, lane=bytes((4, 0)), **(usual | fields))  # type: ignore[arg-type]
 
 
 def test_the_design_page_shows_the_table() -> None:
