@@ -9,7 +9,7 @@ DIST := dist/horae
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: demo test check test-long chaos chaos-short dist dist-test chaos-tools container-tools s3-tools browser-tools \
-	chaos-short-sim chaos-short-live mutants deploy-tools clean
+	chaos-short-sim chaos-short-live mutants fuzz deploy-tools clean
 
 demo: $(STAMP)  ## three nodes on loopback with sample jobs, runs shown live; Ctrl-C cleans up
 	@$(VENV)/bin/horae demo
@@ -37,6 +37,9 @@ chaos: $(STAMP) chaos-tools  ## simulated clusters and a real one under faults (
 
 mutants: $(STAMP)  ## plant product bugs one by one and report which the chaos suite catches; a few minutes
 	$(VENV)/bin/python -m tests.chaos.run_mutants
+
+fuzz: $(STAMP)  ## random API request sequences on virtual time, on all cores (docs/chaos.md); 15 minutes
+	$(VENV)/bin/horae chaos fuzz --duration 15m
 
 chaos-short: $(STAMP) chaos-tools  ## brief seeds, and a real cluster meanwhile, for CI; some two minutes
 	$(MAKE) --no-print-directory -j2 chaos-short-sim chaos-short-live

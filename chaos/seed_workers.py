@@ -42,7 +42,7 @@ def in_workers(seeds: deque[int], judge: Judge, campaign: Campaign, jobs: int) -
     """`judge` is called in the workers."""
     while seeds:
         suspects: list[int] = []
-        with _workers(jobs) as workers:
+        with worker_pool(jobs) as workers:
             underway: deque[Underway] = deque()
             while (seeds or underway) and not suspects:
                 try:
@@ -61,7 +61,7 @@ def in_workers(seeds: deque[int], judge: Judge, campaign: Campaign, jobs: int) -
 
 def _alone(seed: int, judge: Judge, campaign: Campaign) -> SeedVerdict:
     """A worker died, and with it all that were at work: which seed was it?"""
-    with _workers(1) as workers:
+    with worker_pool(1) as workers:
         try:
             return workers.submit(_work, judge, seed).result()
         except BrokenProcessPool:
@@ -69,7 +69,7 @@ def _alone(seed: int, judge: Judge, campaign: Campaign) -> SeedVerdict:
 
 
 @contextmanager
-def _workers(jobs: int) -> Iterator[ProcessPoolExecutor]:
+def worker_pool(jobs: int) -> Iterator[ProcessPoolExecutor]:
     """Interrupted or left early, no further seed starts. Those under way are ended by the Ctrl-C that they hear too."""
     pool = ProcessPoolExecutor(jobs, mp_context=get_context("spawn"), initializer=_begin)
     try:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from node.cli_chaos_fuzz import fuzz
 from node.cli_chaos_live import live
 from node.cli_chaos_report import report
 from node.cli_chaos_sim import sim
@@ -21,6 +22,7 @@ def chaos() -> None:
     """
 
 
+chaos.add_command(fuzz)
 chaos.add_command(live)
 chaos.add_command(report)
 chaos.add_command(sim)

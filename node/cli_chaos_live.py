@@ -28,7 +28,7 @@ SEEDS = 2**31
 UNITS_S = {"s": 1.0, "m": 60.0, "h": 3600.0}
 
 
-def _duration_s(context: click.Context, parameter: click.Parameter, text: str) -> float:
+def parse_duration_s(context: click.Context, parameter: click.Parameter, text: str) -> float:
     found = re.fullmatch(r"(\d+(?:\.\d+)?)([smh])", text)
     if found is None or float(found[1]) <= 0:
         raise click.BadParameter(f"{text!r}: write a number and its unit, such as 90s or 10m")
@@ -49,7 +49,11 @@ def _nemeses(context: click.Context, parameter: click.Parameter, text: str | Non
 @click.option("--seed", type=click.IntRange(0), help="What the faults are drawn from.  [default: another each time]")
 @click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True)
 @click.option(
-    "--duration", default="10m", show_default=True, callback=_duration_s, help="Of the faults; judging comes on top."
+    "--duration",
+    default="10m",
+    show_default=True,
+    callback=parse_duration_s,
+    help="Of the faults; judging comes on top.",
 )
 @click.option("--nemesis", callback=_nemeses, help="Only these, separated by commas.  [default: all]")
 @click.option("--hostile", is_flag=True, help="Run the hostile-tenant workload instead of the ordinary one.")

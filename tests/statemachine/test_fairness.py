@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
+from chaos.fuzz import invariants
 from statemachine import handout, queue_scan
 from statemachine.commands import Command, DeleteJob, PutTeam, RenewSession
 from statemachine.limits import REDEFINED_ROWS_MAX, SCAN_SEEKS_MAX
 from statemachine.records import AttemptOutcome, CommandTarget, ContainerTarget, HttpTarget, RunState, Team
 from statemachine.waiting import WaitingQueue
 from tests.planted_bugs import plant_bug
-from tests.statemachine import invariants
 from tests.statemachine.driver import NOW_MS, Driver, Outcome, fire, put_job, tick
 from tests.statemachine.test_handout import claims, finish, manual, run_now
 from tests.statemachine.test_quotas import set_team, teams_of

@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given, settings
 from msgspec.structs import replace
 
+from chaos.fuzz import invariants
 from statemachine import commands as c
 from statemachine.codec import decode_run, encode, encode_command
 from statemachine.healing_commands import HEALTHY, HealItem
@@ -15,7 +16,6 @@ from statemachine.limits import HEAL_AFTER_MS, HEALED_MAX
 from statemachine.records import Run, RunState
 from statemachine.resting import Fault
 from statemachine.tables import TABLE_NAMES
-from tests.statemachine import invariants
 from tests.statemachine.damage import PLACES, drop, heal_everything, put, resting
 from tests.statemachine.driver import NOW_MS, Driver, Proposal, fire, tick
 from tests.statemachine.model import Model

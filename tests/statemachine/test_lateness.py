@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
+from chaos.fuzz import invariants
 from statemachine import commands as c
 from statemachine import lateness
 from statemachine.history_records import Notification
 from statemachine.records import AttemptOutcome, Notify, RunState, Team
 from statemachine.tables import LATE_KEY
-from tests.statemachine import invariants
 from tests.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 
 NOTIFY = Notify(on=("late",), url="http://u", late_s=60)

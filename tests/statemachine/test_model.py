@@ -13,12 +13,12 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from msgspec.structs import replace
 
+from chaos.fuzz import invariants
 from statemachine import commands as c
 from statemachine.codec import decode_backfill, decode_run, decode_stats
 from statemachine.history_records import JobStats
 from statemachine.keys import U64
 from statemachine.records import Run, Session
-from tests.statemachine import invariants
 from tests.statemachine.driver import Driver, Outcome
 from tests.statemachine.model import Model
 from tests.statemachine.moves import NODES, PROPOSALS, beginning, commands

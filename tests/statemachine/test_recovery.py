@@ -9,6 +9,7 @@ from typing import Any
 import lmdb
 import pytest
 
+from chaos.fuzz import invariants
 from statemachine import commands as c
 from statemachine import recovery
 from statemachine.codec import decode_audit_entry, encode_command
@@ -17,7 +18,6 @@ from statemachine.limits import RECOVERY_ITEMS_MAX, RECOVERY_STEP_ITEMS
 from statemachine.records import AttemptOutcome, RunState
 from statemachine.retention import Keep
 from tests.planted_bugs import plant_bug
-from tests.statemachine import invariants
 from tests.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 
 pytestmark = pytest.mark.plants_bug

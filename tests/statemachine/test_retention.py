@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
+from chaos.fuzz import invariants
 from statemachine import commands as c
 from statemachine import retention
 from statemachine.records import AttemptOutcome
 from statemachine.retention import Keep
-from tests.statemachine import invariants
 from tests.statemachine.driver import NOW_MS, Driver, Outcome, fire, skipped, tick
 from tests.statemachine.test_outbox import die
 

@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from chaos.fuzz import invariants
 from statemachine import commands as c
 from statemachine.codec import decode_reply, encode_command
 from statemachine.healing_commands import Place
 from statemachine.keys import bucket_of, due_key
 from statemachine.records import AttemptOutcome, Job, Team
-from tests.statemachine import invariants
 from tests.statemachine.driver import VERSION, Driver, Proposal
 from tests.statemachine.test_codec import COMMANDS
 from tests.statemachine.test_model import SLOW, scratch_driver

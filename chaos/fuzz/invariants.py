@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
+from contextlib import AbstractContextManager
+from typing import Protocol
 
 from statemachine.codec import (
     decode_backfill,
@@ -30,8 +32,16 @@ from statemachine.keys import (
     waiting_key,
 )
 from statemachine.records import FINAL_STATES, Run, RunState
+from statemachine.snapshot import Snapshot
 from statemachine.stats import with_ending
-from tests.statemachine.driver import Driver
+
+
+class Driver(Protocol):
+    """Access to the state: the fuzzer's cluster, or the driver of the state machine's tests."""
+
+    def table(self, name: str) -> dict[bytes, bytes]: ...
+
+    def snapshot(self) -> AbstractContextManager[Snapshot]: ...
 
 
 def is_held(run: Run) -> bool:

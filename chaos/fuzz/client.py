@@ -1,0 +1,216 @@
+"""Play a scenario against a cluster, and record in a Model what was asked and acknowledged."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from chaos.fuzz.api import Api, Response
+from chaos.fuzz.cluster import MemoryCluster
+from chaos.fuzz.model import FINAL, Finding, JobModel, Model, Span
+from chaos.fuzz.scenario import Json, Step, unix_ms
+from node.interface import JobDraft
+
+SHUTDOWN_MS = 10_000
+RECOVERY_MS = 10_000
+"""After a node is back: its old session expires, and buckets move."""
+HISTORY_EVERY_S = 25.0
+"""Retention keeps a finished run for at least a minute, so the client sees the final state of every record."""
+COMMIT_LATENCIES = 16
+"""A change commits within this many log latencies, including the retries after a race with the ticker."""
+WARM_UP_S = 4.0
+"""After an outage a node uses the stored clock until it hears its peers, so it would backdate requests."""
+OBSERVE_S = 9.0
+DRAIN_S = 30
+
+_REFERENCE = re.compile(r"\{(\w+)(?:\.(\w+))?\}")
+_JOB_PATH = re.compile(r"/v1/jobs/(\w+)(?::(\w+))?")
+
+
+class Failed(Exception):
+    """The scenario cannot continue."""
+
+    def __init__(self, check: str, detail: str) -> None:
+        self.finding = Finding(check, detail)
+
+
+class Client:
+    """Sends one request at a time, and only while the cluster has a leader, so every outcome is known."""
+
+    def __init__(self, cluster: MemoryCluster, model: Model) -> None:
+        self._cluster = cluster
+        self._model = model
+        self._named: dict[str, JobModel] = {}
+        self._apis: dict[tuple[str, int], Api] = {}
+        self._history_read_s = 0.0
+
+    def play(self, step: Step) -> None:
+        """Wait for the time of the step and perform it. Raises Failed."""
+        cluster = self._cluster
+        self._wait_until(step.at_s)
+        if step.verb == "LATENCY":
+            cluster.latency_s = step.body
+        elif step.verb in ("KILL", "STOP"):
+            down_ms = step.body * 1000 + (SHUTDOWN_MS if step.verb == "STOP" else 0)
+            self._model.faults.append(Span(cluster.now_ms, cluster.now_ms + down_ms + RECOVERY_MS))
+            for name in step.subject.split(","):
+                (cluster.crash if step.verb == "KILL" else cluster.stop)(name, step.body)
+        elif (path := self._resolve(step.subject)) is not None:
+            self._perform(step.verb, path, step.body)
+
+    def finish(self) -> None:
+        """Remove every obstacle, let the jobs run, then pause them and wait for their runs. Raises Failed."""
+        cluster, jobs = self._cluster, self._model.jobs.values()
+        while self._model.has_fault(cluster.now_ms, cluster.now_ms):
+            self._wait_until(cluster.now_s + 1)
+        for job in jobs:
+            self._perform("DELETE", f"/v1/teams/{job.current['team']}", None)
+            self._perform("PATCH", f"/v1/jobs/{job.job_id}", {"run_on": None})
+            self._perform("POST", f"/v1/jobs/{job.job_id}:resume", None)
+        self._wait_until(cluster.now_s + OBSERVE_S)
+        for job in jobs:
+            self._perform("POST", f"/v1/jobs/{job.job_id}:pause", None)
+        for _ in range(0, DRAIN_S, 10):
+            self._wait_until(cluster.now_s + 10)
+            self._model.end_ms = cluster.now_ms
+            self._read_histories()
+            if all(run["state"] in FINAL for job in jobs for run in job.runs.values()):
+                break
+
+    def _wait_until(self, at_s: float) -> None:
+        cluster = self._cluster
+        while cluster.now_s >= self._history_read_s + HISTORY_EVERY_S or at_s > self._history_read_s + HISTORY_EVERY_S:
+            cluster.run(max(0, self._history_read_s + HISTORY_EVERY_S - cluster.now_s))
+            self._read_histories()
+        cluster.run(max(0, at_s - cluster.now_s))
+
+    def _resolve(self, subject: str) -> str | None:
+        """Replace the reference in a path with an ID; None if it refers to nothing."""
+        found = _REFERENCE.search(subject)
+        if found is None:
+            return subject
+        job = self._named.get(found[1])
+        if job is None:
+            return None
+        if found[2] is None:
+            ids = [job.job_id]
+        elif found[2] == "backfill":
+            ids = [backfill["backfill_id"] for backfill in job.backfills]
+        else:
+            ids = [run["run_id"] for run in self._history(job, f"&state={found[2]}")]
+        return subject.replace(found[0], ids[-1]) if ids else None
+
+    def _perform(self, verb: str, path: str, body: Json | None) -> None:
+        found = _JOB_PATH.fullmatch(path)
+        job = self._model.jobs.get(found[1]) if found else None
+        headers = {}
+        if job is not None:
+            self._notice_automatic_changes(job)
+            headers["If-Match"] = f'"{job.current.version}"'
+        response, when = self._send(verb, path, body, headers)
+        if verb == "GET" or not response.ok:
+            return
+        self._model.writes.append((int(when.first_ms), path, body or {}))
+        if found and job is not None:
+            self._record(job, found[2] or verb, body or {}, response.body, when)
+        elif path == "/v1/jobs" and body is not None and response.body["job_id"] not in self._model.jobs:
+            job = JobModel(job_id=response.body["job_id"], name=body["name"])
+            shown, _ = self._send("GET", f"{path}/{job.job_id}")
+            if shown.ok:  # A one-off may have run and deleted itself already.
+                self._model.jobs[job.job_id] = self._named[job.name] = job
+                job.define(_verified(shown.body, body), when)
+
+    def _record(self, job: JobModel, action: str, body: Json, response: Json, when: Span) -> None:
+        """Update the model after a successful write to a job."""
+        if action in ("PUT", "PATCH"):
+            definition = _verified(response, job.current.definition | body if action == "PATCH" else body)
+            if definition != job.current.definition:
+                job.define(definition, when)
+        elif action == "pause" and job.current.paused is None:
+            job.pause(when)
+        elif action == "resume" and job.current.paused is not None:
+            job.resume(when, body.get("from", "now"))
+        elif action == "DELETE":
+            job.delete(when)
+        elif action == "run":
+            job.manual_runs.append(response["run_id"])
+            job.overrides.append(body)
+        elif action == "backfill" and not body.get("dry_run"):
+            job.backfills.append(response)
+            job.overrides.append(body)
+        if response.get("effective"):
+            job.fence(self._cluster.now_ms)
+
+    def _notice_automatic_changes(self, job: JobModel) -> None:
+        """A job may pause or delete itself, but only if its definition says so."""
+        if job.deleted:
+            return
+        (status, shown), when = self._send("GET", f"/v1/jobs/{job.job_id}")
+        current = job.current
+        if status == 404 and current["after_completion"] == "delete":
+            job.delete(when)
+        elif status == 200 and shown["state"] == "paused" and current.paused is None and current["pause_on_failure"]:
+            # The stamp is the time at which the proposal was sent, which an outage may have delayed.
+            paused_ms = unix_ms(shown["paused_at"])
+            is_delayed = self._model.has_fault(paused_ms, paused_ms)
+            job.pause(Span(paused_ms, when.last_ms if is_delayed else paused_ms + 100))
+        elif status != 200 or (shown["version"], shown["state"] == "active") != (current.version, not current.paused):
+            raise Failed("unrequested-change", f"job {job.name} should be at version {current.version}: {shown}")
+
+    def _read_histories(self) -> None:
+        for job in self._model.jobs.values():
+            listed = {run["run_id"]: run for run in self._history(job)}
+            job.pruned |= job.runs.keys() - listed.keys()
+            job.runs |= listed
+        self._history_read_s = self._cluster.now_s
+
+    def _history(self, job: JobModel, query: str = "") -> Iterator[Json]:
+        cursor = ""
+        while True:
+            (status, page), _ = self._send("GET", f"/v1/jobs/{job.job_id}/runs?limit=100{query}{cursor}")
+            if status == 404 and (job.deleted or job.current["after_completion"] == "delete"):
+                return
+            if status != 200:
+                raise Failed("history", f"the history of job {job.name} returned {status}: {page}")
+            yield from page["items"]
+            if page["next_cursor"] is None:
+                return
+            cursor = f"&cursor={page['next_cursor']}"
+
+    def _send(
+        self, verb: str, path: str, body: Json | None = None, headers: Mapping[str, str] | None = None
+    ) -> tuple[Response, Span]:
+        """The response, and the span in which a write was committed."""
+        cluster = self._cluster
+        while cluster.leader is None or len(cluster.serving) < 2 or cluster.now_s < cluster.quorum_since_s + WARM_UP_S:
+            cluster.run(0.05)
+        server = min(cluster.serving, key=lambda node: node.started_s)
+        assert server.node is not None
+        key = server.name, server.incarnation
+        if key not in self._apis:
+            self._apis[key] = Api(server.node.service, server.name)
+        sent_ms = cluster.now_ms
+        response = cluster.wait_for(self._apis[key].request(verb, path, body, headers or {}))
+        if response is None:
+            raise Failed("timeout", f"{verb} {path} got no response")
+        is_disturbed = self._model.has_fault(sent_ms, cluster.now_ms)
+        if response.status >= 500 and not (response.status == 503 and is_disturbed):
+            raise Failed("server-error", f"{verb} {path} returned {response.status}: {response.body}")
+        commit_ms = cluster.now_ms if is_disturbed else sent_ms + COMMIT_LATENCIES * cluster.latency_s * 1000
+        return response, Span(sent_ms, min(cluster.now_ms, commit_ms))
+
+
+def _verified(shown: Json, requested: Json) -> Json:
+    """The definition in a response, which adds the defaults. Raises Failed if it contradicts the request."""
+    definition = {name: shown[name] for name in JobDraft.__struct_fields__ if name != "idempotency_key"}
+    for name, value in definition.items():
+        if not _contains(value, requested.get(name)):
+            raise Failed("definition", f"{name} is {value!r}, but the client set it to {requested[name]!r}")
+    return definition
+
+
+def _contains(shown: Any, requested: Any) -> bool:
+    if isinstance(requested, dict) and isinstance(shown, dict):
+        return all(_contains(shown.get(name), value) for name, value in requested.items())
+    return requested is None or bool(shown == requested)

@@ -1,0 +1,286 @@
+"""Three real nodes (ticker, timers, worker, duties, service) that share one state machine, on virtual time.
+
+The log applies each proposal once, after a short delay, while there is a leader. Leaving out Raft, networks and disks
+(chaos/simulated_cluster.py has them) makes a minute of cluster time take a fraction of a second.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import Any, TypeVar
+
+from chaos.fuzz.target import Receiver
+from chaos.simulated_network import WORLD
+from chaos.simulated_node import SimulatedClock
+from chaos.virtual_loop import Process, VirtualLoop
+from executor.interface import Executor
+from node.composition import Node, Surroundings, compose
+from node.config import NodeConfig
+from node.log_folder import LogFolder
+from node.runlogs import RunLogs
+from node.service import Identity
+from raftlog.disk import LmdbDisk
+from raftlog.errors import NoQuorum, OutcomeUnknown
+from raftlog.interface import EVERY_NODE, EventListener, Lane, LogStatus, Proposal, Role, StatusListener
+from statemachine.machine import Machine
+from statemachine.reader import StateReader
+from statemachine.snapshot import Snapshot
+
+NAMES = ("n1", "n2", "n3")
+CLUSTER_SECRET = b"in-memory cluster"
+ELECTION_S = 1.0
+"""Without a leader after the death of one."""
+POLL_S = 0.05
+CALL_S = 30.0
+"""What a call of a client may take."""
+
+T = TypeVar("T")
+
+
+class MemoryCluster:
+    """Between two calls nothing moves; `run` lets time pass. `close` it afterwards."""
+
+    def __init__(self, root: Path, executors: Callable[[str], Mapping[str, Executor]], *, epoch_ms: int) -> None:
+        """`executors` returns the executors of a node by target type. `epoch_ms` is the wall clock at time 0."""
+        self.executors = executors
+        self.epoch_ms = epoch_ms
+        self.latency_s = 0.002
+        """From a proposal to its commit, and from there back to its proposer."""
+        self.loop = VirtualLoop()  # type: ignore[abstract]  # no sockets, signals or child processes
+        self.root = root
+        self.disk = LmdbDisk(root / "db", synchronous=False)
+        self.machine = Machine(self.disk.environment)
+        self.reader = StateReader(self.disk.environment)
+        self.index = 0
+        self.term = 1
+        self.quorum_since_s = 0.0
+        self.leader: str | None = NAMES[0]
+        self.nodes = {name: MemoryNode(name, self) for name in NAMES}
+        self._user = Process("clients")
+        for node in self.nodes.values():
+            node.start()
+
+    @property
+    def now_s(self) -> float:
+        return self.loop.time()
+
+    @property
+    def now_ms(self) -> int:
+        return self.epoch_ms + int(self.now_s * 1000)
+
+    @property
+    def has_quorum(self) -> bool:
+        return 2 * sum(node.is_up for node in self.nodes.values()) > len(self.nodes)
+
+    @property
+    def serving(self) -> list[MemoryNode]:
+        """The nodes that have started and are not shutting down."""
+        return [node for node in self.nodes.values() if node.node is not None and node.restart_after_s is None]
+
+    def run(self, seconds: float) -> None:
+        """Let time pass. Raises any exception that a node did not handle."""
+        self.loop.run_until(self.now_s + seconds)
+
+    def crash(self, name: str, away_s: float) -> None:
+        """kill -9; it is started again after a while."""
+        self.nodes[name].crash(away_s)
+
+    def stop(self, name: str, away_s: float) -> None:
+        """SIGTERM; the node drains, and is started again `away_s` after it has exited."""
+        self.nodes[name].stop(away_s)
+
+    def wait_for(self, request: Coroutine[Any, Any, T]) -> T | None:
+        """Let time pass until a client's request has finished. Returns None after CALL_S."""
+        task: asyncio.Task[T] = self._user.context.run(self.loop.create_task, request)
+        deadline_s = self.now_s + CALL_S
+        while not task.done() and self.now_s < deadline_s:
+            self.run(0.001)
+        return task.result() if task.done() else None
+
+    def snapshot(self) -> AbstractContextManager[Snapshot]:
+        return self.reader.snapshot()
+
+    def table(self, name: str) -> dict[bytes, bytes]:
+        """The raw rows of a table."""
+        with self.disk.environment.begin() as transaction:
+            return dict(transaction.cursor(db=getattr(self.machine.tables(transaction), name)))
+
+    def elect(self) -> None:
+        """Whoever is up, if they are enough."""
+        up = [name for name, node in self.nodes.items() if node.is_up]
+        if self.leader is None and self.has_quorum:
+            self.leader, self.term = up[0], self.term + 1
+        for node in self.nodes.values():
+            node.tell_status()
+
+    def apply(self, node: MemoryNode, command: bytes) -> bytes:
+        """Once, for all of them; whoever hears of it does so in its own time."""
+        self.index += 1
+        node.seq += 1
+        proposal = Proposal(
+            node=node.name,
+            incarnation=node.incarnation,
+            seq=node.seq,
+            acknowledged=node.seq - 1,
+            commands=[command],
+        )
+        with self.disk.environment.begin(write=True) as transaction:
+            applied = self.machine.apply(transaction, index=self.index, proposal=proposal)
+        for event in applied.events:
+            for one in self.nodes.values():
+                if event.topic in (EVERY_NODE, one.name):
+                    one.tell(event.topic, self.index, [event.body])
+        return applied.replies[0]
+
+    def close(self) -> None:
+        self._user.alive = False
+        for node in self.nodes.values():
+            node.crash(away_s=1e9)
+            node.bury()
+        self._user.bury()
+        self.disk.close()
+
+
+class MemoryNode:
+    """One node, through all its lives. Also its Log."""
+
+    def __init__(self, name: str, cluster: MemoryCluster) -> None:
+        self.name = name
+        self.node: Node | None = None
+        self.incarnation = 0
+        self.seq = 0
+        self.is_up = False
+        self.started_s = 0.0
+        self.restart_after_s: float | None = None
+        """Set while the node drains."""
+        self._cluster = cluster
+        self._clock = SimulatedClock(cluster.loop, cluster.epoch_ms, rate=1.0, offset_s=0.0, booted_s=1000.0)
+        self._process = Process(name)
+        self._dead: list[Process] = []
+        self._listeners: dict[str, list[EventListener]] = {}
+        self._status_listeners: list[StatusListener] = []
+
+    def start(self) -> None:
+        self.started_s = self._cluster.now_s
+        if not self._cluster.has_quorum:
+            self._cluster.quorum_since_s = self.started_s
+        self.is_up = True
+        self.incarnation += 1
+        self.seq = 0
+        self._process = Process(f"{self.name} {self.incarnation}")
+        self._listeners, self._status_listeners = {}, []
+        self._process.context.run(self._cluster.loop.call_soon, self._begin)
+        self._cluster.loop.call_later(ELECTION_S, self._cluster.elect)
+
+    def _begin(self) -> None:
+        cluster = self._cluster
+        around = Surroundings(
+            log=self,
+            reader=cluster.reader,
+            executors=cluster.executors(self.name),
+            logs=RunLogs(LogFolder(cluster.root / self.name, bytes_max=10**9), node=self.name),
+            sender=Receiver(),
+            clock=self._clock,
+            random=random.Random(f"{self.name} {self.incarnation}"),
+        )
+        config = NodeConfig(
+            node=self.name,
+            http=f"{self.name}:80",
+            raft=f"{self.name}:81",
+            tags={"host": self.name},
+            cluster_secret=CLUSTER_SECRET,
+        )
+        identity = Identity(
+            node=self.name, cluster_id="memory", raft_addresses={}, tzdata="t", cluster_secret=CLUSTER_SECRET
+        )
+        self.node = compose(config, around, identity, version="0")
+        cluster.loop.create_task(self.node.runtime.run()).add_done_callback(self._exited)
+
+    def stop(self, away_s: float) -> None:
+        if self.node is not None:
+            self.restart_after_s = away_s
+            self._cluster.loop.call_soon(self.node.runtime.stop, context=self._process.context)
+
+    def _exited(self, runtime: asyncio.Task[None]) -> None:
+        runtime.result()
+        assert self.restart_after_s is not None, "a node must not exit unless it is told to"
+        self._cluster.loop.call_soon(self.crash, self.restart_after_s, context=WORLD)
+
+    def crash(self, away_s: float) -> None:
+        if not self.is_up:
+            return
+        cluster = self._cluster
+        self.is_up, self.node, self.restart_after_s = False, None, None
+        self._process.alive = False
+        self._dead.append(self._process)
+        if cluster.leader == self.name or not cluster.has_quorum:
+            cluster.leader = None
+            cluster.loop.call_later(ELECTION_S, cluster.elect)
+        cluster.loop.call_later(away_s, self.start)
+
+    def bury(self) -> None:
+        for process in self._dead:
+            process.bury()
+
+    def tell(self, topic: str, index: int, bodies: Sequence[bytes]) -> None:
+        for listener in self._listeners.get(topic, ()):
+            self._process.context.run(self._cluster.loop.call_soon, listener, index, bodies)
+
+    def tell_status(self) -> None:
+        for listener in self._status_listeners:
+            self._process.context.run(self._cluster.loop.call_soon, listener, self.status)
+
+    # --- Log ---------------------------------------------------------------------------------------------------------
+
+    @property
+    def status(self) -> LogStatus:
+        leader, index = self._cluster.leader, self._cluster.index
+        return LogStatus(
+            node=self.name,
+            role=Role.LEADER if leader == self.name else Role.FOLLOWER,
+            leader=leader,
+            term=self._cluster.term,
+            commit_index=index,
+            applied_index=index,
+            last_index=index,
+            quorum=leader is not None,
+            members=NAMES,
+        )
+
+    async def propose(self, command: bytes, *, lane: Lane = Lane.CLIENT, timeout_s: float = 10.0) -> bytes:
+        await asyncio.sleep(self._cluster.latency_s)
+        if not await self._wait_for_leader(timeout_s):
+            raise OutcomeUnknown
+        reply = self._cluster.apply(self, command)
+        await asyncio.sleep(self._cluster.latency_s)
+        return reply
+
+    async def read_barrier(self, *, timeout_s: float = 5.0) -> int:
+        await asyncio.sleep(self._cluster.latency_s)
+        if not await self._wait_for_leader(timeout_s):
+            raise NoQuorum
+        return self._cluster.index
+
+    async def _wait_for_leader(self, timeout_s: float) -> bool:
+        deadline_s = self._cluster.now_s + timeout_s
+        while self._cluster.leader is None:
+            if self._cluster.now_s >= deadline_s:
+                return False
+            await asyncio.sleep(POLL_S)
+        return True
+
+    async def transfer_leadership(self, to: str | None = None, *, timeout_s: float = 2.0) -> bool:
+        return self._cluster.leader != self.name
+
+    def subscribe(self, topic: str, listener: EventListener) -> None:
+        self._listeners.setdefault(topic, []).append(listener)
+
+    def on_status(self, listener: StatusListener) -> None:
+        self._status_listeners.append(listener)
+
+    async def close(self) -> None:
+        """There is nothing to release."""

@@ -1,0 +1,165 @@
+"""The client's record of a scenario, and the ticks that follow from it. Times are Unix milliseconds."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from math import inf
+from typing import Any, NamedTuple
+from zoneinfo import ZoneInfo
+
+from chaos.calendar_ticks import ticks_of
+from chaos.fuzz.scenario import Json, unix_ms
+from chaos.fuzz.target import Call
+from node.schedule import stable_jitter_ms
+
+FINAL = ("succeeded", "dead", "cancelled", "skipped")
+
+
+class Finding(NamedTuple):
+    """A violated expectation. Shrinking preserves `check`."""
+
+    check: str
+    detail: str
+
+
+class Span(NamedTuple):
+    first_ms: float
+    last_ms: float
+
+    def meets(self, first_ms: float, last_ms: float) -> bool:
+        return self.first_ms <= last_ms and first_ms <= self.last_ms
+
+
+@dataclass(kw_only=True)
+class Revision:
+    """A job between two changes."""
+
+    version: int
+    definition: Json
+    """The job's fields, after the client has verified them against its request."""
+    jitter_ms: int
+    began: Span
+    """The change was committed at some time in this span."""
+    ticks_after: Span
+    """Its ticks begin after some time in this span."""
+    paused: Span | None = None
+    """When the pause began."""
+    ended: Span = Span(inf, inf)  # noqa: RUF009 (immutable)
+    fenced_ms: float = inf
+    """When a later change was acknowledged as effective."""
+    resumed_from: str | None = None
+
+    def __getitem__(self, name: str) -> Any:
+        return self.definition[name]
+
+    def ticks(self, first_ms: float, last_ms: float) -> set[int]:
+        """The ticks of the definition in a closed interval, computed without the product's schedule code."""
+        if self["run_at"] is not None:
+            return {at_ms for at_ms in [unix_ms(self["run_at"])] if first_ms <= at_ms <= last_ms}
+        if self["starts_at"] is not None:
+            first_ms = max(first_ms, unix_ms(self["starts_at"]))
+        if self["ends_at"] is not None:
+            last_ms = min(last_ms, unix_ms(self["ends_at"]))
+        expressions = [self["schedule"]] if isinstance(self["schedule"], str) else self["schedule"]
+        return ticks_of(expressions, self["tz"], int(first_ms), int(last_ms))
+
+
+@dataclass(kw_only=True)
+class JobModel:
+    job_id: str
+    name: str
+    revisions: list[Revision] = field(default_factory=list)
+    deleted: bool = False
+    runs: dict[str, Json] = field(default_factory=dict)
+    """Every record that the history ever listed, as last seen, by run ID."""
+    pruned: set[str] = field(default_factory=set)
+    manual_runs: list[str] = field(default_factory=list)
+    backfills: list[Json] = field(default_factory=list)
+    overrides: list[Json] = field(default_factory=list)
+    """Request bodies of manual runs and backfills."""
+
+    @property
+    def current(self) -> Revision:
+        return self.revisions[-1]
+
+    def ever(self, name: str) -> list[Any]:
+        """Every value other than null that the client has given to a field."""
+        bodies = [*(revision.definition for revision in self.revisions), *self.overrides]
+        return [body[name] for body in bodies if body.get(name) is not None]
+
+    def define(self, definition: Json, when: Span) -> None:
+        """Record a create or an update. An update takes over the ticks that are not yet released; for a paused job,
+        those that were not released when the pause began."""
+        jitter_ms = stable_jitter_ms(self.job_id, definition["jitter_s"])
+        before = self.current if self.revisions else None
+        after = when
+        if before is not None:
+            before.ended = when
+            back_ms = min(jitter_ms, before.jitter_ms)
+            since = before.paused or when
+            after = Span(*(max(old, new - back_ms) for old, new in zip(before.ticks_after, since, strict=True)))
+        if definition["run_at"] is not None and (before is None or before["run_at"] != definition["run_at"]):
+            after = Span(*(min(at_ms, unix_ms(definition["run_at"]) - 1) for at_ms in after))
+        self.revisions.append(
+            Revision(
+                version=len(self.revisions) + 1,
+                definition=definition,
+                jitter_ms=jitter_ms,
+                began=when,
+                ticks_after=after,
+                paused=None if before is None else before.paused,
+            )
+        )
+
+    def pause(self, when: Span) -> None:
+        self._continue(when, paused=when, resumed_from=None)
+
+    def resume(self, when: Span, resumed_from: str) -> None:
+        self._continue(when, paused=None, resumed_from=resumed_from)
+
+    def delete(self, when: Span) -> None:
+        self.current.ended, self.deleted = when, True
+
+    def fence(self, at_ms: int) -> None:
+        """Record that the last change was acknowledged as effective."""
+        for revision in self.revisions if self.deleted else self.revisions[:-1]:
+            revision.fenced_ms = min(revision.fenced_ms, at_ms)
+
+    def _continue(self, when: Span, **fields: Any) -> None:
+        before = self.current
+        self.revisions.append(replace(before, version=before.version + 1, began=when, **fields))
+        before.ended = when
+
+
+@dataclass(kw_only=True)
+class Model:
+    jobs: dict[str, JobModel] = field(default_factory=dict)
+    calls: list[Call] = field(default_factory=list)
+    faults: list[Span] = field(default_factory=list)
+    """From the loss of a node until the cluster must have recovered."""
+    writes: list[tuple[int, str, Json]] = field(default_factory=list)
+    """Time, path and body of each successful write."""
+    end_ms: int = 0
+
+    def has_fault(self, first_ms: float, last_ms: float) -> bool:
+        return any(fault.meets(first_ms, last_ms) for fault in self.faults)
+
+    def requested(self, path: str) -> list[Json]:
+        """The bodies of the successful writes to a path."""
+        return [body for _, written, body in self.writes if written == path]
+
+    def values(self, path: str, first_ms: float, last_ms: float) -> list[Json]:
+        """Every value that a resource had during an interval; `{}` while it did not exist."""
+        writes = [(at_ms, body) for at_ms, written, body in self.writes if written == path and at_ms <= last_ms]
+        earlier = [body for at_ms, body in writes if at_ms < first_ms]
+        return (earlier[-1:] or [{}]) + [body for at_ms, body in writes if at_ms >= first_ms]
+
+    def exclusions(self, revision: Revision, tick_ms: int, first_ms: float, last_ms: float) -> set[bool]:
+        """Whether the job's calendar excluded the tick, for each version of the calendar during an interval."""
+        return {
+            datetime.fromtimestamp(tick_ms / 1000, ZoneInfo(calendar.get("tz") or revision["tz"])).date().isoformat()
+            in calendar.get("days", ())
+            for name in revision["exclude_calendars"]
+            for calendar in self.values(f"/v1/calendars/{name}", first_ms, last_ms)
+        } or {False}

@@ -1,0 +1,315 @@
+"""Compare each job's history with what the client asked for and what the target saw.
+
+The history is the claim under test: a state or a skip reason counts only if the client's requests, the injected faults
+or the target's calls justify it.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from itertools import pairwise
+
+from chaos.fuzz.model import FINAL, Finding, JobModel, Model, Revision
+from chaos.fuzz.scenario import Json, second, unix_ms
+from chaos.fuzz.target import Call
+
+PROMPT_MS = 1_500
+"""A healthy cluster starts a run, or records a result, within this time."""
+AHEAD_MS = 10_000
+"""Ticks are recorded at most this long before they are due."""
+
+
+def judge(model: Model) -> Iterator[Finding]:
+    """Every violated expectation of a finished scenario."""
+    for job in model.jobs.values():
+        for check, detail in _JobOracle(model, job).findings():
+            yield Finding(check, f"job {job.name}: {detail}")
+
+
+class _JobOracle:
+    def __init__(self, model: Model, job: JobModel) -> None:
+        self.model = model
+        self.job = job
+        self.active = [revision for revision in job.revisions if revision.paused is None]
+        self.records = {unix_ms(run["due_at"]): run for run in job.runs.values() if run["kind"] == "scheduled"}
+        self.calls: defaultdict[str, list[Call]] = defaultdict(list)
+        for call in model.calls:
+            if call.assignment.job_id == job.job_id:
+                self.calls[call.assignment.run_id].append(call)
+        # An attempt fails without reaching the target if a secret is missing.
+        self.needs_secret = "${secret:" in json.dumps(job.ever("target"))
+
+    def findings(self) -> Iterator[Finding]:
+        yield from self._check_ticks()
+        yield from self._check_max_runs()
+        yield from self._check_backfills()
+        called = {run_id for run_id, calls in self.calls.items() if calls and calls[0].at_ms < self.model.end_ms}
+        for run_id in sorted({*called, *self.job.manual_runs} - self.job.runs.keys()):
+            yield Finding("unrecorded-run", f"run {run_id} is not in the history")
+        for run in self.job.runs.values():
+            for check, detail in (*self._check_calls(run), *self._check_state(run)):
+                yield Finding(check, f"{run['kind']} run due at {second(unix_ms(run['due_at']))} {detail}")
+
+    # Every tick has exactly one record (I1, I2).
+
+    def _check_ticks(self) -> Iterator[Finding]:
+        covered: Counter[int] = Counter()
+        possible = {tick for revision in self.job.revisions for tick in self._possible_ticks(revision)}
+        for due_ms, run in self.records.items():
+            ticks = self._ticks_of(run)
+            covered.update(ticks)
+            if not ticks <= possible:
+                yield Finding("invented-tick", f"{second(min(ticks - possible))} has a record but is not a tick")
+            # A range counts a tick again after the tick's own record was pruned.
+            if not 0 <= run.get("count", 1) - len(ticks) <= len(self.job.pruned):
+                yield Finding("range-count", f"the range at {second(due_ms)} counts {run['count']}, not {len(ticks)}")
+        for tick, count in covered.items():
+            if count > 1:
+                yield Finding("duplicate-tick", f"tick {second(tick)} has {count} records")
+        for revision in self.active:
+            for tick in sorted(self._due_ticks(revision) - covered.keys()):
+                if self._had_time_to_record(revision, tick) and not self._may_be_exhausted(revision, tick):
+                    yield Finding("missing-tick", f"tick {second(tick)} of version {revision.version} has no record")
+
+    def _revision_of(self, run: Json) -> Revision:
+        return self.job.revisions[int(run["job_version"]) - 1]
+
+    def _ticks_of(self, run: Json) -> set[int]:
+        """The ticks that a record stands for. A range leaves out those with a record of their own."""
+        due_ms = unix_ms(run["due_at"])
+        if "until_at" not in run:
+            return {due_ms}
+        return {due_ms} | (self._revision_of(run).ticks(due_ms, unix_ms(run["until_at"])) - self.records.keys())
+
+    def _possible_ticks(self, revision: Revision) -> set[int]:
+        return revision.ticks(revision.ticks_after.first_ms, min(revision.ended.last_ms, self.model.end_ms) + AHEAD_MS)
+
+    def _due_ticks(self, revision: Revision) -> set[int]:
+        """The ticks that were certainly released before the revision ended."""
+        end_ms = min(revision.ended.first_ms, self.model.end_ms)
+        return revision.ticks(revision.ticks_after.last_ms + 1, end_ms - revision.jitter_ms - 1)
+
+    def _had_time_to_record(self, revision: Revision, tick: int) -> bool:
+        """False if the job was deleted, or paused for good, while the ticker was legitimately behind."""
+        return any(
+            later.ended.first_ms > max(later.began.last_ms, tick) + 2 * PROMPT_MS
+            and not self.model.has_fault(later.ended.first_ms, later.ended.first_ms)
+            and not self._is_catching_up(later)
+            for later in self.active
+            if later.version >= revision.version
+        )
+
+    def _is_catching_up(self, revision: Revision) -> bool:
+        missed = self.model.faults or any(one.resumed_from == "paused_at" for one in self.active)
+        return revision["misfire_policy"] == "catch_up" and bool(missed)
+
+    # max_runs is exact.
+
+    def _limited_since(self, revision: Revision) -> Revision:
+        """The revision that gave the job its limit. The count begins there."""
+        while revision.version > 1 and self.job.revisions[revision.version - 2]["max_runs"] is not None:
+            revision = self.job.revisions[revision.version - 2]
+        return revision
+
+    def _check_max_runs(self) -> Iterator[Finding]:
+        starts = [calls[0].at_ms for run in self.records.values() if (calls := self._first_attempt(run))]
+        for revision in self.active:
+            if revision["max_runs"] is not None:
+                since_ms = self._alone_since_ms(self._limited_since(revision))
+                counted = [at_ms for at_ms in starts if since_ms < at_ms < revision.ended.first_ms]
+                if len(counted) > revision["max_runs"] and max(counted) > self._alone_since_ms(revision):
+                    yield Finding("max-runs", f"{len(counted)} ticks executed with max_runs {revision['max_runs']}")
+
+    def _alone_since_ms(self, revision: Revision) -> float:
+        """From this time on, no earlier revision starts a run."""
+        return 0 if revision.version == 1 else self.job.revisions[revision.version - 2].fenced_ms
+
+    def _may_be_exhausted(self, revision: Revision, tick: int) -> bool:
+        """Whether enough ticks were executed that the schedule may have ended before this tick was reached."""
+        for limited in self.job.revisions[max(0, revision.version - 2) :]:
+            if limited["max_runs"] is not None:
+                since_ms = self._limited_since(limited).began.first_ms - PROMPT_MS
+                executed = sum(self._may_have_executed(run, since_ms) for run in self.records.values())
+                if executed >= limited["max_runs"]:
+                    return True
+        return False
+
+    def _may_have_executed(self, run: Json, since_ms: float) -> bool:
+        is_unseen = run["attempts"] and (self.needs_secret or self._is_disturbed(run))
+        return bool(self.calls[run["run_id"]] or is_unseen) and self._end_ms(run) >= since_ms
+
+    # Backfills run each tick of their interval.
+
+    def _check_backfills(self) -> Iterator[Finding]:
+        for backfill in self.job.backfills:
+            at_ms, backfill_id = unix_ms(backfill["created_at"]), backfill["backfill_id"]
+            until_ms = at_ms + 2 * PROMPT_MS
+            revision = [one for one in self.job.revisions if one.began.first_ms <= at_ms][-1]
+            is_interrupted = revision.ended.first_ms < until_ms or self.model.has_fault(at_ms, until_ms)
+            if is_interrupted or self.model.requested(f"/v1/backfills/{backfill_id}:cancel"):
+                continue
+            made = {unix_ms(run["due_at"]) for run_id, run in self.job.runs.items() if run_id.endswith(backfill_id)}
+            ticks = revision.ticks(unix_ms(backfill["from"]), unix_ms(backfill["to"]) - 1)
+            for tick in sorted(ticks | made):
+                if tick not in ticks or (tick not in made) not in self.model.exclusions(
+                    revision, tick, at_ms, until_ms
+                ):
+                    yield Finding("backfill", f"the backfill of {second(at_ms)} is wrong about tick {second(tick)}")
+
+    # The target saw only calls that the client asked for (I3, I8).
+
+    def _first_attempt(self, run: Json) -> list[Call]:
+        """The first call of a run, if any, unless it may be a retry of an attempt that never reached the target."""
+        calls = self.calls[run["run_id"]][:1]
+        is_retry = calls and self.needs_secret and calls[0].assignment.attempt > 1
+        return [] if is_retry or self._redrives(run) else calls
+
+    def _check_calls(self, run: Json) -> Iterator[Finding]:
+        calls = self.calls[run["run_id"]]
+        for call in self._first_attempt(run):
+            if not any(self._permits(revision, run, call) for revision in self.job.revisions):
+                yield Finding("unrequested-start", f"started at {second(call.at_ms)}, which no definition permits")
+        for before, call in pairwise(calls):
+            if call.assignment.fence_token <= before.assignment.fence_token:
+                yield Finding("token", f"was called again at {second(call.at_ms)} without a higher token")
+        if self._is_disturbed(run) or self._redrives(run) or self._completions(run):
+            return
+        if len(calls) > 1 + self._revision_of(run)["max_retries"] or any(c.outcome == "succeeded" for c in calls[:-1]):
+            yield Finding("extra-attempt", f"was called {len(calls)} times")
+
+    def _permits(self, revision: Revision, run: Json, call: Call) -> bool:
+        seen, tick = call.assignment, unix_ms(call.assignment.due_at)
+        if not revision.began.first_ms <= call.at_ms <= revision.fenced_ms:
+            return False
+        if seen.target["type"] != revision["target"]["type"] or seen.timeout_s > revision["timeout_s"]:
+            return False
+        if run["kind"] != "scheduled":
+            return json.loads(seen.args) in [revision["args"], *(body.get("args", ()) for body in self.job.overrides)]
+        return (
+            revision.paused is None
+            and json.loads(seen.args) == revision["args"]
+            and tick in revision.ticks(tick, call.at_ms - revision.jitter_ms)
+            and False in self.model.exclusions(revision, tick, tick - AHEAD_MS, call.at_ms)
+        )
+
+    # Every run was delivered, or ended for a reason that the client gave (I4).
+
+    def _check_state(self, run: Json) -> Iterator[Finding]:
+        state, reason = run["state"], (run["reason"] or "").partition(":")[0]
+        if state == "succeeded":
+            is_justified = "succeeded" in self._outcomes(run)
+        elif state == "dead":
+            is_justified = self._may_die(run, reason)
+        elif state == "cancelled":
+            is_justified = self._may_be_cancelled(run, reason)
+        elif state == "skipped":
+            is_justified = all(self._may_skip(run, tick, reason) for tick in self._ticks_of(run))
+        else:
+            is_justified = self._may_be_unfinished(run)
+        if not is_justified:
+            label = f"{state}-{reason}" if state == "skipped" else state
+            calls = [f"{second(call.at_ms)} {call.outcome}" for call in self.calls[run["run_id"]]]
+            yield Finding(f"unjustified-{label}", f"is {state} ({run['reason']}); the target saw {calls}")
+
+    def _may_die(self, run: Json, reason: str) -> bool:
+        revision = self._revision_of(run)
+        if reason == "run_timeout":
+            return revision["run_timeout_s"] is not None
+        if reason == "lost":
+            return revision.definition.get("delivery") == "at_most_once" and self._is_disturbed(run)
+        failures = sum(outcome not in ("succeeded", None) for outcome in self._outcomes(run))
+        return self.needs_secret or bool(failures > revision["max_retries"])
+
+    def _may_be_cancelled(self, run: Json, reason: str) -> bool:
+        if reason == "replaced":
+            return "replace" in self.job.ever("overlap_policy") and self._has_rival(run)
+        paths = (f"/v1/runs/{run['run_id']}:cancel", f"/v1/backfills/{run['run_id'].rpartition('-b')[2]}:cancel")
+        return any(self.model.requested(path) for path in paths)
+
+    def _may_skip(self, run: Json, tick: int, reason: str) -> bool:
+        revision, end_ms = self._revision_of(run), self._end_ms(run)
+        if self.job.deleted and reason == "superseded" and end_ms >= self.job.current.ended.first_ms - PROMPT_MS:
+            return True
+        if self.calls[run["run_id"]] and not self._is_disturbed(run):
+            return False
+        if reason == "overlap":
+            return self._has_overlap_limit() and self._has_rival(run)
+        if reason == "deadline":
+            deadline_s = revision["start_deadline_s"]
+            return deadline_s is not None and end_ms >= tick + deadline_s * 1000
+        if reason == "misfire":
+            is_late = end_ms >= tick + revision.jitter_ms + revision["misfire_grace_s"] * 1000
+            is_behind = self._is_disturbed(run) or self._is_catching_up(revision)
+            return is_late and (is_behind or tick < revision.began.last_ms + PROMPT_MS)
+        if reason == "calendar" and True not in self.model.exclusions(revision, tick, tick - AHEAD_MS, end_ms + 100):
+            return False
+        is_withdrawn = run["kind"] == "scheduled" and reason in ("paused", "superseded", "calendar")
+        return is_withdrawn and not any(self._owes(one, tick, end_ms) for one in self.active)
+
+    def _owes(self, revision: Revision, tick: int, skipped_ms: int) -> bool:
+        """Whether the revision had to run a tick that was skipped at `skipped_ms`."""
+        release_ms = tick + revision.jitter_ms
+        if tick <= revision.ticks_after.last_ms or not revision.ticks(tick, tick):
+            return False
+        if revision.resumed_from is not None:
+            pause = self.job.revisions[revision.version - 2].paused
+            assert pause is not None
+            if release_ms <= (revision.began if revision.resumed_from == "now" else pause).last_ms:
+                return False
+        start_ms = max(release_ms, revision.began.last_ms) + PROMPT_MS
+        may_misfire = revision.began.last_ms + PROMPT_MS > release_ms + revision["misfire_grace_s"] * 1000
+        if start_ms > revision.ended.first_ms or may_misfire or self.model.has_fault(release_ms, start_ms):
+            return False
+        if True in self.model.exclusions(revision, tick, tick - AHEAD_MS, start_ms):
+            return False
+        if self._is_catching_up(revision) or self._may_be_exhausted(revision, tick):
+            return False
+        is_ended_by_change = skipped_ms >= revision.ended.first_ms - PROMPT_MS
+        return not (is_ended_by_change and self._may_wait(revision, release_ms, start_ms))
+
+    def _may_wait(self, revision: Revision, first_ms: float, last_ms: float) -> bool:
+        teams = self.model.values(f"/v1/teams/{revision['team']}", first_ms - PROMPT_MS, last_ms)
+        has_quota = any(team.get("max_concurrent") for team in teams)
+        return has_quota or revision["run_on"] == {"host": "missing"} or self._has_overlap_limit()
+
+    def _may_be_unfinished(self, run: Json) -> bool:
+        """At the end there are no quotas and no faults: a run may only wait for its time, its target or another run."""
+        recent_ms = self.model.end_ms - 2 * PROMPT_MS
+        if run.get("parked"):
+            return any(other["state"] not in FINAL and not other.get("parked") for other in self.job.runs.values())
+        times = [unix_ms(run[name]) for name in ("release_at", "retry_at", "lease_until") if name in run]
+        times += [int(call.at_ms + call.assignment.timeout_s * 1000) for call in self.calls[run["run_id"]]]
+        is_retried = run["state"] == "claimed" and run["attempts"]
+        return max(times) > recent_ms or bool(is_retried)
+
+    def _has_overlap_limit(self) -> bool:
+        job = self.job
+        has_policy = set(job.ever("overlap_policy")) != {"allow"}
+        return has_policy or bool(job.ever("max_concurrent")) or "catch_up" in job.ever("misfire_policy")
+
+    def _has_rival(self, run: Json) -> bool:
+        """Whether another run of the job was unfinished at some time during this one."""
+        return any(
+            unix_ms(other["due_at"]) <= self._end_ms(run) and unix_ms(run["due_at"]) <= self._end_ms(other) + PROMPT_MS
+            for other in self.job.runs.values()
+            if other is not run and not (other["reason"] or "").startswith("overlap")
+        ) or self._is_disturbed(run)
+
+    def _outcomes(self, run: Json) -> list[str | None]:
+        return [*(call.outcome for call in self.calls[run["run_id"]]), *self._completions(run)]
+
+    def _completions(self, run: Json) -> list[str]:
+        return [body["outcome"] for body in self.model.requested(f"/v1/runs/{run['run_id']}:complete")]
+
+    def _redrives(self, run: Json) -> bool:
+        """Whether the client may have redriven the run."""
+        paths = ("/v1/runs:redrive", f"/v1/runs/{run['run_id']}:redrive")
+        return run["attempt"] > 1 and any(self.model.requested(path) for path in paths)
+
+    def _is_disturbed(self, run: Json) -> bool:
+        return self.model.has_fault(unix_ms(run["due_at"]) - AHEAD_MS, self._end_ms(run))
+
+    def _end_ms(self, run: Json) -> int:
+        return unix_ms(run["finished_at"]) if run["state"] in FINAL else self.model.end_ms

@@ -1,0 +1,135 @@
+"""Run scenarios, search seeds for one that fails, and shrink it."""
+
+from __future__ import annotations
+
+import logging
+import traceback
+from collections import deque
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from itertools import count
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import get_args
+
+from chaos.campaign import MEMORY_DISK
+from chaos.fuzz import invariants
+from chaos.fuzz.client import Client, Failed
+from chaos.fuzz.cluster import MemoryCluster
+from chaos.fuzz.generate import generate
+from chaos.fuzz.model import Finding, Model
+from chaos.fuzz.oracle import judge
+from chaos.fuzz.scenario import EPOCH_MS, Step
+from chaos.fuzz.target import scripted_executors
+from chaos.seed_workers import worker_pool
+from chaos.shrinking import shrink
+from statemachine.healing_commands import Place
+
+SHRINK_TRIES_MAX = 150
+
+
+def run_scenario(steps: Sequence[Step]) -> list[Finding]:
+    """Play a scenario on a new cluster. Returns no findings if it passed. Deterministic."""
+    model = Model()
+    executors = scripted_executors(model.calls, lambda: cluster.now_ms)
+    with (
+        TemporaryDirectory(prefix="horae-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None) as root,
+        closing(MemoryCluster(Path(root), lambda _: executors, epoch_ms=EPOCH_MS)) as cluster,
+        _logged_errors() as findings,
+    ):
+        client = Client(cluster, model)
+        try:
+            for step in steps:
+                client.play(step)
+                findings += _check_state(cluster)
+                if findings:
+                    return findings
+            client.finish()
+            findings += [*_check_state(cluster), *judge(model)]
+        except Failed as failure:
+            findings.append(failure.finding)
+        except Exception as error:
+            findings.append(Finding("exception", _describe(error)))
+        return findings
+
+
+def run_seed(seed: int) -> list[Finding]:
+    """Generate and play the scenario of a seed."""
+    return run_scenario(generate(seed))
+
+
+def search(first_seed: int, *, jobs: int) -> Generator[list[Finding]]:
+    """Run consecutive seeds in `jobs` processes until the generator is closed. Results come in order."""
+    seeds = count(first_seed)
+    if jobs == 1:
+        yield from map(run_seed, seeds)
+    with worker_pool(jobs) as pool:
+        pending = deque(pool.submit(run_seed, next(seeds)) for _ in range(4 * jobs))
+        for seed in seeds:
+            pending.append(pool.submit(run_seed, seed))
+            yield pending.popleft().result()
+
+
+def shrink_scenario(steps: Sequence[Step], check: str) -> list[Step]:
+    """Remove steps, then fields of request bodies, for as long as the same check fails."""
+
+    def fails(candidate: Sequence[Step]) -> bool:
+        return any(finding.check == check for finding in run_scenario(candidate))
+
+    def without_steps(whole: Sequence[Step]) -> list[Step]:
+        kept, _, _ = shrink(
+            range(len(whole)), lambda part: fails([whole[at] for at in part]), tries_max=SHRINK_TRIES_MAX
+        )
+        return [whole[at] for at in kept]
+
+    return without_steps(_without_fields(without_steps(steps), fails))
+
+
+def _without_fields(steps: list[Step], fails: Callable[[Sequence[Step]], bool]) -> list[Step]:
+    for at, step in enumerate(steps):
+        for name in step.body if isinstance(step.body, dict) else ():
+            smaller = replace(step, body={key: value for key, value in steps[at].body.items() if key != name})
+            if fails([*steps[:at], smaller, *steps[at + 1 :]]):
+                steps[at] = smaller
+    return steps
+
+
+def _check_state(cluster: MemoryCluster) -> Iterator[Finding]:
+    try:
+        invariants.check(cluster)
+    except AssertionError as error:
+        yield Finding("tables", _describe(error))
+    with cluster.snapshot() as snapshot:
+        counters = snapshot.counters()
+        # The healer starts after ten minutes, later than most scenarios end, so ask what it would repair.
+        broken = [place for place in get_args(Place) if snapshot.resting(place, None, rows_max=10**6, keys_max=1).keys]
+    if counters.healed or broken:
+        yield Finding("healer", f"repaired {counters.healed}, would repair {broken}")
+    if counters.commands_failed:
+        yield Finding("failed-command", "a command raised an exception and was rolled back")
+
+
+def _describe(error: BaseException) -> str:
+    frames = traceback.extract_tb(error.__traceback__)[-1:]
+    return repr(error) + "".join(f" at {Path(frame.filename).name}:{frame.lineno}: {frame.line}" for frame in frames)
+
+
+@contextmanager
+def _logged_errors() -> Iterator[list[Finding]]:
+    """Collect ERROR log records as findings, and silence the lower levels."""
+    findings: list[Finding] = []
+
+    class Collector(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            error = record.exc_info[1] if record.exc_info else None
+            findings.append(Finding("error-log", record.getMessage() + (f": {_describe(error)}" if error else "")))
+
+    collector, disabled = Collector(), logging.root.manager.disable
+    logging.disable(logging.WARNING)
+    logging.root.addHandler(collector)
+    try:
+        yield findings
+    finally:
+        logging.root.removeHandler(collector)
+        logging.disable(disabled)
