@@ -26,6 +26,8 @@ HEARD_KEPT = 8
 """Renewals that are remembered of a node, some 12 s: of them the one that came the fastest tells its clock best."""
 DELAY_MAX_MS = 6_000
 """A renewal that looks late by more did not take so long, or its session had ended: that clock was set back."""
+RENEWALS_BEFORE_ALARM = 3
+"""After an outage the stored clock and the first renewals are old, which makes a correct clock look ahead."""
 HEARD_FOR_S = 60.0
 """A node that was not heard for so long has no vote."""
 
@@ -52,6 +54,8 @@ class ClockSkews:
         self._agreed_ms: int | None = None
         """The cluster's clock in the state, as an offset too: which of two clocks is right."""
         self._followed = True
+        self._renewals_heard = 0
+        """The most renewals heard from any one other node."""
 
     def heard(self, node: str, wall_ms: int, clock_ms: int | None) -> None:
         """A renewal that `node` sent at its `wall_ms` was applied here just now; the cluster's clock is `clock_ms`."""
@@ -63,6 +67,8 @@ class ClockSkews:
             # Remembered, it would vote for the wrong time together with the next clock that goes wrong.
             heard.offsets_ms.clear()
         heard.offsets_ms.append(offset_ms)
+        if node != self._node:
+            self._renewals_heard = max(self._renewals_heard, len(heard.offsets_ms))
         self._remember(clock_ms)
         self._others_ms = [
             max(heard.offsets_ms)
@@ -118,6 +124,8 @@ class ClockSkews:
         own_ms = self._clock.wall_ms()  # read once: between two readings a millisecond may pass
         ahead_ms = own_ms - self._time_ms(own_ms)
         if (ahead_ms == 0) == self._followed:
+            return
+        if ahead_ms > 0 and self._renewals_heard < RENEWALS_BEFORE_ALARM:
             return
         self._followed = ahead_ms == 0
         if self._followed:
