@@ -1,0 +1,85 @@
+"""The fuzzer passes on the product, fails on planted bugs, and replays every scenario that once failed."""
+
+from __future__ import annotations
+
+from collections.abc import Set
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+from msgspec.structs import replace
+
+from chaos.fuzz.generate import JOB_FIELDS, generate
+from chaos.fuzz.runner import run_scenario, run_seed
+from chaos.fuzz.scenario import parse_scenario
+from executor.noop import SUCCEEDED
+from node.cli_chaos_fuzz import fuzz
+from node.interface import JobDraft
+from node.misfire import Ticks, without_recorded
+from statemachine.commands import FireSkip
+
+pytestmark = pytest.mark.slow
+
+SCENARIOS = Path(__file__).parent / "scenarios"
+PAUSED_UPDATE = parse_scenario((SCENARIOS / "schedule_changed_while_paused.txt").read_text())
+
+
+def test_every_job_field_has_a_generator() -> None:
+    assert set(JOB_FIELDS) == set(JobDraft.__struct_fields__)
+
+
+def test_a_printed_scenario_parses_to_the_same_steps() -> None:
+    for seed in range(30):
+        assert parse_scenario("\n".join(map(str, generate(seed)))) == generate(seed)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_generated_scenario(seed: int) -> None:
+    assert run_seed(seed) == []
+
+
+@pytest.mark.parametrize("path", sorted(SCENARIOS.iterdir()), ids=lambda path: path.stem)
+def test_regression_scenario(path: Path) -> None:
+    assert run_scenario(parse_scenario(path.read_text())) == []
+
+
+def subtract_every_record(ticks: Ticks, skip: FireSkip, recorded_ms: Set[int]) -> FireSkip:
+    """The planted bug: records of another schedule count as ticks of the range."""
+    inside = sum(skip.from_ms <= at_ms <= skip.until_ms for at_ms in recorded_ms)
+    return replace(without_recorded(ticks, skip, recorded_ms), recorded=min(inside, skip.count))
+
+
+@pytest.mark.parametrize(
+    ("name", "bug", "check"),
+    [
+        ("statemachine.skips.create", lambda *_: None, "tables"),
+        ("statemachine.pausing.record_skip", lambda *_: 1 / 0, "error-log"),
+        ("statemachine.fire.is_rearmed_by", lambda *_: False, "unjustified-skipped-superseded"),
+        ("statemachine.overlap._may_go", lambda *_: False, "unjustified-skipped-overlap"),
+        ("chaos.fuzz.target._InstantTarget.run_instantly", lambda *_: SUCCEEDED, "unjustified-succeeded"),
+    ],
+)
+def test_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str, bug: Any, check: str) -> None:
+    monkeypatch.setattr(name, bug)
+    steps = PAUSED_UPDATE + parse_scenario('16 PATCH /v1/jobs/{a} {"priority": 9}')
+    assert check in {finding.check for finding in run_scenario(steps)}
+
+
+def test_a_failure_is_shrunk_and_its_output_can_be_replayed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.passing.without_recorded", subtract_every_record)
+    for module in ("chaos.fuzz.runner", "node.cli_chaos_fuzz"):
+        monkeypatch.setattr(f"{module}.generate", lambda seed: PAUSED_UPDATE)
+    found = CliRunner().invoke(fuzz, ["--seeds", "1"])
+    assert found.exit_code == 1 and "missing-tick" in found.stdout
+    assert 0 < len(parse_scenario(found.stdout)) < len(PAUSED_UPDATE)
+    replayed = CliRunner().invoke(fuzz, ["--replay", "-"], input=found.stdout)
+    assert replayed.exit_code == 1 and replayed.stdout and found.stdout.endswith(replayed.stdout)
+    monkeypatch.undo()
+    assert CliRunner().invoke(fuzz, ["--replay", "-"], input=found.stdout).exit_code == 0
+
+
+@pytest.mark.parametrize("line", ["nonsense", "1 KILL n9 3", "1 POST /v1/jobs {"])
+def test_an_invalid_scenario_is_a_usage_error(line: str) -> None:
+    result = CliRunner().invoke(fuzz, ["--replay", "-"], input=f"# comment\n{line}")
+    assert result.exit_code == 2 and "line 2" in result.stderr
