@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from statemachine.aftermath import maybe_remove
 from statemachine.commands import FIRE_RUNS_MAX, Fire, FireItem, FireReply, FireRun
 from statemachine.keys import bucket_of, due_key, pack_row, run_id_of, tick_row_key
-from statemachine.lifecycle import change, create, reason_word
+from statemachine.lifecycle import change, create, is_held, reason_word
 from statemachine.limits import CATCH_UP_PARKED_MAX, FIRE_AHEAD_MAX_MS, FIRE_SKIPS_MAX, JOB_ID_LENGTH_MAX, TIME_MS_MAX
 from statemachine.overlap import parked_ids
 from statemachine.quarantine import QUARANTINED
@@ -115,6 +115,8 @@ def _make_run(work: Work, job: Job, tick: FireRun) -> None:
         rearmed = rearm(work, before, run)
         if run.state is RunState.QUEUED:
             change(work, rearmed, Move.RELEASE)
+    elif is_held(before):
+        work.put_run(replace(before, rearm_release_ms=tick.release_ms))
 
 
 # --- the shape of an item

@@ -324,6 +324,8 @@ class Run(Record, frozen=True, kw_only=True):
     """Not begun by then, it is skipped(deadline)."""
     end_by_ms: int | None = None
     """Not ended by then, it is dead; set by its first claim."""
+    rearm_release_ms: int | None = None
+    """The release time that a newer definition gave this tick while a node held the run. It applies on withdrawal."""
     late_noted: bool = False
     """It was late before it began, and that was told, or at least noted for it."""
     delivery: DeliveryMode = "at_least_once"

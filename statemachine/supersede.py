@@ -64,9 +64,10 @@ def supersede(work: Work, run: Run) -> None:
     if job is None or not _is_counted_on(work, job, run):
         skip(work, run, _reason(work, run).value)
         return
-    fresh = scheduled_run(work, job, run.run_id, run.due_ms, run.release_ms, catch_up=run.catch_up)
+    release_ms = run.rearm_release_ms or run.release_ms
+    fresh = scheduled_run(work, job, run.run_id, run.due_ms, release_ms, catch_up=run.catch_up)
     rearm(work, run, msgspec.structs.replace(fresh, kind=run.kind, args=run.args, overlap_policy=run.overlap_policy))
-    tell_owner(work, run.job_id, run.release_ms)
+    tell_owner(work, run.job_id, release_ms)
 
 
 def supersede_reserved(work: Work, job: Job) -> None:

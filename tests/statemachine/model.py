@@ -119,6 +119,8 @@ class Model(
         if before is None:
             before = self.runs[run_id] = self.new_run(job, run_id, RunKind.SCHEDULED, tick.due_ms)
         elif not self.can_be_made_anew(before, job):
+            if before.state in (RunState.CLAIMED, RunState.RUNNING) and before.lease is None:
+                self.runs[run_id] = replace(before, rearm_release_ms=tick.release_ms)
             return
         self.make_anew(before, job, tick.release_ms, catch_up=tick.catch_up)
         if not self.is_judged(job) and not tick.catch_up:

@@ -104,8 +104,9 @@ class ModelState:
         if job is None or run.retries or run.job_version == job.version:
             self.skip(run, self.why_gone(run))
         elif by_hand or self.passed_by.get(run.run_id) == job.version or self.is_owed(run, job):
-            self.make_anew(run, job, run.release_ms, catch_up=run.catch_up)
-            self.tell_owner(run.job_id, run.release_ms)
+            release_ms = run.rearm_release_ms or run.release_ms
+            self.make_anew(run, job, release_ms, catch_up=run.catch_up)
+            self.tell_owner(run.job_id, release_ms)
         else:
             self.skip(run, self.why_gone(run))
 
