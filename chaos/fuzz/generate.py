@@ -71,6 +71,7 @@ JOB_FIELDS: dict[str, Callable[[Draw], Any]] = {
     "args": _args,
     "timeout_s": _one_of(0.001, 1, 5),
     "max_retries": _one_of(0, 0, 1, 2),
+    "delivery": _one_of("at_least_once", "at_most_once", "at_most_once"),
     "backoff_base_s": _one_of(0, 0.5, 3),
     "backoff_multiplier": _one_of(1, 3),
     "backoff_max_s": _one_of(0, 2),

@@ -127,18 +127,21 @@ class _JobOracle:
         return 0 if revision.version == 1 else self.job.revisions[revision.version - 2].fenced_ms
 
     def _may_be_exhausted(self, revision: Revision, tick: int) -> bool:
-        """Whether enough ticks were executed that the schedule may have ended before this tick was reached."""
-        for limited in self.job.revisions[max(0, revision.version - 2) :]:
-            if limited["max_runs"] is not None:
+        """Whether max_runs may have stopped the schedule at this tick: enough others executed, or waited to."""
+        at_ms = max(tick + revision.jitter_ms, revision.began.last_ms)
+        others = [run for due_ms, run in self.records.items() if due_ms != tick]
+        for limited in self.job.revisions:
+            if limited["max_runs"] is not None and limited.ended.last_ms >= tick:
                 since_ms = self._limited_since(limited).began.first_ms - PROMPT_MS
-                executed = sum(self._may_have_executed(run, since_ms) for run in self.records.values())
-                if executed >= limited["max_runs"]:
+                if sum(self._may_count(run, since_ms, at_ms) for run in others) >= limited["max_runs"]:
                     return True
         return False
 
-    def _may_have_executed(self, run: Json, since_ms: float) -> bool:
+    def _may_count(self, run: Json, since_ms: float, at_ms: float) -> bool:
         is_unseen = run["attempts"] and (self.needs_secret or self._is_disturbed(run))
-        return bool(self.calls[run["run_id"]] or is_unseen) and self._end_ms(run) >= since_ms
+        if self.calls[run["run_id"]] or is_unseen:
+            return self._end_ms(run) >= since_ms
+        return unix_ms(run["due_at"]) <= at_ms <= self._end_ms(run) + PROMPT_MS
 
     # Backfills run each tick of their interval.
 
@@ -174,6 +177,9 @@ class _JobOracle:
         for before, call in pairwise(calls):
             if call.assignment.fence_token <= before.assignment.fence_token:
                 yield Finding("token", f"was called again at {second(call.at_ms)} without a higher token")
+            is_retry = before.outcome not in ("succeeded", None) or self._redrives(run) or self._completions(run)
+            if set(self.job.ever("delivery")) == {"at_most_once"} and not is_retry:
+                yield Finding("at-most-once", f"was repeated at {second(call.at_ms)}")
         if self._is_disturbed(run) or self._redrives(run) or self._completions(run):
             return
         if len(calls) > 1 + self._revision_of(run)["max_retries"] or any(c.outcome == "succeeded" for c in calls[:-1]):
@@ -187,12 +193,16 @@ class _JobOracle:
             return False
         if run["kind"] != "scheduled":
             return json.loads(seen.args) in [revision["args"], *(body.get("args", ()) for body in self.job.overrides)]
-        return (
-            revision.paused is None
-            and json.loads(seen.args) == revision["args"]
-            and tick in revision.ticks(tick, call.at_ms - revision.jitter_ms)
-            and False in self.model.exclusions(revision, tick, tick - AHEAD_MS, call.at_ms)
+        # A tick that was due on a lost node before an update is redelivered under the new definition.
+        overdue = [
+            one for one in self.active if one.began.first_ms < revision.began.first_ms and tick <= one.ended.last_ms
+        ]
+        is_due = any(
+            tick in one.ticks(tick, call.at_ms - one.jitter_ms)
+            and False in self.model.exclusions(one, tick, tick - AHEAD_MS, call.at_ms)
+            for one in (revision, *(overdue if self._is_disturbed(run) else ()))
         )
+        return is_due and revision.paused is None and json.loads(seen.args) == revision["args"]
 
     # Every run was delivered, or ended for a reason that the client gave (I4).
 
@@ -218,7 +228,7 @@ class _JobOracle:
         if reason == "run_timeout":
             return revision["run_timeout_s"] is not None
         if reason == "lost":
-            return revision.definition.get("delivery") == "at_most_once" and self._is_disturbed(run)
+            return revision["delivery"] == "at_most_once" and self._is_disturbed(run)
         failures = sum(outcome not in ("succeeded", None) for outcome in self._outcomes(run))
         return self.needs_secret or bool(failures > revision["max_retries"])
 
@@ -241,7 +251,9 @@ class _JobOracle:
             return deadline_s is not None and end_ms >= tick + deadline_s * 1000
         if reason == "misfire":
             is_late = end_ms >= tick + revision.jitter_ms + revision["misfire_grace_s"] * 1000
-            is_behind = self._is_disturbed(run) or self._is_catching_up(revision)
+            is_behind = (
+                self._is_disturbed(run) or self._is_catching_up(revision) or self._may_be_exhausted(revision, tick)
+            )
             return is_late and (is_behind or tick < revision.began.last_ms + PROMPT_MS)
         if reason == "calendar" and True not in self.model.exclusions(revision, tick, tick - AHEAD_MS, end_ms + 100):
             return False

@@ -24,6 +24,7 @@ from chaos.fuzz.scenario import EPOCH_MS, Step
 from chaos.fuzz.target import scripted_executors
 from chaos.seed_workers import worker_pool
 from chaos.shrinking import shrink
+from node.isolation import error_counts
 from statemachine.healing_commands import Place
 
 SHRINK_TRIES_MAX = 150
@@ -125,6 +126,7 @@ def _logged_errors() -> Iterator[list[Finding]]:
             error = record.exc_info[1] if record.exc_info else None
             findings.append(Finding("error-log", record.getMessage() + (f": {_describe(error)}" if error else "")))
 
+    error_counts.clear()  # Repeated errors are otherwise logged only now and then.
     collector, disabled = Collector(), logging.root.manager.disable
     logging.disable(logging.WARNING)
     logging.root.addHandler(collector)

@@ -8,11 +8,11 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
+from chaos.fuzz import invariants
 from statemachine import recent_runs
 from statemachine.limits import OVERLAP_SCAN_MIN
 from statemachine.records import AttemptOutcome, RunState
 from statemachine.tables import COUNTERS_KEY
-from tests.statemachine import invariants
 from tests.statemachine.driver import NOW_MS, Driver
 from tests.statemachine.test_handout import claims, finish, manual, run_now
 

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
+from chaos.fuzz import invariants
 from statemachine import commands as c
 from statemachine.keys import run_id_of
 from statemachine.limits import LOSSES_MAX
 from statemachine.records import AttemptOutcome, Run
-from tests.statemachine import invariants
 from tests.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
 
 RUN_ID = run_id_of("A", NOW_MS)

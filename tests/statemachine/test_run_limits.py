@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from chaos.fuzz import invariants
 from statemachine import commands as c
 from statemachine.keys import run_id_of
-from tests.statemachine import invariants
 from tests.statemachine.driver import NOW_MS, Driver, fire, tick
 
 FIRST, SECOND, THIRD = NOW_MS + 1000, NOW_MS + 2000, NOW_MS + 3000
