@@ -9,7 +9,7 @@ from typing import Any
 from chaos.fuzz.api import Api, Response
 from chaos.fuzz.cluster import MemoryCluster
 from chaos.fuzz.model import FINAL, Finding, JobModel, Model, Span
-from chaos.fuzz.scenario import Json, Step, unix_ms
+from chaos.fuzz.scenario import REFERENCE, Json, Step, unix_ms
 from node.interface import JobDraft
 
 SHUTDOWN_MS = 10_000
@@ -24,7 +24,6 @@ WARM_UP_S = 4.0
 OBSERVE_S = 9.0
 DRAIN_S = 30
 
-_REFERENCE = re.compile(r"\{(\w+)(?:\.(\w+))?\}")
 _JOB_PATH = re.compile(r"/v1/jobs/(\w+)(?::(\w+))?")
 
 
@@ -87,7 +86,7 @@ class Client:
 
     def _resolve(self, subject: str) -> str | None:
         """Replace the reference in a path with an ID; None if it refers to nothing."""
-        found = _REFERENCE.search(subject)
+        found = REFERENCE.search(subject)
         if found is None:
             return subject
         job = self._named.get(found[1])

@@ -72,7 +72,7 @@ JOB_FIELDS: dict[str, Callable[[Draw], Any]] = {
     "timeout_s": _one_of(0.001, 1, 5),
     "max_retries": _one_of(0, 0, 1, 2),
     "delivery": _one_of("at_least_once", "at_most_once", "at_most_once"),
-    "backoff_base_s": _one_of(0, 0.5, 3),
+    "backoff_base_s": _one_of(0, 0.5, 0.5, 3, 3, 40),
     "backoff_multiplier": _one_of(1, 3),
     "backoff_max_s": _one_of(0, 2),
     "backoff_jitter": _one_of(0, 1),
@@ -134,7 +134,7 @@ def generate(seed: int) -> list[Step]:
 class _Generator:
     def __init__(self, seed: int) -> None:
         self.draw = draw = Draw(seed)
-        self.names = draw.pick("a", "ab", "ab", "abc")
+        self.names = draw.pick("a", "abc", "abcde")
         self.fields = ["schedule", "args", *draw.sample(list(JOB_FIELDS), draw.pick(3, 6, 10, 20))]
         self.fields += draw.sample(("overlap_policy", "misfire_policy", "misfire_grace_s", "jitter_s", "max_runs"), 2)
 
@@ -146,12 +146,16 @@ class _Generator:
         operations += draw.sample(optional, draw.randint(2, 8))
         setup = [self.calendar(), self.secret(), *(("POST", "/v1/jobs", self.job(name)) for name in self.names)]
         steps = [Step(START_S, *action) for action in setup]
-        for _ in range(draw.randint(10, 50)):
-            draw.now_s += LONG_GAP_S if draw.random() < 0.003 else draw.choice(GAPS_S)
+        # Idle nodes cost more than requests do, so several jobs share the same stretch of time.
+        for _ in range(draw.randint(10, 40) * len(self.names)):
+            if draw.random() < 1 / len(self.names):
+                draw.now_s += LONG_GAP_S if draw.random() < 0.003 else draw.choice(GAPS_S)
             verb, subject, body = draw.choice(operations)()
-            at_s = max(round(draw.now_s + draw.choice(OFFSETS_S), 3), steps[-1].at_s)
+            if "{" not in subject and draw.random() > 1 / len(self.names):
+                continue
+            at_s = max(round(draw.now_s + draw.choice(OFFSETS_S), 3), START_S)
             steps.append(Step(at_s, verb, subject.replace("JOB", draw.choice(self.names)), body))
-        return steps
+        return sorted(steps, key=lambda step: step.at_s)
 
     def job(self, name: str) -> Json:
         chosen = ["schedule", "max_retries", "backoff_base_s", *(f for f in self.fields if self.draw.random() < 0.4)]

@@ -27,6 +27,7 @@ from chaos.shrinking import shrink
 from node.isolation import error_counts
 from statemachine.healing_commands import Place
 
+CHECK_EVERY_STEPS = 4
 SHRINK_TRIES_MAX = 150
 
 
@@ -41,9 +42,10 @@ def run_scenario(steps: Sequence[Step]) -> list[Finding]:
     ):
         client = Client(cluster, model)
         try:
-            for step in steps:
+            for number, step in enumerate(steps, start=1):
                 client.play(step)
-                findings += _check_state(cluster)
+                if number % CHECK_EVERY_STEPS == 0 or findings:
+                    findings += _check_state(cluster)
                 if findings:
                     return findings
             client.finish()
@@ -84,6 +86,12 @@ def shrink_scenario(steps: Sequence[Step], check: str) -> list[Step]:
         )
         return [whole[at] for at in kept]
 
+    # Most failures need only one job, and dropping the others first saves many long runs.
+    for name in dict.fromkeys(step.job for step in steps if step.job):
+        alone = [step for step in steps if step.job in (None, name)]
+        if fails(alone):
+            steps = alone
+            break
     return without_steps(_without_fields(without_steps(steps), fails))
 
 

@@ -25,6 +25,7 @@ EPOCH_MS = 1_796_083_170_000
 
 Json = dict[str, Any]
 
+REFERENCE = re.compile(r"\{(\w+)(?:\.(\w+))?\}")
 _REQUEST = re.compile(r"(\d+(?:\.\d+)?) (GET|POST|PUT|PATCH|DELETE) (/\S*)(?: (\{.*))?")
 _FAULT = re.compile(r"(\d+(?:\.\d+)?) (KILL|STOP|LATENCY) ((?<=Y )log|n[123](?:,n[123])*) (\d+(?:\.\d+)?)")
 
@@ -37,6 +38,13 @@ class Step:
     verb: str
     subject: str
     body: Any = None
+
+    @property
+    def job(self) -> str | None:
+        """The name of the job that the step creates or refers to."""
+        if found := REFERENCE.search(self.subject):
+            return found[1]
+        return self.body.get("name") if isinstance(self.body, dict) else None
 
     def __str__(self) -> str:
         body = "" if self.body is None else f" {json.dumps(self.body)}"
