@@ -11,7 +11,7 @@ import random
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 from chaos.fuzz.target import Receiver
 from chaos.simulated_network import WORLD
@@ -275,6 +275,9 @@ class MemoryNode:
 
     async def transfer_leadership(self, to: str | None = None, *, timeout_s: float = 2.0) -> bool:
         return self._cluster.leader != self.name
+
+    async def change_member(self, *args: object, **kwargs: object) -> NoReturn:
+        raise NoQuorum("the members of an in-memory cluster are fixed")
 
     def subscribe(self, topic: str, listener: EventListener) -> None:
         self._listeners.setdefault(topic, []).append(listener)
