@@ -102,6 +102,16 @@ JOB_FIELDS: dict[str, Callable[[Draw], Any]] = {
 }
 """A generator for each field of a job. A test fails when one is missing."""
 
+THEMES = (
+    ("misfire_policy", "misfire_grace_s", "misfire_window_s", "jitter_s", "exclude_calendars"),
+    ("misfire_policy", "misfire_grace_s", "max_runs", "overlap_policy"),
+    ("max_runs", "after_completion", "run_at", "ends_at", "jitter_s"),
+    ("overlap_policy", "max_concurrent", "start_deadline_s", "run_timeout_s", "run_on"),
+    ("delivery", "max_retries", "pause_on_failure", "max_runs"),
+    ("keep_runs", "keep_days", "jitter_s", "run_at"),
+)
+"""Fields that interact. Each scenario uses one group, and some other fields."""
+
 READS = (
     "/v1/jobs",
     "/v1/jobs?state=paused&consistency=local",
@@ -135,21 +145,23 @@ class _Generator:
     def __init__(self, seed: int) -> None:
         self.draw = draw = Draw(seed)
         self.names = draw.pick("a", "abc", "abcde")
-        self.fields = ["schedule", "args", *draw.sample(list(JOB_FIELDS), draw.pick(3, 6, 10, 20))]
-        self.fields += draw.sample(("overlap_policy", "misfire_policy", "misfire_grace_s", "jitter_s", "max_runs"), 2)
+        self.fields = ["schedule", "args", *draw.sample(list(JOB_FIELDS), draw.pick(0, 3, 6, 15))]
+        theme = draw.choice(THEMES)
+        self.fields += 2 * theme
+        self.long_gap_rate = 0.05 if "keep_runs" in theme else 0.002
 
     def steps(self) -> list[Step]:
         draw = self.draw
         optional = [self.replace, self.create_or_delete, self.run_now, self.cancel, self.redrive, self.complete]
         optional += [self.backfill, self.calendar, self.team, self.secret, self.read, self.fault, self.latency]
         operations = [self.patch, self.patch, self.pause_or_resume, self.pause_or_resume]
-        operations += draw.sample(optional, draw.randint(2, 8))
+        operations += draw.sample(optional, draw.randint(2, 8)) + [self.fault] * draw.pick(0, 0, 1)
         setup = [self.calendar(), self.secret(), *(("POST", "/v1/jobs", self.job(name)) for name in self.names)]
         steps = [Step(START_S, *action) for action in setup]
         # Idle nodes cost more than requests do, so several jobs share the same stretch of time.
         for _ in range(draw.randint(10, 40) * len(self.names)):
             if draw.random() < 1 / len(self.names):
-                draw.now_s += LONG_GAP_S if draw.random() < 0.003 else draw.choice(GAPS_S)
+                draw.now_s += LONG_GAP_S if draw.random() < self.long_gap_rate else draw.choice(GAPS_S)
             verb, subject, body = draw.choice(operations)()
             if "{" not in subject and draw.random() > 1 / len(self.names):
                 continue

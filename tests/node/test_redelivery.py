@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from chaos.fuzz.cluster import MemoryNode
 from executor.interface import Outcome, OutcomeKind
 from node.attempts import ISOLATE_AFTER_LOSSES
 from node.interface import HttpTarget, JobDraft, Run
@@ -19,7 +20,7 @@ from raftlog.errors import OutcomeUnknown
 from statemachine.codec import decode_command
 from statemachine.commands import RenewSession, Start
 from statemachine.limits import LOSSES_MAX
-from tests.node.memory_cluster import NAMES, MemoryCluster, MemoryNode, Target
+from tests.node.memory_cluster import NAMES, MemoryCluster, Target
 
 
 @pytest.fixture
