@@ -31,7 +31,7 @@ node.interface."""
 COMPOSITION_ROOT = re.compile(r"node/(cli\w*|serve)\.py")
 COMPOSITION_ROOT_ALSO = ("httpapi", "bench", "chaos")
 SIMULATOR = re.compile(r"chaos/((simulated|replica)_|fuzz/)\w+\.py")
-SIMULATOR_ALSO = ("node", "raftlog", "statemachine", "executor", "httpapi.app")
+SIMULATOR_ALSO = ("node", "raftlog", "statemachine", "executor")
 """The simulator is a composition root, as node/serve.py is: it puts the parts of whole nodes together and must see
 their insides; replica_*.py read the data directories of live nodes, which is the truth inside. Workloads and checkers
 must not: they see what users see, and the recorded history."""
@@ -151,6 +151,8 @@ def import_directions(file: File) -> Iterator[str]:
         allowed += COMPOSITION_ROOT_ALSO
     if SIMULATOR.fullmatch(file.path):
         allowed += SIMULATOR_ALSO
+    if file.path == "chaos/fuzz/api.py":  # the fuzzer sends its requests through the real HTTP application
+        allowed += ("httpapi.app",)
     for line, name in file.imports:
         if name.startswith("."):
             yield f"{file.path}:{line}: relative import; write the package's name"

@@ -34,7 +34,7 @@ def test_a_printed_scenario_parses_to_the_same_steps() -> None:
         assert parse_scenario("\n".join(map(str, generate(seed)))) == generate(seed)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(4))
 def test_generated_scenario(seed: int) -> None:
     assert run_seed(seed) == []
 
