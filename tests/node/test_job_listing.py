@@ -26,11 +26,12 @@ async def test_a_page_looks_at_so_many_jobs_and_says_where_to_go_on(
     monkeypatch.setattr(node.job_listing, "JOBS_SCAN_MAX", 2)
     await make(idle, "a", "b", "c", "d", "e")
     where, cursor, shown, pages = JobFilter(text="e"), None, [], 0
-    while pages < 3:
+    expected = 3 if sort is None else 5  # the second pass, for jobs without a tick, is bounded too
+    while pages < expected:
         page = await idle.service.jobs(where=where, sort=sort, cursor=cursor)
         shown += [view.job.name for view in page.items]
         cursor, pages = page.next_cursor, pages + 1
-        assert (cursor is None) == (pages == 3)
+        assert (cursor is None) == (pages == expected)
     assert shown == ["e"]
 
 
