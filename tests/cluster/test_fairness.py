@@ -71,7 +71,6 @@ async def test_hostile_teams_do_not_delay_other_runs(cluster: LocalCluster, api:
 
     assert "headroom" in await until("the wait is explained", reason, 10)
     assert "horae_lease_expired_total 0.0" in (await api.text("/metrics", node="n1"))[1]
-    print("DELAYS", delays)
 
     async def pinned_calls() -> list[Seen] | None:
         return [seen for seen in sink.seen if seen.path == "pinned"] or None
