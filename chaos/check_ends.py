@@ -13,7 +13,7 @@ from chaos.workload_hostile import STALL_TIMEOUT_S
 REQUEST_S_MAX = RETRIES_MAX * (ANSWER_S + AGAIN_S) + 1.0
 TARGETS_ASK = ("complete", "heartbeat")
 CALL_S_MAX = 10.0
-"""An attempt of the workload has four seconds; its node kills it then."""
+"""Longer than any timeout of the ordinary workload."""
 GONE_S = 30.0
 """A node that is away for so long has no session any more, whatever the leader went through."""
 

@@ -20,6 +20,7 @@ from aiohttp import web
 
 from chaos.receiving import LOST, MESSAGE_ID, REFUSED, is_refusable
 from chaos.workload_hostile import INTERIM, STALL
+from chaos.workload_policies import LASTING, LASTING_S
 from node.clock import SystemClock
 
 ENTRY = "from chaos.live_sink import main; main()"
@@ -97,6 +98,8 @@ def read_record(path: Path) -> Iterator[Line]:
 
 
 def takes_s(script: str, dice: random.Random) -> float:
+    if script == LASTING:
+        return LASTING_S
     if script == "slow":
         return dice.uniform(0.8, 3.0)
     if script == STALL or (script == "hang" and dice.random() < 0.3):

@@ -10,6 +10,7 @@ from typing import Protocol
 from chaos.history import Effect, EffectEnd
 from chaos.workload_drafts import LATER
 from chaos.workload_hostile import INTERIM, STALL
+from chaos.workload_policies import LASTING, LASTING_S
 from executor.interface import Assignment, Outcome, OutcomeKind, OutputSink
 
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
@@ -142,6 +143,8 @@ class ScriptedHttp:
             await asyncio.sleep(0)  # never returns, unless all is healed: this process is dead
 
     def _takes_s(self, script: str) -> float:
+        if script == LASTING:
+            return LASTING_S
         if script == "slow":
             return self._dice.uniform(0.8, 3.0)
         if script in (STALL, INTERIM) or (script == "hang" and self._dice.random() < 0.3):

@@ -8,6 +8,8 @@ from chaos.requests import Requests, as_json
 from chaos.workload_known import Known
 from node.interface import HttpTarget, JobDraft, OverlapPolicy
 
+CANCELLED_AT_ONCE = 0.3
+"""Fraction of the backfills that are cancelled right after their start: most are over before a later cancel."""
 POLICIES: tuple[OverlapPolicy | None, ...] = (None, None, "allow", "skip", "queue_all", "replace")
 TICKS_MAX, LASTING_TICKS_MAX = 8, 2
 MANY, MANY_TICKS = 0.15, 90
@@ -56,12 +58,16 @@ class Backfills:
         )
         if begun is not None:
             self._known.backfills.append(begun.backfill.backfill_id)
+            if self._dice.random() < CANCELLED_AT_ONCE:
+                await self._cancel(self._known.backfills.pop())
 
     async def cancel(self) -> None:
         if self._known.backfills:
-            backfill_id = self._known.backfills.pop(self._dice.randrange(len(self._known.backfills)))
-            call = lambda scheduler: scheduler.cancel_backfill(backfill_id, reason="chaos")  # noqa: E731
-            await self._requests.repeat("cancel_backfill", call, subject=backfill_id)
+            await self._cancel(self._known.backfills.pop(self._dice.randrange(len(self._known.backfills))))
+
+    async def _cancel(self, backfill_id: str) -> None:
+        call = lambda scheduler: scheduler.cancel_backfill(backfill_id, reason="chaos")  # noqa: E731
+        await self._requests.repeat("cancel_backfill", call, subject=backfill_id)
 
     def _range(self) -> BackfillAsked | None:
         """Of one of the jobs that it made: a few of its ticks, some seconds or minutes ago."""

@@ -14,6 +14,8 @@ from node.interface import HttpTarget, JobDraft, NoopTarget, Target
 ATTEMPT_S = 4.0
 HOPELESS = "broken"
 """The script of a target that always fails."""
+LASTING, LASTING_S = "lasting", 7.0
+"""The script of a target that takes longer than a lease lasts, and its duration."""
 RUNS_MAX = (1, 2, 5)
 FAILURES_MAX = (1, 2, 3)
 STARTS_IN_S, ENDS_IN_S = (1.0, 10.0), (4.0, 25.0)
@@ -38,11 +40,11 @@ class Policies:
             self._keeps_days_off,
             self._keeps_days_off,
             self._is_hopeless,
+            self._outlasts_lease,
         )
-        usual: dict[str, Any] = {"target": self._target(), "max_retries": 1}
+        usual: dict[str, Any] = {"target": self._target(), "max_retries": 1, "timeout_s": ATTEMPT_S}
         return JobDraft(
             name=f"{self._client}-{serial}",
-            timeout_s=ATTEMPT_S,
             backoff_base_s=1.0,
             args={"of": serial},
             **{**usual, **self._dice.choice(kinds)(now_s)},
@@ -100,6 +102,11 @@ class Policies:
             "max_retries": 0,
             "pause_on_failure": self._dice.choice(FAILURES_MAX),
         }
+
+    def _outlasts_lease(self, now_s: float) -> dict[str, Any]:
+        """A node that is cut off must kill these attempts; shorter ones mostly end by themselves."""
+        target = HttpTarget(url=f"http://sink.example/{LASTING}")
+        return {"schedule": "@every 3s", "target": target, "timeout_s": LASTING_S + 1.5, "max_retries": 0}
 
     def _text(self, at_s: float) -> str:
         at_ms = self._epoch_ms + round(at_s * 1000)
