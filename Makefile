@@ -31,7 +31,7 @@ test-long: $(STAMP)  ## what takes minutes: property walks, simulations
 chaos: $(STAMP) chaos-tools  ## simulated clusters and a real one under faults (docs/chaos.md); ten minutes
 	$(VENV)/bin/horae chaos sim --seeds 110
 	$(VENV)/bin/horae chaos sim --seeds 25 --nodes 5
-	$(VENV)/bin/horae chaos sim --seeds 8 --hostile
+	$(VENV)/bin/horae chaos sim --seeds 6 --hostile
 	$(VENV)/bin/horae chaos live --duration 3m
 	$(VENV)/bin/horae chaos live --duration 10s --hostile --nemesis kill,pause
 

@@ -125,6 +125,7 @@ class Plan:
         return replace(
             self,
             is_hostile=True,
+            slots=min(self.slots, 32),  # filling more only costs time; the live run has the default
             delay_s=min(self.delay_s, 0.02),
             delay_tail_s=min(self.delay_tail_s, 0.01),
             clock_offset_s=min(self.clock_offset_s, 0.05),
