@@ -27,7 +27,7 @@ from chaos.replica_replay import Replayed, replay
 from chaos.replica_state import Leftovers, final_state
 from chaos.requests import Call
 from chaos.verdict import violations_of
-from chaos.workload_hostile import FAULT_FREE_S, HostileWorkload
+from chaos.workload_hostile import HostileWorkload
 
 CLIENTS = 3
 JOBS_A_CLIENT = 4
@@ -142,7 +142,7 @@ class LiveRun:
         workload = await hostile_workload(self._cluster, session, random.Random(self._plan.seed), self._epoch_ms)
         self._clients.append(workload)
         task = asyncio.create_task(workload.work())
-        await asyncio.sleep(FAULT_FREE_S)
+        await workload.wait_before_faults()
         return [task]
 
     def _begin_work(self, session: aiohttp.ClientSession) -> list[asyncio.Task[None]]:

@@ -30,7 +30,7 @@ from chaos.simulated_zombies import race_with_zombie
 from chaos.virtual_loop import Process, VirtualLoop
 from chaos.workload import Client
 from chaos.workload_completions import CompletingTarget
-from chaos.workload_hostile import FAULT_FREE_S, HostileWorkload
+from chaos.workload_hostile import HostileWorkload
 from executor.interface import Assignment
 from node.isolation import error_counts
 from raftlog.interface import LogStatus
@@ -121,9 +121,8 @@ class SimulatedCluster:
         self._watch()
         for work in self._hostile_workload() if self.plan.is_hostile else self._ordinary_workload():
             self.loop.call_soon(self.loop.create_task, work, context=self._user.context)
-        self.loop.call_later(
-            FAULT_FREE_S if self.plan.is_hostile else 3.0, self.faults.start, self._heal, context=WORLD
-        )
+        if not self.plan.is_hostile:
+            self.loop.call_later(3.0, self.faults.start, self._heal, context=WORLD)
         try:
             self._run_both_phases()
         except Exception as error:
@@ -185,7 +184,12 @@ class SimulatedCluster:
             more_attacks={},
         )
         self.clients.append(workload)
-        return [workload.work()]
+
+        async def inject_faults() -> None:
+            await workload.wait_before_faults()
+            self.faults.start(self._heal)
+
+        return [workload.work(), inject_faults()]
 
     def _client(self, number: int) -> Client:
         dice = random.Random(f"client {self.seed} {number}")

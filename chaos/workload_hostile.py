@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
 from operator import methodcaller
 from typing import Any
@@ -20,11 +21,13 @@ ADMIN = "admin"
 STALL, INTERIM = "stall", "interim"
 """Target scripts: one never responds; the other streams HTTP 102 responses (in the simulator it stalls too)."""
 STALL_TIMEOUT_S = 30.0
-FAULT_FREE_S = 25.0
-"""How long the attack runs before the first fault is injected."""
+FAULT_FREE_S = 15.0
+"""How long the complete attack runs before the first fault is injected."""
+FLOOD_S_MAX = 120.0
 WARM_UP_S = 4.0
 """The nodes open their sessions and take their buckets before anything is timed."""
-CONNECTIONS = 16
+CONNECTIONS = 48
+INTERIM_JOBS = 16
 PROBE_EVERY_S = 0.5
 ATTACK_EVERY_S = 5.0
 MALFORMED_URLS = (
@@ -62,6 +65,7 @@ class HostileWorkload:
         self._selectors = selectors
         self._more_attacks = more_attacks
         self._connections: list[Requests] = []
+        self._flooded = asyncio.Event()
         self._leaving = False
 
     @property
@@ -76,14 +80,24 @@ class HostileWorkload:
         await asyncio.sleep(WARM_UP_S)
         bystander = self._open(BYSTANDER_TEAM)
         await self._create_bystander(bystander, "early", priority=5)
-        flood = self._flood(bystander.now)
         await asyncio.gather(
             self._probe(bystander),
             self._send("attack", self._malformed()),
             self._plan_expensive_backfills(),
-            *(self._send("flood", flood) for _ in range(CONNECTIONS)),
-            *(self._repeat(name, call) for name, call in self._more_attacks.items()),
+            self._flood_then_attack(self._flood(bystander.now)),
         )
+
+    async def wait_before_faults(self) -> None:
+        """Return when every attack has run for FAULT_FREE_S, or the cluster is too slow to take the flood."""
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._flooded.wait(), FLOOD_S_MAX)
+        await asyncio.sleep(FAULT_FREE_S)
+
+    async def _flood_then_attack(self, flood: Iterator[JobDraft]) -> None:
+        """The other attacks use up the team's share of requests, which would throttle its own flood."""
+        await asyncio.gather(*(self._send("flood", flood) for _ in range(CONNECTIONS)))
+        self._flooded.set()
+        await asyncio.gather(*(self._repeat(name, call) for name, call in self._more_attacks.items()))
 
     def _open(self, name: str) -> Requests:
         self._connections.append(self._connect(name))
@@ -117,7 +131,7 @@ class HostileWorkload:
         def at_once() -> str:
             return datetime.fromtimestamp(self._epoch_ms / 1000 + now(), UTC).isoformat(timespec="milliseconds")
 
-        for number in range(CONNECTIONS):
+        for number in range(INTERIM_JOBS):
             yield self._draft("interim-responses", number, INTERIM, run_at=at_once())
         for number in range(4):
             yield self._draft("growing-backlog", number, STALL, schedule="@every 1s")
