@@ -113,6 +113,8 @@ class Client:
         self._model.writes.append((int(when.first_ms), path, body or {}))
         if found and job is not None:
             self._record(job, found[2] or verb, body or {}, response.body, when)
+        elif path.endswith(":cancel") and response.body.get("effective"):
+            self._model.cancelled_ms.setdefault(response.body["run_id"], self._cluster.now_ms)
         elif path == "/v1/jobs" and body is not None and response.body["job_id"] not in self._model.jobs:
             job = JobModel(job_id=response.body["job_id"], name=body["name"])
             shown, _ = self._send("GET", f"{path}/{job.job_id}")

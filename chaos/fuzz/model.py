@@ -140,6 +140,8 @@ class Model:
     """From the loss of a node until the cluster must have recovered."""
     writes: list[tuple[int, str, Json]] = field(default_factory=list)
     """Time, path and body of each successful write."""
+    cancelled_ms: dict[str, int] = field(default_factory=dict)
+    """When the cancellation of a run was acknowledged as effective, by run ID."""
     end_ms: int = 0
 
     def has_fault(self, first_ms: float, last_ms: float) -> bool:

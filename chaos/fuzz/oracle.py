@@ -10,10 +10,12 @@ import json
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from itertools import pairwise
+from math import inf
 
 from chaos.fuzz.model import FINAL, Finding, JobModel, Model, Revision
 from chaos.fuzz.scenario import Json, second, unix_ms
 from chaos.fuzz.target import Call
+from statemachine.limits import JOB_VERSIONS_KEPT_MAX
 
 PROMPT_MS = 1_500
 """A healthy cluster starts a run, or records a result, within this time."""
@@ -114,17 +116,21 @@ class _JobOracle:
         return revision
 
     def _check_max_runs(self) -> Iterator[Finding]:
-        starts = [calls[0].at_ms for run in self.records.values() if (calls := self._first_attempt(run))]
         for revision in self.active:
             if revision["max_runs"] is not None:
-                since_ms = self._alone_since_ms(self._limited_since(revision))
-                counted = [at_ms for at_ms in starts if since_ms < at_ms < revision.ended.first_ms]
-                if len(counted) > revision["max_runs"] and max(counted) > self._alone_since_ms(revision):
-                    yield Finding("max-runs", f"{len(counted)} ticks executed with max_runs {revision['max_runs']}")
+                executed = self._executed(self._limited_since(revision), revision)
+                if executed > revision["max_runs"] and self._executed(revision, revision):
+                    yield Finding("max-runs", f"{executed} ticks executed with max_runs {revision['max_runs']}")
 
-    def _alone_since_ms(self, revision: Revision) -> float:
-        """From this time on, no earlier revision starts a run."""
-        return 0 if revision.version == 1 else self.job.revisions[revision.version - 2].fenced_ms
+    def _executed(self, first: Revision, last: Revision) -> int:
+        """How many ticks these revisions certainly started. Older ticks redelivered from a lost node are not theirs."""
+        since_ms = 0 if first.version == 1 else self.job.revisions[first.version - 2].fenced_ms
+        return sum(
+            since_ms < call.at_ms < last.ended.first_ms
+            for tick, run in self.records.items()
+            if tick > first.began.last_ms or not self._is_disturbed(run)
+            for call in self._first_attempt(run)
+        )
 
     def _may_be_exhausted(self, revision: Revision, tick: int) -> bool:
         """Whether max_runs may have stopped the schedule at this tick: enough others executed, or waited to."""
@@ -174,6 +180,8 @@ class _JobOracle:
         for call in self._first_attempt(run):
             if not any(self._permits(revision, run, call) for revision in self.job.revisions):
                 yield Finding("unrequested-start", f"started at {second(call.at_ms)}, which no definition permits")
+        if calls and calls[-1].at_ms > self.model.cancelled_ms.get(run["run_id"], inf):
+            yield Finding("cancel", f"started at {second(calls[-1].at_ms)}, after an effective cancellation")
         for before, call in pairwise(calls):
             if call.assignment.fence_token <= before.assignment.fence_token:
                 yield Finding("token", f"was called again at {second(call.at_ms)} without a higher token")
@@ -182,7 +190,7 @@ class _JobOracle:
                 yield Finding("at-most-once", f"was repeated at {second(call.at_ms)}")
         if self._is_disturbed(run) or self._redrives(run) or self._completions(run):
             return
-        if len(calls) > 1 + self._revision_of(run)["max_retries"] or any(c.outcome == "succeeded" for c in calls[:-1]):
+        if len(calls) > 1 + max(self._retry_limits(run)) or any(c.outcome == "succeeded" for c in calls[:-1]):
             yield Finding("extra-attempt", f"was called {len(calls)} times")
 
     def _permits(self, revision: Revision, run: Json, call: Call) -> bool:
@@ -224,13 +232,12 @@ class _JobOracle:
             yield Finding(f"unjustified-{label}", f"is {state} ({run['reason']}); the target saw {calls}")
 
     def _may_die(self, run: Json, reason: str) -> bool:
-        revision = self._revision_of(run)
         if reason == "run_timeout":
-            return revision["run_timeout_s"] is not None
+            return any(one["run_timeout_s"] is not None for one in self._origins(run))
         if reason == "lost":
-            return revision["delivery"] == "at_most_once" and self._is_disturbed(run)
+            return any(one["delivery"] == "at_most_once" for one in self._origins(run)) and self._is_disturbed(run)
         failures = sum(outcome not in ("succeeded", None) for outcome in self._outcomes(run))
-        return self.needs_secret or bool(failures > revision["max_retries"])
+        return self.needs_secret or failures > min(self._retry_limits(run))
 
     def _may_be_cancelled(self, run: Json, reason: str) -> bool:
         if reason == "replaced":
@@ -308,6 +315,13 @@ class _JobOracle:
             for other in self.job.runs.values()
             if other is not run and not (other["reason"] or "").startswith("overlap")
         ) or self._is_disturbed(run)
+
+    def _origins(self, run: Json) -> list[Revision]:
+        """The revisions that may have set a run's limits. A retry that outlives its definition shows a later one."""
+        return [self._revision_of(run), *self.job.revisions[: max(0, run["job_version"] - JOB_VERSIONS_KEPT_MAX)]]
+
+    def _retry_limits(self, run: Json) -> list[int]:
+        return [revision["max_retries"] for revision in self._origins(run)]
 
     def _outcomes(self, run: Json) -> list[str | None]:
         return [*(call.outcome for call in self.calls[run["run_id"]]), *self._completions(run)]
