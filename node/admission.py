@@ -170,6 +170,11 @@ def spec_of(job: Job) -> ScheduleSpec:
     )
 
 
+def has_same_ticks(spec: ScheduleSpec, job: Job) -> bool:
+    """Whether an update leaves the job's times as they are. A one-off is the same instant in any time zone."""
+    return spec == spec_of(job) if spec.run_at_ms is None else spec.run_at_ms == job.run_at_ms
+
+
 def _float_or_none(value: float | None) -> float | None:
     return None if value is None else float(value)
 
@@ -255,7 +260,7 @@ def _maybe_times(
     try:
         spec = _spec(draft, _zone(draft))
         schedule = compile_schedule(spec, job_id)
-        if before is not None and spec == spec_of(before.job):
+        if before is not None and has_same_ticks(spec, before.job):
             return Times(spec=spec, first_due_ms=_goes_on_at(draft, schedule, job_id, now_ms, before))
         since_ms = now_ms if before is None else _since_ms(draft, job_id, now_ms, before)
         if before is not None and spec.run_at_ms is not None and spec.run_at_ms <= (before.settled_ms or -1):

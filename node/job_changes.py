@@ -11,7 +11,7 @@ from hashlib import blake2b
 
 import msgspec
 
-from node.admission import Before, admit, make_plan, spec_of
+from node.admission import Before, admit, has_same_ticks, make_plan, spec_of
 from node.afterwards import seen_afterwards
 from node.effective import EVERY_VERSION, Effect
 from node.interface import (
@@ -193,7 +193,7 @@ def _goes_on_at(command: Command) -> int | None:
 def _passed_by(job: Job, before: Before, now_ms: int) -> FireSkip | None:
     """The ticks of the definition before whose time is past and that have no run, unless the new one stands at them."""
     first_ms = before.unrecorded_ms
-    if first_ms is None or spec_of(job) == spec_of(before.job):
+    if first_ms is None or has_same_ticks(spec_of(job), before.job):
         return None
     plan = make_plan(before.job)
     paused_ms = before.job.paused_ms

@@ -138,7 +138,7 @@ def withdraw(work: Work, command: Withdraw) -> Reply:
     if run.stop is not None:
         end_stopped(work, run, finished_ms=work.now_ms)
     elif command.reason is None or _may_still_run(work, run, command):
-        requeue(work, run, Move.WITHDRAW)
+        requeue(work, _with_kept_definition(work, run), Move.WITHDRAW)
     elif command.reason == SkipReason.SUPERSEDED:
         supersede(work, run)
     else:
@@ -146,10 +146,18 @@ def withdraw(work: Work, command: Withdraw) -> Reply:
     return OK
 
 
+def _with_kept_definition(work: Work, run: Run) -> Run:
+    """Move a retry to the job's current definition if its own is no longer kept, so that a node can start it."""
+    job = work.job(run.job_id)
+    if job is None or not run.retries or definition_at(work, run.job_id, run.job_version) is not None:
+        return run
+    return replace(run, job_version=job.version)
+
+
 def _may_still_run(work: Work, run: Run, command: Withdraw) -> bool:
     """Whether the holder's reason to skip the run does not apply. A retry outlives a change of its job."""
     if command.reason == SkipReason.SUPERSEDED:
-        return run.retries > 0 and definition_at(work, run.job_id, run.job_version) is not None
+        return run.retries > 0 and work.job(run.job_id) is not None
     return command.reason == SkipReason.DEADLINE and not must_not_begin(work, run, command.now_ms)
 
 

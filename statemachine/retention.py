@@ -147,6 +147,10 @@ def deleted_jobs(transaction: Any, tables: Tables, after_id: str | None) -> Iter
 
 def _needed_from_ms(transaction: Any, tables: Tables, job: Job) -> int | None:
     """From this tick on the rows of a live job are needed; None: they are not."""
+    if job.deleted_ms is None and job.paused_ms is not None:
+        # A resume or an update goes back to the ticks that were not released when the pause began.
+        unreleased_ms = job.paused_ms - round(job.jitter_s * 1000)
+        return unreleased_ms if job.first_due_ms is None else min(unreleased_ms, job.first_due_ms)
     if job.deleted_ms is not None or job.first_due_ms is None:
         return None
     row = tick_row(transaction, tables, job)

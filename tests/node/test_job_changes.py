@@ -247,7 +247,7 @@ async def test_a_one_off_that_was_skipped_is_not_asked_for_again(idle: LiveNode)
     due_ms = created.next_run_ms
     assert due_ms is not None
     fire_ahead(idle, created.job_id, due_ms, FireSkip(from_ms=due_ms, until_ms=due_ms, count=1, reason="paused"))
-    elsewhere = draft(schedule=None, run_at=rfc3339(due_ms), tz="Europe/Berlin")
+    elsewhere = draft(schedule=None, run_at=rfc3339(due_ms - 1))
     with pytest.raises(Invalid) as refused:
         await idle.service.update_job(created.job_id, elsewhere)
     assert [(error.path, "give a later time" in error.message) for error in refused.value.errors] == [("run_at", True)]

@@ -50,6 +50,8 @@ class RetentionModel(ModelState):
 
     def is_needed(self, job: Job, run: Run) -> bool:
         """Of a live job: the tick that it came past last, and whatever comes after that."""
+        if job.job_id in self.jobs and run.kind is RunKind.SCHEDULED and run.due_ms >= (job.paused_ms or float("inf")):
+            return True
         if job.job_id not in self.jobs or job.first_due_ms is None or run.kind is not RunKind.SCHEDULED:
             return False
         passed = [run_id for run_id, version in self.passed_by.items() if version == job.version]

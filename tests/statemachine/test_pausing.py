@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from statemachine.commands import DeleteJob, PauseJob, PutJob, Release, ResumeJob, RunNow, Withdraw
+from statemachine.commands import CancelRun, DeleteJob, Finish, PauseJob, PutJob, Release, ResumeJob, RunNow, Withdraw
 from statemachine.keys import run_id_of
 from statemachine.limits import JOB_VERSIONS_KEPT_MAX, REDEFINED_ROWS_MAX
-from statemachine.records import RunKind, RunState
+from statemachine.records import AttemptOutcome, RunKind, RunState
+from statemachine.retention import Keep
 from tests.statemachine.driver import NOW_MS, Driver, a_job, fire, skipped, tick
 
 SECOND = 1000
@@ -48,6 +49,28 @@ def test_what_a_pause_ended_is_called_paused_after_a_resume_too_while_that_is_kn
         owned.apply(PutJob(now_ms=NOW_MS, job=a_job(version=version), expected_version=version - 1))
     owned.apply(Release(now_ms=NOW_MS + SECOND, run_id=second, token=0))
     assert (owned.run(first).reason, owned.run(second).reason) == ("paused", "superseded")
+
+
+def test_a_retry_whose_definition_is_no_longer_kept_uses_the_current_one(owned: Driver) -> None:
+    owned.put("A")
+    run_id = owned.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="x")).reply.run_id
+    times = {"now_ms": NOW_MS, "started_ms": NOW_MS, "finished_ms": NOW_MS, "retry_at_ms": NOW_MS}
+    owned.apply(Finish(run_id=run_id, token=1, outcome=AttemptOutcome.FAILED, **times))
+    for version in range(2, 3 + JOB_VERSIONS_KEPT_MAX):
+        owned.put("A", version=version)
+    owned.apply(Release(now_ms=NOW_MS, run_id=run_id, token=1))
+    owned.apply(Withdraw(now_ms=NOW_MS, run_id=run_id, token=2, reason="superseded"))
+    run = owned.run(run_id)
+    assert (run.state, run.attempt, run.job_version) == (RunState.CLAIMED, 2, version)
+
+
+def test_a_tick_that_a_resume_may_return_to_is_not_pruned(owned: Driver) -> None:
+    owned.put("A", overlap_policy="skip")
+    owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
+    owned.apply(CancelRun(now_ms=NOW_MS, run_id=run_id_of("A", NOW_MS + SECOND)))
+    pause(owned)
+    with owned.snapshot() as snapshot:
+        assert snapshot.forgettable(snapshot.job("A"), Keep(NOW_MS + YEAR_MS, 0), NOW_MS + YEAR_MS).item is None
 
 
 def test_a_year_of_seconds_is_one_record_however_it_is_resumed(owned: Driver) -> None:
