@@ -249,7 +249,8 @@ class _JobOracle:
         revision, end_ms = self._revision_of(run), self._end_ms(run)
         if self.job.deleted and reason == "superseded" and end_ms >= self.job.current.ended.first_ms - PROMPT_MS:
             return True
-        if self.calls[run["run_id"]] and not self._is_disturbed(run):
+        is_replaced = reason == "overlap" and "replace" in self.job.ever("overlap_policy") and self._redrives(run)
+        if self.calls[run["run_id"]] and not (self._is_disturbed(run) or is_replaced):
             return False
         if reason == "overlap":
             return self._has_overlap_limit() and self._has_rival(run)
