@@ -37,7 +37,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, team: billing}
             exp_annotations:
-              summary: Runs of team billing used up their attempts
+              summary: Runs of team billing failed permanently
               description: "List them with: horae run list --state dead --team billing"
       - eval_time: 4m
         alertname: HoraeJobsOverdue

@@ -104,7 +104,7 @@ groups:
         expr: max by (team) (increase(horae_dead_runs_total{job="horae"}[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Runs of team {{ $labels.team }} used up their attempts"
+          summary: "Runs of team {{ $labels.team }} failed permanently"
           description: "List them with: horae run list --state dead --team {{ $labels.team }}"
       - alert: HoraeTicksMissed
         expr: max by (reason) (increase(horae_ticks_skipped_total{job="horae", reason=~"misfire|deadline"}[15m])) > 0

@@ -177,7 +177,7 @@ WORDS: Mapping[str, str] = {
     # stats
     "runs": "Runs that are over, by outcome.",
     "succeeded": "Succeeded.",
-    "dead": "Used up their attempts.",
+    "dead": "Runs that failed permanently: out of retries or time, lost with a node, or quarantined.",
     "cancelled": "Cancelled.",
     "skipped": "Not run, each with its reason.",
     "ticks_skipped": "Ticks that were not run.",

@@ -22,13 +22,15 @@ class TeamScope:
         """Raises Forbidden for what is to belong to another team, or to none."""
         own = self.own_team
         if own is not None and team != own:
-            raise Forbidden(f"The token is for team {own}; write that as team, not {team or 'none'}.")
+            raise Forbidden(
+                f"The token is for team {own}, not {team or 'all teams'}. Set team to {own} (--team {own})."
+            )
 
     def narrowed(self, team: str | None) -> str | None:
         """The team that a list is of. Raises Forbidden for another one's."""
         own = self.own_team
-        if own is not None and team not in (None, own):
-            raise Forbidden(f"The token is for team {own}, not for team {team}.")
+        if team is not None:
+            self.check_team(team)
         return team if own is None else own
 
     async def check_job(self, job_id: str) -> None:

@@ -93,6 +93,9 @@ def read_wanted(body: Any, *, team: str | None, now_ms: int) -> Wanted:
         raise Invalid(errors=[FieldError(path="apiVersion", message=message)])
     draft = {name: value for name, value in body.items() if name not in SHOWN_ONLY}
     state, reason = draft.pop("state", None), draft.pop("pause_reason", None)
+    if state == "quarantined":
+        # Only the cluster sets this state. An exported job that was also paused must not be recreated active.
+        state = "paused" if body.get("paused_at") else None
     if team is not None:
         draft.setdefault("team", team)
     masked = [part for part in WITH_SECRETS if _is_masked(draft.get(part))]
@@ -137,6 +140,8 @@ def changes_of(wanted: Wanted, current: Json | None) -> list[Change]:
         new = {name: value for name, value in wanted.definition.items() if name in old}
         found = list(_differences("", old, new))
     before = "active" if current is None else current["state"]
+    if current is not None and before == "quarantined":
+        before = "paused" if current["paused_at"] else "active"
     if wanted.state not in (None, before):
         found.append(Change(path="state", old=before, new=wanted.state))
     return found

@@ -48,8 +48,8 @@ def import_crontab(
 
     A job is known by the name of its program, so importing again updates it. With -o yaml nothing is created: what is
     printed is for `horae job apply`. What cron does and a cluster cannot is refused, line by line, and the exit code is
-    1; the other lines are imported. The nodes need --allow-commands. Take the lines out of the crontab afterwards, or
-    they run twice.
+    1; the other lines are imported. The nodes need --allow-commands and, where tokens are required, the team needs a
+    grant (`horae team set --target-types`). Take the lines out of the crontab afterwards, or they run twice.
 
     \b
     Examples:

@@ -58,7 +58,7 @@ def _imported(
     if team is not None:
         body["team"] = team
     body |= {"schedule": entry.schedule, "tz": zone, "target": _target(entry), "timeout_s": TIMEOUT_S_MAX}
-    # cron kills nothing and tries nothing again.
+    # cron kills nothing and does not retry failures.
     body["max_retries"] = 0
     delay = entry.environment.get("RANDOM_DELAY", "")
     if delay:

@@ -27,7 +27,7 @@ _OPTIONS = (
         "--delivery",
         help="at_least_once repeats an attempt whose node is lost; at_most_once does not. [default: at_least_once]",
     ),
-    click.option("--priority", help="0 to 9 (9 first), or low, normal, high. [default: 5]"),
+    click.option("--priority", help="Order within the team: 0 to 9 (9 first), or low, normal, high. [default: 5]"),
     click.option("--run-on", multiple=True, metavar="TAG=VALUE", help="Only on nodes with this tag; may be repeated."),
     click.option(
         "--overlap-policy",

@@ -178,6 +178,8 @@ def _told(name: str, data: Json) -> str:
 def redrive(server: str, output: str | None, run_ids: tuple[str, ...], job: str | None, team: str | None) -> None:
     """Try dead runs anew, by the current definition of their job.
 
+    A run with the reason `lost` may already have done its work. --job and --team include such runs.
+
     \b
     Examples:
       horae run redrive 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6

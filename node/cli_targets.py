@@ -17,8 +17,8 @@ _OPTIONS = (
     setting(
         "--allow-commands",
         is_flag=True,
-        help="Run programs of this machine for jobs, as this node's user. Whoever may create jobs can then do here "
-        "what that user can.",
+        help="Run programs of this machine for jobs, as this node's user. Job authors can then do anything that "
+        "user can. Where tokens are required, a team also needs a grant (`horae team set --target-types`).",
     ),
 )
 

@@ -169,8 +169,8 @@ async def _settings(client: Client, team: str) -> Json:
 
 
 def _team_table(page: Json) -> str:
-    columns = ("TEAM", "MAX CONCURRENT", "CLAIMS", "WEIGHT", "MAX JOBS", "JOBS")
-    names = ("team", "max_concurrent", "claims", "weight", "max_jobs", "jobs")
+    columns = ("TEAM", "MAX CONCURRENT", "CLAIMS", "WEIGHT", "MAX JOBS", "JOBS", "TARGET TYPES")
+    names = ("team", "max_concurrent", "claims", "weight", "max_jobs", "jobs", "target_types")
     return with_more(table(columns, [[one[name] for name in names] for one in page["items"]]), page)
 
 
@@ -178,6 +178,7 @@ def _team_fields(one: Json) -> str:
     import msgspec
 
     shown = {
-        name: msgspec.json.encode(value).decode() if isinstance(value, dict) else value for name, value in one.items()
+        name: msgspec.json.encode(value).decode() if isinstance(value, dict | list) else value
+        for name, value in one.items()
     }
     return fields(list(shown.items()))

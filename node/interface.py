@@ -308,7 +308,7 @@ class Scheduler(
         cursor: str | None = None,
         consistency: Consistency = "linearizable",
     ) -> RunPage:
-        """Runs whose attempts were used up, of a team or of all, the latest due first."""
+        """Dead runs, of a team or of all, the latest due first."""
         ...
 
     async def redrive_run(self, run_id: str) -> Run:

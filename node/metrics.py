@@ -150,7 +150,7 @@ def _counted(counters: Counters) -> Iterable[Metric]:
     healed = {fault.value: counters.healed.get(fault.value, 0) for fault in Fault}  # an alert needs the zeros, too
     yield _labelled(CounterMetricFamily, "horae_runs_healed", text, "what", healed)
     dead = counters.dead_by_team
-    yield _labelled(CounterMetricFamily, "horae_dead_runs", "Runs whose attempts were used up.", "team", dead)
+    yield _labelled(CounterMetricFamily, "horae_dead_runs", "Runs that failed permanently.", "team", dead)
     yield GaugeMetricFamily("horae_jobs", "Jobs that are defined.", value=counters.jobs)
     text = "Jobs that were taken out of service after triggering an internal error."
     yield GaugeMetricFamily("horae_jobs_quarantined", text, value=counters.jobs_quarantined)

@@ -101,7 +101,7 @@ def run_node(settings: ServeSettings) -> int:
     except StartError as error:
         logger.critical("%s", error)
         return 1
-    except LogProcessEnded as error:
+    except (LogProcessEnded, ReplicaDiverged) as error:
         logger.critical("node %s ends: %s", settings.node_id, error)
         return 1
     except Exception:
@@ -162,7 +162,7 @@ async def _work(node: Node, log: LogClient, told_to_stop: asyncio.Event, supervi
         work.result()
     except ExceptionGroup as group:
         if (diverged := group.subgroup(ReplicaDiverged)) is not None:
-            raise NodeBroken(str(diverged.exceptions[0])) from None
+            raise ReplicaDiverged(str(diverged.exceptions[0])) from None
         raise
     finally:
         leaving.cancel()

@@ -53,7 +53,7 @@ export const RUNNING = [
   { path: "timeout_s", label: "Timeout of an attempt (s)", kind: "number", fallback: 60 },
   { path: "max_retries", label: "Retries", kind: "number", hint: "Empty: 3, or 0 for at most once." },
   { path: "delivery", label: "If its node is lost", kind: "choice", options: [["at_least_once", "run again (at least once)"], ["at_most_once", "do not repeat (at most once)"]], fallback: "at_least_once" },
-  { path: "priority", label: "Priority (0–9)", kind: "number", fallback: 5 },
+  { path: "priority", label: "Priority (0–9)", hint: "Order within the team; 9 is first.", kind: "number", fallback: 5 },
   { path: "overlap_policy", label: "If the one before still runs", kind: "choice", options: OVERLAP, fallback: "allow" },
   { path: "misfire_policy", label: "Ticks missed in an outage", kind: "choice", options: MISFIRE },
   { path: "labels", label: "Labels", kind: "pairs", hint: "A NAME=VALUE a line." },

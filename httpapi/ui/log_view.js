@@ -63,6 +63,7 @@ export function logView(runId, { signal, onEnd }) {
         mark("There is no log.");
       } else {
         state(name);
+        if (fault?.status === 502 && box.lastChild?.textContent !== fault.message) mark(fault.message);
       }
     },
     onEvent: (event) => {

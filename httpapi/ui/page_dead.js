@@ -1,4 +1,4 @@
-// Runs whose attempts are used up: seen, and tried anew, one, some or all of a job or a team.
+// Dead runs: seen, and tried anew, one, some or all of a job or a team.
 
 import { element, redrawn } from "./dom.js";
 import { jobAddress, runAddress } from "./addresses.js";
@@ -28,7 +28,7 @@ export function showDead(page) {
   const dead = new DeadRuns(page.signal);
   page.show(
     element("div", { class: "head" }, page.heading, dead.selectedButton, dead.allButton),
-    element("p", { class: "soft" }, "Their attempts are used up. A redrive gives a run all of them again."),
+    element("p", { class: "soft" }, "These runs failed permanently. A redrive starts a run again with all of its retries. A lost run may already have done its work: check its target first."),
     element("search", { class: "filters" }, element("div", { class: "filter" }, element("label", { for: "team", class: "ear" }, "Team"), dead.team), dead.total),
     dead.list,
     dead.more,
@@ -165,7 +165,7 @@ class DeadRuns {
     if (scope === null) return;
     confirmed({
       title: `Redrive all dead runs of ${scope.words}?`,
-      words: "Each gets all of its attempts again, also those that are not shown here.",
+      words: "Each gets all of its attempts again, also those that are not shown here. This includes lost at-most-once runs, which may already have done their work.",
       verb: "Redrive all",
       act: async () => {
         let done = 0;

@@ -21,12 +21,15 @@ export function showJob(page) {
   let coming = null;
   let settings = null;
   let version = null;
+  let comingKey = null;
 
   async function load() {
     try {
       const { body: job, staleSeconds } = await read(jobPath(page.id), { signal: page.signal });
       page.title(job.name);
-      if (version !== job.version || hasPassed(coming)) coming = comingCard(job, coming, page.signal);
+      const key = `${job.version} ${job.state} ${job.next_run_at === null}`;
+      if (key !== comingKey || hasPassed(coming)) coming = comingCard(job, coming, page.signal);
+      comingKey = key;
       if (version !== job.version) settings = settingsOf(job, settings?.open ?? false);
       version = job.version;
       redrawn(top, () => top.replaceChildren(...content(job, staleSeconds)));
@@ -126,7 +129,8 @@ function comingCard(job, before, signal) {
   const load = async () => {
     if (job.state === "quarantined") return empty("The job is quarantined.", "It triggered an internal error and does not run until an admin releases it.");
     if (job.state === "paused") return empty("The job is paused.", "Resume it, and what is to come is shown here.");
-    return previewOf(await preview({ job_id: job.job_id, n: 10 }, signal));
+    if (job.max_runs !== null && job.next_run_at === null) return empty("No more runs are scheduled.", `The job is limited to ${count(job.max_runs, "run")} (max_runs).`);
+    return previewOf(await preview({ job_id: job.job_id, n: Math.min(10, job.max_runs ?? 10) }, signal));
   };
   return element("section", { class: "card", "aria-label": "What is to come" }, element("h2", {}, "What is to come"), place("what is to come", load, signal, before?.querySelector(".place")));
 }

@@ -50,6 +50,7 @@ export function showRun(page) {
       element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), " / ", element("a", { href: jobAddress(run.job_id), "data-key": "job" }, name)),
       element("div", { class: "head" }, page.heading, actions(run, load)),
       staleness(staleSeconds),
+      run.state === "dead" && run.reason === "lost" && element("p", {}, "This run lost its node and may have done all, some or none of its work. Check the target before you redrive it."),
       factsCard(run),
       attemptsOf(run),
     ].filter(Boolean);

@@ -219,3 +219,9 @@ def fault_at(screen: Screen, label: str) -> str:
     )
     said: list[str] = screen.driver.execute_script(script, control)  # type: ignore[no-untyped-call]
     return " ".join(said)
+
+
+def test_a_job_that_reached_max_runs_shows_no_future_ticks(screen: Screen, node: NodeProcess) -> None:
+    job_id = node.create("limited", schedule="@every 1s", max_runs=1)
+    screen.open(f"/ui/jobs/{job_id}")
+    screen.see("max_runs", "[aria-label='What is to come']")

@@ -14,6 +14,7 @@ import yaml
 from click.testing import CliRunner
 
 from node.cli import main
+from node.cli_apply_plan import changes_of, read_wanted
 from node.interface import JobDraft, PreconditionFailed, Unavailable
 from tests.node.test_cli_calls import Horae, Server, create, horae, server
 
@@ -227,6 +228,19 @@ def test_a_job_is_paused_and_resumed_by_its_file(horae: Horae, file: Path) -> No
     file.write_text("name: once\nrun_at: 2030-01-01T00:00:00Z\ntarget: {type: noop}\nstate: paused\n")
     assert summary(horae("job", "apply", "-f", str(file))) == {"created": 1}
     assert json.loads(horae("job", "show", "once").stdout)["state"] == "paused"
+
+
+@pytest.mark.parametrize("state", ["active", "paused"])
+def test_an_exported_quarantined_job_can_be_applied(horae: Horae, file: Path, state: str) -> None:
+    file.write_text(JOBS + f"state: {state}\n")
+    horae("job", "apply", "-f", str(file))
+    original = json.loads(horae("job", "show", "beat").stdout)
+    quarantined = original | {"state": "quarantined"}
+    for document in (original, quarantined):
+        assert changes_of(read_wanted(document, team=None, now_ms=0), quarantined) == []
+    file.write_text(yaml.safe_dump(quarantined | {"name": "copy"}))
+    assert summary(horae("job", "apply", "-f", str(file))) == {"created": 1}
+    assert json.loads(horae("job", "show", "copy").stdout)["state"] == state
 
 
 def test_a_secret_is_kept_under_its_mask_and_set_when_it_is_written(horae: Horae, server: Server, file: Path) -> None:

@@ -44,11 +44,23 @@ def test_set_must_be_told_what(horae: Horae) -> None:
 
 def test_teams_are_listed_as_a_table_and_as_json(horae: Horae) -> None:
     create(horae, "--team", "blue")
-    horae("team", "set", "red", "--max-concurrent", "2")
+    horae("team", "set", "red", "--max-concurrent", "2", "--target-types", "http,command")
     assert [one["team"] for one in json.loads(horae("team", "list").stdout)["items"]] == ["blue", "red"]
     lines = horae("team", "list", "--all", "-o", "table").stdout.splitlines()
-    assert lines[0].split() == ["TEAM", "MAX", "CONCURRENT", "CLAIMS", "WEIGHT", "MAX", "JOBS", "JOBS"]
-    assert lines[1].split() == ["blue", "-", "0", "1", "-", "1"]
+    assert lines[0].split() == [
+        "TEAM",
+        "MAX",
+        "CONCURRENT",
+        "CLAIMS",
+        "WEIGHT",
+        "MAX",
+        "JOBS",
+        "JOBS",
+        "TARGET",
+        "TYPES",
+    ]
+    assert lines[1].split() == ["blue", "-", "0", "1", "-", "1", "-"]
+    assert lines[2].split()[-1] == "http,command"
     assert "more: --cursor" in horae("team", "list", "--limit", "1", "-o", "table").stdout
 
 
