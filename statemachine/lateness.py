@@ -13,8 +13,11 @@ from msgspec.structs import replace
 
 from statemachine.endings import note_waiting
 from statemachine.keys import LANE_END, SEPARATOR, UNMATCHED_START, queue_of, split_waiting_key
+from statemachine.lanes import lane_of
+from statemachine.lifecycle import move_lane
 from statemachine.limits import LATE_NOTED_MS, LATE_ROWS_MAX
 from statemachine.quarantine import abort_run
+from statemachine.records import Run
 from statemachine.settling import notify_of
 from statemachine.supersede import is_superseded, supersede
 from statemachine.tables import LATE_KEY, LATE_UNMATCHED_KEY
@@ -53,6 +56,10 @@ def _look(work: Work, place: bytes, end: bytes) -> bytes:
     return place
 
 
+def _has_live_node(work: Work, run: Run) -> bool:
+    return any(seat.session.live and run.run_on.items() <= seat.session.tags.items() for seat in work.seats.values())
+
+
 def _check(work: Work, key: bytes, run_id: str, late_ms: int) -> None:
     if work.is_quarantined(run_id):
         work.waiting.discard(key)
@@ -63,6 +70,11 @@ def _check(work: Work, key: bytes, run_id: str, late_ms: int) -> None:
     job = work.job(run.job_id)
     if job is None or is_superseded(work, run):
         supersede(work, run)
+        return
+    if run.run_on != job.run_on and not _has_live_node(work, run):
+        # A retry keeps its definition, but it must not wait forever for a node that the job no longer asks for.
+        moved = replace(run, job_version=job.version, run_on=job.run_on)
+        move_lane(work, moved, lane_of(work, replace(job, priority=run.priority)))
         return
     notify = notify_of(work, job)
     if notify is None or "late" not in notify.on or late_ms < notify.late_s * 1000:

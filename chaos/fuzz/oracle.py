@@ -319,7 +319,12 @@ class _JobOracle:
 
     def _origins(self, run: Json) -> list[Revision]:
         """The revisions that may have set a run's limits. A retry that outlives its definition shows a later one."""
-        return [self._revision_of(run), *self.job.revisions[: max(0, run["job_version"] - JOB_VERSIONS_KEPT_MAX)]]
+        shown = self._revision_of(run)
+        return [
+            one
+            for one in self.job.revisions[: shown.version]
+            if one is shown or shown.version - one.version >= JOB_VERSIONS_KEPT_MAX or one["run_on"] != shown["run_on"]
+        ]
 
     def _retry_limits(self, run: Json) -> list[int]:
         return [revision["max_retries"] for revision in self._origins(run)]

@@ -276,6 +276,9 @@ class Model(
             or (command.reason == "deadline" and not self.must_not_begin(run, command))
             or (command.reason == "superseded" and run.retries and run.job_id in self.jobs)
         ):
+            job = self.jobs.get(run.job_id)
+            if job is not None and run.retries and job.version - run.job_version > 16:
+                run = self.set(run, job_version=job.version)
             self.requeue(run)
         elif command.reason == "superseded":
             self.supersede(run)

@@ -39,6 +39,11 @@ class OutboxModel(ModelState):
             if late_ms >= 1000 and self.must_supersede(run):
                 self.supersede(run)
                 continue
+            tags = self.definition_of(run).run_on
+            has_node = any(one.live and tags.items() <= one.tags.items() for one in self.sessions.values())
+            if late_ms >= 1000 and tags != job.run_on and not has_node:
+                self.needs[run.run_id] = self.need_now(self.set(run, job_version=job.version))
+                continue
             if job is None or job.notify is None or "late" not in job.notify.on or run.late_noted or run.has_started:
                 continue
             if late_ms >= max(1000, job.notify.late_s * 1000) and (job.version == run.job_version or run.retries):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from chaos.fuzz import invariants
 from statemachine import commands as c
@@ -12,7 +13,7 @@ from statemachine import lateness
 from statemachine.history_records import Notification
 from statemachine.records import AttemptOutcome, Notify, RunState, Team
 from statemachine.tables import LATE_KEY
-from tests.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
+from tests.statemachine.driver import NOW_MS, Driver, fire, open_session, put_job, tick
 
 NOTIFY = Notify(on=("late",), url="http://u", late_s=60)
 MINUTE_LATER_MS = NOW_MS + 60_000
@@ -117,3 +118,17 @@ def test_of_a_team_whose_first_run_is_young_no_further_ones_are_looked_at(
     late = waiting(full, "Z", team="z")
     renew(full, 1)
     assert full.run(late).late_noted
+
+
+def test_a_retry_that_no_node_can_run_follows_a_change_of_run_on(driver: Driver) -> None:
+    driver.apply(replace(open_session("n1", 1, slots=9, ahead=9), tags={"host": "old"}))
+    driver.own_all()
+    run_id = waiting(driver, run_on={"host": "old"})
+    times = {"now_ms": NOW_MS, "started_ms": NOW_MS, "finished_ms": NOW_MS, "retry_at_ms": NOW_MS}
+    driver.apply(c.Finish(run_id=run_id, token=1, outcome=AttemptOutcome.FAILED, **times))
+    driver.apply(replace(open_session("n1", 2, slots=9, ahead=9), tags={"host": "new"}))
+    driver.apply(c.Release(now_ms=NOW_MS, run_id=run_id, token=1))
+    driver.put("A", version=2, run_on={"host": "new"}, priority=9)
+    driver.apply(c.RenewSession(now_ms=NOW_MS + 2000, node="n1", incarnation=2, renewal=1))
+    invariants.check(driver)
+    assert (driver.run(run_id).state, driver.run(run_id).job_version) == (RunState.CLAIMED, 2)
