@@ -90,7 +90,7 @@ def test_the_image_has_all_packages_and_runs_as_nobody_special() -> None:
     sources = [source for words in copied for source in words.split()[:-1]]
     assert [source for source in sources if not (ROOT / source).exists()] == []
     packages = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["packages"]
-    assert set(packages) <= set(sources)
+    assert {pattern.rstrip("*") for pattern in packages["find"]["include"]} <= set(sources)
     instructions = dict(told)
     assert instructions["USER"] == "horae"
     assert all(words.split()[0].rpartition(":")[2] not in ("latest", "") for name, words in told if name == "FROM")
