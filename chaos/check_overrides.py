@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 
 from chaos.check_backfills import backfill_of
-from chaos.history import History, Violation
+from chaos.history import FinalState, History, Violation
 from chaos.history_questions import latest_state, redriven_runs
 from node.interface import Job, Run, RunState, SkipReason
 
@@ -21,7 +21,7 @@ def targets_are_handed_the_args(history: History) -> Iterator[Violation]:
         run, job = runs.get(effect.run_id), jobs.get(effect.job_id)
         if run is None or job is None or effect.args is None:
             continue
-        expected = (job.args if run.args is None else run.args).decode()
+        expected = _own_args(latest, run) or job.args.decode()
         if effect.args != expected:
             what = f"run {run.run_id} was called with {effect.args[:100]}, its args are {expected[:100]}"
             yield Violation(promise="I5", what=what)
@@ -43,14 +43,15 @@ def targets_are_told_when_it_was_due(history: History) -> Iterator[Violation]:
 def overrides_are_kept(history: History) -> Iterator[Violation]:
     """I5: a manual run, and each run of a backfill, has the args and the overlap policy that its request was
     acknowledged with. A redrive gives it the policy of its job again."""
-    runs = latest_state(history).runs
+    latest = latest_state(history)
+    runs = latest.runs
     redriven = redriven_runs(history)
     asked = {one.subject: one for one in history.operations if one.answer == "ok"}
     for run in runs.values():
         operation = asked.get(backfill_of(run.run_id) or run.run_id)
         if operation is None or operation.kind not in ("run_now", "backfill"):
             continue
-        args = None if run.args is None else run.args.decode()
+        args = _own_args(latest, run)
         if args != operation.args:
             yield Violation(promise="I5", what=f"run {run.run_id} has args {args}, {operation.args} were asked for")
         is_own = operation.kind == "run_now" or operation.overlap_policy is not None
@@ -80,3 +81,8 @@ def _policy_of(run: Run, jobs: Mapping[str, Job], before_redrive: Mapping[str, s
     job = jobs.get(run.job_id)
     own = before_redrive.get(run.run_id, run.overlap_policy)
     return own or (None if job is None else job.overlap_policy)
+
+
+def _own_args(state: FinalState, run: Run) -> str | None:
+    args = state.backfills.get(backfill_of(run.run_id) or "", run).args
+    return None if args is None else args.decode()

@@ -35,6 +35,9 @@ class SnapshotView:
     def job(self, job_id: str) -> Job | None:
         return self.snapshot.job(job_id)
 
+    def backfill(self, backfill_id: str) -> Backfill | None:
+        return self.snapshot.backfill(backfill_id)
+
     def active_backfills(self) -> Iterator[Backfill]:
         return self.snapshot.active_backfills()
 

@@ -14,6 +14,7 @@ from node.sweep import RetentionView
 from node.target_secrets import SecretsView
 from node.ticker import TickerView
 from statemachine.history_records import Notification
+from statemachine.policy_records import Backfill
 from statemachine.records import Job, Run, Session, Team
 
 
@@ -42,6 +43,8 @@ class DefinitionView(Protocol):
         ...
 
     def run(self, run_id: str) -> Run | None: ...
+
+    def backfill(self, backfill_id: str) -> Backfill | None: ...
 
     def team(self, team: str) -> Team | None: ...
 

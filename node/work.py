@@ -15,8 +15,8 @@ from node.access_keys import completion_token
 from node.timers import ClaimKey
 from node.views import DefinitionView
 from statemachine.commands import RunClaimed
-from statemachine.keys import run_id_of
-from statemachine.records import Job
+from statemachine.keys import parse_run_id, run_id_of
+from statemachine.records import Job, RunKind
 
 TIMEOUT_S_MIN = 0.001
 """Of an attempt whose run should be over: it times out at once."""
@@ -129,8 +129,9 @@ def _own_args(view: DefinitionView, claim: RunClaimed) -> bytes | None:
     """Only runs that somebody asked for can have args of their own: the usual run costs no read."""
     if claim.run_id == run_id_of(claim.job_id, claim.due_ms):
         return None
-    run = view.run(claim.run_id)
-    return None if run is None else run.args
+    key = parse_run_id(claim.run_id)
+    owner = view.backfill(key.nonce) if key is not None and key.kind is RunKind.BACKFILL else view.run(claim.run_id)
+    return None if owner is None else owner.args
 
 
 @lru_cache(maxsize=INSTANTS_KEPT_MAX)

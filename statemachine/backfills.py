@@ -163,7 +163,6 @@ def _make_run(work: Work, job: Job, backfill: Backfill, due_ms: int) -> None:
         priority=job.priority,
         state=RunState.SCHEDULED,
         **attempt_policy(job),
-        args=backfill.args,
         overlap_policy=backfill.overlap_policy or (None if job.overlap_policy == "allow" else "queue_all"),
         created_ms=work.now_ms,
         run_on=job.run_on,

@@ -292,7 +292,7 @@ class Run(Record, frozen=True, kw_only=True):
     ahead: bool = False
     """The claim was handed out ahead of its time: it counts against the session's ahead room, not its slots."""
     args: bytes | None = None
-    """Overrides the job's args (run now)."""
+    """Overrides the job's args (run now). A backfill stores its args once, not in each run."""
     created_ms: int
     claimed_ms: int | None = None
     started_ms: int | None = None

@@ -19,6 +19,7 @@ from statemachine.commands import PlainReply, PruneItem, PruneRuns, RunsPruned
 from statemachine.keys import (
     AFTER_SEPARATOR,
     SEPARATOR,
+    U64,
     dead_key,
     pair_of_backfill,
     parse_run_id,
@@ -106,7 +107,9 @@ def _outdated_backfills(transaction: Any, tables: Tables, job: Job, now_ms: int)
     """The oldest that may go."""
     before_ms = _backfills_before_ms(transaction, tables, job, now_ms)
     oldest = islice(_backfills_of(transaction, tables, job.job_id), BACKFILLS_SCAN_MAX)
-    return [one.backfill_id for one in oldest if _is_outdated(one, before_ms)][:PRUNED_BACKFILLS_MAX]
+    return [one.backfill_id for one in oldest if _is_outdated(transaction, tables, one, before_ms)][
+        :PRUNED_BACKFILLS_MAX
+    ]
 
 
 def _oldest(transaction: Any, tables: Tables, job_id: str, before_ms: int) -> Iterator[str]:
@@ -210,8 +213,17 @@ def _backfills_before_ms(transaction: Any, tables: Tables, job: Job, now_ms: int
     return now_ms - (PRUNE_AFTER_MS if is_gone else BACKFILLS_KEPT_MS)
 
 
-def _is_outdated(backfill: Backfill, before_ms: int) -> bool:
-    return backfill.finished_ms is not None and backfill.finished_ms < before_ms
+def _is_outdated(transaction: Any, tables: Tables, backfill: Backfill, before_ms: int) -> bool:
+    """A backfill with its own args is kept while its range has runs, because a redrive needs the args."""
+    if backfill.finished_ms is None or backfill.finished_ms >= before_ms:
+        return False
+    if backfill.args is None:
+        return True
+    prefix = row_prefix(backfill.job_id, scheduled=False)
+    cursor = transaction.cursor(db=tables.job_runs)
+    return not cursor.set_range(prefix + U64.pack(backfill.from_ms)) or cursor.key() >= prefix + U64.pack(
+        backfill.to_ms
+    )
 
 
 def _is_forgotten(transaction: Any, tables: Tables, job: Job, before_ms: int) -> bool:
@@ -259,7 +271,11 @@ def _prune_backfills(work: Work, job: Job, item: PruneItem) -> None:
         key = backfill_id.encode()
         value = work.transaction.get(key, db=work.tables.backfills)
         backfill = None if value is None else decode_backfill(value)
-        if backfill is not None and backfill.job_id == job.job_id and _is_outdated(backfill, before_ms):
+        if (
+            backfill
+            and backfill.job_id == job.job_id
+            and _is_outdated(work.transaction, work.tables, backfill, before_ms)
+        ):
             work.transaction.delete(key, db=work.tables.backfills)
             work.transaction.delete(pair_of_backfill(job.job_id, backfill_id), db=work.tables.job_backfills)
 

@@ -6,11 +6,15 @@ import datetime
 from collections.abc import Iterable
 
 import pytest
+from msgspec.structs import replace
 
 from node.admission import make_plan
 from node.backfill_steps import BACKLOG_MS, LOOK_EVERY_MS, POISON_MS, BackfillSteps, Stepped
 from node.interface import CalendarDraft, Conflict, Invalid, RunKind, RunState
 from node.plans import PlanCache
+from node.state_view import SnapshotView
+from node.work import WorkSource
+from statemachine.handout import claim_event
 from statemachine.keys import bucket_of
 from statemachine.limits import BACKFILL_OUTSTANDING_MAX
 from statemachine.policy_records import Backfill, Calendar
@@ -134,7 +138,10 @@ async def test_each_tick_of_a_range_gets_one_run(live: LiveNode) -> None:
     assert done.made == 150
     runs = [run for run in (await live.service.runs_of_job(job_id, limit=500)).items if run.kind is RunKind.BACKFILL]
     assert sorted(run.due_ms for run in runs) == list(range(from_ms, to_ms, 60_000))
-    assert {(run.state, run.args) for run in runs} == {(RunState.SUCCEEDED, b'{"b":2}')}
+    assert {(run.state, run.args) for run in runs} == {(RunState.SUCCEEDED, None)}, "args are not copied into runs"
+    with live.snapshot() as snapshot:
+        work = WorkSource("").work_of(SnapshotView(snapshot), claim_event(replace(runs[0], session=1)))
+    assert work is not None and work.args == b'{"b":2}'
     with pytest.raises(Conflict):
         await live.service.cancel_backfill(started.backfill.backfill_id)
 

@@ -66,7 +66,7 @@ class ModelBackfills(ModelState):
             run_id = f"{due_ms:012x}-{job.job_id}-b{backfill.backfill_id}"
             run = self.new_run(job, run_id, RunKind.BACKFILL, due_ms)
             policy = backfill.overlap_policy or (None if job.overlap_policy == "allow" else "queue_all")
-            run = replace(run, release_ms=self.now_ms, args=backfill.args, overlap_policy=policy)
+            run = replace(run, release_ms=self.now_ms, overlap_policy=policy)
             self.runs[run_id] = run
             self.judge(self.runs[run_id])
         made = backfill.made + len(command.due_ms)

@@ -285,6 +285,21 @@ def test_a_backfill_goes_a_month_after_its_end(owned: Driver) -> None:
     assert found_later(owned) is None
 
 
+def test_a_backfill_with_args_is_kept_until_its_runs_are_pruned(owned: Driver) -> None:
+    owned.put()
+    owned.apply(
+        c.StartBackfill(now_ms=NOW_MS, backfill_id="p", job_id="A", from_ms=1, to_ms=2, args=b"7"),
+        c.StepBackfill(now_ms=NOW_MS, node="n1", epoch=1, backfill_id="p", job_version=1, expected_ms=1, due_ms=(1,)),
+        c.CancelBackfill(now_ms=NOW_MS, backfill_id="p"),
+    )
+    wait_long(owned)
+    prune(owned, c.PruneItem(job_id="A", version=1, backfills=("p",)), now_ms=MONTH_LATER_MS)
+    assert backfills(owned) == ["p"]
+    prune(owned, found(owned, EVERYTHING, now_ms=MONTH_LATER_MS), now_ms=MONTH_LATER_MS)
+    prune(owned, found_later(owned), now_ms=MONTH_LATER_MS)
+    assert backfills(owned) == []
+
+
 def test_one_that_runs_stays_however_old_it_is_and_so_does_what_is_named_too_early(owned: Driver) -> None:
     owned.put()
     owned.apply(c.StartBackfill(now_ms=NOW_MS, backfill_id="p", job_id="A", from_ms=1, to_ms=2))
