@@ -21,6 +21,9 @@ QUANTUM_S = 0.001
 """CPU time for one stream before the next gets a turn."""
 WAKEUP_S = 0.00002
 """Charged per turn for the system call and the wakeup that precede it."""
+SLOWDOWN_MAX = 8
+"""A turn is charged for as long as it blocks the event loop, which exceeds its CPU time on a busy machine. The charge
+is capped at this multiple of the CPU time, so that a suspended process does not owe the whole pause."""
 SLICE_BYTES = 2048
 """Processed between two measurements."""
 
@@ -110,13 +113,14 @@ class _Budget:
             asyncio.get_running_loop().call_later(max(delay_s, QUANTUM_S), self._refill)
 
     def _run(self, stream: PacedStream) -> None:
+        entered_s = time.monotonic()
         started_s, used_s = time.thread_time(), 0.0
         while stream.pending and used_s < QUANTUM_S:
             data = bytes(stream.pending[:SLICE_BYTES])
             del stream.pending[:SLICE_BYTES]
             stream.consume(data)
             used_s = time.thread_time() - started_s
-        self._spent_s += used_s + WAKEUP_S
+        self._spent_s += min(time.monotonic() - entered_s, used_s * SLOWDOWN_MAX) + WAKEUP_S
 
 
 _budgets: WeakKeyDictionary[asyncio.AbstractEventLoop, _Budget] = WeakKeyDictionary()

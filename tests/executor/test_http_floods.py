@@ -3,6 +3,7 @@
 import asyncio
 import gzip
 import socket
+from unittest.mock import Mock, patch
 
 import pytest
 from aiohttp import web
@@ -64,6 +65,18 @@ async def test_an_expensive_body_yields_to_the_event_loop(
         attempt.cancel()
         await asyncio.wait([attempt])
     assert 0 < max(per_turn) <= 2 * pacing.SLICE_BYTES
+
+
+@pytest.mark.parametrize(("blocked_s", "delay_s"), [(0.02, 0.06), (0.1, 0.3), (60, pacing.QUANTUM_S)])
+async def test_the_pause_after_a_turn_grows_on_a_busy_machine(blocked_s: float, delay_s: float) -> None:
+    clock = Mock(**{"monotonic.return_value": 0.0, "thread_time.return_value": 0.0})
+
+    def consume(_: bytes) -> None:
+        clock.monotonic.return_value, clock.thread_time.return_value = blocked_s, 0.02
+
+    with patch.object(pacing, "time", clock), patch.object(pacing, "asyncio") as scheduler:
+        pacing.PacedStream(consume, lambda: None).write(b"x")
+    assert scheduler.get_running_loop().call_later.call_args.args[0] == pytest.approx(delay_s, abs=0.0005)
 
 
 async def test_teams_take_turns_when_the_budget_is_spent(monkeypatch: pytest.MonkeyPatch) -> None:
