@@ -6,10 +6,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Protocol
 
+from msgspec import structs
+
 from node.closed_days import ClosedDays, closed_days
 from node.misfire import Ticks
 from statemachine.policy_records import Calendar
-from statemachine.records import Job
+from statemachine.records import Job, NoopTarget
 
 PLANS_KEPT_MAX = 50_000
 
@@ -46,7 +48,9 @@ def closed_days_of(calendars: CalendarSource, job: Job) -> ClosedDays | None:
 
 
 class PlanCache:
-    """Plans by job and version, with the calendars as they are now. When it is full, the older half goes."""
+    """Plans by job and version, with the calendars as they are now. When it is full, the older half goes.
+
+    Their jobs omit the target, args, labels and notify settings, which can be large and do not affect ticks."""
 
     def __init__(self, make_plan: Callable[[Job], Plan]) -> None:
         self._make_plan = make_plan
@@ -60,7 +64,7 @@ class PlanCache:
         job = jobs.job(job_id)
         if job is None or job.deleted_ms is not None or job.version != version:
             return None
-        plan = self._make_plan(job)
+        plan = self._make_plan(structs.replace(job, target=NoopTarget(), args=b"", labels={}, notify=None))
         self._keep(job_id, plan)
         return self._as_closed_now(jobs, plan)
 

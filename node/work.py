@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -14,6 +15,7 @@ from executor.interface import Assignment
 from node.access_keys import completion_token
 from node.timers import ClaimKey
 from node.views import DefinitionView
+from statemachine.codec import encode
 from statemachine.commands import RunClaimed
 from statemachine.keys import parse_run_id, run_id_of
 from statemachine.records import Job, RunKind
@@ -21,6 +23,8 @@ from statemachine.records import Job, RunKind
 TIMEOUT_S_MIN = 0.001
 """Of an attempt whose run should be over: it times out at once."""
 DEFINITIONS_KEPT_MAX = 50_000
+DEFINITION_BYTES_MAX = 32 * 1024 * 1024
+"""Encoded size of all cached definitions."""
 INSTANTS_KEPT_MAX = 1_024
 """Runs of a burst share their due time, and its text."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -81,12 +85,13 @@ class Work:
 
 
 class WorkSource:
-    """Turns claims into work. Keeps the definitions of jobs that run often; the half made longest ago goes first."""
+    """Turns claims into work. Keeps the definitions of jobs that run often; the oldest are evicted first."""
 
     def __init__(self, api_url: str, *, cluster_secret: bytes = b"") -> None:
         self._api_url = api_url
         self._cluster_secret = cluster_secret
-        self._definitions: dict[tuple[str, int], Definition] = {}
+        self._definitions: OrderedDict[tuple[str, int], tuple[Definition, int]] = OrderedDict()
+        self._cached_bytes = 0
 
     def work_of(self, view: DefinitionView, claim: RunClaimed) -> Work | None:
         """None when the definition is not kept any more: the job was changed very often since."""
@@ -113,15 +118,17 @@ class WorkSource:
     def _definition(self, view: DefinitionView, job_id: str, version: int) -> Definition | None:
         kept = self._definitions.get((job_id, version))
         if kept is not None:
-            return kept
+            return kept[0]
         job = view.job_version(job_id, version)
         if job is None:
             return None
-        if len(self._definitions) >= DEFINITIONS_KEPT_MAX:
-            for old in list(self._definitions)[: DEFINITIONS_KEPT_MAX // 2]:
-                del self._definitions[old]
         definition = Definition(job=job, target=msgspec.to_builtins(job.target))
-        self._definitions[job_id, version] = definition
+        size = len(encode(job))
+        self._definitions[job_id, version] = definition, size
+        self._cached_bytes += size
+        while len(self._definitions) > DEFINITIONS_KEPT_MAX or self._cached_bytes > DEFINITION_BYTES_MAX:
+            _, (_, evicted_bytes) = self._definitions.popitem(last=False)
+            self._cached_bytes -= evicted_bytes
         return definition
 
 
