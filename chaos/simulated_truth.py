@@ -224,6 +224,9 @@ class WitnessedMachine:
     def applied_index(self, transaction: Any) -> int:
         return self._machine.applied_index(transaction)
 
+    def unreplayable_index(self, transaction: Any, after: int) -> int | None:
+        return self._machine.unreplayable_index(transaction, after)
+
     def incarnation_of(self, transaction: Any, node: str) -> int:
         return self._machine.incarnation_of(transaction, node)
 

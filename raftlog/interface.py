@@ -97,6 +97,11 @@ class Applier(Protocol):
         """The index that the state in this transaction stands at; 0 for an empty store."""
         ...
 
+    def unreplayable_index(self, transaction: Transaction, after: int) -> int | None:
+        """Return the last index above `after` whose entry other nodes must not replay, if there is one. The log is
+        compacted up to it, so a node that lacks the entry receives a snapshot."""
+        ...
+
     def incarnation_of(self, transaction: Transaction, node: str) -> int:
         """The last incarnation under which a proposal of `node` was applied; 0: none was."""
         ...

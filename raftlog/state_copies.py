@@ -50,7 +50,7 @@ class StateCopies(Elections):
     ) -> None:
         self._append_seq = 0
         self._followers = {peer: Follower() for peer in sorted(journal.roster.members) if peer != identity.node}
-        self._trimming = Trimming(config, journal)
+        self._trimming = Trimming(config, journal, lambda after: applier.unreplayable_index(disk.transaction, after))
         self._catching_up: dict[str, int] = {}
         """Followers that have installed a copy, and how far they must come until they are like the others."""
         self.snapshots_out = SnapshotSender(config=config, applier=applier, outbox=outbox, clock=seams.clock)

@@ -13,7 +13,10 @@ class Trimming:
     """Takes away the oldest entries, a few a step, once the log is larger than what is to be kept. What is not applied
     here is never taken; the transaction that takes an entry holds the state that it is part of."""
 
-    def __init__(self, config: RaftConfig, journal: LmdbJournal) -> None:
+    def __init__(
+        self, config: RaftConfig, journal: LmdbJournal, unreplayable_index: Callable[[int], int | None]
+    ) -> None:
+        self._unreplayable_index = unreplayable_index
         self._config = config
         self._journal = journal
         self._seen = (0, 0)
@@ -28,14 +31,17 @@ class Trimming:
         self._seen = (self._journal.last_index, applied_index)
         self.log_bytes = self._journal.disk_bytes()
         times = max(self.log_bytes / self._config.log_keep_bytes, len(self._journal) / self._config.log_keep_entries)
-        if times <= 1:
+        if times > 1:
+            limit: float = applied_index
+            excess = len(self._journal) - int(len(self._journal) / times)
+        elif (unreplayable := self._unreplayable_index(self._journal.first_index)) is not None:
+            limit, excess = min(applied_index, unreplayable), len(self._journal)
+        else:
             return
-        limit: float = applied_index
         if times <= self._config.log_keep_follower_times:
             limit = guards.held_back(limit, for_followers())
         if times <= self._config.log_keep_snapshot_times:
             limit = guards.held_back(limit, for_copies())
-        excess = min(len(self._journal) - int(len(self._journal) / times), self._config.log_trim_entries_max)
         if limit > self._journal.first_index:
-            self._journal.trim(int(limit), excess)
+            self._journal.trim(int(limit), min(excess, self._config.log_trim_entries_max))
             self._seen = (0, 0)

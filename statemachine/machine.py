@@ -32,7 +32,7 @@ from statemachine.outbox import report_notification
 from statemachine.overlap import promote_freed
 from statemachine.pausing import pause_job, resume_job
 from statemachine.quarantine import QUARANTINED, release_quarantine
-from statemachine.recovery import ApplyFailure, Entry, Recovery, StepFailed
+from statemachine.recovery import ApplyFailure, Entry, Recovery, StepFailed, last_confirmed_failure
 from statemachine.redrive import redrive
 from statemachine.release import release, run_now
 from statemachine.retention import prune_runs
@@ -130,6 +130,10 @@ class Machine:
     def applied_index(self, transaction: Any) -> int:
         """The index that the state in this transaction stands at; 0 for an empty store."""
         return read_applied_index(transaction, self.tables(transaction))
+
+    def unreplayable_index(self, transaction: Any, after: int) -> int | None:
+        """Return the last failed entry above `after`: a version that fixes the bug would apply it differently."""
+        return last_confirmed_failure(transaction, self.tables(transaction), after)
 
     def incarnation_of(self, transaction: Any, node: str) -> int:
         """The newest incarnation of a node that has proposed anything; 0: it has not."""

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
+from statemachine.codec import decode_session
 from statemachine.faults import is_local_fault
 from statemachine.keys import U64, job_id_of
 from statemachine.limits import FAILED_ENTRIES_KEPT_MAX, RECOVERY_ITEMS_MAX, RECOVERY_STEP_ITEMS
@@ -157,3 +158,15 @@ def commands_failed_at(transaction: Any, tables: Tables, index: int) -> int | No
         return read_counters(transaction, tables).commands_failed
     before = int(U64.unpack(cursor.value())[0])
     return before if before == 0 or cursor.prev() else None
+
+
+def last_confirmed_failure(transaction: Any, tables: Tables, after: int) -> int | None:
+    """Return the index of the last failed entry, if it is above `after` and all live members report the same failures.
+
+    Until they do, the failure may be damage to this replica, whose state must not spread by snapshot."""
+    cursor = transaction.cursor(db=tables.failed_entries)
+    if not cursor.last() or (index := int(U64.unpack(cursor.key())[0])) <= after:
+        return None
+    sessions = (decode_session(value) for _, value in transaction.cursor(db=tables.sessions))
+    reported = {session.commands_failed for session in sessions if session.live and session.takes_buckets}
+    return index if reported == {read_counters(transaction, tables).commands_failed} else None

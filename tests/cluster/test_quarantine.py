@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -33,7 +34,10 @@ fire.stand_at = broken
 async def test_a_job_is_quarantined_and_released_after_a_fix(tmp_path: Path, sink: Sink) -> None:
     bug = tmp_path / "sitecustomize.py"
     bug.write_text(SITECUSTOMIZE)
-    async with LocalCluster(tmp_path, environment={"PYTHONPATH": str(tmp_path)}) as cluster, Api(cluster.urls) as api:
+    async with (
+        LocalCluster(tmp_path, workers=1, environment={"PYTHONPATH": str(tmp_path)}) as cluster,
+        Api(cluster.urls) as api,
+    ):
         for name in ("broken", "healthy"):
             await create(api, name, schedule="@every 1s", target=http_target(f"{sink.url}/{name}"))
         [job] = await until("a quarantined job", lambda: api.pages("/v1/jobs?state=quarantined"), 15)
@@ -51,6 +55,7 @@ async def test_a_job_is_quarantined_and_released_after_a_fix(tmp_path: Path, sin
         assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
 
         bug.unlink()
+        shutil.rmtree(cluster.places["w1"].data_dir)  # an empty node must not replay the failed entry on the fixed code
         cluster.start(*cluster.places)
         await cluster.wait_ready(*cluster.places)
         async with Client(cluster.urls["n1"]) as client:
@@ -60,6 +65,7 @@ async def test_a_job_is_quarantined_and_released_after_a_fix(tmp_path: Path, sin
             return len({seen.due_at for seen in sink.seen if seen.path == "broken"}) >= 4
 
         await until("runs of the released job", ticks_delivered, 20)
+        assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
 
 
 async def test_a_damaged_index_stops_only_its_node(cluster: LocalCluster, api: Api) -> None:

@@ -33,6 +33,9 @@ class ChainApplier:
     def applied_index(self, transaction: Any) -> int:
         return self._get(transaction, b"index", 0)
 
+    def unreplayable_index(self, transaction: Any, after: int) -> int | None:
+        return None
+
     def incarnation_of(self, transaction: Any, node: str) -> int:
         incarnation: int = self._get(transaction, b"proposer:" + node.encode(), (0, 0, []))[0]
         return incarnation

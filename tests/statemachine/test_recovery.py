@@ -259,3 +259,18 @@ def test_a_run_aborted_in_dispatch_does_not_count_for_max_runs(owned: Driver, pl
     release_and_check(owned)
     with owned.snapshot() as snapshot:
         assert [snapshot.next_run_ms(job_id) for job_id in JOBS] == [None, NEXT_MS, None]
+
+
+def test_a_failed_entry_is_compacted_once_every_member_reports_it(machine: Driver, plant: Plant) -> None:
+    def unreplayable(after: int = 0) -> int | None:
+        with machine.environment.begin() as transaction:
+            return machine.machine.unreplayable_index(transaction, after)
+
+    machine.open("n2")
+    plant("lifecycle.create")
+    machine.apply(FIRE_ALL)
+    failed = machine.index
+    for node in ("n1", "n2"):
+        assert unreplayable() is None
+        machine.apply(c.RenewSession(now_ms=NOW_MS, node=node, incarnation=1, renewal=1, commands_failed=1))
+    assert (unreplayable(), unreplayable(after=failed)) == (failed, None)
