@@ -12,6 +12,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from types import CodeType, FunctionType
 
+from chaos.campaign import FAULT_KINDS
+
 
 class StaleMutant(Exception):
     """The code that a mutant edits has changed."""
@@ -26,6 +28,8 @@ class Mutant:
     new: str
     hostile: bool = False
     """Run the seeds of the hostile-tenant workload."""
+    faults: tuple[str, ...] = FAULT_KINDS
+    """Narrowed only for a bug that the full mix reaches too rarely. The report says so."""
 
     def compile(self) -> tuple[FunctionType, CodeType]:
         """Return the function and its mutated code. Raises StaleMutant."""
@@ -108,5 +112,7 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "idempotency-key-forgotten": Mutant("statemachine.idempotency:entry_of", "IDEMPOTENCY_KEPT_MS", "7"),
     "read-without-barrier": Mutant("node.reads:Reads.stand_at", "await self._probe.barrier(BARRIER_TIMEOUT_S)", "1"),
-    "ack-before-fsync": Mutant("raftlog.outbox:Outbox.put", "self.held.append", "self.immediate.append"),
+    "ack-before-fsync": Mutant(
+        "raftlog.outbox:Outbox.put", "self.held.append", "self.immediate.append", faults=("kill-chain",)
+    ),
 }

@@ -18,7 +18,10 @@ def drop_a_run_of_a_backfill(history: History, dice: random.Random) -> History:
 
 
 def lose_a_backfill(history: History, dice: random.Random) -> History:
-    gone = pick(dice, [one for one in history.operations if one.kind == "backfill" and one.answer == "ok"]).subject
+    """Of a live job: those of a deleted one may be forgotten."""
+    live = {job.job_id for job in history.states[0].jobs.values() if job.deleted_ms is None}
+    started = [one for one in history.operations if one.kind == "backfill" and one.answer == "ok"]
+    gone = pick(dice, [one for one in started if one.job_id in live]).subject
     states = [
         replace(state, backfills={key: one for key, one in state.backfills.items() if key != gone})
         for state in history.states

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import click
 
-from chaos.campaign import STEPS, Campaign, run_seed
+from chaos.campaign import FAULT_KINDS, STEPS, Campaign, run_seed
 from chaos.verdict import CHECKS
 from node.clock import SystemClock
 from tests.chaos.mutants import MUTANTS, Mutant, StaleMutant
@@ -30,15 +30,19 @@ def hunt(mutant: Mutant, seeds: int) -> Result:
     """Run seeds 0, 1, ... until one fails. Raises StaleMutant, or AssertionError if it fails without the mutant too."""
     for seed in range(seeds):
         with mutant.planted():
-            checkers = _failed_checkers(seed, hostile=mutant.hostile)
+            checkers = _failed_checkers(seed, mutant.faults, hostile=mutant.hostile)
         if checkers:
-            assert not _baseline(seed, hostile=mutant.hostile), f"seed {seed} fails without a mutant; fix that first"
+            assert not _baseline(seed, mutant.faults, hostile=mutant.hostile), (
+                f"seed {seed} fails without a mutant; fix that first"
+            )
             return Result(seed + 1, checkers)
     return Result(seeds, [])
 
 
-def _failed_checkers(seed: int, *, hostile: bool) -> list[str]:
-    campaign = Campaign(first_seed=seed, seeds=1, nodes=3, steps=STEPS, hostile=hostile, keep_history=True)
+def _failed_checkers(seed: int, faults: tuple[str, ...], *, hostile: bool) -> list[str]:
+    campaign = Campaign(
+        first_seed=seed, seeds=1, nodes=3, steps=STEPS, faults=faults, hostile=hostile, keep_history=True
+    )
     verdict = run_seed(seed, campaign, SystemClock().monotonic)
     history = verdict.history
     assert history is not None
@@ -66,7 +70,9 @@ def main(names: tuple[str, ...], seeds: int, jobs: int) -> None:
             for name, result in zip(mutants, pool.map(partial(hunt, seeds=seeds), mutants.values()), strict=True):
                 caught += bool(result.checkers)
                 outcome = "caught" if result.checkers else "SURVIVED"
-                click.echo(f"{name:34} {outcome:8} after {result.seeds:2} seeds  {', '.join(result.checkers)}")
+                faults = mutants[name].faults
+                note = "" if faults == FAULT_KINDS else f" (only --faults {','.join(faults)})"
+                click.echo(f"{name:34} {outcome:8} after {result.seeds:2} seeds  {', '.join(result.checkers)}{note}")
     except StaleMutant as error:
         raise click.ClickException(f"a mutant no longer applies: {error}. Update tests/chaos/mutants.py.") from error
     click.echo(f"{caught} of {len(mutants)} mutants caught")
