@@ -98,7 +98,7 @@ MUTANTS: dict[str, Mutant] = {
     "overlap-off-by-one": Mutant("statemachine.overlap:_may_go", "< limit", "<= limit"),
     "catch-up-runs-in-parallel": Mutant("statemachine.overlap:_may_go", "not standing.active", "True"),
     "pause-on-failure-ignored": Mutant("statemachine.aftermath:follow", "job.pause_on_failure is None", "True"),
-    "backfill-drops-args": Mutant("statemachine.backfills:_make_run", "backfill.args", "None"),
+    "backfill-drops-args": Mutant("statemachine.backfills:_begin", "args=command.args", "args=None"),
     "dead-run-not-notified": Mutant(
         "statemachine.notices:_end_events", "consecutive_failures >=", "consecutive_failures >"
     ),
