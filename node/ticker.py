@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, TypeVar
 
 from node.config import COVER_MS
 from node.isolation import contain
@@ -56,6 +56,8 @@ TIMER_AHEAD_MS = 200
 """How far ahead the timers are read, to wake at their very instant."""
 
 logger = logging.getLogger(__name__)
+
+Key = TypeVar("Key")
 
 
 class TimerDue(NamedTuple):
@@ -170,7 +172,7 @@ class Ticker:
         """What was due before this may have been missed: no clock alone decides that, so it is the earlier of this
         node's and the cluster's."""
         self._fires_in_flight = 0
-        self._pending: dict[tuple[str, int], int | None] = {}
+        self._pending: dict[tuple[str, int, int], int | None] = {}
         self._releasing: dict[tuple[str, int], int | None] = {}
         self._refused: set[tuple[str, int]] = set()
         """Of these, those that were not released yet when they were last asked for."""
@@ -215,7 +217,7 @@ class Ticker:
         self._catching_up -= {item.job_id for item in event.fire.items}
         codes = event.codes if event.codes is not None else ("no_answer",) * len(event.fire.items)
         for item, code in zip(event.fire.items, codes, strict=True):
-            self._pending[item.job_id, item.expected_ms] = now_ms + _settle_ms(item, code)
+            self._pending[item.job_id, item.version, item.expected_ms] = now_ms + _settle_ms(item, code)
             if code == "ok" and item.next_ms is not None:
                 self._read_from(item.next_ms)
             elif code != "ok":
@@ -269,7 +271,7 @@ class Ticker:
         ticks = list(islice(view.due_ticks(self._read_to, horizon_ms), SCAN_ROWS_MAX))
         for tick in ticks:
             self._read_to = tick
-            if tick.bucket in owned and (tick.job_id, tick.due_ms) not in self._pending:
+            if tick.bucket in owned and (tick.job_id, tick.version, tick.due_ms) not in self._pending:
                 self._queue.add(tick)
         self._read_all = len(ticks) < SCAN_ROWS_MAX
         if not self._read_all:
@@ -291,7 +293,11 @@ class Ticker:
             if started_s >= deadline_s:
                 break
             tick = self._queue.pop()
-            if tick.bucket not in owned or tick.due_ms > horizon_ms or (tick.job_id, tick.due_ms) in self._pending:
+            if (
+                tick.bucket not in owned
+                or tick.due_ms > horizon_ms
+                or (tick.job_id, tick.version, tick.due_ms) in self._pending
+            ):
                 continue  # changed while it was queued; a later scan finds it again
             item = self._maybe_item(now_ms, horizon_ms, view, tick, owned[tick.bucket], memo)
             size = 1 if item is None else len(item.runs) + len(item.skips)
@@ -310,11 +316,11 @@ class Ticker:
         epoch: int,
         memo: Memo,
     ) -> FireItem | None:
-        self._pending[tick.job_id, tick.due_ms] = None
+        self._pending[tick.job_id, tick.version, tick.due_ms] = None
         try:
             plan = self._plans.plan(view, tick.job_id, tick.version)
             if plan is None:
-                del self._pending[tick.job_id, tick.due_ms]  # a newer version may stand at the same tick
+                del self._pending[tick.job_id, tick.version, tick.due_ms]  # a newer version may stand at the same tick
                 return None
             account = _account(plan, tick.due_ms, self._past_ms, horizon_ms + COVER_MS, memo)
             skips = account.skips
@@ -323,7 +329,7 @@ class Ticker:
                 skips = tuple([without_recorded(plan.ticks, skip, recorded_ms) for skip in skips])
         except Exception as error:
             contain("schedule", f"job {tick.job_id}", error)
-            self._pending[tick.job_id, tick.due_ms] = now_ms + POISON_MS
+            self._pending[tick.job_id, tick.version, tick.due_ms] = now_ms + POISON_MS
             return None
         if any(run.catch_up for run in account.runs):
             self._catching_up.add(tick.job_id)
@@ -423,5 +429,5 @@ def _settle_ms(item: FireItem, code: str) -> int:
     return RETRY_MS
 
 
-def _unsettled(entries: Mapping[tuple[str, int], int | None], now_ms: int) -> dict[tuple[str, int], int | None]:
+def _unsettled(entries: Mapping[Key, int | None], now_ms: int) -> dict[Key, int | None]:
     return {key: until for key, until in entries.items() if until is None or until > now_ms}
