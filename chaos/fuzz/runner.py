@@ -134,6 +134,7 @@ def _logged_errors() -> Iterator[list[Finding]]:
             error = record.exc_info[1] if record.exc_info else None
             findings.append(Finding("error-log", record.getMessage() + (f": {_describe(error)}" if error else "")))
 
+    counts_before = error_counts.copy()
     error_counts.clear()  # Repeated errors are otherwise logged only now and then.
     collector, disabled = Collector(), logging.root.manager.disable
     logging.disable(logging.WARNING)
@@ -143,3 +144,5 @@ def _logged_errors() -> Iterator[list[Finding]]:
     finally:
         logging.root.removeHandler(collector)
         logging.disable(disabled)
+        error_counts.clear()
+        error_counts.update(counts_before)
