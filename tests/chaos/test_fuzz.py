@@ -55,14 +55,15 @@ def subtract_every_record(ticks: Ticks, skip: FireSkip, recorded_ms: Set[int]) -
     [
         ("statemachine.skips.create", lambda *_: None, "tables"),
         ("statemachine.pausing.record_skip", lambda *_: 1 / 0, "error-log"),
-        ("statemachine.fire.is_rearmed_by", lambda *_: False, "unjustified-skipped-superseded"),
+        ("statemachine.fire.is_rearmed_by", lambda *_: False, "unjustified-skipped-paused"),
         ("statemachine.overlap._may_go", lambda *_: False, "unjustified-skipped-overlap"),
         ("chaos.fuzz.target._InstantTarget.run_instantly", lambda *_: SUCCEEDED, "unjustified-succeeded"),
     ],
 )
 def test_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str, bug: Any, check: str) -> None:
     monkeypatch.setattr(name, bug)
-    steps = PAUSED_UPDATE + parse_scenario('16 PATCH /v1/jobs/{a} {"priority": 9}')
+    steps = PAUSED_UPDATE + parse_scenario('16 PATCH /v1/jobs/{a} {"overlap_policy": "allow"}')
+    steps += parse_scenario("19 POST /v1/jobs/{a}:pause\n20 POST /v1/jobs/{a}:resume")
     assert check in {finding.check for finding in run_scenario(steps)}
 
 
