@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 from raftlog.errors import LogClosed, LogError
 from raftlog.interface import Lane, Log
+from statemachine.capacity import within_share
 from statemachine.codec import decode_reply, encode_command
 from statemachine.commands import AnyReply, Detach, Finish, Start, Withdraw
 
@@ -21,6 +22,8 @@ REPORTS_IN_FLIGHT_MAX = 2_048
 REPORTS_BESIDE_STARTS_MAX = 256
 """The same while claims wait whose time has come: a late start breaks a promise, a late report only waits. Not zero:
 what ran and is not reported runs again if this node dies."""
+URGENT_STARTS_MAX = 64
+"""Start requests in the log's urgent lane, shared between teams. Few enough not to delay lease renewals."""
 
 logger = logging.getLogger(__name__)
 
@@ -36,6 +39,8 @@ class Reporter:
         self._timeout_s = timeout_s
         self._waiting: deque[tuple[Report, bytes, Answered]] = deque()
         self._tasks: set[asyncio.Task[None]] = set()
+        self._urgent_teams: list[str] = []
+        """The team of each start request in the urgent lane."""
         self._in_flight_max = REPORTS_IN_FLIGHT_MAX
         self._failing = False
         """Since an answer came last. Said once: thousands of reports may wait for a log that is away or a disk that is
@@ -50,17 +55,30 @@ class Reporter:
         self._waiting.append((report, encode_command(report), answered))
         self._propose_waiting()
 
+    def request_start(self, intent: Start, team: str, answered: Answered) -> None:
+        """Like `report`, but within the team's share it bypasses the backlog, because an attempt is waiting for it."""
+        teams = self._urgent_teams
+        if not within_share(held=teams.count(team), used=len(teams), capacity=URGENT_STARTS_MAX):
+            self.report(intent, answered)
+            return
+        teams.append(team)
+        task = self._propose(intent, encode_command(intent), answered, Lane.URGENT)
+        task.add_done_callback(lambda _: teams.remove(team))
+
     def yield_to_starts(self, starts_wait: bool) -> None:
         """Whether claims wait whose time has come: reports then take less of the node and the log."""
         self._in_flight_max = REPORTS_BESIDE_STARTS_MAX if starts_wait else REPORTS_IN_FLIGHT_MAX
         self._propose_waiting()
 
     def _propose_waiting(self) -> None:
-        loop = asyncio.get_running_loop()
         while self._waiting and len(self._tasks) < self._in_flight_max:
-            task = loop.create_task(self._report(*self._waiting.popleft()))
-            self._tasks.add(task)
-            task.add_done_callback(self._on_done)
+            self._propose(*self._waiting.popleft(), Lane.WORK)
+
+    def _propose(self, report: Report, command: bytes, answered: Answered, lane: Lane) -> asyncio.Task[None]:
+        task = asyncio.create_task(self._report(report, command, answered, lane))
+        self._tasks.add(task)
+        task.add_done_callback(self._on_done)
+        return task
 
     def _on_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
@@ -80,10 +98,10 @@ class Reporter:
         for task in self._tasks:
             task.cancel()
 
-    async def _report(self, report: Report, command: bytes, answered: Answered) -> None:
+    async def _report(self, report: Report, command: bytes, answered: Answered, lane: Lane) -> None:
         while True:
             try:
-                reply = await self._log.propose(command, lane=Lane.WORK, timeout_s=self._timeout_s)
+                reply = await self._log.propose(command, lane=lane, timeout_s=self._timeout_s)
             except LogClosed:
                 return
             except LogError as error:

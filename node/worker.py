@@ -269,7 +269,7 @@ class Worker:
     def commit_start(self, work: Work) -> None:
         now_ms, claim = self._clock.wall_ms(), work.claim
         intent = Start(now_ms=now_ms, run_id=claim.run_id, token=claim.token, started_ms=now_ms, intent=True)
-        self._reporter.report(intent, lambda _, reply: self._on_start_decided(work, reply))
+        self._reporter.request_start(intent, claim.team, lambda _, reply: self._on_start_decided(work, reply))
 
     def _on_start_decided(self, work: Work, reply: AnyReply) -> None:
         if reply.code == "ok":

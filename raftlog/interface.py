@@ -31,7 +31,7 @@ class Lane(IntEnum):
     only within a lane is the order that of the calls."""
 
     URGENT = 0
-    """Few and small, and the node's standing depends on them: leases."""
+    """Few, small and time-critical: leases, and a bounded number of start requests."""
     WORK = 1
     """What the node itself has to do; it cannot be put off for long."""
     CLIENT = 2

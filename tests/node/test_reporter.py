@@ -12,7 +12,7 @@ from node.reporter import Report, Reporter
 from raftlog.errors import LogClosed, LogError, OutcomeUnknown
 from raftlog.interface import Lane
 from statemachine.codec import decode_command, encode_reply
-from statemachine.commands import AnyReply, PlainReply, Withdraw
+from statemachine.commands import AnyReply, PlainReply, Start, Withdraw
 
 OK = encode_reply(PlainReply())
 
@@ -23,6 +23,7 @@ class Log:
     def __init__(self, *errors: LogError) -> None:
         self.errors: Iterator[LogError] = iter(errors)
         self.proposed: list[str] = []
+        self.lanes: dict[str, Lane] = {}
         self.under_way = 0
         self.most_under_way = 0
         self.gate = asyncio.Event()
@@ -30,7 +31,8 @@ class Log:
 
     async def propose(self, command: bytes, *, lane: Lane = Lane.CLIENT, timeout_s: float = 10.0) -> bytes:
         decoded = decode_command(command)
-        assert isinstance(decoded, Withdraw)
+        assert isinstance(decoded, Withdraw | Start)
+        self.lanes[decoded.run_id] = lane
         self.proposed.append(decoded.run_id)
         self.under_way += 1
         self.most_under_way = max(self.most_under_way, self.under_way)
@@ -135,3 +137,23 @@ async def test_an_outage_is_one_line_in_the_log(caplog: pytest.LogCaptureFixture
     reporter.report(report("later"), lambda report, reply: answered.append(report.run_id))
     assert await reporter.wait_answered(5.0)
     assert len(caplog.records) == 2, "the next outage is said again"
+
+
+async def test_a_start_request_bypasses_another_teams_backlog(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "REPORTS_IN_FLIGHT_MAX", 4)
+    log = Log()
+    reporter = reporter_of(log)
+
+    def request(run_id: str, team: str) -> None:
+        reporter.request_start(
+            Start(now_ms=1, run_id=run_id, token=1, started_ms=1, intent=True), team, lambda *_: None
+        )
+
+    for number in range(200):
+        request(str(number), "flood")
+    request("other", "other")
+    assert await reporter.wait_answered(5)
+    assert log.proposed.index("other") <= module.URGENT_STARTS_MAX // 2
+    request("later", "flood")
+    assert await reporter.wait_answered(5)
+    assert [log.lanes[run_id] for run_id in ("199", "other", "later")] == [Lane.WORK, Lane.URGENT, Lane.URGENT]
