@@ -8,6 +8,7 @@ rise.
 from __future__ import annotations
 
 from itertools import islice
+from operator import attrgetter
 
 import msgspec
 
@@ -25,6 +26,18 @@ from statemachine.work import Work
 
 _TAKEN_BACK = (SkipReason.SUPERSEDED, SkipReason.PAUSED, SkipReason.CALENDAR)
 """Why a run may have been skipped that a later definition makes anew."""
+_tick_settings = attrgetter(
+    "expressions",
+    "run_at_ms",
+    "tz",
+    "dst_gap",
+    "dst_fold",
+    "starts_at_ms",
+    "ends_at_ms",
+    "jitter_s",
+    "exclude_calendars",
+    "max_runs",
+)
 _KEPT_ON_REARM = ("token", "attempt", "attempts", "losses", "redelivered", "budget_id")
 
 
@@ -119,11 +132,17 @@ def _is_counted_on(work: Work, job: Job, run: Run) -> bool:
     version = run.job_version if value is None else unpack_row(value)[0]
     if version == job.version:
         return True
-    if not run.redelivered or job.paused_ms is not None:
+    if job.paused_ms is not None or not (run.redelivered or _is_claim_of_same_schedule(work, job, run)):
         return False
-    # The tick would have run before the change had its node not been lost, and the new schedule starts after it.
+    # The tick was due before the change, so the new definition does not fire it again.
     successor = definition_at(work, job.job_id, version + 1) or job
     return successor.paused_ms is None and run.release_ms <= successor.updated_ms
+
+
+def _is_claim_of_same_schedule(work: Work, job: Job, run: Run) -> bool:
+    """Whether a node holds the run and the update left the job's ticks unchanged."""
+    before = definition_at(work, job.job_id, run.job_version) if run.state is RunState.CLAIMED else None
+    return before is not None and _tick_settings(before) == _tick_settings(job)
 
 
 def _reason(work: Work, run: Run) -> SkipReason:

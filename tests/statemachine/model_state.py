@@ -111,9 +111,22 @@ class ModelState:
             self.skip(run, self.why_gone(run))
 
     def is_owed(self, run: Run, job: Job) -> bool:
-        """A lost node kept the tick from running before the job changed."""
+        """The tick was due before the job changed, and its node was lost or was about to start it."""
         after = self.versions[job.job_id, self.passed_by[run.run_id] + 1]
-        return run.redelivered and job.paused_ms is after.paused_ms is None and run.release_ms <= after.updated_ms
+        before = self.versions.get((job.job_id, run.job_version))
+        names = (
+            "expressions",
+            "run_at_ms",
+            "tz",
+            "starts_at_ms",
+            "ends_at_ms",
+            "jitter_s",
+            "exclude_calendars",
+            "max_runs",
+        )
+        is_same = before is not None and all(getattr(before, name) == getattr(job, name) for name in names)
+        is_kept = run.redelivered or (run.state is RunState.CLAIMED and is_same)
+        return is_kept and job.paused_ms is after.paused_ms is None and run.release_ms <= after.updated_ms
 
     def refund(self, run: Run) -> None:
         if self.budget_ids.get(run.job_id) != run.budget_id:

@@ -145,6 +145,19 @@ def test_an_update_moves_a_redelivery_to_the_new_definition(owned: Driver, deliv
     assert owned.run(RUN_ID).state == "retrying"
 
 
+@pytest.mark.parametrize(
+    ("update", "expected"),
+    [(put_job(version=2, args=b"2"), ("claimed", 2)), (put_job(version=2, expressions=("@every 7h",)), ("skipped", 1))],
+)
+def test_a_due_claim_survives_an_update_that_keeps_the_schedule(
+    owned: Driver, update: c.PutJob, expected: tuple[str, int]
+) -> None:
+    claim(owned, delivery="at_most_once")
+    owned.apply(update, c.Withdraw(now_ms=NOW_MS, run_id=RUN_ID, token=1, reason="superseded"))
+    owned.apply(c.Release(now_ms=NOW_MS, run_id=RUN_ID, token=1))
+    assert (owned.run(RUN_ID).state, owned.run(RUN_ID).job_version) == expected
+
+
 def test_an_update_drops_a_later_tick_that_the_new_schedule_lacks(owned: Driver) -> None:
     claim(owned)
     assert lose(owned, put_job(version=2, updated_ms=NOW_MS - 1)).reason == "superseded"
