@@ -66,7 +66,7 @@ class Writes(JobChanges):
 
     async def _as_calendars_say(self, created: JobCreated) -> JobCreated:
         """The tick that the job stands at may be on an excluded day."""
-        view, _ = await seen_afterwards("The job was created", self._reads.job(created.job_id))
+        view = await seen_afterwards("The job was created", self._reads.job_as_last(created.job_id))
         return replace(created, next_run_ms=view.next_run_ms)
 
     async def _made_by(self, team: str, key: str, digest: bytes) -> JobCreated | None:
