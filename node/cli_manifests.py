@@ -299,7 +299,9 @@ class _Dumper(yaml.SafeDumper):
 
 
 def _text_node(dumper: _Dumper, text: str) -> yaml.ScalarNode:
-    style = '"' if any(character in text for character in "\x85\u2028\u2029") else None
+    # The dumper knows only YAML 1.1, where 1e3 and 089 are text. The loader would read them as numbers.
+    is_ambiguous = any(pattern.match(text) for _, pattern in _Loader.yaml_implicit_resolvers.get(text[:1], ()))
+    style = '"' if any(character in text for character in "\x85\u2028\u2029") else "'" if is_ambiguous else None
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
 
 

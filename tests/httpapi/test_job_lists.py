@@ -104,7 +104,7 @@ async def test_a_cursor_belongs_to_its_order(api_of: Any) -> None:
     ("query", "path", "message"),
     [
         ("sort=nmae", "sort", 'must be one of name, next_run_at; did you mean "name"?'),
-        ("state=pausd", "state", 'must be one of active, paused; did you mean "paused"?'),
+        ("state=pausd", "state", 'must be one of active, paused, quarantined; did you mean "paused"?'),
         ("target=htttp", "target", 'must be one of http, container, command, noop; did you mean "http"?'),
         ("label==prod", "label", "must be NAME=VALUE, or NAME for any value"),
         ("lable=env", "lable", 'unknown parameter; did you mean "label"?'),

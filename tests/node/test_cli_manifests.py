@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 import yaml
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from node.cli_manifests import FILE_BYTES_MAX, NODES_MAX, Document, dump_yaml, read_manifests
@@ -136,6 +136,7 @@ VALUES = st.recursive(
 
 @settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(VALUES)
+@example(["0E0", "089", "1e3"])
 def test_what_is_printed_as_yaml_is_read_as_it_was(value: Any) -> None:
     from node.cli_manifests import _yaml_bodies
 
