@@ -132,16 +132,16 @@ def _is_counted_on(work: Work, job: Job, run: Run) -> bool:
     version = run.job_version if value is None else unpack_row(value)[0]
     if version == job.version:
         return True
-    if job.paused_ms is not None or not (run.redelivered or _is_claim_of_same_schedule(work, job, run)):
+    if job.paused_ms is not None or not (run.redelivered or _is_ready_on_same_schedule(work, job, run)):
         return False
     # The tick was due before the change, so the new definition does not fire it again.
     successor = definition_at(work, job.job_id, version + 1) or job
     return successor.paused_ms is None and run.release_ms <= successor.updated_ms
 
 
-def _is_claim_of_same_schedule(work: Work, job: Job, run: Run) -> bool:
-    """Whether a node holds the run and the update left the job's ticks unchanged."""
-    before = definition_at(work, job.job_id, run.job_version) if run.state is RunState.CLAIMED else None
+def _is_ready_on_same_schedule(work: Work, job: Job, run: Run) -> bool:
+    """Whether no other run of the job holds this one back, and the update left the job's ticks unchanged."""
+    before = None if run.parked else definition_at(work, job.job_id, run.job_version)
     return before is not None and _tick_settings(before) == _tick_settings(job)
 
 

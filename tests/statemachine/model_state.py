@@ -111,7 +111,7 @@ class ModelState:
             self.skip(run, self.why_gone(run))
 
     def is_owed(self, run: Run, job: Job) -> bool:
-        """The tick was due before the job changed, and its node was lost or was about to start it."""
+        """The tick was due before the job changed, and its node was lost or it was ready to start."""
         after = self.versions[job.job_id, self.passed_by[run.run_id] + 1]
         before = self.versions.get((job.job_id, run.job_version))
         names = (
@@ -125,7 +125,7 @@ class ModelState:
             "max_runs",
         )
         is_same = before is not None and all(getattr(before, name) == getattr(job, name) for name in names)
-        is_kept = run.redelivered or (run.state is RunState.CLAIMED and is_same)
+        is_kept = run.redelivered or (not run.parked and is_same)
         return is_kept and job.paused_ms is after.paused_ms is None and run.release_ms <= after.updated_ms
 
     def refund(self, run: Run) -> None:

@@ -158,6 +158,14 @@ def test_a_due_claim_survives_an_update_that_keeps_the_schedule(
     assert (owned.run(RUN_ID).state, owned.run(RUN_ID).job_version) == expected
 
 
+def test_a_waiting_tick_runs_after_its_selector_is_corrected(owned: Driver) -> None:
+    owned.put(first_due_ms=NOW_MS, run_on={"zone": "typo"})
+    owned.apply(fire(tick(NOW_MS)))
+    owned.put(version=2, first_due_ms=None)
+    owned.apply(c.Release(now_ms=NOW_MS, run_id=RUN_ID, token=0))
+    assert (owned.run(RUN_ID).state, owned.run(RUN_ID).job_version) == ("claimed", 2)
+
+
 def test_an_update_drops_a_later_tick_that_the_new_schedule_lacks(owned: Driver) -> None:
     claim(owned)
     assert lose(owned, put_job(version=2, updated_ms=NOW_MS - 1)).reason == "superseded"
