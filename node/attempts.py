@@ -57,7 +57,7 @@ class AttemptSink(Protocol):
         """Fail an attempt that raised an unexpected error."""
         ...
 
-    def lasting(self, start: Start) -> None:
+    def lasting(self, team: str, start: Start) -> None:
         """An attempt has been running for a while."""
         ...
 
@@ -322,10 +322,11 @@ class Attempts:
             if attempt is not None:
                 claim = attempt.work.claim
                 self._sink.lasting(
+                    claim.team,
                     Start(
                         now_ms=self._clock.wall_ms(),
                         run_id=claim.run_id,
                         token=claim.token,
                         started_ms=attempt.started_ms,
-                    )
+                    ),
                 )

@@ -150,8 +150,8 @@ class NodeConfig:
     read and reported (the state machine refuses and counts them)."""
     propose_timeout_s: float = 5.0
     """How long a proposal of the node itself is retried under the same id."""
-    fires_in_flight_max: int = 8
-    """Fire commands that wait for their result at once: fills the log's pipeline without hiding its congestion."""
+    fires_in_flight_max: int = 3
+    """Unanswered Fire commands. The rest of a backlog stays in the tick queue, where teams take turns."""
     releases_in_flight_max: int = 1_024
     """Release commands that wait for their result at once."""
     finishes_waiting_max: int = 100_000

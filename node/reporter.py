@@ -7,10 +7,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections import deque
 from collections.abc import Callable
+from functools import partial
 
 from raftlog.errors import LogClosed, LogError
+from raftlog.fair_queue import FairQueue
 from raftlog.interface import Lane, Log
 from statemachine.capacity import within_share
 from statemachine.codec import decode_reply, encode_command
@@ -37,7 +38,8 @@ class Reporter:
     def __init__(self, log: Log, *, timeout_s: float) -> None:
         self._log = log
         self._timeout_s = timeout_s
-        self._waiting: deque[tuple[Report, bytes, Answered]] = deque()
+        self._waiting: FairQueue[Callable[[], object]] = FairQueue(quantum=1)
+        """Calls that propose a report. Teams take turns."""
         self._tasks: set[asyncio.Task[None]] = set()
         self._urgent_teams: list[str] = []
         """The team of each start request in the urgent lane."""
@@ -50,19 +52,19 @@ class Reporter:
         """Reports that are not answered."""
         return len(self._tasks) + len(self._waiting)
 
-    def report(self, report: Report, answered: Answered) -> None:
+    def report(self, report: Report, answered: Answered, team: str = "") -> None:
         """Returns at once; calls `answered` when the cluster has answered."""
-        self._waiting.append((report, encode_command(report), answered))
+        self._waiting.push(team, partial(self._propose, report, encode_command(report), answered, Lane.WORK, team))
         self._propose_waiting()
 
     def request_start(self, intent: Start, team: str, answered: Answered) -> None:
         """Like `report`, but within the team's share it bypasses the backlog, because an attempt is waiting for it."""
         teams = self._urgent_teams
         if not within_share(held=teams.count(team), used=len(teams), capacity=URGENT_STARTS_MAX):
-            self.report(intent, answered)
+            self.report(intent, answered, team)
             return
         teams.append(team)
-        task = self._propose(intent, encode_command(intent), answered, Lane.URGENT)
+        task = self._propose(intent, encode_command(intent), answered, Lane.URGENT, team)
         task.add_done_callback(lambda _: teams.remove(team))
 
     def yield_to_starts(self, starts_wait: bool) -> None:
@@ -72,10 +74,10 @@ class Reporter:
 
     def _propose_waiting(self) -> None:
         while self._waiting and len(self._tasks) < self._in_flight_max:
-            self._propose(*self._waiting.popleft(), Lane.WORK)
+            self._waiting.pop()()
 
-    def _propose(self, report: Report, command: bytes, answered: Answered, lane: Lane) -> asyncio.Task[None]:
-        task = asyncio.create_task(self._report(report, command, answered, lane))
+    def _propose(self, report: Report, command: bytes, answered: Answered, lane: Lane, team: str) -> asyncio.Task[None]:
+        task = asyncio.create_task(self._report(report, command, answered, lane, team))
         self._tasks.add(task)
         task.add_done_callback(self._on_done)
         return task
@@ -94,14 +96,14 @@ class Reporter:
 
     def stop(self) -> None:
         """Give up what is not answered yet: the state machine gives those runs back when the session ends."""
-        self._waiting.clear()
+        self._waiting = FairQueue(quantum=1)
         for task in self._tasks:
             task.cancel()
 
-    async def _report(self, report: Report, command: bytes, answered: Answered, lane: Lane) -> None:
+    async def _report(self, report: Report, command: bytes, answered: Answered, lane: Lane, team: str) -> None:
         while True:
             try:
-                reply = await self._log.propose(command, lane=lane, timeout_s=self._timeout_s)
+                reply = await self._log.propose(command, lane=lane, flow=team, timeout_s=self._timeout_s)
             except LogClosed:
                 return
             except LogError as error:

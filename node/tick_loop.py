@@ -80,7 +80,7 @@ class TickLoop:
             step = self._ticker.step(self._clock.wall_ms(), view, self._owned, events)
             deadlines = self._deadlines.step(self.last_step_s, self._clock.wall_ms(), view, self._owned)
             backfills = self._backfills.step(self._clock.wall_ms(), view, self._owned, stepped)
-        self._propose(step)
+            self._propose(step, view)
         for deadline in deadlines:
             self._spawn(self._end(deadline))
         for backfill in backfills:
@@ -102,11 +102,12 @@ class TickLoop:
             return self._config.step_every_s
         return min(max((step.wake_ms - self._clock.wall_ms()) / 1000, 0.0), self._config.step_every_s)
 
-    def _propose(self, step: TickerStep) -> None:
+    def _propose(self, step: TickerStep, view: StateView) -> None:
         for fire in step.fires:
             self._spawn(self._fire(fire))
         for release in step.releases:
-            self._spawn(self._release(release))
+            run = view.run(release.run_id)
+            self._spawn(self._release(release, "" if run is None else run.team))
 
     def _spawn(self, call: Coroutine[Any, Any, None]) -> None:
         task = asyncio.get_running_loop().create_task(call)
@@ -125,11 +126,11 @@ class TickLoop:
             logger.warning("a Fire of %d ticks: %s", len(fire.items), error)
         self._tell(Fired(fire=fire, codes=codes))
 
-    async def _release(self, release: Release) -> None:
+    async def _release(self, release: Release, team: str) -> None:
         answered = False
         try:
             # `clock_off`: this node's clock is ahead of the others', or their last word is old.
-            answered = decode_reply(await self._propose_command(release)).code != "clock_off"
+            answered = decode_reply(await self._propose_command(release, team)).code != "clock_off"
         except LogError as error:
             logger.warning("the release of run %s: %s", release.run_id, error, extra={"run_id": release.run_id})
         self._tell(Released(run_id=release.run_id, token=release.token, answered=answered))
@@ -150,6 +151,6 @@ class TickLoop:
         self._stepped.append(Stepped(backfill_id=step.backfill_id, code=code))
         self._wakeup.wake()
 
-    async def _propose_command(self, command: Deadline | Fire | Release | StepBackfill) -> bytes:
+    async def _propose_command(self, command: Deadline | Fire | Release | StepBackfill, team: str = "") -> bytes:
         data, timeout_s = encode_command(command), self._config.propose_timeout_s
-        return await self._log.propose(data, lane=Lane.WORK, timeout_s=timeout_s)
+        return await self._log.propose(data, lane=Lane.WORK, flow=team, timeout_s=timeout_s)

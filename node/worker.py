@@ -252,7 +252,7 @@ class Worker:
     def _withdraw(self, claims: Iterable[RunClaimed], reason: str | None) -> None:
         for claim in claims:
             command = Withdraw(now_ms=self._clock.wall_ms(), run_id=claim.run_id, token=claim.token, reason=reason)
-            self._reporter.report(command, self._on_answered)
+            self._reporter.report(command, self._on_answered, claim.team)
 
     def _sleep_s(self, now_s: float) -> float:
         waits = [self._config.step_every_s, self._keeper.next_step_s(now_s) - now_s]
@@ -287,11 +287,11 @@ class Worker:
 
     def crashed(self, claim: RunClaimed, error: Exception) -> None:
         contain("attempt", f"run {claim.run_id}", error)
-        self._reporter.report(internal_error_report(claim, self._clock.wall_ms()), self._on_answered)
+        self._reporter.report(internal_error_report(claim, self._clock.wall_ms()), self._on_answered, claim.team)
         self._wakeup.wake()
 
-    def lasting(self, start: Start) -> None:
-        self._reporter.report(start, self._on_answered)
+    def lasting(self, team: str, start: Start) -> None:
+        self._reporter.report(start, self._on_answered, team)
 
     def open_log(self, work: Work) -> LiveLog:
         return self._logs.open(work.claim.run_id, work.claim.attempt, work.definition.job.team)
@@ -314,7 +314,7 @@ class Worker:
             log_bytes=log_bytes,
             random=self._random,
         )
-        self._reporter.report(report, self._on_answered)
+        self._reporter.report(report, self._on_answered, work.claim.team)
         self._wakeup.wake()
 
     def _on_answered(self, report: Report, reply: AnyReply) -> None:

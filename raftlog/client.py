@@ -93,13 +93,15 @@ class LogClient(asyncio.Protocol):
         assert self._status is not None
         return self._status
 
-    async def propose(self, command: bytes, *, lane: Lane = Lane.CLIENT, timeout_s: float = 10.0) -> bytes:
+    async def propose(
+        self, command: bytes, *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
+    ) -> bytes:
         """See `Log.propose`. A command that is still waiting to be sent when its time is over raises LogOverloaded:
         nothing happened, nor will."""
         self._check_open()
         if lane is Lane.CLIENT and self.status.refuses_clients:
             raise DiskFull(f"the disks of {', '.join(self.status.low_disks)} are nearly full")
-        waiting = self._grouping.add(command, self._loop.create_future(), lane)
+        waiting = self._grouping.add(command, self._loop.create_future(), lane, flow)
         self._schedule_pump()
         timer = self._loop.call_later(timeout_s, self._time_is_over, waiting, timeout_s)
         try:

@@ -7,26 +7,28 @@ room under way of its own, so that none waits for another here; how much depends
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Any, Final
 
 from raftlog.config import RaftConfig
 from raftlog.errors import CommandTooLarge, LogOverloaded
+from raftlog.fair_queue import FairQueue
 from raftlog.interface import Lane
 from raftlog.window import Window
 
 HEADER_BYTES: Final = 512
 """Room for the envelope's fields around the commands."""
 COMMAND_HEADER_BYTES: Final = 5
+FLOW_TURN_BYTES: Final = 16 * 1024
 
 
 class Waiting:
     """A command that has no result yet. `slot` is its owner's (a future)."""
 
-    __slots__ = ("command", "group", "lane", "slot")
+    __slots__ = ("command", "flow", "group", "lane", "slot")
 
-    def __init__(self, command: bytes, slot: Any, lane: Lane) -> None:
+    def __init__(self, command: bytes, slot: Any, lane: Lane, flow: str) -> None:
+        self.flow = flow
         self.command = command
         self.slot = slot
         self.lane = lane
@@ -62,7 +64,7 @@ class _Queue:
         self._config = config
         self._waiting_bytes_max = config.client_waiting_bytes_max if lane is Lane.CLIENT else config.waiting_bytes_max
         self.window = _window(config, lane)
-        self.waiting: OrderedDict[Waiting, None] = OrderedDict()
+        self.waiting: FairQueue[Waiting] = FairQueue(FLOW_TURN_BYTES)
         self.waiting_bytes = 0
         self.groups_under_way = 0
         self.bytes_under_way = 0
@@ -70,12 +72,11 @@ class _Queue:
     def add(self, waiting: Waiting) -> None:
         if len(self.waiting) >= self._config.proposals_waiting_max or self.waiting_bytes > self._waiting_bytes_max:
             raise LogOverloaded(f"{len(self.waiting)} commands wait for the log")
-        self.waiting[waiting] = None
+        self.waiting.push(waiting.flow, waiting, len(waiting.command))
         self.waiting_bytes += len(waiting.command)
 
     def remove(self, waiting: Waiting) -> None:
-        if waiting in self.waiting:
-            del self.waiting[waiting]
+        if self.waiting.discard(waiting.flow, waiting):
             self.waiting_bytes -= len(waiting.command)
 
     def has_turn(self) -> bool:
@@ -93,7 +94,7 @@ class _Queue:
             room -= len(first.command) + COMMAND_HEADER_BYTES
             if room < (wanted if members else 0):
                 break
-            self.waiting.popitem(last=False)
+            self.waiting.pop()
             self.waiting_bytes -= len(first.command)
             members.append(first)
         return members
@@ -121,11 +122,11 @@ class Grouping:
         waiting = sum(len(queue.waiting) for queue in self._lanes.values())
         return waiting + sum(group.open_count for group in self._under_way.values())
 
-    def add(self, command: bytes, slot: Any, lane: Lane = Lane.CLIENT) -> Waiting:
+    def add(self, command: bytes, slot: Any, lane: Lane = Lane.CLIENT, flow: str = "") -> Waiting:
         """Raises CommandTooLarge or LogOverloaded."""
         if len(command) > self._config.command_bytes_max:
             raise CommandTooLarge(f"a command of {len(command)} bytes; the limit is {self._config.command_bytes_max}")
-        waiting = Waiting(command, slot, lane)
+        waiting = Waiting(command, slot, lane, flow)
         self._lanes[lane].add(waiting)
         return waiting
 

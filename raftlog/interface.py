@@ -181,8 +181,12 @@ class Log(Protocol):
     @property
     def status(self) -> LogStatus: ...
 
-    async def propose(self, command: bytes, *, lane: Lane = Lane.CLIENT, timeout_s: float = 10.0) -> bytes:
+    async def propose(
+        self, command: bytes, *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
+    ) -> bytes:
         """Commit one command (grouped with others of its lane that are waiting) and return the applier's reply to it.
+
+        Within a lane, commands of one `flow` are sent in order and flows take turns.
 
         Raises CommandTooLarge, LogOverloaded, DiskFull, LogClosed (definite: nothing happened, nor will) or
         OutcomeUnknown (indefinite: the time is over; it may happen yet). Retries under the same id happen inside, until

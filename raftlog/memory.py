@@ -53,7 +53,9 @@ class MemoryLog:
             proposals_pending=len(self._grouping),
         )
 
-    async def propose(self, command: bytes, *, lane: Lane = Lane.CLIENT, timeout_s: float = 10.0) -> bytes:
+    async def propose(
+        self, command: bytes, *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
+    ) -> bytes:
         """See `Log.propose`."""
         self._check_open()
         loop = asyncio.get_running_loop()

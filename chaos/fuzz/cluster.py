@@ -251,7 +251,9 @@ class MemoryNode:
             members=NAMES,
         )
 
-    async def propose(self, command: bytes, *, lane: Lane = Lane.CLIENT, timeout_s: float = 10.0) -> bytes:
+    async def propose(
+        self, command: bytes, *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
+    ) -> bytes:
         await asyncio.sleep(self._cluster.latency_s)
         if not await self._wait_for_leader(timeout_s):
             raise OutcomeUnknown

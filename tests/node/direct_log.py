@@ -56,7 +56,9 @@ class DirectLog:
             refuses_clients=self.disk_low,
         )
 
-    async def propose(self, command: bytes, *, lane: Lane = Lane.CLIENT, timeout_s: float = 10.0) -> bytes:
+    async def propose(
+        self, command: bytes, *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
+    ) -> bytes:
         await asyncio.sleep(0)
         if self.cut is not None:
             raise self.cut

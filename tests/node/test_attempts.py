@@ -46,7 +46,7 @@ class Told:
     def crashed(self, claim: RunClaimed, error: Exception) -> None:
         self.finished.append((claim.run_id, OutcomeKind.FAILED))
 
-    def lasting(self, start: Start) -> None:
+    def lasting(self, team: str, start: Start) -> None:
         self.lasted.append(start)
 
     def open_log(self, work: Work) -> LiveLog:

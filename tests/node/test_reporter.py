@@ -29,7 +29,9 @@ class Log:
         self.gate = asyncio.Event()
         self.gate.set()
 
-    async def propose(self, command: bytes, *, lane: Lane = Lane.CLIENT, timeout_s: float = 10.0) -> bytes:
+    async def propose(
+        self, command: bytes, *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
+    ) -> bytes:
         decoded = decode_command(command)
         assert isinstance(decoded, Withdraw | Start)
         self.lanes[decoded.run_id] = lane
@@ -157,3 +159,13 @@ async def test_a_start_request_bypasses_another_teams_backlog(monkeypatch: pytes
     request("later", "flood")
     assert await reporter.wait_answered(5)
     assert [log.lanes[run_id] for run_id in ("199", "other", "later")] == [Lane.WORK, Lane.URGENT, Lane.URGENT]
+
+
+async def test_teams_take_turns_in_the_backlog(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "REPORTS_IN_FLIGHT_MAX", 1)
+    log = Log()
+    one = reporter_of(log)
+    for run_id in ("a1", "a2", "a3", "a4", "b1"):
+        one.report(report(run_id), lambda *_: None, team=run_id[0])
+    assert await one.wait_answered(5.0)
+    assert log.proposed == ["a1", "a2", "b1", "a3", "a4"]

@@ -25,6 +25,9 @@ class NoBackfills:
 
 
 class OwnedState(State):
+    def run(self, run_id: str) -> None:
+        return None
+
     def owned_buckets(self, node: str) -> Mapping[int, int]:
         return self.epochs
 
@@ -62,7 +65,9 @@ class AnsweringLog:
         self.answers = list(answers)
         self.proposed: list[str] = []
 
-    async def propose(self, command: bytes, *, lane: Lane = Lane.CLIENT, timeout_s: float = 10.0) -> bytes:
+    async def propose(
+        self, command: bytes, *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
+    ) -> bytes:
         release = decode_command(command)
         assert isinstance(release, Release)
         self.proposed.append(release.run_id)

@@ -247,3 +247,14 @@ class GroupingMachine(RuleBasedStateMachine):
 
 
 TestGroupingMachine = GroupingMachine.TestCase
+
+
+def test_one_flows_backlog_does_not_delay_another_flow() -> None:
+    grouping = Grouping(CONFIG)
+    backlog = [b"%100d" % number for number in range(5_000)]
+    for command in backlog:
+        grouping.add(command, None, Lane.WORK, "busy")
+    grouping.add(b"quiet", None, Lane.WORK, "quiet")
+    commands = next_of(grouping).commands
+    commands.remove(b"quiet")
+    assert commands == backlog[: len(commands)]
