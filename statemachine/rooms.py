@@ -64,8 +64,6 @@ class Rooms:
         return None
 
     def _admits(self, seat: Seat, use: TeamUse, weight: int, ahead: bool) -> bool:
-        if not (self._code or ahead):
-            return self._free(seat, ahead) > 0  # A due noop ends at once, so it cannot block the headroom.
         session = seat.session
         capacity, used = (session.ahead, seat.held_ahead) if ahead else (session.slots, seat.held_due)
         limit = session.kind_slots.get(self._kind)

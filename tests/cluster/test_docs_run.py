@@ -54,6 +54,8 @@ def prepared(page: str, folder: Path) -> str:
         [jobs] = [text for kind, text in BLOCKS.findall((ROOT / page).read_text()) if kind == "yaml"]
         (folder / "jobs").mkdir()
         (folder / "jobs" / "billing.yaml").write_text(jobs)
+    if page == "docs/quarantine.md":
+        return "horae job create --name stock-sync --schedule @daily --tz UTC --noop\n"
     if page == "docs/logs.md":
         return (
             "horae job create --name talks --schedule @daily --tz UTC --command 'echo hello' >&2\n"
