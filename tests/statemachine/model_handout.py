@@ -158,9 +158,8 @@ class ModelHandOut(ModelState):
         return {one.node: self.spare(one, run) for one in self.fitting(run) if self.admits(one, run)}
 
     def admits(self, session: Session, run: Run) -> bool:
-        is_exempt = self.is_due(run) and self.need_of(run).kind == "noop"
         return all(
-            most - len(held) > (0 if is_exempt else self.must_leave(run.team, most, held))
+            most - len(held) > self.must_leave(run.team, most, held)
             for most, held in self.pools(session, run, due=self.is_due(run))
         )
 

@@ -13,7 +13,7 @@ from chaos.fuzz import invariants
 from statemachine import handout, queue_scan
 from statemachine.commands import Command, DeleteJob, PutTeam, RenewSession
 from statemachine.limits import REDEFINED_ROWS_MAX, SCAN_SEEKS_MAX
-from statemachine.records import AttemptOutcome, CommandTarget, ContainerTarget, HttpTarget, RunState, Team
+from statemachine.records import AttemptOutcome, CommandTarget, ContainerTarget, HttpTarget, NoopTarget, RunState, Team
 from statemachine.waiting import WaitingQueue
 from tests.planted_bugs import plant_bug
 from tests.statemachine.driver import NOW_MS, Driver, Outcome, fire, put_job, tick
@@ -66,6 +66,12 @@ def test_three_greedy_teams_leave_headroom(driver: Driver, fields: dict[str, Any
     assert [len(claims(flood(driver, team, 900, priority=9, **fields))) for team in "xyz"] == shares
     assert len(claims(flood(driver, "victim", 1, priority=0, **fields))) == 1
     invariants.check(driver)
+
+
+def test_noop_runs_leave_headroom_while_their_results_are_uncommitted(driver: Driver) -> None:
+    open_node(driver, slots=32)
+    assert len(claims(flood(driver, "busy", 100, target=NoopTarget()))) == 28
+    assert len(claims(flood(driver, "victim", 1))) == 1
 
 
 def test_claims_ahead_of_time_leave_headroom_and_ignore_other_backlogs(driver: Driver) -> None:

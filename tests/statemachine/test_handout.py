@@ -74,8 +74,8 @@ def test_the_owners_own_session_comes_first_then_the_one_with_most_room(driver: 
     driver.put("A")
     move = BucketMove(bucket=bucket_of("A"), expected_epoch=0, node="n2")
     driver.apply(AssignBuckets(now_ms=NOW_MS, moves=(move,)))
-    nodes = [claims(driver.apply(run_now("A", f"x{count}")))[0][0] for count in range(13)]
-    assert nodes == ["n2"] * 3 + ["n3"] * 8 + ["n1", "n3"]
+    nodes = [claims(driver.apply(run_now("A", f"x{count}")))[0][0] for count in range(9)]
+    assert nodes == ["n2"] * 2 + ["n3"] * 6 + ["n1"]
 
 
 def test_equal_room_goes_by_name(driver: Driver) -> None:
@@ -104,7 +104,7 @@ def test_runs_left_over_and_new_ones_are_one_queue(driver: Driver) -> None:
     outcome = driver.apply(
         run_now("A", "c", NOW_MS),
         run_now("B", "d", NOW_MS + 3),
-        open_session("n1", 1, now_ms=NOW_MS + 3, slots=3, ahead=0),
+        open_session("n1", 1, now_ms=NOW_MS + 3, slots=4, ahead=0),
     )
     assert [run_id for _, run_id in claims(outcome)] == [
         manual("A", "c", NOW_MS),

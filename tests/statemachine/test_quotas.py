@@ -99,16 +99,14 @@ def test_so_they_do_within_one_apply(driver: Driver) -> None:
     driver.put("B", team="light")
     for job_id in "AB":
         driver.apply(*(run_now(job_id, f"{count}") for count in range(20)))
-    first = driver.open_more("n1", slots=6)
-    second = driver.open_more("n2", slots=6)
-    assert Counter([*teams_of(driver, first), *teams_of(driver, second)]) == {"heavy": 9, "light": 3}
+    assert Counter(teams_of(driver, driver.open_more("n1", slots=16))[:12]) == {"heavy": 9, "light": 3}
 
 
-def test_a_team_alone_in_its_class_gets_everything(driver: Driver) -> None:
+def test_a_team_alone_gets_every_slot_but_the_headroom(driver: Driver) -> None:
     set_team(driver, "light", weight=1)
     driver.put("A", team="light")
     driver.apply(*(run_now("A", f"{count}") for count in range(20)))
-    assert len(claims(driver.open_more("n1", slots=20))) == 20
+    assert len(claims(driver.open_more("n1", slots=20))) == 16
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 100])

@@ -33,7 +33,7 @@ def expire(node: str = "n1", incarnation: int = 1, renewal: int = 0, now_ms: int
 
 def holding(driver: Driver, count: int) -> None:
     """n1 holds that many claims of due runs, each with attempts left."""
-    driver.open("n1", slots=count, ahead=0)
+    driver.open("n1", slots=2 * count, ahead=0)
     driver.put("A")
     for first in range(0, count, 500):
         commands = [
