@@ -92,10 +92,10 @@ def settled_until(transaction: Any, tables: Tables, run_of: RunOf, job_id: str, 
     for key, _ in rows_before(transaction, tables, prefix, None):
         due_ms = row_due_ms(key, prefix)
         run = run_of(run_id_of(job_id, due_ms))
-        if run is not None and run.until_ms is not None and is_range(run):
-            return run.until_ms if run.until_ms >= from_ms else None
+        if run is not None and run.until_ms is not None and run.until_ms >= from_ms and is_range(run):
+            return run.until_ms
         if due_ms < from_ms:
-            # This may be a run that an earlier definition created ahead, in the middle of a range.
+            # This may be a record of another definition in the middle of a range.
             newest_ms = max(newest_ms, due_ms)
             if due_ms < newest_ms - FIRE_AHEAD_MAX_MS:
                 break

@@ -42,7 +42,7 @@ def test_attempts_that_nobody_kills_at_the_lapse_are_caught(monkeypatch: pytest.
 def drop_the_owners_duties(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody proposes the releases of runs, the ends of leases, and the deadlines that they have."""
 
-    async def nothing(self: TickLoop, command: Any) -> None:
+    async def nothing(self: TickLoop, *arguments: Any) -> None:
         return None
 
     monkeypatch.setattr(TickLoop, "_release", nothing)

@@ -114,7 +114,9 @@ def bury_a_run_too_soon(history: History, dice: random.Random) -> History:
 
 def turn_a_success_into_a_failure(history: History, dice: random.Random) -> History:
     counted = {(run.run_id, run.token) for run in runs_of(history, RunState.SUCCEEDED)}
-    end = pick(dice, [end for end in history.effect_ends if (end.run_id, end.token) in counted])
+    end = pick(
+        dice, [end for end in history.effect_ends if (end.run_id, end.token) in counted and end.how == "succeeded"]
+    )
     return replace(history, effect_ends=instead(history.effect_ends, end, replace(end, how="failed")))
 
 
@@ -279,7 +281,9 @@ def leave_a_session_open(history: History, dice: random.Random) -> History:
 def leave_a_request_open(history: History, dice: random.Random) -> History:
     old = [one for one in history.operations if history.end_s - one.invoked_s > REQUEST_S_MAX]
     one = pick(dice, old)
-    return replace(history, operations=instead(history.operations, one, replace(one, ended_s=float("inf"))))
+    return replace(
+        history, operations=instead(history.operations, one, replace(one, answer="info", ended_s=float("inf")))
+    )
 
 
 MUTATIONS: list[tuple[Mutation, str]] = [

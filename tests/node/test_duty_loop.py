@@ -106,7 +106,7 @@ async def test_a_node_that_is_not_heard_gets_no_further_runs_until_it_is(idle: L
     job = Job(job_id="A", name="a", team="t", target=NoopTarget(), created_ms=1, updated_ms=1)
     idle.log.apply(
         [
-            *(open_session(node, slots=8, now_ms=idle.clock.wall_ms()) for node in ("n1", "n2")),
+            *(open_session(node, slots=11, now_ms=idle.clock.wall_ms()) for node in ("n1", "n2")),
             encode_command(PutJob(now_ms=idle.clock.wall_ms(), job=job)),
         ]
     )
