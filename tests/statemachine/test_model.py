@@ -66,17 +66,25 @@ class Promises:
     def accounted(self, driver: Driver, item: c.FireItem) -> None:
         """I2: whatever the job moved past has a record, and exactly one (its key is the tick)."""
         for tick in item.runs:
-            assert self.is_over(driver, item) or driver.run(f"{tick.due_ms:012x}-{item.job_id}").due_ms == tick.due_ms
+            assert (
+                self.is_over(driver, item, tick.due_ms)
+                or driver.run(f"{tick.due_ms:012x}-{item.job_id}").due_ms == tick.due_ms
+            )
         for ticks in item.skips:
             assert (
-                self.is_over(driver, item) or driver.run(f"{ticks.from_ms:012x}-{item.job_id}").due_ms == ticks.from_ms
+                self.is_over(driver, item, ticks.from_ms)
+                or driver.run(f"{ticks.from_ms:012x}-{item.job_id}").due_ms == ticks.from_ms
             )
 
-    def is_over(self, driver: Driver, item: c.FireItem) -> bool:
-        """The job had all the runs that it may have: later ticks are none of its."""
+    def is_over(self, driver: Driver, item: c.FireItem, due_ms: int) -> bool:
+        """Whether `max_runs` stopped the job before this tick. After a refund, the job continues where it stopped."""
         with driver.snapshot() as snapshot:
             job = snapshot.job_version(item.job_id, item.version)
-        return job is not None and job.max_runs is not None and job.first_due_ms is None
+            next_ms = snapshot.next_run_ms(item.job_id)
+        if job is None or job.max_runs is None:
+            return False
+        stop_ms = job.first_due_ms
+        return stop_ms is None or (stop_ms <= due_ms and (stop_ms > item.expected_ms or stop_ms == next_ms))
 
 
 def play(history: list[list[int]]) -> None:
