@@ -97,7 +97,7 @@ def _replace(work: Work, command: PutJob) -> JobReply:
         return JobReply(code="malformed", detail="a job stays with its team")
     if before.name != job.name and _is_name_taken(work, job):
         return JobReply(code="name_taken")
-    if not _is_accounted_for(work, before, command) or is_settled(work, job.job_id, job.first_due_ms):
+    if not _is_accounted_for(work, before, command) or is_settled(work, before, job.first_due_ms):
         return JobReply(code="not_due", job_id=job.job_id, version=before.version)
     leave_tick(work, before)
     if command.skip is not None:

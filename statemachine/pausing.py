@@ -52,7 +52,7 @@ def resume_job(work: Work, command: ResumeJob) -> JobReply:
             if job.max_runs is not None:  # a refund may have moved the job's position since the proposer read it
                 return JobReply(code="not_due", job_id=job.job_id, version=job.version)
             return JobReply(code="malformed", detail="the ticks of the pause must be accounted for")
-        if is_settled(work, job.job_id, command.first_due_ms) or collides(work, job.job_id, command.skip):
+        if is_settled(work, job, command.first_due_ms) or collides(work, job.job_id, command.skip):
             return JobReply(code="not_due", job_id=job.job_id, version=job.version)
         if work.is_off(command.now_ms):
             # The tick that it goes on at was computed by that clock.

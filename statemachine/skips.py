@@ -7,7 +7,7 @@ from statemachine.keys import run_id_of, tick_row_key
 from statemachine.lifecycle import create, reason_word
 from statemachine.limits import DETAIL_LENGTH_MAX, INT_MAX, TIME_MS_MAX
 from statemachine.records import Job, Run, RunKind, RunState, SkipReason
-from statemachine.ticks import settled_until
+from statemachine.ticks import first_unrecorded, settled_until
 from statemachine.work import Work
 
 SKIP_REASONS = frozenset(reason.value for reason in SkipReason)
@@ -30,12 +30,14 @@ def is_whole_skip(ticks: FireSkip, first_ms: int | None, until_ms: int) -> bool:
     return is_skip(ticks) and 0 <= ticks.from_ms == first_ms and ticks.until_ms <= min(until_ms, TIME_MS_MAX)
 
 
-def is_settled(work: Work, job_id: str, first_ms: int | None) -> bool:
+def is_settled(work: Work, job: Job, first_ms: int | None) -> bool:
     """Whether a job that goes on at this tick would come to a range of ticks once more: nobody could say which of them
-    the record of the range counts already (I2)."""
-    if first_ms is None:
+    the record of the range counts already (I2).
+
+    The job's own next tick never is: a one-off time may lie inside a range of the job's previous schedule."""
+    if first_ms is None or first_ms == first_unrecorded(work.transaction, work.tables, job):
         return False
-    return settled_until(work.transaction, work.tables, work.run, job_id, first_ms) is not None
+    return settled_until(work.transaction, work.tables, work.run, job.job_id, first_ms) is not None
 
 
 def collides(work: Work, job_id: str, ticks: FireSkip | None) -> bool:

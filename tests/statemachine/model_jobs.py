@@ -70,7 +70,9 @@ class ModelJobs(ModelCalendars):
 
     def comes_to_a_range(self, job_id: str, first_ms: int | None) -> bool:
         """Whether ticks from there on were skipped as a range already."""
-        return first_ms is not None and any(
+        job = self.jobs[job_id]
+        next_ms = self.due.get(job_id) if job.paused_ms is None else job.first_due_ms
+        return first_ms not in (None, next_ms) and any(
             run.until_ms is not None and run.until_ms >= first_ms
             for run in self.runs.values()
             if (run.job_id, run.kind) == (job_id, RunKind.SCHEDULED)
