@@ -314,7 +314,8 @@ class _JobOracle:
         return any(
             unix_ms(other["due_at"]) <= self._end_ms(run) and unix_ms(run["due_at"]) <= self._end_ms(other) + PROMPT_MS
             for other in self.job.runs.values()
-            if other is not run and not (other["reason"] or "").startswith("overlap")
+            # A run that executed can still end skipped: after a redrive, a newer run may replace it while it waits.
+            if other is not run and (self.calls[other["run_id"]] or not (other["reason"] or "").startswith("overlap"))
         ) or self._is_disturbed(run)
 
     def _origins(self, run: Json) -> list[Revision]:
