@@ -41,7 +41,7 @@ mutants: $(STAMP)  ## plant product bugs one by one and report which the chaos s
 fuzz: $(STAMP)  ## random API request sequences on virtual time, on all cores (docs/chaos.md); 15 minutes
 	$(VENV)/bin/horae chaos fuzz --duration 15m
 
-chaos-short: $(STAMP) chaos-tools  ## brief seeds, and a real cluster meanwhile, for CI; some two minutes
+chaos-short: $(STAMP) chaos-tools  ## brief seeds, and a real cluster meanwhile, for CI; about four minutes
 	$(MAKE) --no-print-directory -j2 chaos-short-sim chaos-short-live
 
 chaos-short-sim: $(STAMP)  # nice: only the real cluster has deadlines
