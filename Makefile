@@ -28,7 +28,7 @@ check: $(STAMP)  ## lint, types, tidiness
 test-long: $(STAMP)  ## what takes minutes: property walks, simulations
 	$(VENV)/bin/python -m pytest -m long -o faulthandler_timeout=0
 
-chaos: $(STAMP) chaos-tools  ## simulated clusters and a real one under faults (docs/chaos.md); ten minutes
+chaos: $(STAMP) chaos-tools  ## simulated clusters and a real one under faults (docs/chaos.md); about 20 minutes
 	$(VENV)/bin/horae chaos sim --seeds 110
 	$(VENV)/bin/horae chaos sim --seeds 25 --nodes 5
 	$(VENV)/bin/horae chaos sim --seeds 6 --hostile

@@ -195,7 +195,8 @@ class Ticker:
         self._past_ms = now_ms if clock_ms is None else min(now_ms, clock_ms)
         self._maybe_rescan(now_ms)
         fires = self._fires(now_ms, view, owned)
-        releases, wake_ms = self._releases(now_ms, view, owned)
+        appeared_ms = {event.at_ms for event in events if isinstance(event, Appeared)}
+        releases, wake_ms = self._releases(now_ms, view, owned, appeared_ms)
         more = bool(owned) and (not self._read_all or (bool(self._queue) and self._fires_in_flight < self._fires_max))
         return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more or self._sweep_at is not None)
 
@@ -343,7 +344,9 @@ class Ticker:
             next_ms=account.next_ms,
         )
 
-    def _releases(self, now_ms: int, view: TickerView, owned: Mapping[int, int]) -> tuple[list[Release], int | None]:
+    def _releases(
+        self, now_ms: int, view: TickerView, owned: Mapping[int, int], appeared_ms: set[int]
+    ) -> tuple[list[Release], int | None]:
         """The runs of a job are to begin in order: one whose release was refused holds back the later ones, and missed
         ticks that are being made runs of hold back what was made before."""
         releases: list[Release] = []
@@ -352,6 +355,8 @@ class Ticker:
         in_flight = sum(until is None for until in self._releasing.values())
         for timer in view.timers_until(now_ms + TIMER_AHEAD_MS) if owned else ():
             key = (timer.run_id, timer.token)
+            if timer.at_ms in appeared_ms and self._releasing.get(key) is not None and key not in self._refused:
+                del self._releasing[key]  # An update rescheduled a run that was just released, under the same token.
             until = self._releasing.get(key, 0)
             job_id = _job_of(timer.run_id) if self._refused or held_back else ""
             is_held_back = job_id in held_back
