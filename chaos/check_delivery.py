@@ -33,7 +33,7 @@ TIMEOUT_SLACK_S = 1.0
 
 @dataclass(kw_only=True, slots=True)
 class _Claim:
-    """What happened under one fencing token."""
+    """The events recorded under one fencing token."""
 
     claimed: Claimed
     call: Effect | None = None

@@ -1,5 +1,4 @@
-"""What surrounds every request: the guard, the access log, and the one place where
-exceptions become problem documents."""
+"""Request middleware: origin checks, the access log, and conversion of exceptions to problem documents."""
 
 from __future__ import annotations
 

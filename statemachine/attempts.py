@@ -1,4 +1,4 @@
-"""What the holder of a claim reports (Start, Finish, Withdraw).
+"""Apply attempt reports: Start, Finish and Withdraw.
 
 Every report names the run's fencing token. A report under another token, or of a claim that was taken back, is refused
 as `fenced` and counted (I3).

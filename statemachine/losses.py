@@ -16,7 +16,7 @@ from statemachine.work import Work
 
 
 class LossCause(StrEnum):
-    """Why an attempt was lost: the first word of its `detail`."""
+    """Cause of a lost attempt, stored as the first word of its `detail`."""
 
     SESSION_EXPIRED = "session_expired"
     SESSION_REPLACED = "session_replaced"

@@ -36,7 +36,7 @@ ELECTION_S = 1.0
 """Without a leader after the death of one."""
 POLL_S = 0.05
 CALL_S = 30.0
-"""What a call of a client may take."""
+"""Client request timeout, in virtual seconds."""
 
 T = TypeVar("T")
 
@@ -110,7 +110,7 @@ class MemoryCluster:
             return dict(transaction.cursor(db=getattr(self.machine.tables(transaction), name)))
 
     def elect(self) -> None:
-        """Whoever is up, if they are enough."""
+        """Elect the first running node if there is a quorum and no leader."""
         up = [name for name, node in self.nodes.items() if node.is_up]
         if self.leader is None and self.has_quorum:
             self.leader, self.term = up[0], self.term + 1

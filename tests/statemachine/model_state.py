@@ -17,7 +17,7 @@ HELD = (RunState.CLAIMED, RunState.RUNNING)
 
 
 class Need(NamedTuple):
-    """What a run required when it was queued."""
+    """Placement requirements of a run at the time it was queued."""
 
     kind: str
     slow: bool
