@@ -57,6 +57,8 @@ def check(driver: Driver) -> None:
     each_job_stands_at_one_tick(driver)
     lists_are_complete(driver, runs)
     histories_add_up(driver, runs)
+    nothing_is_parked_for_ever(runs)
+    deadlines_stand_where_they_are_looked_for(driver, runs)
 
 
 def each_run_stands_in_its_one_place(driver: Driver, runs: dict[str, Run]) -> None:
