@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import threading
 from collections.abc import Iterator
 
 import pytest
@@ -69,3 +70,18 @@ def no_contained_errors(request: pytest.FixtureRequest) -> Iterator[None]:
     if request.node.get_closest_marker("cluster") and "tmp_path" in request.node.funcargs:
         for log in request.node.funcargs["tmp_path"].glob("*.log"):
             assert "internal error in" not in log.read_text(errors="replace"), f"see {log}"
+
+
+@pytest.fixture(autouse=True)
+def no_leaked_threads() -> Iterator[None]:
+    """Wait for the daemon threads that a test started, and fail the test if one keeps running.
+
+    A leaked thread disturbs later tests. For example, the OpenTelemetry exporter draws its retry jitter from the global
+    random generator, and Hypothesis fails a test during which that generator changes.
+    """
+    before = set(threading.enumerate())
+    yield
+    for thread in set(threading.enumerate()) - before:
+        if thread.daemon and not thread.name.startswith("Dummy"):  # threads of native libraries cannot be joined
+            thread.join(20)
+            assert not thread.is_alive(), f"the test leaked the thread {thread.name}"
