@@ -146,6 +146,9 @@ def _is_ready_on_same_schedule(work: Work, job: Job, run: Run) -> bool:
 
 
 def _reason(work: Work, run: Run) -> SkipReason:
-    """What ended the definition of a run: the change that came right after it, if it is still known."""
+    """The skip reason: the change that followed the run's definition, or the pause that prevents its redelivery."""
+    job = work.job(run.job_id)
+    if run.redelivered and job is not None and job.paused_ms is not None:
+        return SkipReason.PAUSED
     after = definition_at(work, run.job_id, run.job_version + 1)
     return SkipReason.SUPERSEDED if after is None or after.paused_ms is None else SkipReason.PAUSED

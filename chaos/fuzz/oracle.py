@@ -266,7 +266,21 @@ class _JobOracle:
         if reason == "calendar" and True not in self.model.exclusions(revision, tick, tick - AHEAD_MS, end_ms + 100):
             return False
         is_withdrawn = run["kind"] == "scheduled" and reason in ("paused", "superseded", "calendar")
+        if is_withdrawn and reason == "paused" and self._is_lost_during_pause(run):
+            return True
         return is_withdrawn and not any(self._owes(one, tick, end_ms) for one in self.active)
+
+    def _is_lost_during_pause(self, run: Json) -> bool:
+        """Whether every call may have been lost with its node, and a later pause prevented the redelivery (I8)."""
+        calls = self.calls[run["run_id"]]
+        return (
+            bool(calls)
+            and all(self.model.has_fault(call.at_ms, call.at_ms + call.duration_ms + PROMPT_MS) for call in calls)
+            and any(
+                one.paused and one.paused.meets(calls[-1].at_ms - PROMPT_MS, self._end_ms(run) + PROMPT_MS)
+                for one in self.job.revisions
+            )
+        )
 
     def _owes(self, revision: Revision, tick: int, skipped_ms: int) -> bool:
         """Whether the revision had to run a tick that was skipped at `skipped_ms`."""

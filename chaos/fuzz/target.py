@@ -21,6 +21,8 @@ class Call:
     assignment: Assignment
     at_ms: int
     outcome: OutcomeKind | None = None
+    duration_ms: float = 0
+    """How long the call takes unless it is aborted."""
 
 
 def scripted_executors(calls: list[Call], now_ms: Callable[[], int]) -> dict[str, Executor]:
@@ -39,7 +41,9 @@ class _Target:
         self._calls.append(call)
         script = json.loads(assignment.args) or {}
         takes_s, outcome = script.get("takes_s", 0), script.get("outcome", "succeeded")
-        await asyncio.sleep(min(takes_s, assignment.timeout_s))
+        duration_s = min(takes_s, assignment.timeout_s)
+        call.duration_ms = duration_s * 1000
+        await asyncio.sleep(duration_s)
         if takes_s > assignment.timeout_s:
             outcome = "timed_out"
         elif outcome == "flaky":

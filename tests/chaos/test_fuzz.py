@@ -18,6 +18,7 @@ from node.cli_chaos_fuzz import fuzz
 from node.interface import JobDraft
 from node.misfire import Ticks, without_recorded
 from statemachine.commands import FireSkip
+from statemachine.records import SkipReason
 
 pytestmark = pytest.mark.slow
 
@@ -65,6 +66,14 @@ def test_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str, bug: A
     steps = PAUSED_UPDATE + parse_scenario('16 PATCH /v1/jobs/{a} {"overlap_policy": "allow"}')
     steps += parse_scenario("19 POST /v1/jobs/{a}:pause\n20 POST /v1/jobs/{a}:resume")
     assert check in {finding.check for finding in run_scenario(steps)}
+
+
+def test_a_pause_excuses_only_the_redeliveries_after_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("statemachine.supersede._is_counted_on", lambda *_: False)
+    monkeypatch.setattr("statemachine.supersede._reason", lambda *_: SkipReason.PAUSED)
+    create, update, _pause, kill = parse_scenario((SCENARIOS / "node_lost_while_paused.txt").read_text())
+    findings = run_scenario([create, update, kill])
+    assert any(check == "unjustified-skipped-paused" and "due at 5.000" in detail for check, detail in findings)
 
 
 def test_a_failure_is_shrunk_and_its_output_can_be_replayed(monkeypatch: pytest.MonkeyPatch) -> None:

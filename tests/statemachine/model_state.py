@@ -142,6 +142,8 @@ class ModelState:
 
     def why_gone(self, run: Run) -> str:
         """What came after the run's definition; if nothing has, that itself."""
+        if run.redelivered and run.job_id in self.jobs and self.jobs[run.job_id].paused_ms is not None:
+            return "paused"
         after = self.versions.get((run.job_id, run.job_version + 1), self.jobs.get(run.job_id))
         return (
             "paused" if after is not None and after.paused_ms is not None and run.job_id in self.jobs else "superseded"

@@ -121,7 +121,13 @@ def test_a_start_is_refused_once_the_session_has_ended(owned: Driver) -> None:
 
 @pytest.mark.parametrize("started", [True, False])
 @pytest.mark.parametrize(
-    ("commands", "reason"), [([PAUSE], "paused"), ([PAUSE, RESUME], "paused"), ([DELETE], "superseded")]
+    ("commands", "reason"),
+    [
+        ([PAUSE], "paused"),
+        ([PAUSE, RESUME], "paused"),
+        ([put_job(version=2), PAUSE], "paused"),
+        ([DELETE], "superseded"),
+    ],
 )
 def test_a_pause_or_delete_stops_a_redelivery(
     owned: Driver, commands: list[c.Command], reason: str, started: bool
