@@ -45,6 +45,8 @@ class Campaign:
     """See `Plan.brief`."""
     hostile: bool = False
     """See `Plan.hostile`."""
+    leases: bool = False
+    """See `Plan.leases`."""
 
     @property
     def numbers(self) -> tuple[int, ...]:
@@ -54,10 +56,15 @@ class Campaign:
 
     def command(self, seed: int) -> str:
         """What runs one of its seeds again."""
+        return f"horae chaos sim --seed {seed} --nodes {self.nodes} --steps {self.steps}{self.options}"
+
+    @property
+    def options(self) -> str:
+        """Command-line options that select the workload and the faults, each with a leading space."""
         chosen = "" if self.faults == FAULT_KINDS else f" --faults {','.join(self.faults)}"
         only = "" if self.only is None else f" --only {','.join(map(str, self.numbers)) or 'none'}"
-        flags = (" --brief" if self.brief else "") + (" --hostile" if self.hostile else "")
-        return f"horae chaos sim --seed {seed} --nodes {self.nodes} --steps {self.steps}{flags}{chosen}{only}"
+        flags = "".join(f" --{flag}" for flag in ("brief", "hostile", "leases") if getattr(self, flag))
+        return f"{flags}{chosen}{only}"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -89,6 +96,7 @@ def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> S
         seed, nodes=campaign.nodes, steps=campaign.steps, faults=campaign.faults, only=frozenset(campaign.numbers)
     )
     plan = plan.hostile() if campaign.hostile else plan
+    plan = plan.leases() if campaign.leases else plan
     root = Path(tempfile.mkdtemp(prefix="horae-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None))
     cluster = SimulatedCluster(seed, plan.brief() if campaign.brief else plan, root)
     try:

@@ -31,6 +31,7 @@ from chaos.virtual_loop import Process, VirtualLoop
 from chaos.workload import Client
 from chaos.workload_completions import CompletingTarget
 from chaos.workload_hostile import HostileWorkload
+from chaos.workload_leases import EDITORS, keep_changing, run_long_job
 from executor.interface import Assignment
 from node.isolation import error_counts
 from raftlog.interface import LogStatus
@@ -119,9 +120,14 @@ class SimulatedCluster:
             joins_s = random.Random(f"join {self.seed}").uniform(*JOINS_S)
             self.loop.call_later(joins_s, self.nodes[name].boot, context=WORLD)
         self._watch()
-        for work in self._hostile_workload() if self.plan.is_hostile else self._ordinary_workload():
+        workloads = {
+            "ordinary": self._ordinary_workload,
+            "hostile": self._hostile_workload,
+            "leases": self._lease_workload,
+        }
+        for work in workloads[self.plan.workload]():
             self.loop.call_soon(self.loop.create_task, work, context=self._user.context)
-        if not self.plan.is_hostile:
+        if self.plan.workload != "hostile":
             self.loop.call_later(3.0, self.faults.start, self._heal, context=WORLD)
         try:
             self._run_both_phases()
@@ -172,6 +178,12 @@ class SimulatedCluster:
         jobs = self.plan.jobs // CLIENTS + 1
         works = [client.work(self.plan.call_every_s, jobs) for client in clients[:CLIENTS]]
         return works + [client.look(READ_EVERY_S) for client in clients[CLIENTS:]]
+
+    def _lease_workload(self) -> list[Coroutine[None, None, None]]:
+        owner, *editors = (self._client(number) for number in range(1 + EDITORS))
+        self.clients += [owner, *editors]
+        changes = (keep_changing(editor, f"edited-{number}") for number, editor in enumerate(editors))
+        return [run_long_job(owner), *changes]
 
     def _hostile_workload(self) -> list[Coroutine[None, None, None]]:
         dice = random.Random(f"hostile {self.seed}")

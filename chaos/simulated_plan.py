@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from dataclasses import dataclass, replace
+from typing import Literal
 
 from chaos.check_lateness import RECOVERED_S
 
@@ -71,8 +72,7 @@ class Plan:
     """There is a node besides that only runs: it joins, dies, leaves, and comes back."""
     worker_goes: bool = False
     """Once it is killed it stays away."""
-    is_hostile: bool = False
-    """Run the hostile-tenant workload instead of the ordinary one."""
+    workload: Literal["ordinary", "hostile", "leases"] = "ordinary"
     only: frozenset[int] | None = None
     """Numbers of the faults that are injected, of 1 to `steps`; None: all."""
 
@@ -124,13 +124,18 @@ class Plan:
         """The hostile-tenant workload, with a network and clocks good enough that any delay is the scheduler's."""
         return replace(
             self,
-            is_hostile=True,
+            workload="hostile",
             slots=min(self.slots, 32),  # filling more only costs time; the live run has the default
             delay_s=min(self.delay_s, 0.02),
             delay_tail_s=min(self.delay_tail_s, 0.01),
             clock_offset_s=min(self.clock_offset_s, 0.05),
             calm_s=CALM_S + RECOVERED_S,
         )
+
+    def leases(self) -> Plan:
+        """The lease workload, with room for its long attempts and for claims ahead of time. Faults are far enough apart
+        for sessions to recover between them."""
+        return replace(self, workload="leases", slots=256, ahead=50_000, fault_every_s=4.0, calm_s=CALM_S)
 
     def _long(self) -> Plan:
         """The same, but it lasts until history goes; with less work, which costs as much time."""

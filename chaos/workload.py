@@ -58,7 +58,7 @@ class Client:
         """`epoch_ms`: the right unix time when `now` was 0."""
         self._dice = dice
         self._drafts = Drafts(name, dice, epoch_ms)
-        self._leaving = False
+        self.leaving = False
         self._known = Known()
         self._requests = Requests(name, nodes, reach, now, dice)
         self._backfills = Backfills(self._requests, self._known, epoch_ms)
@@ -188,7 +188,7 @@ class Client:
             await self._calendars.set(name)
         await self.create(self.steady_draft())
         for _ in range(jobs):
-            if not self._leaving:
+            if not self.leaving:
                 await self.create()
         acts = [
             *(self.create, self.create, self.delete, self.run_now, self.run_now),
@@ -198,9 +198,9 @@ class Client:
             *(self._backfills.plan, self._backfills.start, self._backfills.start, self._backfills.cancel),
             *(self._redrives.one, self._redrives.one, self._redrives.many, self._calendars.set_any),
         ]
-        while not self._leaving:
+        while not self.leaving:
             await self._dice.choice(acts)()
-            if self._requests.answered[-1].tries > 1 and not self._leaving and self._dice.random() < REACTS:
+            if self._requests.answered[-1].tries > 1 and not self.leaving and self._dice.random() < REACTS:
                 await self.throttle_and_pause()
             await asyncio.sleep(self._dice.expovariate(1 / every_s))
         await self._lift_quota()
@@ -214,7 +214,7 @@ class Client:
 
     async def look(self, every_s: float) -> None:
         """Until it is to go home: read what others make and delete."""
-        while not self._leaving:
+        while not self.leaving:
             if self._dice.random() < LISTS:
                 page = await self.list_jobs()
                 if page is not None:
@@ -225,7 +225,7 @@ class Client:
 
     def go_home(self) -> None:
         """Ask nothing more; what is under way is waited for."""
-        self._leaving = True
+        self.leaving = True
 
     def draft(self) -> JobDraft:
         return self._drafts.good(self._requests.number(), self._requests.now())

@@ -52,6 +52,7 @@ def _numbers(context: click.Context, parameter: click.Parameter, value: str | No
 @click.option("--steps", type=click.IntRange(0, 1000), default=STEPS, show_default=True, help="Faults injected a seed.")
 @click.option("--brief", is_flag=True, help="Few jobs, faults close together, no long calm: quicker seeds.")
 @click.option("--hostile", is_flag=True, help="Run the hostile-tenant workload instead of the ordinary one.")
+@click.option("--leases", is_flag=True, help="Run the lease workload: long attempts and frequent job changes.")
 @click.option("--faults", callback=_kinds, help="Only these kinds, separated by commas.  [default: all]")
 @click.option("--only", callback=_numbers, help="Only the faults of these numbers, of 1 to --steps; or none.")
 @click.option("--jobs", type=click.IntRange(1), help="Seeds at once, a process each.  [default: one a processor]")
@@ -67,6 +68,7 @@ def sim(
     steps: int,
     brief: bool,
     hostile: bool,
+    leases: bool,
     faults: tuple[str, ...],
     only: tuple[int, ...] | None,
     jobs: int | None,
@@ -90,6 +92,8 @@ def sim(
     keep = page is not None or record is not None
     if keep and seeds > 1:
         raise click.UsageError("--report and --history are about one seed")
+    if hostile and leases:
+        raise click.UsageError("--hostile and --leases are different workloads; choose one")
     if not verbose:
         _silence_nodes(click.get_current_context())
     campaign = Campaign(
@@ -99,6 +103,7 @@ def sim(
         steps=steps,
         brief=brief,
         hostile=hostile,
+        leases=leases,
         faults=faults,
         only=only,
         commit=commit_of_build() if keep else "",

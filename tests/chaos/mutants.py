@@ -9,10 +9,16 @@ import inspect
 import pkgutil
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import CodeType, FunctionType
 
-from chaos.campaign import FAULT_KINDS
+from chaos.campaign import STEPS, Campaign
+
+# Campaigns of `make chaos`; test_mutants.py checks that the Makefile runs them.
+ORDINARY = Campaign(first_seed=0, seeds=110, nodes=3, steps=STEPS)
+HOSTILE = replace(ORDINARY, seeds=6, hostile=True)
+LEASES = replace(ORDINARY, seeds=8, leases=True, faults=("isolate", "one-way"))
+KILL_CHAINS = replace(ORDINARY, seeds=8, faults=("kill-chain",))
 
 
 class StaleMutant(Exception):
@@ -26,10 +32,8 @@ class Mutant:
     function: str
     old: str
     new: str
-    hostile: bool = False
-    """Run the seeds of the hostile-tenant workload."""
-    faults: tuple[str, ...] = FAULT_KINDS
-    """Narrowed only for a bug that the full mix reaches too rarely. The report says so."""
+    campaign: Campaign = ORDINARY
+    """The part of `make chaos` that must catch the bug."""
 
     def compile(self) -> tuple[FunctionType, CodeType]:
         """Return the function and its mutated code. Raises StaleMutant."""
@@ -63,7 +67,7 @@ MUTANTS: dict[str, Mutant] = {
     "fencing-check-removed": Mutant("statemachine.attempts:held_run", "run.token != command.token or ", ""),
     "completion-not-fenced": Mutant("statemachine.completion:_attempted_run", "run.token != command.token or ", ""),
     "token-reused": Mutant("statemachine.handout:claim", "run.token + 1", "max(run.token, 1)"),
-    "lease-never-lapses": Mutant("node.config:ClusterSettings.kill_s", "self.session_ttl_s *", "1e6 *"),
+    "lease-never-lapses": Mutant("node.config:ClusterSettings.kill_s", "self.session_ttl_s *", "1e6 *", LEASES),
     # Delivery
     "loss-consumes-retry": Mutant("statemachine.losses:_lose_attempt", "run.attempts_max + 1", "run.attempts_max"),
     "lost-last-attempt-is-dead": Mutant(
@@ -87,7 +91,9 @@ MUTANTS: dict[str, Mutant] = {
     "redelivery-ignores-pause": Mutant(
         "statemachine.losses:_lose_attempt", "redelivered=True", "retries=run.retries + 1"
     ),
-    "change-effective-too-early": Mutant("node.effective:_is_unstarted", "run.state is RunState.CLAIMED", "False"),
+    "change-effective-too-early": Mutant(
+        "node.effective:_is_unstarted", "run.state is RunState.CLAIMED", "False", LEASES
+    ),
     "cancel-lost-on-finish": Mutant("statemachine.stopping:stop", "msgspec.structs.replace(run, stop=why))", "run)"),
     "backfill-cancel-ignored": Mutant("statemachine.backfills:cancel_backfill", 'backfill.state == "running"', "False"),
     # Scheduling policies
@@ -105,14 +111,12 @@ MUTANTS: dict[str, Mutant] = {
     # Dispatch
     "quota-off-by-one": Mutant("statemachine.handout:_Team.is_full", "held >= self.quota or", "held > self.quota or"),
     "run-on-ignored": Mutant("statemachine.handout:_Dispatcher._rooms_for", "len(need) > 1", "False"),
-    "no-headroom": Mutant("statemachine.headroom:admits", "headroom(capacity)", "0", hostile=True),
+    "no-headroom": Mutant("statemachine.headroom:admits", "headroom(capacity)", "0", HOSTILE),
     # Requests and replication
     "max-retries-zero-means-default": Mutant(
         "node.admission:admit", "draft.max_retries is None", "not draft.max_retries"
     ),
     "idempotency-key-forgotten": Mutant("statemachine.idempotency:entry_of", "IDEMPOTENCY_KEPT_MS", "7"),
     "read-without-barrier": Mutant("node.reads:Reads.stand_at", "await self._probe.barrier(BARRIER_TIMEOUT_S)", "1"),
-    "ack-before-fsync": Mutant(
-        "raftlog.outbox:Outbox.put", "self.held.append", "self.immediate.append", faults=("kill-chain",)
-    ),
+    "ack-before-fsync": Mutant("raftlog.outbox:Outbox.put", "self.held.append", "self.immediate.append", KILL_CHAINS),
 }

@@ -5,12 +5,13 @@ from __future__ import annotations
 import logging
 import os
 from concurrent.futures import ProcessPoolExecutor
+from dataclasses import replace
 from functools import cache, partial
 from typing import NamedTuple
 
 import click
 
-from chaos.campaign import FAULT_KINDS, STEPS, Campaign, run_seed
+from chaos.campaign import Campaign, run_seed
 from chaos.verdict import CHECKS
 from node.clock import SystemClock
 from tests.chaos.mutants import MUTANTS, Mutant, StaleMutant
@@ -28,22 +29,17 @@ class Result(NamedTuple):
 
 def hunt(mutant: Mutant, seeds: int) -> Result:
     """Run seeds 0, 1, ... until one fails. Raises StaleMutant, or AssertionError if it fails without the mutant too."""
-    for seed in range(seeds):
+    for seed in range(min(seeds, mutant.campaign.seeds)):
         with mutant.planted():
-            checkers = _failed_checkers(seed, mutant.faults, hostile=mutant.hostile)
+            checkers = _failed_checkers(seed, mutant.campaign)
         if checkers:
-            assert not _baseline(seed, mutant.faults, hostile=mutant.hostile), (
-                f"seed {seed} fails without a mutant; fix that first"
-            )
+            assert not _baseline(seed, mutant.campaign), f"seed {seed} fails without a mutant; fix that first"
             return Result(seed + 1, checkers)
-    return Result(seeds, [])
+    return Result(seed + 1, [])
 
 
-def _failed_checkers(seed: int, faults: tuple[str, ...], *, hostile: bool) -> list[str]:
-    campaign = Campaign(
-        first_seed=seed, seeds=1, nodes=3, steps=STEPS, faults=faults, hostile=hostile, keep_history=True
-    )
-    verdict = run_seed(seed, campaign, SystemClock().monotonic)
+def _failed_checkers(seed: int, campaign: Campaign) -> list[str]:
+    verdict = run_seed(seed, replace(campaign, keep_history=True), SystemClock().monotonic)
     history = verdict.history
     assert history is not None
     for error in history.broken:
@@ -57,7 +53,7 @@ _baseline = cache(_failed_checkers)
 
 @click.command()
 @click.argument("names", nargs=-1, type=click.Choice(list(MUTANTS)), metavar="[MUTANT]...")
-@click.option("--seeds", type=click.IntRange(1), default=40, show_default=True, help="Seeds to try per mutant.")
+@click.option("--seeds", type=click.IntRange(1), default=40, show_default=True, help="Seed limit per mutant.")
 @click.option("--jobs", type=click.IntRange(1), default=os.cpu_count(), help="Processes.  [default: one per CPU]")
 def main(names: tuple[str, ...], seeds: int, jobs: int) -> None:
     """Report which planted bugs the chaos suite catches. Exits with 1 if one survives or no longer applies."""
@@ -70,8 +66,8 @@ def main(names: tuple[str, ...], seeds: int, jobs: int) -> None:
             for name, result in zip(mutants, pool.map(partial(hunt, seeds=seeds), mutants.values()), strict=True):
                 caught += bool(result.checkers)
                 outcome = "caught" if result.checkers else "SURVIVED"
-                faults = mutants[name].faults
-                note = "" if faults == FAULT_KINDS else f" (only --faults {','.join(faults)})"
+                options = mutants[name].campaign.options
+                note = f" ({options.strip()})" if options else ""
                 click.echo(f"{name:34} {outcome:8} after {result.seeds:2} seeds  {', '.join(result.checkers)}{note}")
     except StaleMutant as error:
         raise click.ClickException(f"a mutant no longer applies: {error}. Update tests/chaos/mutants.py.") from error

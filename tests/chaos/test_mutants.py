@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -23,6 +24,12 @@ def test_stale_mutant_is_an_error(change: dict[str, str]) -> None:
         replace(MUTANTS["no-headroom"], **change).compile()  # type: ignore[arg-type]
 
 
+def test_make_chaos_runs_the_campaign_of_every_mutant() -> None:
+    recipe = (Path(__file__).parents[2] / "Makefile").read_text().partition("\nchaos:")[2].partition("\n\n")[0]
+    for campaign in {mutant.campaign for mutant in MUTANTS.values()}:
+        assert f"chaos sim --seeds {campaign.seeds}{campaign.options}\n" in recipe
+
+
 def test_mutant_affects_existing_imports_and_is_removed_afterwards() -> None:
     with MUTANTS["no-headroom"].planted():
         assert admits(100, 99, 99, 1)
@@ -32,3 +39,12 @@ def test_mutant_affects_existing_imports_and_is_removed_afterwards() -> None:
 @pytest.mark.slow
 def test_removed_fencing_check_is_caught_within_ten_seeds() -> None:
     assert "tokens_rise" in hunt(MUTANTS["fencing-check-removed"], seeds=10).checkers
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("name", "checker"),
+    [("lease-never-lapses", "lapsed_has_killed"), ("change-effective-too-early", "old_definitions_start_nothing")],
+)
+def test_lease_workload_catches_mutant(name: str, checker: str) -> None:
+    assert checker in hunt(MUTANTS[name], seeds=8).checkers
