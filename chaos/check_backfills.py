@@ -109,7 +109,7 @@ def backfills_are_as_asked(history: History) -> Iterator[Violation]:
 
 
 def _may_be_forgotten(history: History, state: FinalState, backfill: Operation) -> bool:
-    """A deleted job's go with its last run; so do those that made none."""
+    """Whether retention may have removed a deleted job's backfill."""
     job = None if backfill.asked is None else state.jobs.get(backfill.asked.job_id)
     rests_s = history.end_s - backfill.invoked_s
     return job is not None and job.deleted_ms is not None and rests_s >= STAYS_MS / 1000
@@ -157,8 +157,11 @@ def cancelled_backfills_make_nothing(history: History) -> Iterator[Violation]:
 
 
 def _lost_cancels(history: History, operation: Operation) -> Iterator[Violation]:
+    requests = [one for one in history.operations if one.kind == "backfill" and one.subject == operation.subject]
     for state in history.states:
         found = state.backfills.get(operation.subject or "")
+        if found is None and any(_may_be_forgotten(history, state, one) for one in requests):
+            continue
         if found is None or found.state != "cancelled":
             word = "unknown" if found is None else found.state
             what = f"{state.node}: backfill {operation.subject} is {word}, it was cancelled by {operation.ended_s:.3f}"

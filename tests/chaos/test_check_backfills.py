@@ -272,3 +272,11 @@ def test_a_bad_history_is_caught(checker: Checker, bad: History, says: str) -> N
 @pytest.mark.parametrize(("checker", "good"), GOOD_ONES.values(), ids=GOOD_ONES)
 def test_what_is_right_or_excused_passes(checker: Checker, good: History) -> None:
     assert [str(violation) for violation in checker(good)] == []
+
+
+@pytest.mark.parametrize(("deleted", "end_s", "lost"), [(True, 91.0, False), (True, 89.0, True), (False, 91.0, True)])
+def test_only_retention_excuses_a_missing_cancelled_backfill(deleted: bool, end_s: float, lost: bool) -> None:
+    """Simulator seed 96: the job was deleted, and its cancelled backfill was pruned a minute later."""
+    history = of_a_deleted_job() if deleted else filled()
+    history = replace(history, operations=[*history.operations, replace(STOP, asked=None)], end_s=end_s)
+    assert [violation.promise for violation in cancelled_backfills_make_nothing(history)] == ["I8"] * lost
