@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from statistics import median
 
 from node.clock import Clock
-from statemachine.clock import median_ms
+from statemachine.clock import is_off, median_ms, nearest_ms
 from statemachine.limits import CLOCK_OFF_MS
 
 TRUSTED_MS = 2_000
@@ -105,12 +105,19 @@ class ClockSkews:
         if own_ms - boot_ms in self._near_all_ms:
             return own_ms
         if self._others_ms:
-            offset_ms = median_ms([own_ms - boot_ms, *self._others_ms], self._agreed_ms, NEAR_MS)
-            assert offset_ms is not None, "there are readings"
-            cluster_ms = boot_ms + offset_ms
+            cluster_ms = boot_ms + self._cluster_offset_ms([own_ms - boot_ms, *self._others_ms])
         else:
             cluster_ms = self._remembered_ms(own_ms, boot_ms)
         return own_ms if abs(own_ms - cluster_ms) <= TRUSTED_MS else cluster_ms
+
+    def _cluster_offset_ms(self, offsets_ms: Collection[int]) -> int:
+        offset_ms = median_ms(offsets_ms, self._agreed_ms, NEAR_MS)
+        assert offset_ms is not None, "there are readings"
+        if self._agreed_ms is None or not is_off(offset_ms, self._agreed_ms):
+            return offset_ms
+        # This majority may include a stale reading. While any clock disputes the jump, wait for the state machine.
+        steady_ms = nearest_ms(offsets_ms, self._agreed_ms)
+        return offset_ms if is_off(steady_ms, self._agreed_ms) else steady_ms
 
     def _remembered_ms(self, own_ms: int, boot_ms: int) -> int:
         """Until another node is heard, a second or two after a start, only the state says what time it is for the

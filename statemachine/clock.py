@@ -16,12 +16,20 @@ from statemachine.records import Session
 def cluster_clock_ms(sessions: Collection[Session], last_ms: int | None) -> int | None:
     """The clock by the last session of every node; `last_ms` is what it was before. None: nobody has said a time."""
     live = [session for session in sessions if session.live]
-    clock_ms = median_ms([session.wall_ms for session in live], last_ms)
+    readings_ms = [session.wall_ms for session in live]
+    clock_ms = median_ms(readings_ms, last_ms)
+    if last_ms is not None and is_off(clock_ms, last_ms) and not _has_fresh_majority(live, clock_ms):
+        clock_ms = nearest_ms(readings_ms, last_ms)
     if len(live) == 1 < len(sessions) and _must_wait(live[0]) and is_off(clock_ms, last_ms, ALONE_OFF_MS):
         # The cluster was down, and this node is the first one back; or the others restart one after another. If it is
         # the one whose clock is wrong, the others must be heard before it skips a tick.
         return last_ms
     return clock_ms
+
+
+def _has_fresh_majority(live: Collection[Session], clock_ms: int | None) -> bool:
+    """Whether a majority confirms this time. A suspect session cannot: its clock may have been corrected since."""
+    return 2 * sum(not session.suspect and not is_off(session.wall_ms, clock_ms) for session in live) > len(live)
 
 
 def _must_wait(session: Session) -> bool:
@@ -44,7 +52,12 @@ def median_ms(readings_ms: Collection[int], last_ms: int | None, near_ms: int = 
     low, high = said[(len(said) - 1) // 2], said[len(said) // 2]
     if last_ms is None:
         return low
-    return min((low, high) if agreeing else ordered, key=lambda reading_ms: abs(reading_ms - last_ms))
+    return nearest_ms((low, high) if agreeing else ordered, last_ms)
+
+
+def nearest_ms(readings_ms: Collection[int], to_ms: int) -> int:
+    """Return the reading nearest to `to_ms`, the earlier one on a tie. There must be at least one."""
+    return min(readings_ms, key=lambda reading_ms: (abs(reading_ms - to_ms), reading_ms))
 
 
 def _agreeing(ordered_ms: Sequence[int], near_ms: int) -> Sequence[int]:

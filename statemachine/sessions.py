@@ -95,6 +95,7 @@ def suspect_session(work: Work, command: SuspectSession) -> Reply:
     if command.renewal < seat.session.renewal:
         return PlainReply(code="renewed")
     seat.session = msgspec.structs.replace(seat.session, suspect=True)
+    work.reread_clocks()
     return SessionReply()
 
 

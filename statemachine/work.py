@@ -182,7 +182,7 @@ class Work:
         self._clocks_changed = True
 
     def reread_clocks(self) -> None:
-        """A session was opened, renewed or ended."""
+        """A session was opened, renewed, suspected or ended."""
         self._clocks_changed = True
 
     @property

@@ -115,7 +115,19 @@ def test_a_majority_that_is_set_is_followed(clock: SetClock, skews: ClockSkews) 
     renew(skews, clock, n1=0, n2=0, n3=0)
     for jump_ms in (HOUR, -HOUR):
         renew(skews, clock, n1=0, n2=jump_ms, n3=jump_ms)
+        skews.caught_up(clock.right_ms() + jump_ms)  # the state machine follows the same renewals
         assert skews.time_ms() == clock.right_ms() + jump_ms
+
+
+@pytest.mark.parametrize(("own_ms", "other_ms"), [(450_000, 0), (0, 450_000)])
+def test_a_stale_reading_does_not_confirm_a_jump(
+    clock: SetClock, skews: ClockSkews, own_ms: int, other_ms: int
+) -> None:
+    """Simulator seed 50: n2 reports a wrong time and is cut off, then another clock shows the same wrong time."""
+    renew(skews, clock, n2=450_000, n1=0, n3=0)
+    clock.off_ms = own_ms
+    renew(skews, clock, n1=own_ms, n3=other_ms)
+    assert skews.time_ms() == clock.right_ms()
 
 
 def test_clocks_that_are_wrong_one_after_another_are_no_majority(clock: SetClock, skews: ClockSkews) -> None:
@@ -134,6 +146,7 @@ def test_a_clock_that_came_right_unheard_is_no_witness_for_the_next_wrong_one(
     clock.off_ms = jump_ms
     assert skews.time_ms() == clock.right_ms()
     monkeypatch.setattr("node.skew.NEAR_MS", YEAR * 9)
+    monkeypatch.setattr("node.skew.is_off", lambda *args: False)
     assert skews.time_ms() == clock.right_ms() + min(before_ms, jump_ms, key=abs)
 
 

@@ -68,7 +68,7 @@ class ModelState:
     @property
     def clock_ms(self) -> int:
         """The median of the live sessions' clocks that belong to a majority which agrees; of two, and if none does, the
-        one nearest to what it was before this proposal.
+        one nearest to what it was before this proposal. A jump needs a majority that is not suspect.
         A node that comes back alone must renew twice before it is believed that much time has passed;
         one that the others have left, twenty times."""
         live = [session for session in self.sessions.values() if session.live]
@@ -81,12 +81,16 @@ class ModelState:
         walls = sorted(session.wall_ms for session in live)
         groups = [[other for other in walls if 0 <= other - wall <= 15 * SECOND] for wall in walls]
         agreeing = {wall for group in groups if len(group) * 2 > len(walls) for wall in group}
+        nearest = min(walls, key=lambda wall_ms: abs(wall_ms - self.clock_before_ms))
         if not agreeing:
-            return min(walls, key=lambda wall_ms: abs(wall_ms - self.clock_before_ms))
+            return nearest
         walls = [wall for wall in walls if wall in agreeing]
         while len(walls) > 2:
             walls = walls[1:-1]
-        return min(walls, key=lambda wall_ms: abs(wall_ms - self.clock_before_ms))
+        median = min(walls, key=lambda wall_ms: abs(wall_ms - self.clock_before_ms))
+        fresh = [session for session in live if not session.suspect and abs(session.wall_ms - median) <= 15 * SECOND]
+        jumps = self.clock_before_ms and abs(median - self.clock_before_ms) > 15 * SECOND
+        return nearest if jumps and len(fresh) * 2 <= len(live) else median
 
     @property
     def now_ms(self) -> int:

@@ -112,6 +112,21 @@ def test_whoever_stands_apart_does_not_make_another_the_median(monkeypatch: pyte
     assert clock.median_ms(readings_ms, NOW_MS - 1500) == NOW_MS + 10_000
 
 
+@pytest.mark.parametrize("by_ms", [450_000, -450_000])
+def test_a_jump_needs_fresh_readings_from_a_majority(three: Driver, by_ms: int) -> None:
+    """Simulator seed 50: n2 reports a wrong time and is cut off, then n1 reports the same wrong time."""
+
+    def renew(node: str, renewal: int) -> int | None:
+        three.apply(RenewSession(now_ms=NOW_MS + by_ms, node=node, incarnation=1, renewal=renewal), node=node)
+        with three.snapshot() as snapshot:
+            return snapshot.clock_ms()
+
+    assert renew("n2", 1) == NOW_MS
+    three.apply(SuspectSession(now_ms=NOW_MS, node="n2", incarnation=1, renewal=1))
+    assert renew("n1", 1) == NOW_MS
+    assert renew("n2", 2) == NOW_MS + by_ms
+
+
 def test_what_a_wrong_clock_reports_counts(three: Driver) -> None:
     claims = three.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="x")).sent(RunClaimed)
     [(node, claim)] = claims
