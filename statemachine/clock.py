@@ -9,17 +9,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from statemachine.limits import ALONE_OFF_MS, ALONE_RENEWALS, CLOCK_OFF_MS, LEFT_ALONE_RENEWALS
+from statemachine.limits import ALONE_OFF_MS, ALONE_RENEWALS, CLOCK_OFF_MS, LEFT_ALONE_RENEWALS, READING_FRESH_MS
 from statemachine.records import Session
 
 
 def cluster_clock_ms(sessions: Collection[Session], last_ms: int | None) -> int | None:
     """The clock by the last session of every node; `last_ms` is what it was before. None: nobody has said a time."""
     live = [session for session in sessions if session.live]
-    readings_ms = [session.wall_ms for session in live]
-    clock_ms = median_ms(readings_ms, last_ms)
-    if last_ms is not None and is_off(clock_ms, last_ms) and not _has_fresh_majority(live, clock_ms):
-        clock_ms = nearest_ms(readings_ms, last_ms)
+    clock_ms = median_ms([session.wall_ms for session in live], last_ms)
+    if last_ms is not None and is_off(clock_ms, last_ms) and _is_unconfirmed(live, clock_ms, last_ms):
+        steady_ms = nearest_ms([session.wall_ms for session in live], last_ms)
+        clock_ms = last_ms if is_off(steady_ms, last_ms) else steady_ms
     if len(live) == 1 < len(sessions) and _must_wait(live[0]) and is_off(clock_ms, last_ms, ALONE_OFF_MS):
         # The cluster was down, and this node is the first one back; or the others restart one after another. If it is
         # the one whose clock is wrong, the others must be heard before it skips a tick.
@@ -27,9 +27,10 @@ def cluster_clock_ms(sessions: Collection[Session], last_ms: int | None) -> int 
     return clock_ms
 
 
-def _has_fresh_majority(live: Collection[Session], clock_ms: int | None) -> bool:
-    """Whether a majority confirms this time. A suspect session cannot: its clock may have been corrected since."""
-    return 2 * sum(not session.suspect and not is_off(session.wall_ms, clock_ms) for session in live) > len(live)
+def _is_unconfirmed(live: Collection[Session], clock_ms: int | None, last_ms: int) -> bool:
+    """Whether a jump lacks a fresh majority while some reading is stale: that clock may have been corrected since."""
+    fresh = [one for one in live if not one.suspect and not is_off(one.off_at_ms, last_ms, READING_FRESH_MS)]
+    return len(fresh) < len(live) and 2 * sum(not is_off(one.wall_ms, clock_ms) for one in fresh) <= len(live)
 
 
 def _must_wait(session: Session) -> bool:

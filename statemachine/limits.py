@@ -90,6 +90,8 @@ SLOTS_MAX = 1_000_000
 CLOCK_OFF_MS = 15_000
 """How far a node's wall clock may be from the cluster's: more than a clock that is set by the network ever is, and more
 than the cluster's reading lags behind a right one while sessions are renewed (a TTL and an election)."""
+READING_FRESH_MS = 2_000
+"""For how much cluster time a clock reading that is off counts towards a jump: a little over one renewal interval."""
 ALONE_OFF_MS = 4_000
 """How far the clock of the only open session may be from what was agreed before, to be followed at once: more than the
 log's delays."""

@@ -391,6 +391,8 @@ class Session(Record, frozen=True, kw_only=True):
     """What it holds of the kinds in `kind_slots`."""
     down: tuple[str, ...] = ()
     """Kinds of targets that its node cannot run at present: gets no claims of them."""
+    off_at_ms: int | None = None
+    """The cluster's clock before the last open or renewal, if the node's clock was off then. Dates that reading."""
 
 
 class BucketOwner(Record, frozen=True, kw_only=True):

@@ -44,7 +44,7 @@ def open_session(work: Work, command: OpenSession) -> Reply:
             _end(work, seat)
     if command.requires_tokens:
         require_tokens(work.transaction, work.tables)
-    work.open_seat(_session_of(command))
+    work.open_seat(_session_of(work, command))
     _announce(work, command, 0)
     return SessionReply()
 
@@ -69,6 +69,7 @@ def renew_session(work: Work, command: RenewSession) -> Reply:
         running=command.running,
         down=command.down,
         suspect=False,
+        off_at_ms=work.off_at_ms(command.now_ms),
     )
     seat.wall_ms = command.now_ms
     work.reread_clocks()
@@ -159,7 +160,7 @@ def _announce(work: Work, command: OpenSession | RenewSession, renewal: int) -> 
     work.emit(EVERY_NODE, renewed)
 
 
-def _session_of(command: OpenSession) -> Session:
+def _session_of(work: Work, command: OpenSession) -> Session:
     return Session(
         node=command.node,
         incarnation=command.incarnation,
@@ -169,6 +170,7 @@ def _session_of(command: OpenSession) -> Session:
         ahead=command.ahead,
         wall_ms=command.now_ms,
         opened_ms=command.now_ms,
+        off_at_ms=work.off_at_ms(command.now_ms),
         version=command.version,
         tzdata=command.tzdata,
         kind_slots=command.kind_slots,

@@ -203,6 +203,10 @@ class Work:
         """Whether this wall clock is too far from the cluster's to decide anything."""
         return is_off(wall_ms, self.clock_ms)
 
+    def off_at_ms(self, wall_ms: int) -> int | None:
+        """Return `Session.off_at_ms` for a clock reading that arrives in this apply."""
+        return self._stored_clock_ms if is_off(wall_ms, self._stored_clock_ms) else None
+
     def _read_clocks(self) -> None:
         self._clocks_changed = False
         clock_ms = cluster_clock_ms([seat.current() for seat in self.seats.values()], self._stored_clock_ms)

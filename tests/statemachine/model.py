@@ -335,6 +335,7 @@ class Model(
             ahead=command.ahead,
             wall_ms=command.now_ms,
             opened_ms=command.now_ms,
+            off_at_ms=self.off_at_ms(command.now_ms),
             version=command.version,
             tzdata=command.tzdata,
             kind_slots=command.kind_slots,
@@ -357,6 +358,7 @@ class Model(
         alone = 0 if company else session.alone + command.renewal - session.renewal
         fields = {"alone": alone, "renewal": command.renewal, "wall_ms": command.now_ms, "draining": command.draining}
         fields["suspect"] = False
+        fields["off_at_ms"] = self.off_at_ms(command.now_ms)
         self.sessions[command.node] = replace(session, down=command.down, **fields)
         self.settle()
         self.note_late()

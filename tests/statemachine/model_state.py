@@ -68,7 +68,7 @@ class ModelState:
     @property
     def clock_ms(self) -> int:
         """The median of the live sessions' clocks that belong to a majority which agrees; of two, and if none does, the
-        one nearest to what it was before this proposal. A jump needs a majority that is not suspect.
+        one nearest to what it was before this proposal. A jump needs fresh readings from a majority.
         A node that comes back alone must renew twice before it is believed that much time has passed;
         one that the others have left, twenty times."""
         live = [session for session in self.sessions.values() if session.live]
@@ -82,19 +82,24 @@ class ModelState:
         groups = [[other for other in walls if 0 <= other - wall <= 15 * SECOND] for wall in walls]
         agreeing = {wall for group in groups if len(group) * 2 > len(walls) for wall in group}
         nearest = min(walls, key=lambda wall_ms: abs(wall_ms - self.clock_before_ms))
-        if not agreeing:
-            return nearest
-        walls = [wall for wall in walls if wall in agreeing]
+        walls = [wall for wall in walls if wall in agreeing] or [nearest]
         while len(walls) > 2:
             walls = walls[1:-1]
-        median = min(walls, key=lambda wall_ms: abs(wall_ms - self.clock_before_ms))
-        fresh = [session for session in live if not session.suspect and abs(session.wall_ms - median) <= 15 * SECOND]
-        jumps = self.clock_before_ms and abs(median - self.clock_before_ms) > 15 * SECOND
-        return nearest if jumps and len(fresh) * 2 <= len(live) else median
+        before_ms = self.clock_before_ms
+        median = min(walls, key=lambda wall_ms: abs(wall_ms - before_ms))
+        stale = [one for one in live if one.suspect or abs((one.off_at_ms or before_ms) - before_ms) > 2 * SECOND]
+        votes = sum(one not in stale and abs(one.wall_ms - median) <= 15 * SECOND for one in live)
+        if stale and self.off_at_ms(median) and votes * 2 <= len(live):
+            return self.off_at_ms(nearest) or nearest
+        return median
 
     @property
     def now_ms(self) -> int:
         return self.heard_ms if 0 <= self.heard_ms - self.clock_ms <= 15 * SECOND else self.clock_ms
+
+    def off_at_ms(self, wall_ms: int) -> int | None:
+        before_ms = self.clock_before_ms
+        return before_ms if before_ms and abs(wall_ms - before_ms) > 15 * SECOND else None
 
     def is_off(self, wall_ms: int) -> bool:
         return abs(wall_ms - self.clock_ms) > 15 * SECOND

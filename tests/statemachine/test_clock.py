@@ -127,6 +127,19 @@ def test_a_jump_needs_fresh_readings_from_a_majority(three: Driver, by_ms: int) 
     assert renew("n2", 2) == NOW_MS + by_ms
 
 
+def test_a_reading_goes_stale_without_suspicion(three: Driver) -> None:
+    """Simulator seed 50 with all faults: leader changes delay the suspicion of the silent node."""
+    jump(three)
+    for node in ("n1", "n2"):
+        three.apply(RenewSession(now_ms=NOW_MS + 3000, node=node, incarnation=1, renewal=1), node=node)
+    three.apply(RenewSession(now_ms=WRONG_MS, node="n1", incarnation=1, renewal=2), node="n1")
+    assert not skips_ticks_to_come(three)
+    three.apply(ExpireSession(now_ms=NOW_MS + 3000, node="n2", incarnation=1, renewal=1), node="n2")
+    assert not skips_ticks_to_come(three), "the clock holds while the only correct node restarts"
+    jump(three)
+    assert skips_ticks_to_come(three)
+
+
 def test_what_a_wrong_clock_reports_counts(three: Driver) -> None:
     claims = three.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="x")).sent(RunClaimed)
     [(node, claim)] = claims
