@@ -37,7 +37,7 @@ chaos: $(STAMP) chaos-tools  ## simulated clusters and a real one under faults (
 	$(VENV)/bin/horae chaos live --duration 3m
 	$(VENV)/bin/horae chaos live --duration 10s --hostile --nemesis kill,pause
 
-mutants: $(STAMP)  ## plant product bugs one by one and report which the chaos suite catches; up to half an hour
+mutants: $(STAMP)  ## plant product bugs one by one and report which the chaos suite catches; about 8 CPU minutes
 	$(VENV)/bin/python -m tests.chaos.run_mutants
 
 fuzz: $(STAMP)  ## random API request sequences on virtual time, on all cores (docs/chaos.md); 15 minutes
