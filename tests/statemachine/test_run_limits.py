@@ -59,3 +59,13 @@ def test_a_run_of_a_removed_limit_does_not_refund_a_new_limit(owned: Driver) -> 
     owned.apply(fire(tick(THIRD, THIRD + 1000, version=3)))
     cancel(owned, FIRST)
     assert position(owned) is None
+
+
+def test_a_tick_fired_again_after_an_update_is_counted_once(owned: Driver) -> None:
+    owned.put(max_runs=2)
+    owned.apply(fire(tick(FIRST, SECOND)))
+    owned.put(version=2, max_runs=2)
+    owned.apply(fire(tick(FIRST, SECOND, version=2)))
+    assert position(owned) == SECOND
+    owned.apply(fire(tick(SECOND, THIRD, version=2)))
+    assert position(owned) is None
