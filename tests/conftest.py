@@ -82,6 +82,7 @@ def no_leaked_threads() -> Iterator[None]:
     before = set(threading.enumerate())
     yield
     for thread in set(threading.enumerate()) - before:
-        if thread.daemon and not thread.name.startswith("Dummy"):  # threads of native libraries cannot be joined
+        # Native threads cannot be joined, and a child watcher may belong to a fixture that outlives the test.
+        if thread.daemon and not thread.name.startswith(("Dummy", "asyncio-waitpid")):
             thread.join(20)
             assert not thread.is_alive(), f"the test leaked the thread {thread.name}"
