@@ -12,6 +12,7 @@ from node.isolation import error_counts
 from statemachine.recovery import Recovery, StepFailed
 from tests.docker_engine import running_engine
 
+THREAD_EXIT_TIMEOUT_S = 20
 FOLDERS_OF_NODES = {"browser", "cluster"}
 UNTIMED = {
     "test_api_docs",
@@ -84,5 +85,5 @@ def no_leaked_threads() -> Iterator[None]:
     for thread in set(threading.enumerate()) - before:
         # Native threads cannot be joined, and a child watcher may belong to a fixture that outlives the test.
         if thread.daemon and not thread.name.startswith(("Dummy", "asyncio-waitpid")):
-            thread.join(20)
+            thread.join(THREAD_EXIT_TIMEOUT_S)
             assert not thread.is_alive(), f"the test leaked the thread {thread.name}"
