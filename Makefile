@@ -25,7 +25,7 @@ check: $(STAMP)  ## lint, types, tidiness
 	$(VENV)/bin/mypy
 	$(VENV)/bin/python -m pytest tests/test_tidy.py
 
-test-long: $(STAMP)  ## what takes minutes: property walks, simulations
+test-long: $(STAMP)  ## long property tests, simulations and speed measurements
 	$(VENV)/bin/python -m pytest -m long -o faulthandler_timeout=0
 
 chaos: $(STAMP) chaos-tools  ## simulated clusters and a real one under faults (docs/chaos.md); about 20 minutes

@@ -236,12 +236,17 @@ async def test_a_long_line_is_refused_also_when_it_comes_whole() -> None:
 
 
 async def test_a_line_in_many_pieces_does_not_stop_the_node() -> None:
-    """It once took four seconds of the loop for 20 kB: each byte had the whole line copied and searched."""
-    pieces = [b"x" * (LINE_BYTES_MAX - 20_000), *[b"y"] * 20_000]
-    began_s = time.process_time()
-    [line_], error = await pieces_read(*pieces)
-    assert (len(line_), error) == (LINE_BYTES_MAX, None)
-    assert time.process_time() - began_s < 1.0
+    """The cost of a piece must not depend on the length of the line so far, as it does if the line is copied."""
+    pieces = [b"y"] * 2_000
+
+    async def cpu_s(length: int) -> float:
+        began_s = time.thread_time()
+        [line_], error = await pieces_read(b"x" * (length - len(pieces)), *pieces)
+        assert (len(line_), error) == (length, None)
+        return time.thread_time() - began_s
+
+    # Copying happens in C, where lines cannot be counted. The best of several ratios does not depend on machine load.
+    assert min([await cpu_s(LINE_BYTES_MAX) / await cpu_s(len(pieces) + 1) for _ in range(5)]) < 2
 
 
 @pytest.mark.parametrize("fault", [ConnectionResetError(104, "gone"), web.RequestPayloadError("cut")])

@@ -181,7 +181,7 @@ def test_an_empty_batch_and_one_without_a_last_newline() -> None:
     assert len(batch(json.dumps(request()))) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_batch_of_ten_thousand_lines_takes_seconds() -> None:
     """The promise is 10 s on one core with start-up; a machine in use gets the same here as processor time."""
     rows = [json.loads(line) for line in (DATA / "vectors.jsonl").read_text().splitlines()]

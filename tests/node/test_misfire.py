@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime
-import time
+from functools import partial
 from itertools import pairwise
 
 import msgspec
@@ -18,6 +18,7 @@ from node.schedule import Schedule, ScheduleSpec, compile_schedule
 from statemachine.commands import FIRE_RUNS_MAX, FireRun, FireSkip
 from statemachine.policy_records import Calendar
 from statemachine.records import Job, MisfirePolicy, NoopTarget, SkipReason
+from tests.line_count import lines_executed
 
 BEGIN_MS = 1_796_004_000_000
 """A full hour, so that the ticks of every period used here begin at it."""
@@ -176,14 +177,14 @@ def test_what_is_older_than_the_misfire_window_never_runs() -> None:
     assert (later.runs, later.skips[0].reason) == ((), SkipReason.MISFIRE)
 
 
-def test_a_decision_about_a_year_of_seconds_takes_no_time() -> None:
+def test_a_year_of_missed_ticks_is_one_bounded_decision() -> None:
     """kubernetes#42649: more than 100 missed starts, and never again. Here they are one decision."""
     year_ms = 365 * 24 * HOUR_MS
     for text in ("@every 1s", "* * * * *"):
         job = job_of(text, misfire="run_once")
-        began_s = time.perf_counter()
-        given_ = account(job, expected_ms=BEGIN_MS, now_ms=BEGIN_MS + year_ms, until_ms=BEGIN_MS + year_ms)
-        assert time.perf_counter() - began_s < 2
+        decide = partial(account, job, expected_ms=BEGIN_MS, now_ms=BEGIN_MS + year_ms, until_ms=BEGIN_MS + year_ms)
+        assert lines_executed(decide) < 50_000
+        given_ = decide()
         assert len(given_.skips) == 1 and given_.runs
 
 

@@ -17,7 +17,7 @@ from log_cluster import LogCluster
 
 from raftlog.client import LogClient
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.long]
 
 SAMPLES = 200
 OPERATIONS = 60_000
