@@ -58,6 +58,8 @@ class ProblemHandler(web.RequestHandler):
         """The answer to what could not be parsed (400), and to what went wrong outside of every middleware."""
         if request.writer.output_size > 0:
             raise ConnectionError("the answer has begun; another one cannot follow")
+        if isinstance(exc, UnicodeEncodeError) and not request.headers.get("Expect", "").isascii():
+            return _expectation_failed(request)  # aiohttp could not quote the header in its own 417
         response = _not_http(request, exc, message) if status == 400 else _broken(request, exc)
         response.force_close()
         harden_headers(response)
@@ -75,15 +77,20 @@ class ProblemHandler(web.RequestHandler):
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
         if isinstance(resp, web.HTTPExpectationFailed):  # raised before any middleware is called
-            refusal = ExpectationFailed(f"{ExpectationFailed.__doc__} Leave the Expect header out.")
-            resp = problem_response(refusal, method=request.method)
-            resp.force_close()  # whether a body follows is for the client to decide
-            harden_headers(resp)
+            resp = _expectation_failed(request)
         if has_undecoded_body(request):
             # aiohttp would decode the unread rest without yielding. A closing connection discards it undecoded.
             resp.force_close()
             self.close()
         return await super().finish_response(request, resp, start_time)
+
+
+def _expectation_failed(request: web.BaseRequest) -> web.Response:
+    error = ExpectationFailed(f"{ExpectationFailed.__doc__} Leave the Expect header out.")
+    response = problem_response(error, method=request.method)
+    response.force_close()  # the client may or may not send the body
+    harden_headers(response)
+    return response
 
 
 def _not_http(request: web.BaseRequest, fault: BaseException | None, message: str | None) -> web.Response:

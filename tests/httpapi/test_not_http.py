@@ -35,8 +35,9 @@ NOT_HTTP = {
     + HOST
     + b"Content-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n\r\n",
     "an unknown expectation": b"GET /v1/jobs HTTP/1.1\r\n" + HOST + b"Expect: the-unexpected\r\n\r\n",
+    "an expectation that is not UTF-8": b"GET /v1/jobs HTTP/1.1\r\n" + HOST + b"Expect: \xff\r\n\r\n",
 }
-ANSWERED_INSIDE = {"an unknown expectation"}
+ANSWERED_INSIDE = {"an unknown expectation", "an expectation that is not UTF-8"}
 """HTTP that can be read, and is refused: not worth a line."""
 
 
