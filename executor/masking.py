@@ -152,6 +152,7 @@ def _forms(values: Sequence[str]) -> list[str]:
 
 def _encodings(value: str) -> Iterator[str]:
     yield from (value, value.strip(), printable_line(value[:DETAIL_CHARS_MAX]))
+    yield value.lower()  # URL parsers lowercase host names
     percent = quote(value, safe="")
     yield from (percent, percent.replace("%2F", "/"), percent.replace("%20", "+"))
     sent = URL(f"/x{percent.replace('%2F', '/')}?{percent}")  # yarl normalizes the escapes of a request

@@ -37,6 +37,11 @@ def test_each_spelling_is_struck_out(value: str) -> None:
         assert value not in told and quote(value, safe="") not in told
 
 
+def test_a_value_in_a_host_name_is_masked() -> None:
+    host = URL("http://HeaderSecretValue99.invalid/").host
+    assert masked(f"cannot resolve {host}", ["HeaderSecretValue99"]) == "cannot resolve ***.invalid"
+
+
 def test_a_part_of_a_value_is_struck_out() -> None:
     pem = "-----BEGIN KEY-----\nMIIEvQIBADANBg\nabc\n-----END KEY-----\n"
     told = masked("bad line (MIIEvQIBADANBg) or (IEvQIBADA), not MIIE", [pem])
