@@ -26,9 +26,9 @@ from executor.text import one_line
 CONNECTIONS_MAX = 512
 """Attempts on the wire at once on this node, below the usual 1,024 file descriptors. The others wait, and the
 waiting is not counted against their timeout."""
-KEEPALIVE_S = 1.0
-"""Idle connections serve a burst, then go: a server that closes an old one just as it is used would cost the run an
-attempt."""
+KEEPALIVE_S = 0.25
+"""Long enough for a burst, and well below any server's idle timeout. If a server closes an idle connection just as it
+is reused, the attempt fails."""
 ANSWER_BYTES_MAX = 64 * 1024 * 1024
 """Read of an answer; beyond it the connection is closed. That is far more than is kept of it: a target that writes its
 progress while it works must not be cut off by it."""
@@ -84,7 +84,8 @@ class HttpExecutor:
     ) -> None:
         self._rules = rules or EgressRules(allow_link_local=allow_link_local)
         self._resolver = resolver
-        self._session: aiohttp.ClientSession | None = None
+        self._sessions: dict[bool, aiohttp.ClientSession] = {}
+        """By whether they reuse connections."""
         self._places = asyncio.Semaphore(CONNECTIONS_MAX)
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
@@ -94,17 +95,21 @@ class HttpExecutor:
             return Outcome(kind=OutcomeKind.FAILED, detail=one_line(f"the target is not valid: {error}"))
         ahead_s = assignment.started_ms / 1000 - asyncio.get_running_loop().time()
         async with self._places:
-            return await self._attempt(call, assignment.timeout_s, ahead_s, output)
+            # A pooled connection may already be closed by the server. That must never cost a run its last attempt.
+            session = self._session(reuse=not assignment.is_last_attempt)
+            return await self._attempt(session, call, assignment.timeout_s, ahead_s, output)
 
     async def close(self) -> None:
-        if self._session is not None:
-            await self._session.close()
+        for session in self._sessions.values():
+            await session.close()
 
-    async def _attempt(self, call: HttpCall, timeout_s: float, ahead_s: float, output: OutputSink) -> Outcome:
+    async def _attempt(
+        self, session: aiohttp.ClientSession, call: HttpCall, timeout_s: float, ahead_s: float, output: OutputSink
+    ) -> Outcome:
         answer = _Answer()
         try:
             async with asyncio.timeout(timeout_s) as limit:
-                await self._exchange(call, ahead_s, answer, output)
+                await self._exchange(session, call, ahead_s, answer, output)
         # The contract is to never raise on what a target does; a library's surprise is a failed attempt, not a dead
         # node.
         except Exception as error:
@@ -116,11 +121,13 @@ class HttpExecutor:
             return answer.outcome(OutcomeKind.FAILED, describe_error(error))
         return answer.outcome(answer.verdict(), answer.failure)
 
-    async def _exchange(self, call: HttpCall, ahead_s: float, answer: _Answer, output: OutputSink) -> None:
+    async def _exchange(
+        self, session: aiohttp.ClientSession, call: HttpCall, ahead_s: float, answer: _Answer, output: OutputSink
+    ) -> None:
         """Requests until one is answered by something else than a redirect. `ahead_s`: how far the node's wall clock is
         ahead of the loop's."""
         for _ in range(1 + REDIRECTS_MAX):
-            async with self._request(call, ahead_s) as response:
+            async with self._request(session, call, ahead_s) as response:
                 answer.status = response.status
                 if not _is_to_be_followed(call, response):
                     await self._judge(call, response, answer, output)
@@ -130,8 +137,10 @@ class HttpExecutor:
                 )
         raise RedirectRefused(f"redirected more than {REDIRECTS_MAX} times")
 
-    def _request(self, call: HttpCall, ahead_s: float) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
-        return self._open_session().request(
+    def _request(
+        self, session: aiohttp.ClientSession, call: HttpCall, ahead_s: float
+    ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
+        return session.request(
             call.method,
             call.url,
             data=call.body,
@@ -149,16 +158,13 @@ class HttpExecutor:
         answer.retry_after_s = retry_after_s(response.status, response.headers)
         await _hand_on(response, output)
 
-    def _open_session(self) -> aiohttp.ClientSession:
-        if self._session is None:
-            self._session = open_session(
-                self._rules,
-                self._resolver,
-                limit=CONNECTIONS_MAX,
-                keepalive_timeout=KEEPALIVE_S,
-                ttl_dns_cache=RESOLVE_CACHE_S,
+    def _session(self, *, reuse: bool) -> aiohttp.ClientSession:
+        if reuse not in self._sessions:
+            pooling = {"keepalive_timeout": KEEPALIVE_S} if reuse else {"force_close": True}
+            self._sessions[reuse] = open_session(
+                self._rules, self._resolver, limit=CONNECTIONS_MAX, ttl_dns_cache=RESOLVE_CACHE_S, **pooling
             )
-        return self._session
+        return self._sessions[reuse]
 
 
 def _is_to_be_followed(call: HttpCall, response: aiohttp.ClientResponse) -> bool:

@@ -14,6 +14,7 @@ from typing import Any
 import aiohttp
 from aiohttp.abc import AbstractResolver
 from aiohttp.client_proto import ResponseHandler
+from aiohttp.client_reqrep import ConnectionKey
 from aiohttp.http import RawResponseMessage
 
 from executor.egress_rules import EgressRules
@@ -42,12 +43,21 @@ def open_session(
     connector._factory = partial(_BoundedProtocol, loop=asyncio.get_running_loop())  # type: ignore[assignment]
     return aiohttp.ClientSession(
         connector=connector,
+        request_class=_TeamRequest,
         cookie_jar=aiohttp.DummyCookieJar(),
         timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S),
         trust_env=False,
         auto_decompress=False,
         read_bufsize=READ_BUFFER_BYTES,
     )
+
+
+class _TeamRequest(aiohttp.ClientRequest):
+    """Reuses only its own team's connections: a request can leave a connection broken or authenticated."""
+
+    @property
+    def connection_key(self) -> ConnectionKey:
+        return super().connection_key._replace(proxy_headers_hash=hash(CURRENT_TEAM.get()))  # proxies are not used
 
 
 class _BoundedProtocol(ResponseHandler):

@@ -42,6 +42,8 @@ class Assignment:
     """What it shows there."""
     traceparent: str | None = None
     """The attempt in a trace (W3C Trace Context), for a target that is traced, too."""
+    is_last_attempt: bool = False
+    """True if the run has no retries left."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

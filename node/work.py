@@ -81,6 +81,7 @@ class Work:
             started_ms=started_ms,
             callback_url=f"{self.api_url}/v1/runs/{self.claim.run_id}",
             completion_token=self.completion_token,
+            is_last_attempt=self.claim.attempt >= self.claim.attempts_max,
         )
 
 

@@ -3,6 +3,7 @@
 import asyncio
 import socket
 import ssl
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ from aiohttp import web
 import executor.http
 from executor.http import HttpExecutor
 from executor.interface import Outcome, OutcomeKind
+from executor.pacing import CURRENT_TEAM
 from tests.executor.servers import Collected, FakeResolver, answer_ok, assignment, run, serving, serving_raw
 
 PIECE_BYTES = 64 * 1024
@@ -203,3 +205,34 @@ async def test_a_target_that_was_never_valid_fails_and_does_not_raise(http: Http
     outcome = await run(http, assignment(**target))
     assert outcome.kind == OutcomeKind.FAILED
     assert outcome.detail
+
+
+async def test_teams_do_not_share_connections(http: HttpExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("executor.http.KEEPALIVE_S", 60)
+    peers = []
+
+    async def handler(request: web.Request) -> web.StreamResponse:
+        peers.append(request.transport)
+        return web.Response()
+
+    async with serving(handler) as url:
+        for team in ("red", "blue", "red"):
+            CURRENT_TEAM.set(team)
+            await run(http, assignment(url))
+    assert peers[0] is peers[2] is not peers[1]
+
+
+@pytest.mark.parametrize(("is_last", "kind"), [(False, OutcomeKind.FAILED), (True, OutcomeKind.SUCCEEDED)])
+async def test_a_last_attempt_never_gets_a_stale_connection(
+    http: HttpExecutor, monkeypatch: pytest.MonkeyPatch, is_last: bool, kind: OutcomeKind
+) -> None:
+    monkeypatch.setattr("executor.http.KEEPALIVE_S", 60)
+
+    async def close_when_reused(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
+        await reader.readuntil(b"\r\n\r\n")
+
+    async with serving_raw(close_when_reused) as url:
+        attempt = replace(assignment(url), is_last_attempt=is_last)
+        outcomes = [(await run(http, attempt)).kind for _ in range(2)]
+    assert outcomes == [OutcomeKind.SUCCEEDED, kind]

@@ -97,6 +97,7 @@ async def test_a_failed_attempt_is_tried_again_after_its_back_off_until_none_is_
     starts = [one.started_ms for one in run.attempts]
     assert all(later - earlier >= 100 for earlier, later in pairwise(starts))
     assert [headers["Horae-Fence-Token"] for headers in sink.seen] == ["1", "2", "3"]
+    assert [headers.get("Connection") for headers in sink.seen] == [None, None, "close"], "the last is not pooled"
 
 
 async def test_dead_runs_are_tried_anew_by_the_jobs_definition_as_it_is_now(live: LiveNode, sink: Sink) -> None:
