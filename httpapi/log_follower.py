@@ -168,7 +168,7 @@ class LogFollower:
     async def _pieces_of_peer(self, holder: str, number: int, offset: int) -> AsyncIterator[LogPiece]:
         address = self._scheduler.node_addresses().get(holder)
         if address is None:
-            raise PeerUnreachable(f"The log is on node {holder}, which is not part of the cluster right now.")
+            raise PeerUnreachable(f"The log is on node {holder}, which is down or has left the cluster.")
         chunks = self._peers.stream(
             address,
             f"/v1/runs/{self._run_id}/log",

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import ExitStack, suppress
+from contextlib import AsyncExitStack, suppress
 
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from httpapi.answers import WRITE_S
 from httpapi.connections import CONNECTIONS
+from httpapi.parsing import BODY_BYTES_MAX
 from httpapi.problem import SAFE_METHODS
 from httpapi.time_slices import TimeSlices
 from node.interface import CALLER, TENANT, UNAUTHENTICATED, NotFound, Overloaded, Scheduler, SharedLimit, Tenant
@@ -20,8 +21,10 @@ WRITES_MAX = 512
 """Concurrent writes. A single tenant gets up to half: about one group commit."""
 REFUSAL_WAIT_S = 0.2
 """Delay before a 429, so that clients that ignore Retry-After do not become the load."""
-BUFFERED_BYTES_MAX = 64 * 1024
-"""A larger response keeps its request slot until the client has read it."""
+SMALL_BODY_BYTES = 64 * 1024
+"""A larger request or response body counts against BODY_MEMORY_BYTES, and keeps its request slot until it is sent."""
+BODY_MEMORY_BYTES = 64 * 1024 * 1024
+"""Large request bodies in memory, and separately large responses."""
 UNCOUNTED_PATHS = frozenset({"/healthz", "/readyz", "/metrics"})
 
 
@@ -60,26 +63,41 @@ def bounded(slices: TimeSlices, requests_max: int, writes_max: int) -> Middlewar
     """Run handlers in time slices. Respond with 429, before reading the body, to a tenant that is over its share."""
     requests = SharedLimit("concurrent requests", requests_max)
     writes = SharedLimit("concurrent writes", writes_max)
+    uploads = SharedLimit("large request bodies", BODY_MEMORY_BYTES)
+    downloads = SharedLimit("large unread responses", BODY_MEMORY_BYTES)
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         if request.path in UNCOUNTED_PATHS:
             return await (slices.run(handler(request)) if request.path == "/metrics" else handler(request))
-        with ExitStack() as slots:
+        async with AsyncExitStack() as slots:
             try:
                 slots.enter_context(requests.hold())
                 if request.method not in SAFE_METHODS:
                     slots.enter_context(writes.hold())
             except Overloaded:
-                slots.close()
+                await slots.aclose()
                 await asyncio.sleep(REFUSAL_WAIT_S)
                 raise
+            if (size := _body_bytes_max(request)) > SMALL_BODY_BYTES:
+                await slots.enter_async_context(uploads.wait_and_hold(size))
             response = await slices.run(handler(request))
-            if not response.prepared and (response.content_length or 0) > BUFFERED_BYTES_MAX:
+            if not response.prepared and (size := response.content_length or 0) > SMALL_BODY_BYTES:
+                if request.method in SAFE_METHODS:  # a write has taken effect, so its response cannot be refused
+                    slots.enter_context(downloads.hold(size))
                 await _send(request, response)
             return response
 
     return middleware
+
+
+def _body_bytes_max(request: web.Request) -> int:
+    """Return how much of the body a handler may hold. The size of a chunked or compressed one is not known yet."""
+    if not request.body_exists:
+        return 0
+    if request.content_length is None or "Content-Encoding" in request.headers:
+        return BODY_BYTES_MAX
+    return min(request.content_length, BODY_BYTES_MAX)
 
 
 async def _send(request: web.Request, response: web.StreamResponse) -> None:

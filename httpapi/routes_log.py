@@ -18,12 +18,14 @@ from httpapi.parameters import ATTEMPT, ATTEMPTS_MAX, FOLLOW, LAST_EVENT_ID
 from httpapi.parsing import identifier
 from httpapi.problem import PeerUnreachable
 from httpapi.query import Query
-from node.interface import HoraeError, LogElsewhere, Malformed, NotFound, RunLog, Scheduler
+from node.interface import HoraeError, LogElsewhere, Malformed, NotFound, RunLog, Scheduler, SharedLimit
 
 ATTEMPT_HEADER = "Horae-Attempt"
 TRUNCATED_HEADER = "Horae-Log-Truncated"
 CUT_HEADER = "Horae-Log-Cut-Bytes"
 POSITION_HEADER = "Last-Event-ID"
+LOG_READS_MAX = 32
+"""Logs being loaded from the disk, another node or the log store, at up to 1 MiB each."""
 
 
 class LogRoutes:
@@ -31,6 +33,8 @@ class LogRoutes:
         self._scheduler = scheduler
         self._peers = peers
         self._streams = streams
+        self._reads = SharedLimit("log reads", LOG_READS_MAX)
+        self._remote_reads = SharedLimit("log reads", LOG_READS_MAX)
 
     def table(self) -> list[web.RouteDef]:
         return [web.get("/v1/runs/{run_id:[^/:]+}/log", self.show)]
@@ -62,11 +66,14 @@ class LogRoutes:
         if follows:
             return await self._follow(request, run_id, attempt)
         try:
-            return _text(await self._scheduler.run_log(run_id, attempt=attempt))
+            async with self._reads.wait_and_hold():
+                return _text(await self._scheduler.run_log(run_id, attempt=attempt))
         except LogElsewhere as elsewhere:
             if FORWARDED_HEADER in request.headers or elsewhere.node == self._peers.node:
                 raise NotFound(str(elsewhere)) from None
-            return await self._from_peer_or_store(elsewhere.node, run_id, attempt)
+            # A separate limit: with one, two nodes that forward to each other would wait for each other's slots.
+            async with self._remote_reads.wait_and_hold():
+                return await self._from_peer_or_store(elsewhere.node, run_id, attempt)
 
     async def _follow(self, request: web.Request, run_id: str, attempt: int | None) -> web.StreamResponse:
         start = _position(request, attempt)
@@ -91,7 +98,7 @@ class LogRoutes:
     async def _from_peer(self, holder: str, run_id: str, attempt: int | None) -> web.Response:
         address = self._scheduler.node_addresses().get(holder)
         if address is None:
-            raise PeerUnreachable(f"The log is on node {holder}, which is not part of the cluster right now.")
+            raise PeerUnreachable(f"The log is on node {holder}, which is down or has left the cluster.")
         return await self._peers.ask(
             "GET",
             address,

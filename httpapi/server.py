@@ -9,23 +9,26 @@ import secrets
 import socket
 import ssl
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from typing import Any, cast
 
-from aiohttp import web
+from aiohttp import EMPTY_PAYLOAD, web
 from aiohttp.http_exceptions import ContentEncodingError, HttpProcessingError
 
 from httpapi.connections import CONNECTIONS, Connections
 from httpapi.fields import shorten
+from httpapi.listener import Listener
 from httpapi.middleware import harden_headers
 from httpapi.parsing import has_undecoded_body
 from httpapi.problem import ExpectationFailed, Unexpected, problem_response
 from node.interface import Malformed
 
-BACKLOG = 1024
 READ_BUFFER_BYTES = 32 * 1024
 """Bounds how much of a body aiohttp parses and decompresses before a handler asks for it."""
-TLS_HANDSHAKE_S = 10.0
+HEAD_BYTES_MAX = 32 * 1024
+"""Request lines and headers received between two responses. aiohttp's own limits allow 1 MiB per request."""
+PIPELINED_MAX = 2
+"""Requests that may wait on a connection. Beyond it, the connection closes after the next response."""
 ENCODING_UNKNOWN = "The body's Content-Encoding cannot be read: send it as it is, or packed with gzip or deflate."
 
 logger = logging.getLogger("horae.http")
@@ -38,6 +41,8 @@ class ProblemHandler(web.RequestHandler):
         no_log: Any = None  # the middleware logs requests; aiohttp's types know no connection without a log
         super().__init__(manager, loop=asyncio.get_running_loop(), access_log=no_log, read_bufsize=READ_BUFFER_BYTES)
         self._connections = connections
+        self._head_bytes = 0
+        self._last_body = EMPTY_PAYLOAD
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._tracked = cast("asyncio.Transport", transport)  # aiohttp clears self.transport before connection_lost
@@ -47,6 +52,25 @@ class ProblemHandler(web.RequestHandler):
     def connection_lost(self, exc: BaseException | None) -> None:
         self._connections.remove(self._tracked)
         super().connection_lost(exc)
+
+    def data_received(self, data: bytes) -> None:
+        """Parse `data`, and close a connection that makes the node buffer headers or pipelined requests."""
+        requests, body_bytes = self._request_count, self._last_body_bytes()
+        super().data_received(data)
+        body_bytes = self._last_body_bytes() - body_bytes
+        if self._request_count > requests:
+            self._last_body = self._messages[-1][1]
+            body_bytes += self._last_body_bytes()
+        self._head_bytes = max(0, self._head_bytes + len(data) - body_bytes)
+        # Inside a body, the count also includes data that the parser has not reached yet.
+        if len(self._messages) > PIPELINED_MAX or (self._head_bytes > HEAD_BYTES_MAX and self._last_body.is_eof()):
+            if self._waiter is not None and not self._messages:
+                self.force_close()
+            else:
+                self.close()
+
+    def _last_body_bytes(self) -> int:
+        return 0 if self._last_body is EMPTY_PAYLOAD else self._last_body.total_raw_bytes
 
     def handle_error(
         self,
@@ -80,9 +104,14 @@ class ProblemHandler(web.RequestHandler):
             resp = _expectation_failed(request)
         if has_undecoded_body(request):
             # aiohttp would decode the unread rest without yielding. A closing connection discards it undecoded.
-            resp.force_close()
             self.close()
-        return await super().finish_response(request, resp, start_time)
+        if self._close:
+            resp.force_close()
+        self._head_bytes = 0
+        result = await super().finish_response(request, resp, start_time)
+        if isinstance(resp, web.Response):
+            resp.body = None  # aiohttp keeps the last response for as long as the connection is idle
+        return result
 
 
 def _expectation_failed(request: web.BaseRequest) -> web.Response:
@@ -121,20 +150,10 @@ async def serving(
     """Answer requests on that socket, which it takes over. At the end requests under way get `close_s` seconds."""
     runner = web.AppRunner(app, access_log=None, handle_signals=False, shutdown_timeout=close_s)
     await runner.setup()
-    loop = asyncio.get_running_loop()
     manager: Any = runner.server
     connections = app.get(CONNECTIONS) or Connections()
     try:
-        server = await loop.create_server(
-            lambda: ProblemHandler(manager, connections),
-            sock=listening,
-            backlog=BACKLOG,
-            ssl=tls,
-            ssl_handshake_timeout=None if tls is None else TLS_HANDSHAKE_S,
-        )
-        try:
+        with closing(Listener(listening, lambda: ProblemHandler(manager, connections), tls)):
             yield
-        finally:
-            server.close()  # no new connections; those that are open are the runner's to end
     finally:
         await runner.cleanup()

@@ -261,5 +261,6 @@ def pieces_of(log: KeptLog, offset: int) -> Iterator[LogPiece]:
         begin, data = log.read(offset)
         if not data:
             return
-        offset = begin + len(data[:PIECE_BYTES_MAX])
-        yield LogPiece(offset=begin, data=data[:PIECE_BYTES_MAX])
+        data = data[:PIECE_BYTES_MAX]
+        offset = begin + len(data)
+        yield LogPiece(offset=begin, data=data)

@@ -29,7 +29,8 @@ from executor.interface import Executor
 from executor.owner import Owner
 from httpapi.app import build_app
 from httpapi.authorization import Access
-from httpapi.server import BACKLOG, serving
+from httpapi.listener import BACKLOG
+from httpapi.server import serving
 from node.clock import SystemClock
 from node.composition import Node, Surroundings, compose
 from node.config import read_secret, split_address

@@ -38,16 +38,16 @@ class SharedLimit:
         self._waiters: dict[Tenant, deque[tuple[asyncio.Future[None], int]]] = {}
 
     @contextmanager
-    def hold(self) -> Iterator[None]:
-        """Hold one unit for the current tenant. Raises Overloaded if its share is used up."""
+    def hold(self, units: int = 1) -> Iterator[None]:
+        """Hold `units` for the current tenant. Raises Overloaded if its share is used up."""
         tenant = TENANT.get()
         if not self._has_room(tenant):
             raise self._overloaded(tenant)
-        self._add(tenant, 1)
+        self._add(tenant, units)
         try:
             yield
         finally:
-            self._release(tenant, 1)
+            self._release(tenant, units)
 
     @asynccontextmanager
     async def wait_and_hold(self, units: int = 1) -> AsyncIterator[None]:

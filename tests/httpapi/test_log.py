@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 
 import msgspec
@@ -9,6 +10,8 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
+from httpapi.routes_log import LOG_READS_MAX
+from node import shared_limit
 from node.interface import RunLog
 from tests.httpapi.conftest import Pair
 
@@ -99,3 +102,24 @@ async def test_an_endless_answer_of_a_node_is_cut_off(pair: Pair, monkeypatch: p
         pair.twins["n1"].addresses["n2"] = f"127.0.0.1:{server.port}"
         answer = await pair.clients["n1"].get(f"/v1/runs/{run.run_id}/log")
         assert answer.status == 502
+
+
+@pytest.mark.parametrize("asked", ["n1", "n2"])
+async def test_a_tenant_loads_only_its_share_of_logs_at_once(
+    pair: Pair, asked: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(shared_limit, "QUEUE_TIMEOUT_S", 0.01)
+    run, disk = await pair.run_on("n2"), asyncio.Event()
+
+    async def slow_log(*_: object, **__: object) -> RunLog:
+        await disk.wait()
+        return RunLog(attempt=1, output=b"")
+
+    monkeypatch.setattr(pair.twins["n2"], "run_log", slow_log)
+    share = LOG_READS_MAX // 2  # without tokens, the caller is an admin
+    reads = asyncio.as_completed(
+        [pair.clients[asked].get(f"/v1/runs/{run.run_id}/log") for _ in range(share + 1)], timeout=20
+    )
+    assert (await next(reads)).status == 429
+    disk.set()
+    assert [(await read).status for read in reads] == [200] * share
