@@ -77,9 +77,9 @@ def _print(text: str | bytes) -> None:
         raise click.ClickException(f"cannot print the answer: {fault.strerror}") from None
 
 
-def table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> str:
+def table(columns: Sequence[str], rows: Sequence[Sequence[Any]], *, truncate: bool = True) -> str:
     """Columns as wide as their widest cell. Cells are cleaned: what a job is called must not steer a terminal."""
-    cells = [list(columns), *([cell(value) for value in row] for row in rows)]
+    cells = [list(columns), *([cell(value, truncate=truncate) for value in row] for row in rows)]
     widths = [max(len(row[index]) for row in cells) for index in range(len(columns))]
     states = [name.lower() in PAINTED for name in columns]
     return "\n".join(_line(row, widths, states if number else ()) for number, row in enumerate(cells))
@@ -100,13 +100,13 @@ def paint(state: str) -> str:
     return state if color is None else click.style(state, fg=color)
 
 
-def cell(value: Any) -> str:
-    """One value as printable text of bounded length."""
+def cell(value: Any, *, truncate: bool = True) -> str:
+    """Format a value as printable text, truncated to CELL_LENGTH_MAX by default."""
     if value is None or value == "":
         return "-"
     text = ",".join(map(str, value)) if isinstance(value, list) else str(value)
     printable = clean(text)
-    return printable if len(printable) <= CELL_LENGTH_MAX else printable[: CELL_LENGTH_MAX - 1] + "…"
+    return printable[: CELL_LENGTH_MAX - 1] + "…" if truncate and len(printable) > CELL_LENGTH_MAX else printable
 
 
 def clean(text: str) -> str:

@@ -253,4 +253,4 @@ def _run_fields(one: Json) -> str:
         )
         for attempt in one["attempts"]
     ]
-    return f"{head}\n\n{table(columns, rows)}"
+    return f"{head}\n\n{table(columns, rows, truncate=False)}"

@@ -249,6 +249,13 @@ def test_a_log_is_followed_with_output_on_stdout_and_all_else_on_stderr(horae: H
     assert "no attempt 7" in horae("run", "logs", "-f", run_id, "--attempt", "7", exit_code=1).stderr
 
 
+def test_run_show_prints_the_full_attempt_detail(horae: Horae, server: Server) -> None:
+    run = server.twin.finish(server.twin.fire(create(horae)["job_id"], NOW_MS).run_id)
+    attempt = replace(run.attempts[0], detail="x" * 200 + "\x1bremedy")
+    server.twin.put_run(replace(run, attempts=(attempt,)))
+    assert "x" * 200 + " remedy" in horae("run", "show", run.run_id, "-o", "table").stdout
+
+
 def test_dead_runs_are_listed_and_redriven(horae: Horae, server: Server) -> None:
     job_id = create(horae)["job_id"]
     runs = [server.twin.fire(job_id, NOW_MS + number * 5000) for number in range(3)]
