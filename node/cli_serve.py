@@ -107,7 +107,8 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 @setting(
     "--auth",
     type=click.Choice(AUTH_MODES),
-    help="tokens: require tokens on every node of the cluster. none: follow the cluster. "
+    help="tokens: permanently require tokens on every node of the cluster; teams then need a grant for command and "
+    "container targets (`horae team set --target-types`). none: follow the cluster. "
     "[default: tokens; none if --http is on loopback]",
 )
 @setting(

@@ -55,6 +55,7 @@ class SessionCalls:
         self._kind_slots = dict(config.kind_slots) | {kind: 0 for kind in KINDS if kind not in kinds}
         self._tasks: set[asyncio.Task[None]] = set()
         self._draining = asyncio.Event()
+        self._tokens_logged = False
 
     def call(self, action: Open | Renew, tell: Tell) -> None:
         """Returns at once; tells the outcome later."""
@@ -113,6 +114,9 @@ class SessionCalls:
         with self._source.view() as view:
             applied_index = view.applied_index
             commands_failed = view.commands_failed_at(applied_index) or 0
+            if not self._tokens_logged and view.requires_tokens():
+                self._tokens_logged = True
+                logger.info("the cluster requires tokens; this is permanent and applies to every node")
         command = RenewSession(
             now_ms=self._clock.wall_ms(),
             node=self._config.node,

@@ -92,6 +92,9 @@ class SnapshotView:
     def secret(self, team: str, name: str) -> Secret | None:
         return self.snapshot.secret(team, name)
 
+    def requires_tokens(self) -> bool:
+        return self.snapshot.requires_tokens()
+
     def missing_grant(self, job: Job) -> str | None:
         return self.snapshot.missing_grant(job)
 

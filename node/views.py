@@ -72,6 +72,10 @@ class StateView(
 ):
     """A snapshot of the state: everything in it is of one applied index."""
 
+    def requires_tokens(self) -> bool:
+        """Return whether the cluster requires token authentication."""
+        ...
+
     def missing_grant(self, job: Job) -> str | None:
         """Return an error message if the job's team may not use its target type, else None."""
         ...

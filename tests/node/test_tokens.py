@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import logging
+
 import msgspec
 import pytest
 
@@ -82,3 +84,20 @@ async def test_an_anonymous_request_is_rejected_once_its_node_catches_up(idle: L
     with pytest.raises(Unauthorized):
         await idle.service.create_token(TokenDraft(name="late", role="admin"))
     CALLER.reset(admitted)
+
+
+@pytest.mark.slow
+async def test_a_node_logs_once_that_tokens_are_required(live: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
+    def renewals() -> int:
+        with live.snapshot() as snapshot:
+            session = snapshot.session("n1")
+        return 0 if session is None else session.renewal
+
+    caplog.set_level(logging.INFO)
+    await live.wait_until(lambda: renewals() or None)
+    assert "requires tokens" not in caplog.text
+    session = open_session("n2", 1, now_ms=live.clock.wall_ms(), slots=0, ahead=0)
+    live.log.apply([encode_command(msgspec.structs.replace(session, requires_tokens=True))])
+    before = renewals()
+    await live.wait_until(lambda: renewals() >= before + 3 or None)
+    assert caplog.text.count("the cluster requires tokens") == 1
