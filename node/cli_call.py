@@ -20,6 +20,7 @@ WHO_VOUCHES = "Who vouches for the nodes is said by HORAE_CACERT, or the ca_file
 __all__ = ["CallRefused", "NoAnswer", "call", "find_job", "looks_like_an_id", "server_option"]
 
 UNAUTHORIZED, FORBIDDEN, NOT_FOUND = 401, 403, 404
+TARGET_NOT_GRANTED = "urn:horae:error:target-not-granted"
 WAY_IN = "An admin makes one: `horae token create`; whoever has the cluster's secret file: `horae token bootstrap`."
 
 
@@ -68,7 +69,7 @@ def _what_to_do(fault: Refused, *, has_token: bool, origin: str) -> str:
         return f"\nNo token was sent: set HORAE_TOKEN, or the token_file of a context (`horae context set`).\n{WAY_IN}"
     if fault.status == UNAUTHORIZED:
         return f"\nThe token from {origin} is not accepted: it may have expired or been revoked.\n{WAY_IN}"
-    if fault.status == FORBIDDEN and has_token:
+    if fault.status == FORBIDDEN and has_token and fault.problem.get("type") != TARGET_NOT_GRANTED:
         return f"\nThe token from {origin} does not allow it."
     if fault.status == NOT_FOUND and "There is no run " in str(fault):
         return "\nThe ids of a job's runs: horae run list JOB"
@@ -84,7 +85,10 @@ def _where_to_look() -> str:
 
 def _refusal(fault: Refused) -> str:
     lines = [clean(str(fault))]
-    lines += [f"  {clean(str(one.get('path') or 'body'))}: {clean(str(one.get('message')))}" for one in fault.errors]
+    for error in fault.errors:
+        message = clean(str(error.get("message")))
+        if message.lower().rstrip(".") != lines[0].lower().rstrip("."):
+            lines.append(f"  {clean(str(error.get('path') or 'body'))}: {message}")
     return "\n".join(lines)
 
 

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from httpapi.app import build_app
 from node.cli import main
 from node.cli_output import cell, table
+from node.errors import TargetNotGranted
 from node.interface import OutcomeUnknown, RunState, Unavailable
 from tests.httpapi.twin import NOW_MS, Twin
 
@@ -401,3 +402,9 @@ def test_the_name_of_a_job_is_no_run(horae: Horae, verb: str) -> None:
     more = ("--fence-token", "1") if verb == "heartbeat" else ()
     said = horae("run", verb, "nightly-report", *more, exit_code=1).stderr
     assert "There is no run nightly-report.\nThe ids of a job's runs: horae run list JOB" in said
+
+
+def test_a_missing_grant_is_reported_once_without_a_token_hint(horae: Horae, server: Server) -> None:
+    server.twin.broken = TargetNotGranted.of_field("target.type", "team red may not use command targets")
+    refused = horae("job", "list", env={"HORAE_TOKEN": "t"}, exit_code=1)
+    assert refused.stderr == "Error: Team red may not use command targets.\n"
