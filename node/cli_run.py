@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from node.cli_call import call, find_job, looks_like_an_id, server_option
+from node.cli_call import CallRefused, call, find_job, looks_like_an_id, server_option
 from node.cli_complete import complete_dead_runs, complete_jobs, complete_runs
 from node.cli_completion import complete, heartbeat
 from node.cli_output import Json, cell, fields, output_option, show, table
@@ -179,6 +179,7 @@ def redrive(server: str, output: str | None, run_ids: tuple[str, ...], job: str 
     """Try dead runs anew, by the current definition of their job.
 
     A run with the reason `lost` may already have done its work. --job and --team include such runs.
+    Exits with 1 if any run is refused.
 
     \b
     Examples:
@@ -199,7 +200,10 @@ def redrive(server: str, output: str | None, run_ids: tuple[str, ...], job: str 
         job_id = None if job is None else (await find_job(client, job, team))["job_id"]
         return await _redrive_all(client, job_id, team if job is None else None)
 
-    show(call(server, work), output, _redriven)
+    done = call(server, work)
+    show(done, output, _redriven)
+    if done["refused"]:
+        raise CallRefused("Some runs were not redriven. Run `horae run redrive RUN_ID` to see the reason.")
 
 
 async def _redrive_all(client: Client, job_id: str | None, team: str | None) -> Json:
@@ -218,7 +222,7 @@ async def _redrive_all(client: Client, job_id: str | None, team: str | None) -> 
 
 
 def _redriven(done: Json) -> str:
-    refused = f", {done['refused']} could not be" if done["refused"] else ""
+    refused = f", {done['refused']} refused" if done["refused"] else ""
     return f"{done['redriven']} redriven{refused}"
 
 

@@ -279,8 +279,9 @@ def test_what_cannot_be_redriven_does_not_stand_in_the_way_of_older_runs(horae: 
         run = server.twin.fire(job_id, NOW_MS + number * 5000)
         server.twin.put_run(replace(run, state=RunState.DEAD))
     horae("job", "delete", gone)
-    told = json.loads(horae("run", "redrive", "--team", "default").stdout)
-    assert told == {"redriven": 3, "refused": 5, "remaining": False}
+    result = horae("run", "redrive", "--team", "default", exit_code=1)
+    assert json.loads(result.stdout) == {"redriven": 3, "refused": 5, "remaining": False}
+    assert "Run `horae run redrive RUN_ID` to see the reason." in result.stderr
 
 
 def test_the_history_of_a_deleted_job_is_found_by_its_id(horae: Horae) -> None:
