@@ -171,7 +171,12 @@ async def _settings(client: Client, team: str) -> Json:
 def _team_table(page: Json) -> str:
     columns = ("TEAM", "MAX CONCURRENT", "CLAIMS", "WEIGHT", "MAX JOBS", "JOBS", "TARGET TYPES")
     names = ("team", "max_concurrent", "claims", "weight", "max_jobs", "jobs", "target_types")
-    return with_more(table(columns, [[one[name] for name in names] for one in page["items"]]), page)
+    teams = map(_label_default_types, page["items"])
+    return with_more(table(columns, [[one[name] for name in names] for one in teams]), page)
+
+
+def _label_default_types(team: Json) -> Json:
+    return {**team, "target_types": "default"} if team["target_types"] is None else team
 
 
 def _team_fields(one: Json) -> str:
@@ -179,6 +184,6 @@ def _team_fields(one: Json) -> str:
 
     shown = {
         name: msgspec.json.encode(value).decode() if isinstance(value, dict | list) else value
-        for name, value in one.items()
+        for name, value in _label_default_types(one).items()
     }
     return fields(list(shown.items()))

@@ -59,7 +59,7 @@ def test_teams_are_listed_as_a_table_and_as_json(horae: Horae) -> None:
         "TARGET",
         "TYPES",
     ]
-    assert lines[1].split() == ["blue", "-", "0", "1", "-", "1", "-"]
+    assert lines[1].split() == ["blue", "-", "0", "1", "-", "1", "default"]
     assert lines[2].split()[-1] == "http,command"
     assert "more: --cursor" in horae("team", "list", "--limit", "1", "-o", "table").stdout
 
@@ -67,7 +67,8 @@ def test_teams_are_listed_as_a_table_and_as_json(horae: Horae) -> None:
 def test_show_and_reset(horae: Horae) -> None:
     horae("team", "show", "red", exit_code=1)
     horae("team", "set", "red", "--weight", "4")
-    assert "weight" in horae("team", "show", "red", "-o", "table").stdout
+    shown = dict(line.split(maxsplit=1) for line in horae("team", "show", "red", "-o", "table").stdout.splitlines())
+    assert (shown["weight"], shown["target_types"]) == ("4", "default")
     horae("team", "reset", "red", "--version", "9", exit_code=1)
     assert "has the defaults" in horae("team", "reset", "red").stderr
     horae("team", "show", "red", exit_code=1)
