@@ -91,7 +91,7 @@ def list_runs(
                     raise
         return await runs_of((await find_job(client, job, team))["job_id"])
 
-    answer_or_watch(server, work, output, _run_table, watch=watch)
+    answer_or_watch(server, work, output, lambda page: _run_table(page, with_job=job is None), watch=watch)
 
 
 @run.command("show")
@@ -232,9 +232,11 @@ def _cancelled(one: Json) -> str:
     return f"run {one['run_id']} will be cancelled; {one['node']} has not confirmed yet that its attempt is gone"
 
 
-def _run_table(page: Json) -> str:
-    columns = ("DUE", "STATE", "KIND", "ATTEMPT", "NODE", "STARTED", "FINISHED", "REASON", "RUN ID")
-    return with_more(table(columns, [_run_row(one) for one in page["items"]]), page, has_all=False)
+def _run_table(page: Json, *, with_job: bool) -> str:
+    job_columns = {"TEAM": "team", "JOB ID": "job_id"} if with_job else {}
+    columns = (*job_columns, "DUE", "STATE", "KIND", "ATTEMPT", "NODE", "STARTED", "FINISHED", "REASON", "RUN ID")
+    rows = [(*(one[name] for name in job_columns.values()), *_run_row(one)) for one in page["items"]]
+    return with_more(table(columns, rows), page, has_all=False)
 
 
 def _run_row(one: Json) -> Sequence[Any]:

@@ -272,6 +272,14 @@ def test_dead_runs_are_listed_and_redriven(horae: Horae, server: Server) -> None
         horae(*wrong, exit_code=2)
 
 
+def test_dead_runs_of_all_jobs_are_listed_with_team_and_job(horae: Horae, server: Server) -> None:
+    job_id = create(horae, "--team", "red")["job_id"]
+    server.twin.put_run(replace(server.twin.fire(job_id, NOW_MS), state=RunState.DEAD))
+    header, row = horae("run", "list", "--state", "dead", "-o", "table").stdout.splitlines()
+    assert (header.split()[:3], row.split()[:2]) == (["TEAM", "JOB", "ID"], ["red", job_id])
+    assert horae("run", "list", "beat", "--state", "dead", "-o", "table").stdout.startswith("DUE")
+
+
 def test_what_cannot_be_redriven_does_not_stand_in_the_way_of_older_runs(horae: Horae, server: Server) -> None:
     server.twin.redrive_max = 2
     kept, gone = create(horae)["job_id"], create(horae, "--name", "gone")["job_id"]
