@@ -123,7 +123,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} runs wait for room"
+          summary: "{{ $value }} queued runs are not claimed by any node"
       - alert: HoraeNotificationsStuck
         expr: min_over_time(horae_notifications_pending{job="horae"}[30m]) > 0
         labels: {severity: warning}

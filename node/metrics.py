@@ -57,6 +57,7 @@ class Metrics:
         figures: Callable[[], StateFigures | None],
         log_status: Callable[[], LogStatus],
         running: Callable[[], Mapping[str, int]],
+        waiting: Callable[[], int],
         executors_up: Callable[[], Mapping[str, bool]],
         skew_s: Callable[[Collection[str]], float | None],
         loop_lag_s: Callable[[], float],
@@ -65,6 +66,7 @@ class Metrics:
         self._figures = figures
         self._log_status = log_status
         self._running = running
+        self._waiting = waiting
         self._executors_up = executors_up
         self._skew_s = skew_s
         self._loop_lag_s = loop_lag_s
@@ -98,6 +100,8 @@ class Metrics:
     def collect(self) -> Iterable[Metric]:
         """Called by the registry at each scrape."""
         yield _labelled(GaugeMetricFamily, "horae_running", "Attempts under way on this node.", "kind", self._running())
+        text = "Due runs that this node has claimed and that wait for one of its slots."
+        yield GaugeMetricFamily("horae_claims_waiting", text, value=self._waiting())
         up = {kind: float(is_up) for kind, is_up in self._executors_up().items()}
         yield _labelled(GaugeMetricFamily, "horae_executor_up", "1 if this node can run the kind now.", "kind", up)
         text = "How late this node's event loop turned, at worst in the last half minute."
@@ -139,7 +143,7 @@ def _counted(counters: Counters) -> Iterable[Metric]:
     skipped = counters.ticks_skipped
     yield _labelled(CounterMetricFamily, "horae_ticks_skipped", "Ticks that were not run.", "reason", skipped)
     for name, text, value in (
-        ("horae_retries", "Attempts that will be tried again.", counters.attempts_retried),
+        ("horae_retries", "Retries of failed attempts, and redeliveries after node loss.", counters.attempts_retried),
         ("horae_lease_expired", "Sessions that the leader ended.", counters.sessions_expired),
         ("horae_notifications_sent", "Notifications that their receivers took.", counters.notifications_sent),
         ("horae_notifications_failed", "Notifications given up.", counters.notifications_failed),
@@ -161,7 +165,8 @@ def _counted(counters: Counters) -> Iterable[Metric]:
 
 def _state(figures: StateFigures) -> Iterable[Metric]:
     depth = {str(priority): figures.queue_depth.get(priority, 0) for priority in PRIORITIES}
-    yield _labelled(GaugeMetricFamily, "horae_queue_depth", "Runs that wait for room.", "priority", depth)
+    text = "Queued runs that no node has claimed. Excludes claimed runs that wait on a node (`horae_claims_waiting`)."
+    yield _labelled(GaugeMetricFamily, "horae_queue_depth", text, "priority", depth)
     claims = figures.team_claims
     yield _labelled(GaugeMetricFamily, "horae_team_claims", "Runs under way of teams with settings.", "team", claims)
     for name, text, value in (

@@ -134,6 +134,7 @@ def sample_exposition() -> str:
         figures=lambda: StateFigures(counters=Counters()),
         log_status=lambda: status,
         running=lambda: {"http": 0},
+        waiting=lambda: 0,
         executors_up=lambda: {"http": True},
         skew_s=lambda nodes: 0.0,
         loop_lag_s=lambda: 0.0,

@@ -304,6 +304,11 @@ async def test_a_preview_takes_hash_fields_and_jitter_from_the_job(idle: LiveNod
         await idle.service.preview(schedule=(), tz="UTC", job_id="01JDAAAAAAAAAAAAAAAAAAAAAA")
 
 
+async def test_claims_that_wait_for_a_slot_are_exported(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.attempts.Attempts.waiting", 3)
+    assert b"horae_claims_waiting 3.0" in idle.service.metrics_text()[0]
+
+
 async def test_metrics_have_the_names_of_the_contract(idle: LiveNode) -> None:
     await idle.service.create_job(draft())
     body, content_type = idle.service.metrics_text()
