@@ -43,7 +43,8 @@ def import_manifests(
 
     Nothing is dropped without a word: what cannot be carried over is refused by its path, or with --lossy named. Other
     objects are passed over. With -o yaml nothing is created: what is printed is for `horae job apply`. The nodes need
-    --docker-socket. Suspend the CronJobs afterwards, or they run twice.
+    --docker-socket and, where tokens are required, the team needs a grant (`horae team set --target-types`). Suspend
+    the CronJobs afterwards, or they run twice.
 
     \b
     Examples:

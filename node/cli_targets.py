@@ -11,7 +11,9 @@ Command = TypeVar("Command", bound=Callable[..., Any])
 
 _OPTIONS = (
     setting(
-        "--docker-socket", help="Run containers with the Docker Engine there, such as unix:///var/run/docker.sock."
+        "--docker-socket",
+        help="Run containers with the Docker Engine there, such as unix:///var/run/docker.sock. "
+        "Where tokens are required, a team also needs a grant (`horae team set --target-types`).",
     ),
     setting("--allow-host-network", is_flag=True, help="Let containers use this machine's own network."),
     setting(
