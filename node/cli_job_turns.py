@@ -87,7 +87,10 @@ def release(server: str, output: str | None, team: str | None, job: str) -> None
 
     async def work(client: Client) -> Json:
         found = await find_job(client, job, team)
-        return await client.release_job(found["job_id"])
+        released = await client.release_job(found["job_id"])
+        if found["state"] != "quarantined":
+            click.echo(f"Job {cell(found['name'])} was not quarantined.", err=True)
+        return released
 
     show(call(server, work), output, lambda job: f"{cell(job['name'])} is {job['state']}")
 

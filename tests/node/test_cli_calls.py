@@ -22,6 +22,7 @@ from node.cli import main
 from node.cli_output import cell, table
 from node.errors import TargetNotGranted
 from node.interface import OutcomeUnknown, RunState, Unavailable
+from statemachine.records import Quarantine
 from tests.httpapi.twin import NOW_MS, Twin
 
 Horae = Callable[..., Result]
@@ -417,3 +418,11 @@ def test_a_missing_grant_is_reported_once_without_a_token_hint(horae: Horae, ser
     server.twin.broken = TargetNotGranted.of_field("target.type", "team red may not use command targets")
     refused = horae("job", "list", env={"HORAE_TOKEN": "t"}, exit_code=1)
     assert refused.stderr == "Error: Team red may not use command targets.\n"
+
+
+def test_release_reports_a_job_that_is_not_quarantined(horae: Horae, server: Server) -> None:
+    job_id = create(horae)["job_id"]
+    assert horae("job", "release", "beat").stderr == "Job beat was not quarantined.\n"
+    jobs = server.twin.jobs_by_id
+    jobs[job_id] = replace(jobs[job_id], quarantine=Quarantine(since_ms=NOW_MS, reason="KeyError"))
+    assert horae("job", "release", "beat").stderr == ""
