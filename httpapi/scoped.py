@@ -67,11 +67,11 @@ class ScopedScheduler(ScopedJobs, ScopedRuns, ScopedBackfills, ScopedSecrets):
         return TeamPage(items=[view], next_cursor=None, read=read)
 
     async def put_team(self, team: str, draft: TeamDraft, *, expected_version: int | None = None) -> TeamView:
-        self._check_all_teams("Settings of teams are")
+        self._check_all_teams("Changing team settings")
         return await self.inner.put_team(team, draft, expected_version=expected_version)
 
     async def delete_team(self, team: str, *, expected_version: int | None = None) -> None:
-        self._check_all_teams("Settings of teams are")
+        self._check_all_teams("Changing team settings")
         await self.inner.delete_team(team, expected_version=expected_version)
 
     # --- calendars: every team may name them, so none may change them
@@ -89,11 +89,11 @@ class ScopedScheduler(ScopedJobs, ScopedRuns, ScopedBackfills, ScopedSecrets):
         return await self.inner.calendars(limit=limit, cursor=cursor, consistency=consistency)
 
     async def put_calendar(self, name: str, draft: CalendarDraft, *, expected_version: int | None = None) -> Calendar:
-        self._check_all_teams("Calendars are")
+        self._check_all_teams("Changing calendars")
         return await self.inner.put_calendar(name, draft, expected_version=expected_version)
 
     async def delete_calendar(self, name: str, *, expected_version: int | None = None) -> None:
-        self._check_all_teams("Calendars are")
+        self._check_all_teams("Changing calendars")
         await self.inner.delete_calendar(name, expected_version=expected_version)
 
     # --- who may call
@@ -142,35 +142,35 @@ class ScopedScheduler(ScopedJobs, ScopedRuns, ScopedBackfills, ScopedSecrets):
         return await self.inner.cluster(consistency=consistency)
 
     async def transfer_leadership(self, *, to: str | None = None) -> str:
-        self._check_all_teams("The cluster is")
+        self._check_all_teams("Managing the cluster")
         return await self.inner.transfer_leadership(to=to)
 
     async def add_member(self, node: str, *, raft: str) -> Sequence[str]:
-        self._check_all_teams("The cluster is")
+        self._check_all_teams("Managing the cluster")
         return await self.inner.add_member(node, raft=raft)
 
     async def remove_member(self, node: str) -> Sequence[str]:
-        self._check_all_teams("The cluster is")
+        self._check_all_teams("Managing the cluster")
         return await self.inner.remove_member(node)
 
     async def drain(self, *, undo: bool = False) -> NodeView:
-        self._check_all_teams("The cluster is")
+        self._check_all_teams("Managing the cluster")
         return await self.inner.drain(undo=undo)
 
     def backup(self) -> AsyncGenerator[bytes]:
-        self._check_all_teams("Everybody's jobs are")
+        self._check_all_teams("Taking a backup")
         return self.inner.backup()
 
     def ready(self) -> str | None:
         return self.inner.ready()
 
     def metrics_text(self) -> tuple[bytes, str]:
-        self._check_all_teams("The metrics are")
+        self._check_all_teams("Reading metrics")
         return self.inner.metrics_text()
 
     def node_addresses(self) -> Mapping[str, str]:
         return self.inner.node_addresses()
 
-    def _check_all_teams(self, what: str) -> None:
+    def _check_all_teams(self, action: str) -> None:
         if self.own_team is not None:
-            raise Forbidden(f"{what} for tokens of all teams; this one is for team {self.own_team}.")
+            raise Forbidden(f"{action} requires a token that is not limited to a team.")

@@ -266,7 +266,7 @@ async def test_what_belongs_to_no_team_is_changed_by_tokens_of_all_teams(api: Te
     for method, path, body in calls:
         refused = await api.request(method, path, headers=one, json=body)
         assert refused.status == 403, path
-        assert "all teams" in (await refused.json())["detail"]
+        assert "requires a token that is not limited to a team" in (await refused.json())["detail"]
         assert (await api.request(method, path, headers=every, json=body)).status < 300, path
     assert (await api.get("/v1/calendars", headers=one)).status == 200
 
