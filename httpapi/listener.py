@@ -48,7 +48,7 @@ class Listener:
         self._loop.remove_reader(self._socket)
         self._socket.close()
         for task in self._connecting:
-            task.cancel()
+            self._loop.call_soon(task.cancel)  # after its first step, in which the loop takes over the socket
 
     def _resume(self) -> None:
         self._loop.add_reader(self._socket, self._accept)
