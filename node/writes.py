@@ -131,8 +131,7 @@ def _created(draft: JobDraft, reply: AnyReply) -> JobCreated:
     if reply.code == "name_taken":
         raise Conflict.of_field("name", f"another job of team {draft.team} has this name")
     if reply.code == "jobs_limit":
-        limit = str(reply.detail).split()[-2]  # "team NAME may have LIMIT jobs"
-        message = f"team {draft.team} has reached its job limit (max_jobs: {limit}). Delete a job or raise the limit"
+        message = f"team {draft.team} has reached its job limit (max_jobs). Delete a job or raise the limit"
         raise Conflict.of_field("team", message)
     if reply.code == "unknown_calendar":
         raise unknown_calendar(reply)

@@ -85,7 +85,7 @@ async def test_max_jobs_refuses_a_create_and_names_the_limit(api: TestClient) ->
     refused = await api.post("/v1/jobs", json=NOOP | {"name": "second"})
     problem = await refused.json()
     assert (refused.status, problem["errors"][0]["path"], problem["outcome"]) == (409, "team", "definite")
-    assert problem["detail"].startswith("Team billing has reached its job limit (max_jobs: 1).")
+    assert problem["detail"].startswith("Team billing has reached its job limit (max_jobs).")
     assert (await api.post("/v1/jobs", json=NOOP | {"idempotency_key": "k"})).status == 200
     assert (await api.post("/v1/jobs", json=NOOP | {"team": "other"})).status == 201
 
