@@ -85,7 +85,7 @@ class Twin(TwinState, TwinCompletions):
         self._check_name(job)
         team = self._team_view(job.team)
         if team.team.max_jobs is not None and team.jobs >= team.team.max_jobs:
-            message = f"team {job.team} has reached its job limit (max_jobs: {team.team.max_jobs})"
+            message = f"team {job.team} has reached its job limit (max_jobs). Delete a job or raise the limit"
             raise Conflict(f"{message.capitalize()}.", errors=[FieldError(path="team", message=message)])
         self._index += 1
         self.jobs_by_id[job.job_id] = job
