@@ -9,7 +9,7 @@ from aiohttp import web
 
 from node.interface import UNAUTHENTICATED, Tenant
 
-CONNECTIONS_MAX = 8_192
+CONNECTIONS_MAX = 4_096
 
 
 class Connections:

@@ -20,6 +20,8 @@ RETRY_S = 0.5
 TLS_HANDSHAKE_S = 10.0
 UNSENT_BYTES_MAX = 64 * 1024
 """Unsent data that the kernel buffers per connection. The rest stays in the node, where it counts against a limit."""
+RECEIVE_BUFFER_BYTES = 32 * 1024
+"""Bounds the size of one read, and with it each of the TLS and parser buffers that the data passes through."""
 
 logger = logging.getLogger("horae.http")
 
@@ -37,6 +39,7 @@ class Listener:
         self._connecting: set[asyncio.Task[None]] = set()
         listening.setblocking(False)
         listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
+        listening.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
         listening.listen(BACKLOG)
         self._retry: asyncio.TimerHandle | None = None
         self._resume()

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from typing import Any, cast
 
-from aiohttp import EMPTY_PAYLOAD, web
+from aiohttp import EMPTY_PAYLOAD, StreamReader, web
 from aiohttp.http_exceptions import ContentEncodingError, HttpProcessingError
 
 from httpapi.connections import CONNECTIONS, Connections
@@ -23,8 +23,8 @@ from httpapi.parsing import has_undecoded_body
 from httpapi.problem import ExpectationFailed, Unexpected, problem_response
 from node.interface import Malformed
 
-READ_BUFFER_BYTES = 32 * 1024
-"""Bounds how much of a body aiohttp parses and decompresses before a handler asks for it."""
+READ_BUFFER_BYTES = 4 * 1024
+"""Bounds how much of a body aiohttp parses and decompresses before a handler asks for it, outside any time slice."""
 HEAD_BYTES_MAX = 32 * 1024
 """Request lines and headers received between two responses. aiohttp's own limits allow 1 MiB per request."""
 PIPELINED_MAX = 2
@@ -47,6 +47,8 @@ class ProblemHandler(web.RequestHandler):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._tracked = cast("asyncio.Transport", transport)  # aiohttp clears self.transport before connection_lost
         self._connections.add(self._tracked)
+        if hasattr(transport, "set_read_buffer_limits"):  # a paused TLS transport would read 256 KiB ahead
+            transport.set_read_buffer_limits(high=1, low=0)
         super().connection_made(transport)
 
     def connection_lost(self, exc: BaseException | None) -> None:
@@ -55,12 +57,12 @@ class ProblemHandler(web.RequestHandler):
 
     def data_received(self, data: bytes) -> None:
         """Parse `data`, and close a connection that makes the node buffer headers or pipelined requests."""
-        requests, body_bytes = self._request_count, self._last_body_bytes()
+        requests, body_bytes = self._request_count, _received_bytes(self._last_body)
         super().data_received(data)
-        body_bytes = self._last_body_bytes() - body_bytes
-        if self._request_count > requests:
-            self._last_body = self._messages[-1][1]
-            body_bytes += self._last_body_bytes()
+        body_bytes = _received_bytes(self._last_body) - body_bytes
+        for index in range(requests - self._request_count, 0):
+            self._last_body = self._messages[index][1]
+            body_bytes += _received_bytes(self._last_body)
         self._head_bytes = max(0, self._head_bytes + len(data) - body_bytes)
         # Inside a body, the count also includes data that the parser has not reached yet.
         if len(self._messages) > PIPELINED_MAX or (self._head_bytes > HEAD_BYTES_MAX and self._last_body.is_eof()):
@@ -68,9 +70,6 @@ class ProblemHandler(web.RequestHandler):
                 self.force_close()
             else:
                 self.close()
-
-    def _last_body_bytes(self) -> int:
-        return 0 if self._last_body is EMPTY_PAYLOAD else self._last_body.total_raw_bytes
 
     def handle_error(
         self,
@@ -112,6 +111,10 @@ class ProblemHandler(web.RequestHandler):
         if isinstance(resp, web.Response):
             resp.body = None  # aiohttp keeps the last response for as long as the connection is idle
         return result
+
+
+def _received_bytes(body: StreamReader) -> int:
+    return 0 if body is EMPTY_PAYLOAD else body.total_raw_bytes
 
 
 def _expectation_failed(request: web.BaseRequest) -> web.Response:

@@ -154,3 +154,11 @@ async def test_bodies_and_earlier_requests_do_not_count_as_headers() -> None:
         for size in [0, MIB] * 10:
             async with session.post("/1", data=b"x" * size, headers={"X-Padding": "x" * 8000}) as response:
                 assert (response.status, response.headers.get("Connection")) == (200, None)
+
+
+async def test_a_request_may_be_pipelined_behind_a_large_body() -> None:
+    size = HEAD_BYTES_MAX + 1000
+    post = b"POST /0 HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s" % (size, b"x" * size)
+    async with running() as server:
+        stream = await server.send(post + SMALL)
+        assert [await status_of(stream), await status_of(stream)] == [200, 200]
