@@ -111,9 +111,9 @@ async def test_the_exit_code_is_the_outcome(
 
 
 async def test_too_much_memory_is_told(container: ContainerExecutor, output: KeptOutput) -> None:
-    outcome = await container.run(
-        attempt("dd", "if=/dev/zero", "of=/dev/null", "bs=64M", "count=1", memory_mb=8), output
-    )
+    # containerd can miss an OOM kill just after the start, or report it after the exit (containerd#8180, #12714).
+    script = "sleep 2; dd if=/dev/zero of=/dev/null bs=64M count=1; code=$?; sleep 2; exit $code"
+    outcome = await container.run(shell(script, memory_mb=8), output)
     assert outcome == Outcome(kind=OutcomeKind.FAILED, status=137, detail="killed: it needed more than memory_mb (8)")
 
 
