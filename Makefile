@@ -23,7 +23,6 @@ check: $(STAMP)  ## lint, types, tidiness
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/mypy
-	$(VENV)/bin/python -m pytest tests/test_tidy.py
 
 test-long: $(STAMP)  ## long property tests, simulations and speed measurements
 	$(VENV)/bin/python -m pytest -m long -o faulthandler_timeout=0
@@ -38,7 +37,7 @@ chaos: $(STAMP) chaos-tools  ## simulated clusters and a real one under faults (
 	$(VENV)/bin/horae chaos live --duration 10s --hostile --nemesis kill,pause
 
 mutants: $(STAMP)  ## plant product bugs one by one and report which the chaos suite catches; about 8 CPU minutes
-	$(VENV)/bin/python -m tests.chaos.run_mutants
+	$(VENV)/bin/python -m tests.support.chaos.run_mutants
 
 fuzz: $(STAMP)  ## random API request sequences on virtual time, on all cores (docs/chaos.md); 15 minutes
 	$(VENV)/bin/horae chaos fuzz --duration 15m
@@ -83,10 +82,10 @@ dist: $(DIST)  ## the program as one file, which needs no Python: dist/horae
 $(DIST): $(STAMP) $(shell git ls-files '*.py' httpapi/ui 2>/dev/null)
 	$(VENV)/bin/pip install --quiet --disable-pip-version-check -e '.[dist]'
 	$(VENV)/bin/pyinstaller --onefile --name horae --noconfirm --clean --log-level WARN --distpath dist --workpath build/dist \
-		--specpath build/dist --paths . --collect-submodules node --collect-submodules executor --collect-submodules chaos \
+		--specpath build/dist --paths . --collect-submodules horae --collect-submodules node --collect-submodules executor --collect-submodules chaos \
 		--collect-submodules bench --collect-submodules raftlog --collect-data httpapi --collect-data tzdata \
 		--collect-submodules opentelemetry --copy-metadata opentelemetry-api --copy-metadata opentelemetry-sdk \
-		--copy-metadata horae node/one_file.py
+		--copy-metadata horae horae/standalone.py
 
 dist-test: $(DIST)  ## three nodes of that file, where there is no Python
 	$(VENV)/bin/python -m pytest -m dist

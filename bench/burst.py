@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import ClassVar
 
-from bench.api import Api, Json
-from bench.errors import BenchFailed
-from bench.figures import Round, delay_figures, start_delay_s, unix_s
-from bench.jobs import api_time, create_jobs, create_noop_jobs, final_runs
-from node.clock import Clock
+from bench.harness.api import Api, Json
+from bench.harness.errors import BenchFailed
+from bench.harness.jobs import api_time, create_jobs, create_noop_jobs, final_runs
+from bench.harness.stats import Round, delay_figures, start_delay_s, unix_s
+from node.base.clock import Clock
 
 PROBE_PART, PROBE_JOBS_MIN, PROBE_JOBS_MAX = 20, 50, 1_000
 """A twentieth of the jobs is created first, within these bounds, to learn how long creating the others will take on

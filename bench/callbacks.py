@@ -12,14 +12,14 @@ from typing import ClassVar
 
 import aiohttp
 
-from bench import bare_client, sink
-from bench.api import Api, Json
 from bench.burst import Burst
-from bench.errors import BenchFailed
-from bench.figures import Round
-from bench.local_cluster import death_signal
-from bench.ports import PortBlock
-from node.clock import Clock
+from bench.harness import bare_client, sink
+from bench.harness.api import Api, Json
+from bench.harness.errors import BenchFailed
+from bench.harness.local_cluster import death_signal
+from bench.harness.ports import PortBlock
+from bench.harness.stats import Round
+from node.base.clock import Clock
 
 START_TIMEOUT_S = 20.0
 POLL_EVERY_S = 0.1

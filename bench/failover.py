@@ -9,11 +9,11 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import ClassVar
 
-from bench.api import Api, Json
-from bench.figures import Round, unix_s
-from bench.local_cluster import LocalCluster
+from bench.harness.api import Api, Json
+from bench.harness.local_cluster import LocalCluster
+from bench.harness.stats import Round, unix_s
 from bench.sustained import Sustained, Window, run_window
-from node.clock import Clock
+from node.base.clock import Clock
 
 DOWN_S = 10.0
 """How long the killed node stays away: longer than its session's TTL, so that its claims are really taken over."""

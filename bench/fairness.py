@@ -11,12 +11,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import ClassVar, NamedTuple
 
-from bench.api import Api, Json, spread
-from bench.errors import BenchFailed
-from bench.figures import Round, percentile, start_delay_s, unix_s
-from bench.jobs import api_time, delete_jobs, final_runs
-from bench.slow_sink import slow_sink
-from node.clock import Clock
+from bench.harness.api import Api, Json, spread
+from bench.harness.errors import BenchFailed
+from bench.harness.jobs import api_time, delete_jobs, final_runs
+from bench.harness.slow_sink import slow_sink
+from bench.harness.stats import Round, percentile, start_delay_s, unix_s
+from node.base.clock import Clock
 
 CREATES_PER_S = 300
 """How many jobs a second a slow machine creates: the crowd is due when all of it is there."""

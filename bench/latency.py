@@ -14,11 +14,11 @@ from pathlib import Path
 from types import TracebackType
 from typing import ClassVar
 
-from bench.api import Api
-from bench.errors import BenchFailed
-from bench.figures import Round, percentile
-from bench.jobs import api_time
-from node.clock import Clock
+from bench.harness.api import Api
+from bench.harness.errors import BenchFailed
+from bench.harness.jobs import api_time
+from bench.harness.stats import Round, percentile
+from node.base.clock import Clock
 
 WARM_UP = 10
 """Samples that are thrown away: connections are made, caches are filled."""

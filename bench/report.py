@@ -10,7 +10,7 @@ from rich.console import Group
 from rich.table import Table
 from rich.text import Text
 
-from bench.figures import Figure
+from bench.harness.stats import Figure
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

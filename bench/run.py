@@ -8,18 +8,18 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import ClassVar, Protocol
 
-from bench.api import Api
 from bench.burst import Burst
 from bench.callbacks import Callbacks
 from bench.failover import Failover
 from bench.fairness import Fairness
-from bench.figures import Figure, Round, collect_figures
+from bench.harness.api import Api
+from bench.harness.local_cluster import LocalCluster
+from bench.harness.machine import describe_machine
+from bench.harness.stats import Figure, Round, collect_figures
 from bench.latency import Latency
-from bench.local_cluster import LocalCluster
-from bench.machine import describe_machine
 from bench.report import Report
 from bench.sustained import Sustained
-from node.clock import Clock, SystemClock
+from node.base.clock import Clock, SystemClock
 
 NODES = 3
 

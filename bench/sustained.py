@@ -8,10 +8,10 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
-from bench.api import Api, Json
-from bench.figures import Round, delay_figures, start_delay_s, unix_s
-from bench.jobs import api_time, create_noop_jobs, delete_jobs, final_runs
-from node.clock import Clock
+from bench.harness.api import Api, Json
+from bench.harness.jobs import api_time, create_noop_jobs, delete_jobs, final_runs
+from bench.harness.stats import Round, delay_figures, start_delay_s, unix_s
+from node.base.clock import Clock
 
 WARM_UP_S = 7.0
 """From the last create to the window: longer than the look-ahead, so that the load is steady in it."""

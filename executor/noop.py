@@ -3,7 +3,7 @@ work."""
 
 from __future__ import annotations
 
-from executor.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED)
 

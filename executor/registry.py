@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from executor.command import CommandExecutor
-from executor.container import ContainerExecutor
-from executor.egress_rules import EgressRules
-from executor.engine import Engine
-from executor.http import HttpExecutor
-from executor.interface import Executor
+from executor.base.interface import Executor
+from executor.base.owner import Owner
+from executor.http.egress_rules import EgressRules
+from executor.http.executor import HttpExecutor
 from executor.noop import NoopExecutor
-from executor.owner import Owner
+from executor.process.command import CommandExecutor
+from executor.process.container import ContainerExecutor
+from executor.process.docker import Engine
 
 NOBODY = Owner(cluster="", node="", incarnation="")
 """For executors of kinds that leave nothing behind."""

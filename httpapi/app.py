@@ -7,36 +7,36 @@ from collections.abc import Callable
 
 from aiohttp import web
 
-from httpapi.authorization import Access, authorized
-from httpapi.connections import CONNECTIONS, Connections
-from httpapi.event_stream import EventStreams
-from httpapi.forwarding import Peers
-from httpapi.guard import Guard
-from httpapi.middleware import guarded, harden, logged, problems
-from httpapi.rate_limit import REQUESTS_PER_S_DEFAULT, failures_rate_limited, rate_limited
-from httpapi.request_limits import REQUESTS_MAX, WRITES_MAX, bounded, with_tenant
-from httpapi.revocation import until_revoked
-from httpapi.routes_audit import AuditRoutes
-from httpapi.routes_backfills import BackfillRoutes
-from httpapi.routes_backup import BackupRoutes
-from httpapi.routes_batch import BatchRoutes
-from httpapi.routes_calendars import CalendarRoutes
-from httpapi.routes_cluster import ClusterRoutes
-from httpapi.routes_completion import CompletionRoutes
-from httpapi.routes_docs import DocsRoutes
-from httpapi.routes_events import EventRoutes
-from httpapi.routes_job_changes import JobChangeRoutes
-from httpapi.routes_jobs import JobRoutes
-from httpapi.routes_log import LogRoutes
-from httpapi.routes_members import MemberRoutes
-from httpapi.routes_runs import RunRoutes
-from httpapi.routes_secrets import SecretRoutes
-from httpapi.routes_teams import TeamRoutes
-from httpapi.routes_tokens import TokenRoutes
-from httpapi.routes_ui import UiRoutes
-from httpapi.routes_upcoming import UpcomingRoutes
-from httpapi.scoped import ScopedScheduler
-from httpapi.time_slices import TimeSlices
+from httpapi.middleware.authorization import Access, authorized
+from httpapi.middleware.core import guarded, harden, logged, problems
+from httpapi.middleware.origin_check import Guard
+from httpapi.middleware.rate_limit import REQUESTS_PER_S_DEFAULT, failures_rate_limited, rate_limited
+from httpapi.middleware.request_limits import REQUESTS_MAX, WRITES_MAX, bounded, with_tenant
+from httpapi.middleware.revocation import until_revoked
+from httpapi.middleware.tenancy import ScopedScheduler
+from httpapi.middleware.time_slices import TimeSlices
+from httpapi.routes.audit import AuditRoutes
+from httpapi.routes.backfills import BackfillRoutes
+from httpapi.routes.calendars import CalendarRoutes
+from httpapi.routes.cluster import ClusterRoutes
+from httpapi.routes.docs import DocsRoutes
+from httpapi.routes.events import EventRoutes
+from httpapi.routes.jobs import JobRoutes
+from httpapi.routes.logs import LogRoutes
+from httpapi.routes.routes_backup import BackupRoutes
+from httpapi.routes.routes_batch import BatchRoutes
+from httpapi.routes.routes_completion import CompletionRoutes
+from httpapi.routes.routes_job_changes import JobChangeRoutes
+from httpapi.routes.routes_members import MemberRoutes
+from httpapi.routes.routes_upcoming import UpcomingRoutes
+from httpapi.routes.runs import RunRoutes
+from httpapi.routes.secrets import SecretRoutes
+from httpapi.routes.teams import TeamRoutes
+from httpapi.routes.tokens import TokenRoutes
+from httpapi.routes.ui import UiRoutes
+from httpapi.server.connections import CONNECTIONS, Connections
+from httpapi.web.event_stream import EventStreams
+from httpapi.web.forwarding import Peers
 from node.interface import Scheduler
 
 

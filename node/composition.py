@@ -6,22 +6,22 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
-from executor.interface import Executor
-from node.admission import make_plan
-from node.clock import Clock
-from node.config import NodeConfig
-from node.delivery import Sender
-from node.figures import figures_of
-from node.identifiers import UlidSource
-from node.metrics import Metrics
-from node.runlogs import RunLogs
+from executor.base.interface import Executor
+from node.base.clock import Clock
+from node.base.config import NodeConfig
+from node.base.ulid import UlidSource
+from node.leader.notifier import Sender
+from node.policy.validation import make_plan
+from node.runlogs.store import RunLogs
 from node.runtime import Runtime
-from node.service import Identity, Service
-from node.skew import ClockSkews, SteadyClock
+from node.service.jobs import Sources, Writes
+from node.service.service import Identity, Service
+from node.session.clock_skew import ClockSkews, SteadyClock
 from node.state_view import ReaderSource
-from node.tracing import AttemptTracer
-from node.writes import Sources, Writes
-from raftlog.interface import Log
+from node.telemetry.metrics import Metrics
+from node.telemetry.state_gauges import figures_of
+from node.worker.tracing import AttemptTracer
+from raftlog.base.interface import Log
 from statemachine.reader import StateReader
 
 

@@ -6,35 +6,37 @@ import asyncio
 import logging
 from collections.abc import Callable, Mapping, Sequence
 
-from executor.interface import Executor
-from node.backfill_steps import BackfillSteps
-from node.clock import Clock
-from node.config import NodeConfig
-from node.delivery import DeliveryLoop, Sender
-from node.divergence import check_replica
-from node.duty_loop import DutyLoop
-from node.freshness import QuorumProbe
-from node.isolation import supervise
-from node.look_ahead import LookAhead
-from node.loop_lag import LoopLag
-from node.metrics import Metrics
-from node.plans import Plan, PlanCache
-from node.reaping import Reaper
-from node.retention_loop import RetentionLoop
-from node.runlogs import RunLogs
-from node.session_calls import SessionCalls
-from node.sessions import Rest
-from node.skew import ClockSkews
-from node.tick_loop import TickLoop
-from node.ticker import Appeared, Moved, Ticker
-from node.timers import ClaimKey
-from node.tracing import AttemptTracer
+from executor.base.interface import Executor
+from node.base.clock import Clock
+from node.base.config import NodeConfig
+from node.base.isolation import supervise
+from node.leader.loop import DutyLoop
+from node.leader.notifier import DeliveryLoop, Sender
+from node.leader.retention_loop import RetentionLoop
+from node.policy.plans import Plan, PlanCache
+from node.runlogs.store import RunLogs
+from node.scheduling.backfill_steps import BackfillSteps
+from node.scheduling.look_ahead import LookAhead
+from node.scheduling.tick_loop import TickLoop
+from node.scheduling.ticker import Appeared, Moved, Ticker
+from node.session.clock_skew import ClockSkews
+from node.session.divergence import check_replica
+from node.session.lease import Rest
+from node.session.lease_client import SessionCalls
+from node.session.quorum_probe import QuorumProbe
+from node.telemetry.loop_lag import LoopLag
+from node.telemetry.metrics import Metrics
 from node.views import StateSource
-from node.worker import Worker
-from raftlog.errors import LogError
-from raftlog.interface import EVERY_NODE, Log, LogStatus
-from statemachine.codec import Undecodable, decode_event
-from statemachine.commands import (
+from node.worker.orphans import Reaper
+from node.worker.timers import ClaimKey
+from node.worker.tracing import AttemptTracer
+from node.worker.worker import Worker
+from raftlog.base.errors import LogError
+from raftlog.base.interface import EVERY_NODE, Log, LogStatus
+from statemachine.model.limits import INT_MAX
+from statemachine.model.records import Job, Session
+from statemachine.protocol.codec import Undecodable, decode_event
+from statemachine.protocol.commands import (
     AnyEvent,
     BucketsMoved,
     DueChanged,
@@ -46,8 +48,6 @@ from statemachine.commands import (
     SessionRenewed,
     StopRequested,
 )
-from statemachine.limits import INT_MAX
-from statemachine.records import Job, Session
 
 REPLICA_CHECK_EVERY_S = 0.5
 PRUNE_EVERY_S = 600.0

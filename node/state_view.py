@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
-from node.tick_queue import DueTick
-from node.ticker import BUCKET_AFTER_ALL, TimerDue
-from statemachine.healing_commands import Place
-from statemachine.healing_queries import Looked
-from statemachine.history_records import Notification
-from statemachine.policy_records import Backfill, Calendar
+from node.scheduling.tick_queue import DueTick
+from node.scheduling.ticker import BUCKET_AFTER_ALL, TimerDue
+from statemachine.history.retention import Forgettable, Keep
+from statemachine.model.history_records import Notification
+from statemachine.model.policy_records import Backfill, Calendar
+from statemachine.model.records import BUCKETS, BucketOwner, Job, Run, Session, Team
+from statemachine.model.secret_records import Secret
+from statemachine.protocol.healing_commands import Place
+from statemachine.queries.read_view import Snapshot
+from statemachine.queries.repair import Looked
 from statemachine.reader import StateReader
-from statemachine.records import BUCKETS, BucketOwner, Job, Run, Session, Team
-from statemachine.retention import Forgettable, Keep
-from statemachine.secret_records import Secret
-from statemachine.snapshot import Snapshot
 
 SAMPLED_BUCKETS = 16
 """Of all buckets: a job's bucket is a hash, so a burst shows in any of them. The last ones, because ticks are fired in

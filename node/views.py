@@ -6,16 +6,16 @@ from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager
 from typing import Protocol
 
-from node.backfill_steps import BackfillView
-from node.deadline_watch import DeadlinesView
-from node.duties import DutiesView
-from node.healer import HealingView
-from node.sweep import RetentionView
-from node.target_secrets import SecretsView
-from node.ticker import TickerView
-from statemachine.history_records import Notification
-from statemachine.policy_records import Backfill
-from statemachine.records import Job, Run, Session, Team
+from node.leader.coordinator import DutiesView
+from node.leader.repair import HealingView
+from node.leader.retention import RetentionView
+from node.scheduling.backfill_steps import BackfillView
+from node.scheduling.deadline_watch import DeadlinesView
+from node.scheduling.ticker import TickerView
+from node.worker.target_secrets import SecretsView
+from statemachine.model.history_records import Notification
+from statemachine.model.policy_records import Backfill
+from statemachine.model.records import Job, Run, Session, Team
 
 
 class ClaimsView(Protocol):

@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from raftlog.client import LogClient
-from raftlog.config import RaftConfig
-from raftlog.errors import LogRefused
+from raftlog.base.config import RaftConfig
+from raftlog.base.errors import LogRefused
+from raftlog.ipc.client import LogClient
 from raftlog.process import READY, REFUSED
 
 logger = logging.getLogger(__name__)

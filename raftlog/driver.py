@@ -8,11 +8,11 @@ from __future__ import annotations
 import selectors
 from collections.abc import Callable, Sequence
 
-from raftlog.node import RaftNode
-from raftlog.outbox import Outgoing
-from raftlog.peers import Peers
-from raftlog.server import LogServer
-from raftlog.space import SpaceWatch
+from raftlog.consensus.outbox import Outgoing
+from raftlog.ipc.server import LogServer
+from raftlog.replica.disk_pressure import SpaceWatch
+from raftlog.replica.node import RaftNode
+from raftlog.transport.peers import Peers
 
 
 class Driver:

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 
-from raftlog.config import RaftConfig
-from raftlog.disk import Disk
-from raftlog.errors import LogClosed, MembersRefused, OutcomeUnknown
-from raftlog.grouping import Group, Grouping
-from raftlog.handover import check_successor
-from raftlog.interface import Applied, Applier, EventListener, Lane, LogStatus, Proposal, Role, StatusListener
-from raftlog.meta import MetaStore
-from raftlog.ready import AppliedEvents, grouped
+from raftlog.base.config import RaftConfig
+from raftlog.base.errors import LogClosed, MembersRefused, OutcomeUnknown
+from raftlog.base.interface import Applied, Applier, EventListener, Lane, LogStatus, Proposal, Role, StatusListener
+from raftlog.consensus.leader_transfer import check_successor
+from raftlog.ipc.batcher import Group, Grouping
+from raftlog.replica.ready import AppliedEvents, grouped
+from raftlog.storage.disk import Disk
+from raftlog.storage.meta import MetaStore
 
 
 class MemoryLog:

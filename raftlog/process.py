@@ -17,21 +17,21 @@ from typing import Any, Final
 
 import lmdb
 
-from raftlog.addresses import parse_address
-from raftlog.auth import Credentials, cluster_id_of
-from raftlog.config import Identity, RaftConfig
-from raftlog.disk import LmdbDisk
+from raftlog.base.addresses import parse_address
+from raftlog.base.config import Identity, RaftConfig
+from raftlog.base.errors import LogDamaged, LogRefused
+from raftlog.base.interface import Applier
 from raftlog.driver import Driver
-from raftlog.errors import LogDamaged, LogRefused
-from raftlog.interface import Applier
-from raftlog.local_protocol import socket_path
-from raftlog.node import RaftNode
+from raftlog.ipc.protocol import socket_path
+from raftlog.ipc.server import LogServer
 from raftlog.parent_death import die_with_parent
-from raftlog.peers import PeerInput, Peers
-from raftlog.server import LogServer
-from raftlog.space import DiskGauge, SpaceLimits, SpaceWatch
-from raftlog.storage_faults import storage_fault
-from raftlog.tls import RaftTls, RaftTlsFiles
+from raftlog.replica.disk_pressure import DiskGauge, SpaceLimits, SpaceWatch
+from raftlog.replica.node import RaftNode
+from raftlog.storage.corruption import storage_fault
+from raftlog.storage.disk import LmdbDisk
+from raftlog.transport.auth import Credentials, cluster_id_of
+from raftlog.transport.peers import PeerInput, Peers
+from raftlog.transport.tls import RaftTls, RaftTlsFiles
 
 logger = logging.getLogger(__name__)
 

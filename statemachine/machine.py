@@ -11,38 +11,45 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
-from statemachine import commands as c
-from statemachine.attempts import finish, start, withdraw
-from statemachine.audit import audited, note_action
-from statemachine.backfills import cancel_backfill, start_backfill, step_backfill
-from statemachine.buckets import assign_buckets
-from statemachine.calendars import delete_calendar, put_calendar
-from statemachine.codec import Undecodable, decode_command, encode_reply
-from statemachine.completion import complete, detach, heartbeat
-from statemachine.copying import StateCopy, clear_tables, write_chunk
-from statemachine.deadlines import deadline
-from statemachine.dedupe import Proposal, keep_result, kept_result, last_incarnation, newest_incarnation, refusal_of
-from statemachine.fire import fire
-from statemachine.handout import hand_out
-from statemachine.healing import heal
-from statemachine.jobs import delete_job, put_job
-from statemachine.keys import U64
-from statemachine.limits import JOB_ID_LENGTH_MAX
-from statemachine.outbox import report_notification
-from statemachine.overlap import promote_freed
-from statemachine.pausing import pause_job, resume_job
-from statemachine.quarantine import QUARANTINED, release_quarantine
-from statemachine.recovery import ApplyFailure, Entry, Recovery, StepFailed, last_confirmed_failure
-from statemachine.redrive import redrive
-from statemachine.release import release, run_now
-from statemachine.retention import prune_runs
-from statemachine.sessions import expire_session, open_session, renew_session, suspect_session
-from statemachine.stopping import cancel_run
-from statemachine.tables import APPLIED_KEY, Tables, create_state, read_applied_index
-from statemachine.team_secrets import delete_secret, put_secret
-from statemachine.teams import delete_team, put_team
-from statemachine.tokens import create_token, revoke_token
-from statemachine.work import NO_TIME, Event, Step, Work
+from statemachine.access.audit import audited, note_action
+from statemachine.access.secrets import delete_secret, put_secret
+from statemachine.access.teams import delete_team, put_team
+from statemachine.access.tokens import create_token, revoke_token
+from statemachine.cluster.buckets import assign_buckets
+from statemachine.cluster.repair import heal
+from statemachine.cluster.sessions import expire_session, open_session, renew_session, suspect_session
+from statemachine.dispatch.dispatcher import hand_out
+from statemachine.history.outbox import report_notification
+from statemachine.history.retention import prune_runs
+from statemachine.jobs.backfills import cancel_backfill, start_backfill, step_backfill
+from statemachine.jobs.calendars import delete_calendar, put_calendar
+from statemachine.jobs.crud import delete_job, put_job
+from statemachine.jobs.fire import fire
+from statemachine.jobs.pause import pause_job, resume_job
+from statemachine.model.limits import JOB_ID_LENGTH_MAX
+from statemachine.protocol import commands as c
+from statemachine.protocol.codec import Undecodable, decode_command, encode_reply
+from statemachine.recovery.quarantine import QUARANTINED, release_quarantine
+from statemachine.recovery.rollback import ApplyFailure, Entry, Recovery, StepFailed, last_confirmed_failure
+from statemachine.runs.async_completion import complete, detach, heartbeat
+from statemachine.runs.attempts import finish, start, withdraw
+from statemachine.runs.cancel import cancel_run
+from statemachine.runs.deadlines import deadline
+from statemachine.runs.overlap import promote_freed
+from statemachine.runs.redrive import redrive
+from statemachine.runs.release import release, run_now
+from statemachine.store.apply_context import NO_TIME, Event, Step, Work
+from statemachine.store.dedupe import (
+    Proposal,
+    keep_result,
+    kept_result,
+    last_incarnation,
+    newest_incarnation,
+    refusal_of,
+)
+from statemachine.store.keys import U64
+from statemachine.store.snapshot import StateCopy, clear_tables, write_chunk
+from statemachine.store.tables import APPLIED_KEY, Tables, create_state, read_applied_index
 
 # Not the decoder's message: it may differ between library versions, and replies are part of the state.
 _MALFORMED = encode_reply(c.PlainReply(code="malformed", detail=c.REFUSALS["malformed"]))

@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 
 import lmdb
 
-from statemachine.copying import StateCopy
-from statemachine.snapshot import Snapshot
-from statemachine.tables import open_environment, open_state
+from statemachine.queries.read_view import Snapshot
+from statemachine.store.snapshot import StateCopy
+from statemachine.store.tables import open_environment, open_state
 
 
 class StateMissing(Exception):

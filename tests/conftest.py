@@ -9,9 +9,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from node.isolation import error_counts
-from statemachine.recovery import Recovery, StepFailed
-from tests.docker_engine import running_engine
+from node.base.isolation import error_counts
+from statemachine.recovery.rollback import Recovery, StepFailed
+from tests.support.docker_engine import running_engine
 
 THREAD_EXIT_TIMEOUT_S = 20
 FOLDERS_OF_NODES = {"browser", "cluster"}

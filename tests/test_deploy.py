@@ -17,10 +17,10 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from node.cli import main
-from node.config import NodeConfig
-from tests.node.test_cli_examples import understand
-from tests.node.test_cli_processes import dev
+from horae.cli.main import main
+from node.base.config import NodeConfig
+from tests.horae.cli.test_examples import understand
+from tests.horae.cli.test_processes import dev
 
 __all__ = ["dev"]
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from httpapi.client import Client
-from tests.reference_pages import sample_exposition
+from httpapi.client.client import Client
+from tests.support.reference_pages import sample_exposition
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md")), ROOT / "deploy" / "README.md"]

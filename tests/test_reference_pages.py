@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from httpapi.fields import build
-from node.admission import admit
+from httpapi.wire.decode import build
 from node.interface import JOB_RANGES, NOTIFY_RANGES, Invalid, JobDraft
-from tests.httpapi.twin import NOW_MS
-from tests.reference_pages import PAGES
+from node.policy.validation import admit
+from tests.support.httpapi.twin import NOW_MS
+from tests.support.reference_pages import PAGES
 
 DOCS = Path(__file__).resolve().parent.parent / "docs"
 BODY = {"name": "a", "schedule": "@every 60s", "target": {"type": "noop"}}

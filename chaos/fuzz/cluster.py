@@ -1,7 +1,7 @@
 """Three real nodes (ticker, timers, worker, duties, service) that share one state machine, on virtual time.
 
 The log applies each proposal once, after a short delay, while there is a leader. Leaving out Raft, networks and disks
-(chaos/simulated_cluster.py has them) makes a minute of cluster time take a fraction of a second.
+(chaos/sim/cluster.py has them) makes a minute of cluster time take a fraction of a second.
 """
 
 from __future__ import annotations
@@ -14,21 +14,21 @@ from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
 from chaos.fuzz.target import Receiver
-from chaos.simulated_network import WORLD
-from chaos.simulated_node import SimulatedClock
-from chaos.virtual_loop import Process, VirtualLoop
-from executor.interface import Executor
+from chaos.sim.network import WORLD
+from chaos.sim.simulated_node import SimulatedClock
+from chaos.sim.virtual_loop import Process, VirtualLoop
+from executor.base.interface import Executor
+from node.base.config import NodeConfig
 from node.composition import Node, Surroundings, compose
-from node.config import NodeConfig
-from node.log_folder import LogFolder
-from node.runlogs import RunLogs
-from node.service import Identity
-from raftlog.disk import LmdbDisk
-from raftlog.errors import NoQuorum, OutcomeUnknown
-from raftlog.interface import EVERY_NODE, EventListener, Lane, LogStatus, Proposal, Role, StatusListener
+from node.runlogs.local import LogFolder
+from node.runlogs.store import RunLogs
+from node.service.service import Identity
+from raftlog.base.errors import NoQuorum, OutcomeUnknown
+from raftlog.base.interface import EVERY_NODE, EventListener, Lane, LogStatus, Proposal, Role, StatusListener
+from raftlog.storage.disk import LmdbDisk
 from statemachine.machine import Machine
+from statemachine.queries.read_view import Snapshot
 from statemachine.reader import StateReader
-from statemachine.snapshot import Snapshot
 
 NAMES = ("n1", "n2", "n3")
 CLUSTER_SECRET = b"in-memory cluster"

@@ -11,8 +11,8 @@ from random import Random
 from typing import Any, get_args
 
 from chaos.fuzz.scenario import EPOCH_MS, Json, Step
-from node.work import rfc3339
-from statemachine.records import MisfirePolicy, NotifyEvent, OverlapPolicy
+from node.worker.assignment import rfc3339
+from statemachine.model.records import MisfirePolicy, NotifyEvent, OverlapPolicy
 
 START_S = 4
 """The cluster is ready by then."""

@@ -6,7 +6,10 @@ from collections import Counter
 from contextlib import AbstractContextManager
 from typing import Protocol
 
-from statemachine.codec import (
+from statemachine.model.history_records import JobStats
+from statemachine.model.records import FINAL_STATES, Run, RunState
+from statemachine.model.stats import with_ending
+from statemachine.protocol.codec import (
     decode_backfill,
     decode_ending,
     decode_job,
@@ -15,8 +18,8 @@ from statemachine.codec import (
     decode_stats,
     decode_timer,
 )
-from statemachine.history_records import JobStats
-from statemachine.keys import (
+from statemachine.queries.read_view import Snapshot
+from statemachine.store.keys import (
     KINDS,
     LANE_SLOW,
     U64,
@@ -31,9 +34,6 @@ from statemachine.keys import (
     split_waiting_key,
     waiting_key,
 )
-from statemachine.records import FINAL_STATES, Run, RunState
-from statemachine.snapshot import Snapshot
-from statemachine.stats import with_ending
 
 
 class Driver(Protocol):

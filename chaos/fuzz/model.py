@@ -8,10 +8,10 @@ from math import inf
 from typing import Any, NamedTuple
 from zoneinfo import ZoneInfo
 
-from chaos.calendar_ticks import ticks_of
 from chaos.fuzz.scenario import Json, unix_ms
 from chaos.fuzz.target import Call
-from node.schedule import stable_jitter_ms
+from chaos.history.tick_oracle import ticks_of
+from node.cron.schedule import stable_jitter_ms
 
 FINAL = ("succeeded", "dead", "cancelled", "skipped")
 

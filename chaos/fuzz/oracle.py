@@ -15,7 +15,7 @@ from math import inf
 from chaos.fuzz.model import FINAL, Finding, JobModel, Model, Revision
 from chaos.fuzz.scenario import Json, second, unix_ms
 from chaos.fuzz.target import Call
-from statemachine.limits import JOB_VERSIONS_KEPT_MAX
+from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX
 
 PROMPT_MS = 1_500
 """A healthy cluster starts a run, or records a result, within this time."""

@@ -13,7 +13,6 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import get_args
 
-from chaos.campaign import MEMORY_DISK
 from chaos.fuzz import invariants
 from chaos.fuzz.client import Client, Failed
 from chaos.fuzz.cluster import MemoryCluster
@@ -22,10 +21,11 @@ from chaos.fuzz.model import Finding, Model
 from chaos.fuzz.oracle import judge
 from chaos.fuzz.scenario import EPOCH_MS, Step
 from chaos.fuzz.target import scripted_executors
-from chaos.seed_workers import worker_pool
-from chaos.shrinking import shrink
-from node.isolation import error_counts
-from statemachine.healing_commands import Place
+from chaos.sim.campaign import MEMORY_DISK
+from chaos.sim.seed_workers import worker_pool
+from chaos.sim.shrinking import shrink
+from node.base.isolation import error_counts
+from statemachine.protocol.healing_commands import Place
 
 CHECK_EVERY_STEPS = 4
 SHRINK_TRIES_MAX = 150

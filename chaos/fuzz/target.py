@@ -11,7 +11,7 @@ import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from executor.interface import Assignment, Executor, Outcome, OutcomeKind, OutputSink
+from executor.base.interface import Assignment, Executor, Outcome, OutcomeKind, OutputSink
 
 
 @dataclass(slots=True)

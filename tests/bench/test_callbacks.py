@@ -8,10 +8,10 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from bench.bare_client import send
 from bench.callbacks import callback_figures
-from bench.sink import ANSWER, Arrivals, SinkConnection
-from node.clock import SystemClock
+from bench.harness.bare_client import send
+from bench.harness.sink import ANSWER, Arrivals, SinkConnection
+from node.base.clock import SystemClock
 
 POST = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nnull"
 

@@ -10,8 +10,8 @@ import pytest
 from selenium.webdriver import Chrome, ChromeOptions
 from selenium.webdriver.chrome.service import Service
 
-from tests.browser.node_process import NodeProcess
-from tests.browser.screen import Screen
+from tests.support.browser.node_process import NodeProcess
+from tests.support.browser.screen import Screen
 
 FLAGS = ("--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars")
 PHOTOGRAPHS = Path(__file__).parent.parent.parent / "build" / "dashboard"

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.browser.node_process import NodeProcess
-from tests.browser.screen import Screen
+from tests.support.browser.node_process import NodeProcess
+from tests.support.browser.screen import Screen
 
 
 @pytest.mark.parametrize(

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.browser.node_process import NodeProcess
-from tests.browser.screen import Screen
+from tests.support.browser.node_process import NodeProcess
+from tests.support.browser.screen import Screen
 
 
 def test_a_page_says_that_it_is_not_live_and_is_so_again_by_itself(screen: Screen, node: NodeProcess) -> None:

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 import pytest
 
 from tests.browser.conftest import PHOTOGRAPHS
-from tests.browser.node_process import NodeProcess
-from tests.browser.screen import Screen
+from tests.support.browser.node_process import NodeProcess
+from tests.support.browser.screen import Screen
 
 LONG = "a-name-that-is-much-longer-than-any-phone-is-wide-" * 2
 

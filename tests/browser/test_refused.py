@@ -18,10 +18,10 @@ from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.wait import WebDriverWait
 
 from httpapi.app import build_app
-from httpapi.authorization import Access
+from httpapi.middleware.authorization import Access
 from node.interface import HttpTarget, JobDraft, TokenDraft
-from tests.browser.screen import POLL_EVERY_S, TIMEOUT_S, Screen
-from tests.httpapi.twin import NOW_MS, Twin
+from tests.support.browser.screen import POLL_EVERY_S, TIMEOUT_S, Screen
+from tests.support.httpapi.twin import NOW_MS, Twin
 
 
 @contextmanager

@@ -17,10 +17,10 @@ from typing import Any, NamedTuple
 import pytest
 from selenium.webdriver import Chrome
 
-from bench.ports import BLOCK, PortBlock
-from tests.browser.node_process import wait_until
-from tests.browser.screen import Screen
-from tests.browser.shell_session import ShellSession
+from bench.harness.ports import BLOCK, PortBlock
+from tests.support.browser.node_process import wait_until
+from tests.support.browser.screen import Screen
+from tests.support.browser.shell_session import ShellSession
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs" / "tutorial.md").read_text()

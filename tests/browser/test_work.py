@@ -7,8 +7,8 @@ from pathlib import Path
 
 from selenium.webdriver.common.keys import Keys
 
-from tests.browser.node_process import NodeProcess
-from tests.browser.screen import Screen
+from tests.support.browser.node_process import NodeProcess
+from tests.support.browser.screen import Screen
 
 HOSTILE = "<img src=x onerror=alert(1)>"
 

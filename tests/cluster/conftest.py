@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from bench.api import Api
-from bench.local_cluster import LocalCluster
-from tests.cluster.sink import Sink
+from bench.harness.api import Api
+from bench.harness.local_cluster import LocalCluster
+from tests.support.cluster.sink import Sink
 
 
 @pytest.hookimpl(wrapper=True)

@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator, Callable, Mapping
 import pytest
 import uvloop
 
-from executor.command import CommandExecutor
-from executor.http import HttpExecutor
-from tests.executor.commands import started
-from tests.executor.outputs import KeptOutput
+from executor.http.executor import HttpExecutor
+from executor.process.command import CommandExecutor
+from tests.support.executor.commands import started
+from tests.support.executor.outputs import KeptOutput
 
 
 def pytest_asyncio_loop_factories() -> Mapping[str, Callable[[], asyncio.AbstractEventLoop]]:

@@ -3,9 +3,9 @@
 import pytest
 
 from executor import build_executors
-from executor.interface import Assignment, InstantExecutor, OutcomeKind
+from executor.base.interface import Assignment, InstantExecutor, OutcomeKind
 from executor.noop import NoopExecutor
-from tests.executor.servers import Collected
+from tests.support.executor.servers import Collected
 
 NOOP = Assignment(
     run_id="r",

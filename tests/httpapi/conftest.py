@@ -15,17 +15,17 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from executor import WebhookSender
 from httpapi.app import build_app
+from node.base.config import NodeConfig
 from node.composition import Surroundings, compose
-from node.config import NodeConfig
 from node.interface import Attempt, AttemptOutcome, HttpTarget, JobDraft, Run, Scheduler
-from node.log_folder import LogFolder
-from node.runlogs import RunLogs
-from node.service import Identity
+from node.runlogs.local import LogFolder
+from node.runlogs.store import RunLogs
+from node.service.service import Identity
 from statemachine.reader import StateReader
-from statemachine.tables import open_environment
-from tests.httpapi.described import held_to_its_description
-from tests.httpapi.twin import NOW_MS, Twin
-from tests.node.direct_log import DirectLog
+from statemachine.store.tables import open_environment
+from tests.support.httpapi.described import held_to_its_description
+from tests.support.httpapi.twin import NOW_MS, Twin
+from tests.support.node.direct_log import DirectLog
 
 
 class StandingClock:

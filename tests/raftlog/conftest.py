@@ -1,7 +1,6 @@
 """Makes this directory's own modules (raftlog_bench, raftlog_simulator, …) importable by its tests, and its
 fixtures."""
 
-import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
@@ -9,11 +8,8 @@ from typing import Any
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).parent))
-
-from raftlog_bench import Bench
-
-from raftlog.errors import LogBroken
+from raftlog.base.errors import LogBroken
+from tests.support.raftlog.bench import Bench
 
 
 class Guard:

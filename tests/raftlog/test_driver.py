@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from sample_status import STATUS
 
 from raftlog.driver import Driver
-from raftlog.node import Outgoing, Ready
+from raftlog.replica.node import Outgoing, Ready
+from tests.support.raftlog.sample_status import STATUS
 
 ONE = Outgoing("n2", {"type": "barrier", "id": 1})
 TWO = Outgoing("n3", {"type": "barrier", "id": 2})

@@ -12,17 +12,17 @@ import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-import ledger
 import pytest
 import uvloop
-from log_cluster import LogCluster, free_port
 
-from raftlog import local_protocol as local
+from raftlog.base.config import RaftConfig
+from raftlog.base.errors import LogClosed, LogRefused, OutcomeUnknown
 from raftlog.child import start_log_process
-from raftlog.client import LogClient
-from raftlog.config import RaftConfig
-from raftlog.errors import LogClosed, LogRefused, OutcomeUnknown
+from raftlog.ipc import protocol as local
+from raftlog.ipc.client import LogClient
 from raftlog.process import EXIT_BROKEN, EXIT_DONE, EXIT_REFUSED, LogSettings, data_dir_locked, database_path
+from tests.support.raftlog import ledger
+from tests.support.raftlog.log_cluster import LogCluster, free_port
 
 pytestmark = pytest.mark.cluster
 
@@ -202,7 +202,7 @@ import asyncio, sys
 sys.path[:0] = {[str(Path(ledger.__file__).parent)]!r}
 import ledger
 from raftlog.child import start_log_process
-from raftlog.config import RaftConfig
+from raftlog.base.config import RaftConfig
 from pathlib import Path
 async def main():
     client = await start_log_process({argv(tmp_path)!r}, Path({str(tmp_path)!r}), RaftConfig())
@@ -225,7 +225,7 @@ asyncio.run(main())
 import sys
 sys.path[:0] = {[str(Path(ledger.__file__).parent)]!r}
 import ledger, json
-from raftlog import server
+from raftlog.ipc import server
 server.CLIENT_WAIT_S = 0.05
 sys.argv = ["ledger", json.dumps(json.loads({told!r}) | {{"secret": ledger.SECRET.decode()}})]
 sys.exit(ledger.main())

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.statemachine.driver import Driver
+from tests.support.statemachine.driver import Driver
 
 
 @pytest.fixture

@@ -1,0 +1,167 @@
+"""I4: delivery guarantees, judged from the definitions that clients sent and the calls that targets received.
+
+A run's own `attempt`, `attempts` and `attempts_max` are never read here: they are what is under test.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+
+from chaos.history.events import (
+    Claimed,
+    Completed,
+    Detached,
+    Effect,
+    EffectEnd,
+    Finished,
+    History,
+    Redriven,
+    Started,
+    Violation,
+    Withdrawn,
+)
+from chaos.history.queries import is_witnessed, latest_state, requested_definitions, requested_retries
+from node.interface import JobDraft, RunState
+
+LOSSES_MAX = 10
+"""The documented number of lost attempts after which a run ends dead."""
+TIMEOUT_SLACK_S = 1.0
+"""A caller's timeout starts before the target sees the call, so the target measures a shorter time."""
+
+
+@dataclass(kw_only=True, slots=True)
+class _Claim:
+    """The events recorded under one fencing token."""
+
+    claimed: Claimed
+    call: Effect | None = None
+    call_end: EffectEnd | None = None
+    report: Finished | Completed | Detached | Withdrawn | None = None
+    start_committed: bool = False
+
+    @property
+    def is_lost(self) -> bool:
+        """No result was accepted. Also true of a claim that is still held."""
+        return self.report is None or (isinstance(self.report, Finished) and self.report.outcome == "lost")
+
+
+@dataclass(kw_only=True, slots=True)
+class _Cycle:
+    """The claims that share one retry budget: those of a run until it is redriven."""
+
+    run_id: str
+    drafts: Sequence[JobDraft]
+    claims: list[_Claim] = field(default_factory=list)
+
+    @property
+    def at_most_once(self) -> bool:
+        return all(draft.delivery == "at_most_once" for draft in self.drafts)
+
+
+def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:
+    """I4: a run is dead only after 1 + `max_retries` calls failed or timed out at the target. The exceptions are ten
+    lost attempts, a lost `at_most_once` attempt whose start was committed, and a requested `run_timeout_s`."""
+    last_cycles = {cycle.run_id: cycle for cycle in _cycles(history)}
+    requested = requested_definitions(history)
+    for run in latest_state(history).runs.values():
+        drafts = requested.get(run.job_id)
+        if run.state is not RunState.DEAD or not drafts or not is_witnessed(history, drafts[0]):
+            continue
+        if run.reason == "run_timeout" and any(draft.run_timeout_s for draft in drafts):
+            continue
+        cycle = last_cycles.get(run.run_id) or _Cycle(run_id=run.run_id, drafts=drafts)
+        budget = 1 + min(map(requested_retries, drafts))
+        timeout_s = min(draft.timeout_s for draft in drafts)
+        failures = sum(not claim.is_lost and _has_failed(history, claim, timeout_s) for claim in cycle.claims)
+        if failures < budget and not _may_end_lost(cycle):
+            calls = sum(claim.call is not None for claim in cycle.claims)
+            what = (
+                f"run {run.run_id} is dead ({run.reason}) after {failures} of {budget} allowed failures; "
+                f"its target was called {calls} times"
+            )
+            yield Violation(promise="I4", what=what)
+
+
+def retries_stay_within_budget(history: History) -> Iterator[Violation]:
+    """I4: not counting lost attempts, a target is called at most 1 + `max_retries` times for a run."""
+    for cycle in _cycles(history):
+        budget = 1 + max(map(requested_retries, cycle.drafts))
+        called = [claim for claim in cycle.claims if claim.call is not None]
+        if sum(not claim.is_lost for claim in called[:-1]) >= budget:
+            what = f"run {cycle.run_id} was delivered again after the {budget} attempts that its job allows"
+            yield Violation(promise="I4", what=what)
+
+
+def at_most_once_is_not_repeated(history: History) -> Iterator[Violation]:
+    """I4: with `delivery: at_most_once`, a call whose result was lost is never followed by another call."""
+    for cycle in _cycles(history):
+        called = [claim for claim in cycle.claims if claim.call is not None]
+        for claim in called[:-1] if cycle.at_most_once else ():
+            if claim.is_lost or isinstance(claim.report, Withdrawn):
+                what = f"at_most_once run {cycle.run_id} was delivered again after token {claim.claimed.token} was lost"
+                yield Violation(promise="I4", what=what)
+
+
+def at_most_once_calls(history: History) -> int:
+    """Count the calls that targets of `at_most_once` jobs received."""
+    return sum(claim.call is not None for cycle in _cycles(history) if cycle.at_most_once for claim in cycle.claims)
+
+
+def _may_end_lost(cycle: _Cycle) -> bool:
+    if not cycle.claims or not cycle.claims[-1].is_lost:
+        return False
+    if cycle.at_most_once and cycle.claims[-1].start_committed:
+        return True
+    return sum(claim.is_lost for claim in cycle.claims) >= LOSSES_MAX
+
+
+def _has_failed(history: History, claim: _Claim, timeout_s: float) -> bool:
+    """Whether the attempt can count as the job's own failure. check_completions.py judges what follows a 202."""
+    if _timed_out_while_paused(history, claim):
+        return True
+    if claim.call is None:
+        return False
+    if isinstance(claim.report, Completed | Detached):
+        return True
+    if claim.call_end is None or claim.call_end.how == "succeeded":
+        return False
+    return claim.call_end.how != "killed" or claim.call_end.at_s - claim.call.at_s >= timeout_s - TIMEOUT_SLACK_S
+
+
+def _timed_out_while_paused(history: History, claim: _Claim) -> bool:
+    """A real process that is stopped during a call finds its timeout expired, whatever the target did."""
+    report = claim.report
+    if not history.pauses_tear or not isinstance(report, Finished) or report.outcome != "timed_out":
+        return False
+    return any(
+        (absence.node, absence.how) == (claim.claimed.node, "paused")
+        and claim.claimed.at_s <= absence.until_s
+        and absence.from_s <= (report.at_s or history.end_s)
+        for absence in history.absences
+    )
+
+
+def _cycles(history: History) -> Iterator[_Cycle]:
+    """Yield the cycles of every run of a job whose definition is known; those of one run in order."""
+    requested = requested_definitions(history)
+    calls = {(call.run_id, call.token): call for call in history.effects}
+    ends = {(end.run_id, end.token): end for end in history.effect_ends}
+    claims: defaultdict[str, dict[int, _Claim]] = defaultdict(dict)
+    cycles: dict[str, _Cycle] = {}
+    for entry in history.truth:
+        match entry:
+            case Claimed(run_id=run_id, token=token) if entry.job_id in requested:
+                claim = _Claim(claimed=entry, call=calls.get((run_id, token)), call_end=ends.get((run_id, token)))
+                claims[run_id][token] = claim
+                cycles.setdefault(run_id, _Cycle(run_id=run_id, drafts=requested[entry.job_id])).claims.append(claim)
+            case Started() if entry.token in claims[entry.run_id]:
+                claims[entry.run_id][entry.token].start_committed = True
+            case Finished() | Completed() | Detached() | Withdrawn() if entry.token in claims[entry.run_id]:
+                if entry.code == "ok":
+                    claims[entry.run_id][entry.token].report = entry
+            case Redriven(run_id=run_id) if run_id in cycles:
+                yield cycles[run_id]
+                cycles[run_id] = _Cycle(run_id=run_id, drafts=cycles[run_id].drafts)
+    yield from cycles.values()

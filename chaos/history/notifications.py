@@ -1,0 +1,39 @@
+"""What a receiver of notifications does and understands, simulated or live."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from chaos.history.events import Told
+
+MESSAGE_ID = "webhook-id"
+EVENT_PREFIX = "run."
+REFUSED = 0.3
+LOST = 0.2
+"""Parts of the first tries that a flaky receiver refuses, and that it takes without saying so."""
+
+
+def is_refusable(url: str, tries: int) -> bool:
+    """Only a first try goes wrong, of a receiver that is flaky: the back-offs after that are long."""
+    return url.endswith("flaky") and tries == 1
+
+
+def told_of(at_s: float, node: str, url: str, body: bytes, message_id: str, *, taken: bool) -> Told:
+    message: dict[str, Any] = msgspec.json.decode(body)
+    data = message["data"]
+    return Told(
+        at_s=at_s,
+        node=node,
+        message_id=message_id,
+        number=int(message_id.rpartition(".")[2]),
+        event=message["type"].removeprefix(EVENT_PREFIX),
+        url=url,
+        job_id=data["job_id"],
+        run_id=data["run_id"],
+        attempt=data["attempt"],
+        failures=data["consecutive_failures"],
+        late_s=data["late_s"],
+        taken=taken,
+    )

@@ -1,0 +1,80 @@
+"""What several checkers ask of a history."""
+
+from __future__ import annotations
+
+from chaos.history.events import Claimed, Effect, FinalState, History, Redriven
+from node.interface import Job, JobDraft, Run
+
+_NOTHING = FinalState(node="", applied_index=0, digest="", jobs={}, next_ms={}, runs={})
+
+
+def latest_state(history: History) -> FinalState:
+    """As the most advanced replica has it; empty if there is none."""
+    return max(history.states, key=lambda state: state.applied_index, default=_NOTHING)
+
+
+def redriven_runs(history: History) -> set[str]:
+    """Ids of the runs that began anew when they were dead: what they were before is not known at the end."""
+    return {entry.run_id for entry in history.truth if isinstance(entry, Redriven)}
+
+
+def runs_of(state: FinalState, job_id: str) -> list[Run]:
+    """Of a job, of every kind."""
+    return [run for run in state.runs.values() if run.job_id == job_id]
+
+
+def requested_definitions(history: History, *, current: bool = False) -> dict[str, list[JobDraft]]:
+    """Map job id to the definitions that clients sent and that took effect or may have, oldest first.
+
+    With `current`, leave out those that an acknowledged update replaced. A job whose create got no response is absent.
+    """
+    sent = [one for one in history.operations if one.draft is not None and one.answer != "fail"]
+    sent.sort(key=lambda one: one.invoked_s)
+    last = {one.subject: one for one in sent if one.answer == "ok"}
+    drafts: dict[str, list[JobDraft]] = {}
+    for one in sent:
+        # An earlier try of a retried request may still take effect late.
+        is_replaced = one.answer == "ok" and one.tries == 1 and last[one.subject] is not one
+        if one.subject and one.draft is not None and not (current and is_replaced):
+            drafts.setdefault(one.subject, []).append(one.draft)
+    return drafts
+
+
+def requested_retries(draft: JobDraft) -> int:
+    """Return `max_retries`, or its documented default."""
+    if draft.max_retries is not None:
+        return draft.max_retries
+    return 0 if draft.delivery == "at_most_once" else 3
+
+
+def jobs_with_constant(history: History, *fields: str) -> list[Job]:
+    """Return the jobs in which no client changed any of `fields`. Pausing and resuming change none."""
+    changed = {
+        job_id
+        for job_id, drafts in requested_definitions(history).items()
+        if any(getattr(draft, name) != getattr(drafts[0], name) for draft in drafts for name in fields)
+    }
+    return [job for job in latest_state(history).jobs.values() if job.job_id not in changed]
+
+
+def first_deliveries(history: History) -> list[Effect]:
+    """Return the first call that a target received for each run, whatever its attempt number or token.
+
+    A call after a redrive is not among them: a client asked for it.
+    """
+    redriven: set[str] = set()
+    after_redrive: set[tuple[str, int]] = set()
+    for entry in history.truth:
+        if isinstance(entry, Redriven):
+            redriven.add(entry.run_id)
+        elif isinstance(entry, Claimed) and entry.run_id in redriven:
+            after_redrive.add((entry.run_id, entry.token))
+    first: dict[str, Effect] = {}
+    for call in sorted(history.effects, key=lambda call: call.at_s):
+        first.setdefault(call.run_id, call)
+    return [call for call in first.values() if (call.run_id, call.token) not in after_redrive]
+
+
+def is_witnessed(history: History, job: Job | JobDraft | None) -> bool:
+    """Whether calls of the job's target are recorded in `history.effects`."""
+    return job is not None and type(job.target).__struct_config__.tag in history.witnessed

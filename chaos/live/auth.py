@@ -1,0 +1,46 @@
+"""The way into a live cluster, as its owner has it: the cluster's secret makes a token for minutes, and that one which
+lasts."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from pathlib import Path
+
+import aiohttp
+
+from bench.harness.local_cluster import ENTRY
+
+ANSWERS_S = 10.0
+
+
+class NotLetIn(OSError):
+    """The nodes made no token: nothing can be asked of them."""
+
+
+async def let_in(session: aiohttp.ClientSession, url: str, secret_file: Path) -> None:
+    """Have all that `session` asks from now on show a token that lasts, made by the node at `url`. Raises NotLetIn."""
+    session.headers["Authorization"] = f"Bearer {await _bootstrap_token(secret_file)}"
+    try:
+        async with (
+            asyncio.timeout(ANSWERS_S),
+            session.post(f"{url}/v1/tokens", json={"name": "chaos", "role": "admin"}) as response,
+        ):
+            body = await response.json()
+    except (aiohttp.ClientError, TimeoutError) as error:
+        raise NotLetIn(f"{url} made no token: {type(error).__name__} {error}") from None
+    if response.status != 201:
+        raise NotLetIn(f"{url} made no token: {response.status} {body.get('detail')}")
+    session.headers["Authorization"] = f"Bearer {body['token']}"
+
+
+async def _bootstrap_token(secret_file: Path) -> str:
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-c", ENTRY, "token", "bootstrap", "--cluster-secret-file", str(secret_file)),
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.PIPE,
+    )
+    told, complaint = await process.communicate()
+    if process.returncode:
+        raise NotLetIn(f"horae token bootstrap: {complaint.decode(errors='replace').strip()}")
+    return told.decode().strip()

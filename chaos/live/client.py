@@ -1,0 +1,212 @@
+"""The API of one node as the workload's Scheduler: what a client learns over HTTP, and nothing else."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from chaos.live.http import Json, NodeHttp, instant_text, unix_ms
+from chaos.workload.workload import Client
+from node.interface import (
+    Backfill,
+    BackfillPlan,
+    BackfillView,
+    Calendar,
+    CalendarDraft,
+    Consistency,
+    HttpTarget,
+    Job,
+    JobChanged,
+    JobCreated,
+    JobDraft,
+    JobPage,
+    JobView,
+    NoopTarget,
+    OverlapPolicy,
+    Read,
+    Redriven,
+    ResumeFrom,
+    Run,
+    RunCancelled,
+    RunKind,
+    RunPage,
+    RunState,
+    TeamDraft,
+)
+
+LIMIT = 500
+APPLIED_INDEX = "Horae-Applied-Index"
+STALE = "Horae-Stale-Seconds"
+
+
+class LiveClient(Client):
+    """The workload's client; the targets of its jobs are scripts of the sink at `sink_url`."""
+
+    sink_url = ""
+
+    def draft(self) -> JobDraft:
+        return self._at_the_sink(super().draft())
+
+    def steady_draft(self) -> JobDraft:
+        return self._at_the_sink(super().steady_draft())
+
+    def _at_the_sink(self, draft: JobDraft) -> JobDraft:
+        # The nodes have no tags here, and checkers see what stands at the end: nothing may have been forgotten.
+        draft = msgspec.structs.replace(draft, run_on={}, keep_runs=None, keep_days=None)
+        if draft.notify is not None:
+            url = f"{self.sink_url}/{draft.notify.url.rpartition('/')[2]}"
+            draft = msgspec.structs.replace(draft, notify=msgspec.structs.replace(draft.notify, url=url))
+        if not isinstance(draft.target, HttpTarget):
+            return draft
+        script = draft.target.url.rpartition("/")[2]
+        return msgspec.structs.replace(draft, target=HttpTarget(url=f"{self.sink_url}/{script}"))
+
+
+class HttpScheduler(NodeHttp):
+    """Has the methods of node.interface.Scheduler that the workload calls; of the records only what it looks at. Each
+    may raise NodeGone or a HoraeError."""
+
+    async def create_job(self, draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated:
+        body, _ = await self.ask("POST", "/v1/jobs", key=idempotency_key, body=draft)
+        return JobCreated(
+            job_id=body["job_id"], version=body["version"], next_run_ms=unix_ms(body["next_run_at"]), created=True
+        )
+
+    async def job(self, job_id: str, *, consistency: Consistency = "linearizable") -> tuple[JobView, Read]:
+        body, headers = await self.ask("GET", f"/v1/jobs/{job_id}?consistency={consistency}")
+        return _job_view(body), _read(headers)
+
+    async def jobs(self, *, limit: int = LIMIT, consistency: Consistency = "linearizable") -> JobPage:
+        body, headers = await self.ask("GET", f"/v1/jobs?limit={limit}&consistency={consistency}")
+        items = [_job_view(item) for item in body["items"]]
+        return JobPage(items=items, next_cursor=body["next_cursor"], read=_read(headers))
+
+    async def delete_job(self, job_id: str) -> bool:
+        body, _ = await self.ask("DELETE", f"/v1/jobs/{job_id}")
+        return bool(body["effective"])
+
+    async def update_job(self, job_id: str, draft: JobDraft) -> JobChanged:
+        body, _ = await self.ask("PUT", f"/v1/jobs/{job_id}", body=draft)
+        return _job_changed(body)
+
+    async def pause_job(self, job_id: str, *, reason: str, idempotency_key: str) -> JobChanged:
+        body, _ = await self.ask("POST", f"/v1/jobs/{job_id}:pause", key=idempotency_key, body={"reason": reason})
+        return _job_changed(body)
+
+    async def resume_job(self, job_id: str, *, since: ResumeFrom, idempotency_key: str) -> JobChanged:
+        body, _ = await self.ask("POST", f"/v1/jobs/{job_id}:resume", key=idempotency_key, body={"from": since})
+        return _job_changed(body)
+
+    async def put_team(self, team: str, draft: TeamDraft) -> None:
+        await self.ask("PUT", f"/v1/teams/{team}", body=draft)
+
+    async def run_now(
+        self, job_id: str, *, args: Any, overlap_policy: OverlapPolicy | None, idempotency_key: str
+    ) -> Run:
+        asked = {"args": args, "overlap_policy": overlap_policy}
+        body, _ = await self.ask("POST", f"/v1/jobs/{job_id}:run", key=idempotency_key, body=asked)
+        return _run(body)
+
+    async def run(self, run_id: str, *, consistency: Consistency = "linearizable") -> tuple[Run, Read]:
+        body, headers = await self.ask("GET", f"/v1/runs/{run_id}?consistency={consistency}")
+        return _run(body), _read(headers)
+
+    async def runs_of_job(self, job_id: str, *, states: Sequence[RunState]) -> RunPage:
+        wanted = "".join(f"&state={state.value}" for state in states)
+        body, headers = await self.ask("GET", f"/v1/jobs/{job_id}/runs?limit={LIMIT}{wanted}")
+        items = [_run(item) for item in body["items"]]
+        return RunPage(items=items, next_cursor=body["next_cursor"], read=_read(headers))
+
+    async def cancel_run(self, run_id: str, *, reason: str | None = None) -> RunCancelled:
+        body, _ = await self.ask("POST", f"/v1/runs/{run_id}:cancel", body={"reason": reason})
+        return RunCancelled(run=_run(body), effective=body["effective"])
+
+    async def redrive_run(self, run_id: str) -> Run:
+        body, _ = await self.ask("POST", f"/v1/runs/{run_id}:redrive", body={})
+        return _run(body)
+
+    async def redrive_dead(self, *, job_id: str) -> Redriven:
+        body, _ = await self.ask("POST", "/v1/runs:redrive", body={"job_id": job_id})
+        return Redriven(redriven=body["redriven"], refused=body["refused"], remaining=body["remaining"])
+
+    async def put_calendar(self, name: str, draft: CalendarDraft) -> Calendar:
+        body, _ = await self.ask("PUT", f"/v1/calendars/{name}", body=draft)
+        return Calendar(name=body["name"], version=body["version"])
+
+    async def plan_backfill(self, job_id: str, *, from_ms: int, to_ms: int) -> BackfillPlan:
+        asked = {"from": instant_text(from_ms), "to": instant_text(to_ms), "dry_run": True}
+        body, _ = await self.ask("POST", f"/v1/jobs/{job_id}:backfill", body=asked)
+        first_ms, last_ms = unix_ms(body["first_at"]), unix_ms(body["last_at"])
+        return BackfillPlan(count=body["count"], first_ms=first_ms, last_ms=last_ms)
+
+    async def start_backfill(
+        self,
+        job_id: str,
+        *,
+        from_ms: int,
+        to_ms: int,
+        args: Any,
+        overlap_policy: OverlapPolicy | None,
+        idempotency_key: str,
+    ) -> BackfillView:
+        times = {"from": instant_text(from_ms), "to": instant_text(to_ms)}
+        asked = {**times, "args": args, "overlap_policy": overlap_policy}
+        body, _ = await self.ask("POST", f"/v1/jobs/{job_id}:backfill", key=idempotency_key, body=asked)
+        return _backfill(body)
+
+    async def cancel_backfill(self, backfill_id: str, *, reason: str) -> BackfillView:
+        body, _ = await self.ask("POST", f"/v1/backfills/{backfill_id}:cancel", body={"reason": reason})
+        return _backfill(body)
+
+
+def _read(headers: Mapping[str, str]) -> Read:
+    stale = headers[STALE]
+    return Read(applied_index=int(headers[APPLIED_INDEX]), stale_s=float("inf") if stale == "unknown" else float(stale))
+
+
+def _job_view(body: Json) -> JobView:
+    job = Job(
+        job_id=body["job_id"],
+        name=body["name"],
+        team=body["team"],
+        target=NoopTarget(),
+        version=body["version"],
+        created_ms=unix_ms(body["created_at"]) or 0,
+        updated_ms=unix_ms(body["updated_at"]) or 0,
+    )
+    return JobView(job=job, next_run_ms=unix_ms(body["next_run_at"]))
+
+
+def _job_changed(body: Json) -> JobChanged:
+    return JobChanged(view=_job_view(body), effective=body["effective"])
+
+
+def _run(body: Json) -> Run:
+    return Run(
+        run_id=body["run_id"],
+        job_id=body["job_id"],
+        job_version=body["job_version"],
+        team=body["team"],
+        kind=RunKind(body["kind"]),
+        due_ms=unix_ms(body["due_at"]) or 0,
+        release_ms=unix_ms(body["release_at"]) or 0,
+        priority=0,
+        state=RunState(body["state"]),
+        token=body["fence_token"],
+        created_ms=0,
+    )
+
+
+def _backfill(body: Json) -> BackfillView:
+    record = Backfill(
+        backfill_id=body["backfill_id"],
+        job_id=body["job_id"],
+        team=body["team"],
+        from_ms=unix_ms(body["from"]) or 0,
+        to_ms=unix_ms(body["to"]) or 0,
+        next_ms=unix_ms(body["next_at"]),
+        created_ms=unix_ms(body["created_at"]) or 0,
+    )
+    return BackfillView(backfill=record, outstanding=body["outstanding"])

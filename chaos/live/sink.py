@@ -1,0 +1,190 @@
+"""The witness of a live run: an HTTP target in a process of its own, which writes each call down, and has it on the
+disk, before it answers. Its paths are the scripts of the workload.
+
+Run as `python -c "from chaos.live.sink import main; main()" HOST PORT FILE SEED`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Literal
+
+import msgspec
+from aiohttp import web
+
+from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, is_refusable
+from chaos.workload.hostile import INTERIM, STALL
+from chaos.workload.policies import LASTING, LASTING_S
+from node.base.clock import SystemClock
+
+ENTRY = "from chaos.live.sink import main; main()"
+HANGS_S = 60.0
+"""Longer than any attempt of the workload may take."""
+SUCCEEDED, FAILED = 200, 500
+BACKLOG = 1024
+RECEIVERS = ("/bell", "/flaky")
+
+
+class Call(msgspec.Struct, frozen=True, kw_only=True, tag_field="what", tag="call"):
+    """A target was called; times are seconds of the machine's monotonic clock."""
+
+    at: float
+    peer: str
+    run: str
+    job: str
+    attempt: int
+    token: int
+    args: str = ""
+    due_at: str | None = None
+
+
+class CallEnd(msgspec.Struct, frozen=True, kw_only=True, tag_field="what", tag="end"):
+    at: float
+    peer: str
+    run: str
+    token: int
+    how: Literal["succeeded", "failed", "killed"]
+
+
+class Heard(msgspec.Struct, frozen=True, kw_only=True, tag_field="what", tag="heard"):
+    """A notification came."""
+
+    at: float
+    peer: str
+    path: str
+    message_id: str
+    body: str
+    taken: bool
+
+
+Line = Call | CallEnd | Heard
+
+
+class Record:
+    """The file that outlives everything: a line an event."""
+
+    def __init__(self, path: Path) -> None:
+        self._descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
+        self._written = self._synced = 0
+        self._syncing = asyncio.Lock()
+
+    def write(self, line: Line) -> None:
+        os.write(self._descriptor, msgspec.json.encode(line) + b"\n")
+        self._written += 1
+
+    async def wait_on_disk(self) -> None:
+        """All that was written. Beside the loop, and once for all who wait: a witness that waits for its disk stamps
+        the calls of a burst a second after they came."""
+        wanted = self._written
+        async with self._syncing:
+            if self._synced < wanted:
+                written = self._written
+                await asyncio.to_thread(os.fdatasync, self._descriptor)
+                self._synced = written
+
+
+def read_record(path: Path) -> Iterator[Line]:
+    """Every whole line; the last may have been cut off."""
+    if not path.exists():
+        return
+    for line in path.read_bytes().split(b"\n")[:-1]:
+        yield msgspec.json.decode(line, type=Line)
+
+
+def takes_s(script: str, dice: random.Random) -> float:
+    if script == LASTING:
+        return LASTING_S
+    if script == "slow":
+        return dice.uniform(0.8, 3.0)
+    if script == STALL or (script == "hang" and dice.random() < 0.3):
+        return HANGS_S
+    return dice.uniform(0.001, 0.05)
+
+
+class Sink:
+    """Each call's dice come from the seed and from what is called, so it does not matter in which order they come."""
+
+    def __init__(self, record: Record, seed: str) -> None:
+        self._record = record
+        self._seed = seed
+        self._clock = SystemClock()
+        self._tries: Counter[str] = Counter()
+
+    async def hear(self, request: web.Request) -> web.Response:
+        """A notification: taken, refused, or taken and answered as if it were not."""
+        message_id, body = request.headers[MESSAGE_ID], await request.text()
+        self._tries[message_id] += 1
+        refusable = is_refusable(request.path, self._tries[message_id])
+        which = random.Random(f"{self._seed} {message_id}").random() if refusable else 1.0
+        self._record.write(
+            Heard(
+                at=self._clock.monotonic(),
+                peer=request.remote or "",
+                path=request.path,
+                message_id=message_id,
+                body=body,
+                taken=which >= REFUSED,
+            )
+        )
+        await self._record.wait_on_disk()
+        return web.Response(status=FAILED if which < REFUSED + LOST else SUCCEEDED)
+
+    async def handle(self, request: web.Request) -> web.Response:
+        headers = request.headers
+        run, token = headers["Horae-Run-Id"], int(headers["Horae-Fence-Token"])
+        peer = request.remote or ""
+        self._record.write(
+            Call(
+                at=self._clock.monotonic(),
+                peer=peer,
+                run=run,
+                job=headers["Horae-Job-Id"],
+                attempt=int(headers["Horae-Attempt"]),
+                token=token,
+                args=await request.text(),
+                due_at=headers.get("Horae-Due-At"),
+            )
+        )
+        how: Literal["succeeded", "failed", "killed"] = "killed"
+        try:
+            how = await self._act(request, random.Random(f"{self._seed} {run} {token}"))
+        finally:
+            self._record.write(CallEnd(at=self._clock.monotonic(), peer=peer, run=run, token=token, how=how))
+        await self._record.wait_on_disk()
+        return web.Response(status=SUCCEEDED if how == "succeeded" else FAILED)
+
+    async def _act(self, request: web.Request, dice: random.Random) -> Literal["succeeded", "failed"]:
+        script = request.match_info["script"]
+        while script == INTERIM:  # until the caller hangs up
+            await request.writer.write(b"HTTP/1.1 102 Processing\r\n\r\n" * 2000)
+            await asyncio.sleep(0.01)
+        await asyncio.sleep(takes_s(script, dice))
+        if script == "deadly" and dice.random() < 0.1 and request.transport is not None:
+            request.transport.abort()  # the effect stands, the report of it is lost
+            return "failed"
+        return "failed" if script == "broken" or (script == "failing" and dice.random() < 0.7) else "succeeded"
+
+
+async def serve(host: str, port: int, record: Record, seed: str) -> None:
+    """Until it is killed."""
+    app = web.Application()
+    sink = Sink(record, seed)
+    for path in RECEIVERS:
+        app.router.add_post(path, sink.hear)
+    app.router.add_post("/{script}", sink.handle)
+    # A handler ends when its caller hangs up: that is how it shows that an attempt was killed.
+    runner = web.AppRunner(app, access_log=None, handler_cancellation=True)
+    await runner.setup()
+    await web.TCPSite(runner, host, port, backlog=BACKLOG).start()
+    await asyncio.Event().wait()
+
+
+def main() -> None:
+    host, port, path, seed = sys.argv[1:]
+    asyncio.run(serve(host, int(port), Record(Path(path)), seed))

@@ -1,0 +1,313 @@
+"""A whole cluster in one process on virtual time: first everything fails, then everything is healed and must agree.
+
+The same seed gives the same trace, byte for byte.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Coroutine, Sequence
+from functools import partial
+from hashlib import blake2b
+from pathlib import Path
+from typing import Any
+
+from chaos.checkers.check_lateness import RECOVERED_S
+from chaos.history.events import History, LeaderSeen, Pruned
+from chaos.sim.downtime import Absences
+from chaos.sim.executor import Witness
+from chaos.sim.faults import Faults
+from chaos.sim.network import WORLD, Network
+from chaos.sim.plan import HEAL_S, Plan
+from chaos.sim.receiver import ReceiverWitness
+from chaos.sim.simulated_fleet import WORKER, tags_of
+from chaos.sim.simulated_node import SimulatedNode
+from chaos.sim.virtual_loop import Process, VirtualLoop
+from chaos.sim.zombies import race_with_zombie
+from chaos.truth.recorder import TruthLog
+from chaos.truth.replica_state import Leftovers, final_state
+from chaos.workload.completions import CompletingTarget
+from chaos.workload.hostile import HostileWorkload
+from chaos.workload.leases import EDITORS, keep_changing, run_long_job
+from chaos.workload.requests import Call, Requests
+from chaos.workload.workload import Client
+from executor.base.interface import Assignment
+from node.base.isolation import error_counts
+from raftlog.base.interface import LogStatus
+from statemachine.queries.read_view import Snapshot
+
+CLIENTS = 2
+READERS = 1
+READ_EVERY_S = 0.3
+HOSTILE_SELECTORS = 100
+"""Fewer than in a live run: CPU time is not simulated, so more would show nothing new."""
+FAULTS_S_MAX = 600.0
+LEADER_POLL_S = 0.05
+JOINS_S = (0.5, 8.0)
+"""When the worker joins."""
+SETTLED_POLL_S = 0.1
+SPINNING = 20_000
+"""Callbacks within LEADER_POLL_S: some loop never sleeps (the usual is a hundred)."""
+
+
+class Spinning(Exception):
+    """A process is busy with nothing; simulating on would take for ever."""
+
+
+class SimulatedCluster:
+    """`run` returns the history; `close` must be called afterwards. The nodes keep their data under `root`."""
+
+    def __init__(self, seed: int, plan: Plan, root: Path) -> None:
+        self.seed = seed
+        self.plan = plan
+        self.loop = VirtualLoop()  # type: ignore[abstract]  # no sockets, signals or child processes
+        self.loop.on_unhandled = self._on_unhandled
+        self.members = tuple(f"n{number}" for number in range(1, plan.nodes + 1))
+        self.network = Network(self.loop, plan, seed, self.note)
+        self.truth = TruthLog(self.loop.time, lambda fact: self.note("applied", fact))
+        self.truth.on_claimed = partial(race_with_zombie, self)
+        self.witness = Witness(self.loop.time, self.note)
+        self.witness.on_accepted = self._on_accepted
+        self.receiver = ReceiverWitness(self.loop.time, self.note)
+        self.workers = (WORKER,) if plan.has_worker else ()
+        tags = tags_of(self.members, self.workers, goes=plan.worker_goes)
+        self.nodes = {
+            name: SimulatedNode(name, self, root, tags=tags[name], is_worker=name in self.workers)
+            for name in (*self.members, *self.workers)
+        }
+        self.network.stations.update(self.nodes)
+        self.clients: list[Client | HostileWorkload] = []
+        self.targets: list[CompletingTarget] = []
+        """Those that took an attempt over."""
+        self.faults = Faults(self)
+        self.happened: Counter[str] = Counter()
+        """How often each kind of thing did."""
+        self._trace = blake2b(digest_size=16)
+        self._user = Process("clients")
+        self._broken: list[str] = []
+        self._errors_before = error_counts.copy()
+        self._leaders: dict[int, str] = {}
+        self._leaders_seen: list[LeaderSeen] = []
+        self._absences = Absences()
+        self._leftovers = Leftovers()
+        self._callbacks = 0
+        self._healed_s: float | None = None
+        self._leader_again_s: float | None = None
+        self._known_at_healing = 0
+        self._caught_up_s: float | None = None
+
+    @property
+    def trace(self) -> str:
+        """Fingerprint of everything that was noted."""
+        return self._trace.hexdigest()
+
+    @property
+    def healing(self) -> bool:
+        """Nothing more goes wrong."""
+        return self._healed_s is not None
+
+    def note(self, *facts: object) -> None:
+        """What happened: its kind first."""
+        self.happened[str(facts[0])] += 1
+        self._absences.heard(self.loop.time(), *facts)
+        self._trace.update(repr((round(self.loop.time(), 9), facts)).encode())
+
+    def run(self) -> History:
+        for name in self.members:
+            self.nodes[name].boot()
+        for name in self.workers:
+            joins_s = random.Random(f"join {self.seed}").uniform(*JOINS_S)
+            self.loop.call_later(joins_s, self.nodes[name].boot, context=WORLD)
+        self._watch()
+        workloads = {
+            "ordinary": self._ordinary_workload,
+            "hostile": self._hostile_workload,
+            "leases": self._lease_workload,
+        }
+        for work in workloads[self.plan.workload]():
+            self.loop.call_soon(self.loop.create_task, work, context=self._user.context)
+        if self.plan.workload != "hostile":
+            self.loop.call_later(3.0, self.faults.start, self._heal, context=WORLD)
+        try:
+            self._run_both_phases()
+        except Exception as error:
+            # Nothing can be simulated on from here; what there is is judged all the same.
+            self._broken.append(f"the run ended early: {type(error).__name__}: {error}")
+        return self._history(self._healed_s or self.loop.time())
+
+    def _run_both_phases(self) -> None:
+        while self._healed_s is None and self.loop.time() < FAULTS_S_MAX:
+            self.loop.run_until(self.loop.time() + 1.0)
+        if self._healed_s is None:
+            self._heal()
+        assert self._healed_s is not None
+        self.loop.run_until(self._healed_s + self.plan.calm_s)
+        while self.loop.time() < self._healed_s + HEAL_S and not self._is_settled():
+            self.loop.run_until(self.loop.time() + SETTLED_POLL_S)
+
+    def _is_settled(self) -> bool:
+        """Nothing is left to wait for: every request has ended, all replicas stand at the same index, and no run rests
+        that was to start while everything failed, or while that was worked off. What never gets there is the
+        checkers' business."""
+        present = self._present()
+        if self._leader_again_s is None or any(node.node is None for node in present):
+            return False
+        if any(operation.ended_s == float("inf") for client in self.clients for operation in client.operations):
+            return False
+        states = [node.look(Snapshot.applied_index) for node in present]
+        before_ms = self.plan.epoch_ms + round(1000 * (self._healed_s or 0.0) + 1000 * RECOVERED_S)
+        are_gone = partial(self._leftovers.are_gone, job_ids=self._job_ids(), released_before_ms=before_ms)
+        return len(set(states)) == 1 and present[0].look(are_gone)
+
+    def _present(self) -> list[SimulatedNode]:
+        """The nodes that are there, or come back."""
+        return [node for node in self.nodes.values() if not node.is_gone]
+
+    def close(self) -> None:
+        self._user.alive = False
+        for node in self.nodes.values():
+            node.crash("the end", away_s=1e9)
+            for process in node.dead:
+                process.bury()
+        self._user.bury()
+
+    def _ordinary_workload(self) -> list[Coroutine[None, None, None]]:
+        clients = [self._client(number) for number in range(CLIENTS + READERS)]
+        self.clients += clients
+        jobs = self.plan.jobs // CLIENTS + 1
+        works = [client.work(self.plan.call_every_s, jobs) for client in clients[:CLIENTS]]
+        return works + [client.look(READ_EVERY_S) for client in clients[CLIENTS:]]
+
+    def _lease_workload(self) -> list[Coroutine[None, None, None]]:
+        owner, *editors = (self._client(number) for number in range(1 + EDITORS))
+        self.clients += [owner, *editors]
+        changes = (keep_changing(editor, f"edited-{number}") for number, editor in enumerate(editors))
+        return [run_long_job(owner), *changes]
+
+    def _hostile_workload(self) -> list[Coroutine[None, None, None]]:
+        dice = random.Random(f"hostile {self.seed}")
+        workload = HostileWorkload(
+            lambda name: Requests(name, tuple(self.nodes), self._reach, self.loop.time, dice),
+            sink_url="http://sink.example",
+            epoch_ms=self.plan.epoch_ms,
+            slots=self.plan.slots * len(self.nodes),
+            selectors=HOSTILE_SELECTORS,
+            more_attacks={},
+        )
+        self.clients.append(workload)
+
+        async def inject_faults() -> None:
+            await workload.wait_before_faults()
+            self.faults.start(self._heal)
+
+        return [workload.work(), inject_faults()]
+
+    def _client(self, number: int) -> Client:
+        dice = random.Random(f"client {self.seed} {number}")
+        return Client(f"c{number}", tuple(self.nodes), self._reach, self.loop.time, dice, self.plan.epoch_ms)
+
+    async def _reach(self, node: str, call: Call) -> Any:
+        return await self.nodes[node].call(call)
+
+    def _on_accepted(self, call: Assignment) -> None:
+        """A target works on by itself, whatever becomes of the node that called it."""
+        dice = random.Random(f"target {self.seed} {call.run_id} {call.fence_token}")
+        name = f"target {len(self.targets)}"
+        target = CompletingTarget(Requests(name, tuple(self.nodes), self._reach, self.loop.time, dice))
+        self.targets.append(target)
+        beats = call.target.get("heartbeat_s") is not None
+        work = target.see_to(call.run_id, call.fence_token, call.timeout_s, beats=beats)
+        self.loop.call_soon(self.loop.create_task, work, context=self._user.context)
+
+    def _heal(self) -> None:
+        """Everything works again, clients go home, and nothing more goes wrong."""
+        self.note("heal")
+        self._healed_s = self.loop.time()
+        known = [node.status.applied_index for node in self.nodes.values() if node.status is not None]
+        self._known_at_healing = max(known, default=0)
+        for client in self.clients:
+            client.go_home()
+        self.network.mend()
+        for node in self.nodes.values():
+            node.repair()
+
+    def _watch(self) -> None:
+        """Looks at the cluster from above, a few times a second."""
+        if self.loop.callbacks - self._callbacks > SPINNING:
+            raise Spinning(f"{self.loop.busiest()} spins at {self.loop.time():.3f}")
+        self._callbacks = self.loop.callbacks
+        statuses = [node.status for node in self.nodes.values() if node.status is not None]
+        for status in statuses:
+            if status.leader == status.node and self._leaders.setdefault(status.term, status.node) != status.node:
+                self._broken.append(f"two leaders in term {status.term}")
+        self._see_leader(statuses)
+        self._see_recovery(statuses)
+        self.loop.call_later(LEADER_POLL_S, self._watch, context=WORLD)
+
+    def _see_leader(self, statuses: Sequence[LogStatus]) -> None:
+        voters = [status for status in statuses if status.node in self.members]
+        known = Counter((status.term, status.leader) for status in voters if status.leader is not None)
+        (term, leader), votes = known.most_common(1)[0] if known else ((0, None), 0)
+        if votes <= len(self.members) // 2:
+            leader = None
+        last = self._leaders_seen[-1] if self._leaders_seen else None
+        if last is None or (last.node, last.term) != (leader, term):
+            self._leaders_seen.append(LeaderSeen(at_s=self.loop.time(), node=leader, term=term))
+
+    def _see_recovery(self, statuses: Sequence[LogStatus]) -> None:
+        if self._healed_s is None or len(statuses) < len(self._present()):
+            return
+        leaders = {status.leader for status in statuses}
+        if self._leader_again_s is None and len(leaders) == 1 and None not in leaders:
+            self._leader_again_s = self.loop.time()
+        if self._caught_up_s is None and min(one.applied_index for one in statuses) >= self._known_at_healing:
+            self._caught_up_s = self.loop.time()
+
+    def _on_unhandled(self, process: Process, error: BaseException) -> None:
+        """The node ends then, as horae/server/serve.py and raftlog/process.py have it; and it is what was looked for."""
+        self._broken.append(f"{process.name}: {type(error).__name__}: {error}")
+        self.note("broken", process.name, type(error).__name__)
+        for node in self.nodes.values():
+            if node.consists_of(process):
+                self.loop.call_soon(node.crash, "broke", context=WORLD)
+
+    def _contained_errors(self) -> list[str]:
+        errors = error_counts - self._errors_before
+        return [f"{count} internal errors in {component}" for component, count in errors.items()]
+
+    def _job_ids(self) -> set[str]:
+        """Of the jobs that a client was told of, deleted ones too."""
+        operations = (operation for client in self.clients for operation in client.operations)
+        return {operation.subject for operation in operations if operation.kind == "create" and operation.subject}
+
+    def _history(self, healed_s: float) -> History:
+        job_ids = self._job_ids()
+        pruned = [entry.run_id for entry in self.truth.truth if isinstance(entry, Pruned)]
+        return History(
+            operations=[
+                *(one for client in self.clients for one in client.operations),
+                *(one for target in self.targets for one in target.operations),
+            ],
+            truth=self.truth.truth,
+            effects=list(self.witness.effects),
+            effect_ends=list(self.witness.ends),  # more come when the processes are buried
+            faults=self.faults.injected,
+            states=[
+                self.truth.forgotten.with_all(node.look(partial(final_state, node.name, job_ids=job_ids)), pruned)
+                for node in self.nodes.values()
+                if node.log is not None
+            ],
+            healed_s=healed_s,
+            leader_again_s=self._leader_again_s,
+            end_s=self.loop.time(),
+            epoch_ms=self.plan.epoch_ms,
+            broken=[*self._broken, *self.truth.parted, *self.truth.failures.values(), *self._contained_errors()],
+            absences=self._absences.all(),
+            leaders=self._leaders_seen,
+            told=list(self.receiver.told),
+            votes=self.network.votes,
+            workers=self.workers,
+            tags={name: node.tags for name, node in self.nodes.items()},
+            caught_up_s=self._caught_up_s,
+        )

@@ -1,0 +1,45 @@
+"""The scripted receiver of notifications: writes down what it is told, whatever becomes of the node that tells it."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections import Counter
+from collections.abc import Callable, Mapping
+
+from chaos.history.events import Told
+from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, is_refusable, told_of
+
+
+class ReceiverWitness:
+    """Outside of the system, and of all nodes."""
+
+    def __init__(self, now: Callable[[], float], note: Callable[..., None]) -> None:
+        self.told: list[Told] = []
+        self._tries: Counter[str] = Counter()
+        self._now = now
+        self._note = note
+
+    def hear(self, node: str, url: str, body: bytes, message_id: str, dice: random.Random) -> str | None:
+        """What the receiver answers. Only a first try goes wrong: the back-offs after that are long."""
+        self._tries[message_id] += 1
+        which = dice.random() if is_refusable(url, self._tries[message_id]) else 1.0
+        told = told_of(self._now(), node, url, body, message_id, taken=which >= REFUSED)
+        self.told.append(told)
+        self._note("told", node, message_id, told.taken)
+        return "no answer" if which < REFUSED + LOST else None
+
+
+class ScriptedReceiver:
+    """The sender of one node: its messages reach the witness, after or before a moment in which the node may die."""
+
+    def __init__(self, node: str, witness: ReceiverWitness, dice: random.Random) -> None:
+        self._node = node
+        self._witness = witness
+        self._dice = dice
+
+    async def send(self, url: str, body: bytes, headers: Mapping[str, str]) -> str | None:
+        await asyncio.sleep(self._dice.uniform(0.001, 0.1))
+        answer = self._witness.hear(self._node, url, body, headers[MESSAGE_ID], self._dice)
+        await asyncio.sleep(self._dice.uniform(0.001, 0.1))
+        return answer

@@ -1,0 +1,40 @@
+"""Zombie reports: the result of an earlier claim arrives while a newer claim of the run is held.
+
+Pauses and partitions rarely produce this order, because a node that loses its lease discards its results. Fencing must
+not depend on that, so every seed injects such reports until the faults are healed.
+"""
+
+from __future__ import annotations
+
+import random
+from typing import TYPE_CHECKING
+
+from chaos.history.events import Claimed
+from statemachine.model.records import AttemptOutcome
+from statemachine.protocol.codec import encode_command
+from statemachine.protocol.commands import Finish
+
+if TYPE_CHECKING:
+    from chaos.sim.cluster import SimulatedCluster
+
+ZOMBIE_RATE = 0.5
+"""Fraction of repeated claims that are raced by a report under the previous token."""
+
+
+def race_with_zombie(cluster: SimulatedCluster, claim: Claimed) -> None:
+    """Sometimes have a random node report a result under the token before that of `claim`."""
+    if claim.token == 1 or cluster.healing:
+        return
+    dice = random.Random(f"zombie {cluster.seed} {claim.run_id} {claim.token}")
+    if dice.random() < ZOMBIE_RATE:
+        node = cluster.nodes[dice.choice(cluster.members)]
+        now_ms = node.clock.wall_ms()
+        report = Finish(
+            now_ms=now_ms,
+            run_id=claim.run_id,
+            token=claim.token - 1,
+            outcome=dice.choice([AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED]),
+            started_ms=now_ms,
+            finished_ms=now_ms,
+        )
+        node.propose_again(encode_command(report), noted_as="zombie")

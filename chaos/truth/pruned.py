@@ -1,0 +1,58 @@
+"""What the cluster forgets, remembered: runs and definitions as they were just before, so that all that ever was can be
+judged."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from chaos.history.events import FinalState, Pruned, Truth
+from node.interface import Job, Run
+from raftlog.base.interface import Applied, Proposal
+from statemachine.machine import Machine
+from statemachine.protocol import commands as c
+from statemachine.protocol.codec import decode_command, decode_event
+from statemachine.queries.read_view import Snapshot
+
+TAG = b"prune_runs"
+"""In the bytes of each command that may forget something: the others need not be decoded once more."""
+
+
+class Forgotten:
+    """By all replicas: the first to forget something tells."""
+
+    def __init__(self) -> None:
+        self._runs: dict[str, Run] = {}
+        self._jobs: dict[str, Job] = {}
+
+    def before(self, machine: Machine, transaction: Any, proposal: Proposal | None) -> None:
+        """Note what a proposal may forget, while it is there."""
+        for content in () if proposal is None else proposal.commands:
+            command = decode_command(content) if TAG in content else None
+            if isinstance(command, c.PruneRuns):
+                snapshot = Snapshot(transaction, machine.tables(transaction))
+                for item in command.items:
+                    self._note(snapshot, item)
+
+    def _note(self, snapshot: Snapshot, item: c.PruneItem) -> None:
+        job = snapshot.job(item.job_id)
+        if job is not None and job.deleted_ms is not None:
+            self._jobs[job.job_id] = job
+        for run_id in item.run_ids:
+            run = snapshot.run(run_id)
+            if run is not None:
+                self._runs[run_id] = run
+
+    def of(self, index: int, at_s: float, applied: Applied) -> Sequence[Truth]:
+        """What the apply has really forgotten."""
+        events = [decode_event(body) for _, body in applied.events]
+        pruned = {run_id: None for event in events if isinstance(event, c.RunsPruned) for run_id, _ in event.runs}
+        return [Pruned(index=index, at_s=at_s, run_id=one, job_id=self._runs[one].job_id) for one in pruned]
+
+    def with_all(self, state: FinalState, pruned: Sequence[str]) -> FinalState:
+        """A final state with all that it has forgotten."""
+        runs = {run_id: self._runs[run_id] for run_id in pruned if run_id not in state.runs}
+        jobs = {job_id: job for job_id, job in self._jobs.items() if job_id not in state.jobs}
+        forgotten = (*runs, *jobs)
+        return replace(state, runs={**runs, **state.runs}, jobs={**jobs, **state.jobs}, forgotten=forgotten)

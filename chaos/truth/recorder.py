@@ -1,0 +1,250 @@
+"""The applied log as ground truth: wraps the state machine of every node, compares what the replicas do, and writes
+down what the first of them did."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Sequence
+from hashlib import blake2b
+from typing import Any, cast
+
+from chaos.history.events import (
+    ChangedItself,
+    Claimed,
+    Defined,
+    Finished,
+    Fired,
+    QuotaSet,
+    SessionOpened,
+    SessionOver,
+    Started,
+    Truth,
+    Withdrawn,
+)
+from chaos.history.history_fleet import BucketsGiven
+from chaos.history.history_targets import Completed, Detached
+from chaos.truth.pruned import Forgotten
+from chaos.truth.simulated_policy_truth import of_policy
+from raftlog.base.interface import Applied, Applier, Event, Proposal, StateCopy
+from statemachine.machine import Machine
+from statemachine.model.records import Job
+from statemachine.protocol import commands as c
+from statemachine.protocol.codec import decode_command, decode_event, decode_reply
+from statemachine.recovery.rollback import ApplyFailure
+
+REPORTS_KEPT = 200
+
+
+class TruthLog:
+    """What all replicas must agree on. `tell` hears of each index once."""
+
+    def __init__(self, now: Callable[[], float], tell: Callable[[bytes], None]) -> None:
+        self.truth: list[Truth] = []
+        self.parted: list[str] = []
+        self.reports: deque[bytes] = deque(maxlen=REPORTS_KEPT)
+        """The last commands that reported the end of an attempt."""
+        self.failures: dict[int, str] = {}
+        """Exceptions that apply contained, by log index. Each one fails the run."""
+        self.forgotten = Forgotten()
+        self.on_claimed: Callable[[Claimed], None] = lambda claim: None
+        """Called when the first replica applies a claim."""
+        self._now = now
+        self._tell = tell
+        self._facts: dict[int, bytes] = {}
+        self._names: set[tuple[str, int, int]] = set()
+
+    @property
+    def last_index(self) -> int:
+        return len(self._facts)
+
+    def record_failure(self, failure: ApplyFailure) -> None:
+        text = f"{failure.operation} raised {failure.error!r} at index {failure.log_index} (job {failure.job_id})"
+        self.failures.setdefault(failure.log_index, text)
+
+    def applied(self, node: str, index: int, proposal: Proposal | None, applied: Applied) -> None:
+        fact = _fact(proposal, applied)
+        known = self._facts.setdefault(index, fact)
+        if known != fact:
+            self.parted.append(f"{node} applied another entry, or to another effect, at {index} than the first node")
+        elif known is fact:
+            self._tell(fact)
+            if proposal is not None:
+                self._write_down(index, proposal, applied)
+
+    def _write_down(self, index: int, proposal: Proposal, applied: Applied) -> None:
+        name = (proposal.node, proposal.incarnation, proposal.seq)
+        if name in self._names:
+            return  # a repeat: answered as the first time, without effect
+        self._names.add(name)
+        commanded: set[str] = set()
+        for content, reply in zip(proposal.commands, applied.replies, strict=True):
+            command = _asked(content)
+            if isinstance(command, c.Finish):
+                self.reports.append(content)
+            commanded |= _jobs_changed_by(command)
+            self.truth.extend(_of_command(index, self._now(), command, decode_reply(reply)))
+        for event in applied.events:
+            for entry in _of_event(index, self._now(), event, commanded):
+                self.truth.append(entry)
+                if isinstance(entry, Claimed):
+                    self.on_claimed(entry)
+        self.truth.extend(self.forgotten.of(index, self._now(), applied))
+
+
+def _asked(content: bytes) -> c.Command:
+    """What is to be done: who asked for it does not matter here."""
+    command = decode_command(content)
+    return decode_command(command.command) if isinstance(command, c.Audited) else command
+
+
+def _fact(proposal: Proposal | None, applied: Applied) -> bytes:
+    digest = blake2b(digest_size=16)
+    parts: Sequence[object] = () if proposal is None else (proposal.node, proposal.incarnation, proposal.seq)
+    digest.update(repr(parts).encode())
+    for command in () if proposal is None else proposal.commands:
+        digest.update(command)
+    for reply in applied.replies:
+        digest.update(reply)
+    for topic, body in applied.events:
+        digest.update(topic.encode() + body)
+    return digest.digest()
+
+
+def _of_command(index: int, at_s: float, command: c.Command, reply: c.AnyReply) -> Sequence[Truth]:
+    if isinstance(command, c.Fire) and isinstance(reply, c.FireReply):
+        return [
+            _fired(index, at_s, item) for item, code in zip(command.items, reply.codes, strict=False) if code == "ok"
+        ]
+    if isinstance(command, c.PutTeam) and reply.code == "ok":
+        return [QuotaSet(index=index, team=command.team.team, max_concurrent=command.team.max_concurrent)]
+    if isinstance(command, c.PutJob) and reply.code == "ok":
+        return [_defined(index, command.job)]
+    if isinstance(command, c.Finish):
+        outcome = command.outcome.value
+        return [
+            Finished(
+                index=index,
+                at_s=at_s,
+                run_id=command.run_id,
+                token=command.token,
+                outcome=outcome,
+                code=reply.code,
+            )
+        ]
+    if isinstance(command, c.Start) and reply.code == "ok":
+        return [Started(index=index, run_id=command.run_id, token=command.token)]
+    if isinstance(command, c.Withdraw):
+        return [Withdrawn(index=index, run_id=command.run_id, token=command.token, code=reply.code)]
+    if isinstance(command, c.AssignBuckets) and isinstance(reply, c.AssignReply):
+        return _given(index, command, reply)
+    if isinstance(command, c.Detach):
+        return [Detached(index=index, run_id=command.run_id, token=command.token, code=reply.code)]
+    if isinstance(command, c.Complete):
+        outcome = command.outcome.value
+        return [Completed(index=index, run_id=command.run_id, token=command.token, outcome=outcome, code=reply.code)]
+    if isinstance(command, c.OpenSession) and reply.code == "ok":
+        room = command.slots + command.ahead
+        return [SessionOpened(index=index, at_s=at_s, node=command.node, incarnation=command.incarnation, room=room)]
+    return of_policy(index, at_s, command, reply)
+
+
+def _jobs_changed_by(command: c.Command) -> set[str]:
+    match command:
+        case c.PutJob(job=job):
+            return {job.job_id}
+        case c.PauseJob(job_id=job_id) | c.ResumeJob(job_id=job_id) | c.DeleteJob(job_id=job_id):
+            return {job_id}
+    return set()
+
+
+def _given(index: int, command: c.AssignBuckets, reply: c.AssignReply) -> Sequence[Truth]:
+    moves = zip(command.moves, reply.codes, strict=False)
+    given = Counter(move.node for move, code in moves if code == "ok" and move.node is not None)
+    return [BucketsGiven(index=index, node=node, count=count) for node, count in sorted(given.items())]
+
+
+def _defined(index: int, job: Job) -> Defined:
+    return Defined(
+        index=index,
+        job_id=job.job_id,
+        version=job.version,
+        first_ms=job.first_due_ms,
+        misfire_grace_s=job.misfire_grace_s,
+    )
+
+
+def _fired(index: int, at_s: float, item: c.FireItem) -> Fired:
+    return Fired(
+        index=index,
+        at_s=at_s,
+        job_id=item.job_id,
+        runs_ms=[run.due_ms for run in item.runs],
+        version=item.version,
+        skips=[(skip.from_ms, skip.until_ms, skip.count, skip.reason) for skip in item.skips],
+    )
+
+
+def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Sequence[Truth]:
+    """`commanded`: the jobs that the same entry had commands to change. (One that changes by itself in that very entry
+    goes unseen.)"""
+    match decode_event(event.body):
+        case c.JobUpdated(job_id=job_id, version=version) if job_id not in commanded:
+            return [ChangedItself(index=index, at_s=at_s, job_id=job_id, version=version)]
+        case c.JobDeleted(job_id=job_id) if job_id not in commanded:
+            return [ChangedItself(index=index, at_s=at_s, job_id=job_id, version=None)]
+        case c.RunClaimed() as claim:
+            return [
+                Claimed(
+                    index=index,
+                    at_s=at_s,
+                    run_id=claim.run_id,
+                    job_id=claim.job_id,
+                    token=claim.token,
+                    attempt=claim.attempt,
+                    node=event.topic,
+                    session=claim.session,
+                    release_ms=claim.release_ms,
+                )
+            ]
+        case c.SessionEnded(node=node, incarnation=incarnation):
+            return [SessionOver(index=index, at_s=at_s, node=node, incarnation=incarnation)]
+    return ()
+
+
+class WitnessedMachine:
+    """The state machine of one node, under observation. `charge` is told of each apply: it takes time."""
+
+    def __init__(self, node: str, environment: Any, log: TruthLog, charge: Callable[[], None]) -> None:
+        self._node = node
+        self._own = Machine(environment, log.record_failure)
+        self._machine = cast(Applier, self._own)
+        self._log = log
+        self._charge = charge
+
+    def applied_index(self, transaction: Any) -> int:
+        return self._machine.applied_index(transaction)
+
+    def unreplayable_index(self, transaction: Any, after: int) -> int | None:
+        return self._machine.unreplayable_index(transaction, after)
+
+    def incarnation_of(self, transaction: Any, node: str) -> int:
+        return self._machine.incarnation_of(transaction, node)
+
+    def apply(self, transaction: Any, *, index: int, proposal: Proposal | None) -> Applied:
+        self._log.forgotten.before(self._own, transaction, proposal)
+        applied = self._machine.apply(transaction, index=index, proposal=proposal)
+        self._charge()
+        self._log.applied(self._node, index, proposal, applied)
+        return applied
+
+    def copy_state(self) -> StateCopy:
+        return self._machine.copy_state()
+
+    def receive(self, transaction: Any, chunk: bytes) -> bool:
+        return self._machine.receive(transaction, chunk)
+
+    def install(self, transaction: Any, *, index: int) -> bool:
+        return self._machine.install(transaction, index=index)
+
+    def discard(self, transaction: Any) -> bool:
+        return self._machine.discard(transaction)

@@ -1,0 +1,77 @@
+"""What stands in a node's state, as values of a history: of simulated nodes and of real ones."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager
+from typing import Protocol
+
+from chaos.history.events import HOSTILE_TEAM, FinalState
+from node.interface import FINAL_STATES, Job, Run
+from statemachine.queries.read_view import Snapshot
+
+JOBS_MAX = 10_000
+RUNS_A_PAGE = 1000
+
+
+class ApplierView(Protocol):
+    """statemachine.reader.StateReader, by shape."""
+
+    def snapshot(self) -> AbstractContextManager[Snapshot]: ...
+
+
+def final_state(node: str, snapshot: Snapshot, job_ids: Iterable[str]) -> FinalState:
+    """`job_ids`: jobs to look for besides those that live: deleted ones are in no list."""
+    known = _judged_jobs(snapshot, job_ids)
+    jobs: Mapping[str, Job] = {job_id: job for job_id in known if (job := snapshot.job(job_id)) is not None}
+    return FinalState(
+        node=node,
+        applied_index=snapshot.applied_index(),
+        digest=snapshot.digest(),
+        jobs=jobs,
+        next_ms={job_id: snapshot.next_run_ms(job_id) for job_id in known},
+        runs={run.run_id: run for job_id in known for run in runs_of(snapshot, job_id)},
+        backfills={one.backfill_id: one for job_id in known for one in snapshot.backfills_of(job_id)},
+        held={team: snapshot.team_use(team).held for team in sorted({job.team for job in jobs.values()})},
+        hostile_jobs=[job.job_id for job in snapshot.jobs(limit=JOBS_MAX) if job.team == HOSTILE_TEAM],
+    )
+
+
+def _judged_jobs(snapshot: Snapshot, job_ids: Iterable[str]) -> list[str]:
+    return sorted({*job_ids, *(job.job_id for job in snapshot.jobs(limit=JOBS_MAX) if job.team != HOSTILE_TEAM)})
+
+
+def runs_of(snapshot: Snapshot, job_id: str) -> list[Run]:
+    runs: list[Run] = []
+    page = snapshot.runs_of_job(job_id, limit=RUNS_A_PAGE)
+    while page.items or page.next_key:
+        runs += page.items
+        if page.next_key is None:
+            break
+        page = snapshot.runs_of_job(job_id, limit=RUNS_A_PAGE, before_key=page.next_key)
+    return runs
+
+
+def _unfinished(snapshot: Snapshot, job_ids: Iterable[str], released_before_ms: int) -> Iterator[Run]:
+    """The runs that were released before then and are not final."""
+    for job_id in _judged_jobs(snapshot, job_ids):
+        yield from (run for run in runs_of(snapshot, job_id) if _is_unfinished(run, released_before_ms))
+
+
+def _is_unfinished(run: Run | None, released_before_ms: int) -> bool:
+    return run is not None and run.state not in FINAL_STATES and run.release_ms < released_before_ms
+
+
+class Leftovers:
+    """What the end of a run of chaos waits for. It is asked often, so it looks first at what it found last."""
+
+    def __init__(self) -> None:
+        self._found: Run | None = None
+
+    def are_gone(self, snapshot: Snapshot, job_ids: Iterable[str], released_before_ms: int) -> bool:
+        """Whether every run that was released before then is final, and no backfill makes runs still."""
+        if any(snapshot.active_backfills()):
+            return False
+        if self._found is None or not _is_unfinished(snapshot.run(self._found.run_id), released_before_ms):
+            self._found = next(_unfinished(snapshot, job_ids, released_before_ms), None)
+        return self._found is None

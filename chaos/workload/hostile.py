@@ -1,0 +1,170 @@
+"""The hostile-tenant workload: one team abuses the API while a well-behaved team and an admin carry on.
+
+These attacks need only the Scheduler interface, so they run in the simulator too; live_attacks.py adds those that need
+real HTTP. check_isolation.py judges the result.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from operator import methodcaller
+from typing import Any
+
+from chaos.history.events import BYSTANDER_TEAM, HOSTILE_TEAM, Operation, OperationKind
+from chaos.workload.requests import Call, Requests
+from node.interface import HttpTarget, JobDraft, Notify, TeamDraft
+
+ADMIN = "admin"
+STALL, INTERIM = "stall", "interim"
+"""Target scripts: one never responds; the other streams HTTP 102 responses (in the simulator it stalls too)."""
+STALL_TIMEOUT_S = 30.0
+FAULT_FREE_S = 15.0
+"""How long the complete attack runs before the first fault is injected."""
+FLOOD_S_MAX = 120.0
+WARM_UP_S = 4.0
+"""The nodes open their sessions and take their buckets before anything is timed."""
+CONNECTIONS = 48
+INTERIM_JOBS = 16
+PROBE_EVERY_S = 0.5
+ATTACK_EVERY_S = 5.0
+MALFORMED_URLS = (
+    "http://u:p[@[::1]:9/",
+    "http://[::1/",
+    "http://127.0.0.1:99999/",
+    "http://127.0.0.1:9\\@127.0.0.1:9/",
+    "http://127.0.0.1:9/\r\nHost: other",
+    f"http://{'a' * 70}.invalid/",
+    "http://xn--.invalid/",
+    "http://\u2100.invalid/",
+    "http://..:9/",
+)
+EXPENSIVE_SCHEDULE = ["0 0 * * *", "@every 316223999s", "@every 316223997s"]
+
+
+class HostileWorkload:
+    """`connect(name)` opens a connection as HOSTILE_TEAM, BYSTANDER_TEAM or ADMIN. `slots` is the cluster's total;
+    `selectors` is the number of distinct `run_on` values. `more_attacks` are repeated by name until `go_home`."""
+
+    def __init__(
+        self,
+        connect: Callable[[str], Requests],
+        *,
+        sink_url: str,
+        epoch_ms: int,
+        slots: int,
+        selectors: int,
+        more_attacks: Mapping[str, Call],
+    ) -> None:
+        self._connect = connect
+        self._sink_url = sink_url
+        self._epoch_ms = epoch_ms
+        self._slots = slots
+        self._selectors = selectors
+        self._more_attacks = more_attacks
+        self._connections: list[Requests] = []
+        self._flooded = asyncio.Event()
+        self._leaving = False
+
+    @property
+    def operations(self) -> list[Operation]:
+        return [operation for requests in self._connections for operation in requests.operations]
+
+    def go_home(self) -> None:
+        """Send no more requests. The hostile jobs stay, so their load lasts through the recovery."""
+        self._leaving = True
+
+    async def work(self) -> None:
+        await asyncio.sleep(WARM_UP_S)
+        bystander = self._open(BYSTANDER_TEAM)
+        await self._create_bystander(bystander, "early", priority=5)
+        await asyncio.gather(
+            self._probe(bystander),
+            self._send("attack", self._malformed()),
+            self._plan_expensive_backfills(),
+            self._flood_then_attack(self._flood(bystander.now)),
+        )
+
+    async def wait_before_faults(self) -> None:
+        """Return when every attack has run for FAULT_FREE_S, or the cluster is too slow to take the flood."""
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._flooded.wait(), FLOOD_S_MAX)
+        await asyncio.sleep(FAULT_FREE_S)
+
+    async def _flood_then_attack(self, flood: Iterator[JobDraft]) -> None:
+        """The other attacks use up the team's share of requests, which would throttle its own flood."""
+        await asyncio.gather(*(self._send("flood", flood) for _ in range(CONNECTIONS)))
+        self._flooded.set()
+        await asyncio.gather(*(self._repeat(name, call) for name, call in self._more_attacks.items()))
+
+    def _open(self, name: str) -> Requests:
+        self._connections.append(self._connect(name))
+        return self._connections[-1]
+
+    async def _create_bystander(self, requests: Requests, name: str, **fields: Any) -> Any:
+        target = HttpTarget(url=f"{self._sink_url}/quick")
+        draft = JobDraft(name=name, team=BYSTANDER_TEAM, target=target, schedule="@every 1s", max_retries=0, **fields)
+        return await requests.repeat("create", _create(draft), name=name, draft=draft)
+
+    async def _probe(self, bystander: Requests) -> None:
+        """Add a lowest-priority job once the slots are taken, then keep writing as its team and as the admin."""
+        admin = self._open(ADMIN)
+        await asyncio.sleep(ATTACK_EVERY_S)
+        # A concurrency limit keeps its runs from being dispatched ahead of time: each needs a free slot when due.
+        job = await self._create_bystander(bystander, "late", priority=0, max_concurrent=100)
+        while job is not None and not self._leaving:
+            run = methodcaller("run_now", job.job_id, args=None, overlap_policy=None, idempotency_key=bystander.key())
+            await bystander.repeat("run_now", run, job_id=job.job_id)
+            await admin.repeat("quota", methodcaller("put_team", "unused", TeamDraft()), subject="unused")
+            await asyncio.sleep(PROBE_EVERY_S)
+
+    def _draft(self, attack: str, number: int, script: str, **fields: Any) -> JobDraft:
+        fields.setdefault("target", HttpTarget(url=f"{self._sink_url}/{script}"))
+        name = f"{attack}-{number}"
+        return JobDraft(name=name, team=HOSTILE_TEAM, priority=9, timeout_s=STALL_TIMEOUT_S, **fields)
+
+    def _flood(self, now: Callable[[], float]) -> Iterator[JobDraft]:
+        """Yield valid jobs: more hanging ones than there are slots, then many that no node can run."""
+
+        def at_once() -> str:
+            return datetime.fromtimestamp(self._epoch_ms / 1000 + now(), UTC).isoformat(timespec="milliseconds")
+
+        for number in range(INTERIM_JOBS):
+            yield self._draft("interim-responses", number, INTERIM, run_at=at_once())
+        for number in range(4):
+            yield self._draft("growing-backlog", number, STALL, schedule="@every 1s")
+        for number in range(self._slots * 6 // 5):
+            yield self._draft("hanging-target", number, STALL, run_at=at_once(), backoff_base_s=1.0)
+        for number in range(self._selectors):
+            yield self._draft("distinct-run-on", number, "quick", run_at=at_once(), run_on={"host": f"h{number}"})
+
+    def _malformed(self) -> Iterator[JobDraft]:
+        """Yield jobs that the server may refuse or accept, as long as they do no harm."""
+        for number, url in enumerate(MALFORMED_URLS):
+            notify = Notify(url=url, on=("late",), late_s=0.0)
+            yield self._draft("malformed-notify", number, "quick", schedule="@every 5s", notify=notify)
+            yield self._draft("malformed-target", number, "", schedule="@every 5s", target=HttpTarget(url=url))
+
+    async def _send(self, kind: OperationKind, drafts: Iterator[JobDraft]) -> None:
+        requests = self._open(HOSTILE_TEAM)
+        while not self._leaving and (draft := next(drafts, None)) is not None:
+            await requests.repeat(kind, _create(draft), name=draft.name.rpartition("-")[0])
+
+    async def _plan_expensive_backfills(self) -> None:
+        name = "expensive-backfill"
+        draft = self._draft(name, 0, "quick", schedule=EXPENSIVE_SCHEDULE, tz="UTC")
+        job = await self._open(HOSTILE_TEAM).repeat("attack", _create(draft), name=name)
+        if job is not None:
+            await self._repeat(name, methodcaller("plan_backfill", job.job_id, from_ms=0, to_ms=self._epoch_ms))
+
+    async def _repeat(self, name: str, call: Call) -> None:
+        requests = self._open(HOSTILE_TEAM)
+        while not self._leaving:
+            await requests.repeat("attack", call, name=name)
+            await asyncio.sleep(ATTACK_EVERY_S)
+
+
+def _create(draft: JobDraft) -> Call:
+    return methodcaller("create_job", draft, idempotency_key=draft.name)

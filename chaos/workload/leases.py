@@ -1,0 +1,41 @@
+"""The lease workload: whenever a node is cut off, it runs attempts that outlast its lease and holds unstarted claims of
+jobs that are about to change. The ordinary workload rarely produces either."""
+
+from __future__ import annotations
+
+import asyncio
+
+from chaos.workload.hostile import STALL
+from chaos.workload.workload import Client
+from node.interface import HttpTarget, JobDraft
+
+LONG_ATTEMPT_S = 15.0
+"""Well above the session TTL plus an election, so that only a kill ends the attempt before its session ends."""
+CHANGE_EVERY_S = 1.3
+"""Long enough for the next tick to be claimed, and out of phase with the ticks."""
+EDITORS = 4
+"""Clients that change jobs. Several, because one that calls the isolated node waits out the whole lease."""
+
+
+async def run_long_job(client: Client) -> None:
+    """Create a job whose attempts hang until their timeout. Pause it when the faults end, so that the run settles."""
+    await client.create(_draft("long", STALL))
+    while not client.leaving:  # noqa: ASYNC110  # virtual time; the flag is shared with other loops
+        await asyncio.sleep(CHANGE_EVERY_S)
+    await client.pause()
+
+
+async def keep_changing(client: Client, name: str) -> None:
+    """Create a job, then update, pause and resume it until the faults end."""
+    await client.create(_draft(name, "quick"))
+    while not client.leaving:
+        for change in (client.update, client.update, client.pause, client.resume):
+            await asyncio.sleep(CHANGE_EVERY_S)
+            await change()
+
+
+def _draft(name: str, script: str) -> JobDraft:
+    target = HttpTarget(url=f"http://sink.example/{script}")
+    return JobDraft(
+        name=name, schedule="@every 1s", target=target, timeout_s=LONG_ATTEMPT_S, max_retries=0, backoff_base_s=1.0
+    )

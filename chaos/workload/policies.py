@@ -1,0 +1,113 @@
+"""The jobs of clients that something special becomes of: they end, catch up, keep days off, or are paused when they
+fail."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from datetime import UTC, datetime
+from typing import Any
+
+from chaos.workload.calendars import CALENDARS, ZONES
+from node.interface import HttpTarget, JobDraft, NoopTarget, Target
+
+ATTEMPT_S = 4.0
+HOPELESS = "broken"
+"""The script of a target that always fails."""
+LASTING, LASTING_S = "lasting", 7.0
+"""The script of a target that takes longer than a lease lasts, and its duration."""
+RUNS_MAX = (1, 2, 5)
+FAILURES_MAX = (1, 2, 3)
+STARTS_IN_S, ENDS_IN_S = (1.0, 10.0), (4.0, 25.0)
+MISSED_AFTER_S = 2.0
+"""The grace of jobs that catch up: an election is an outage to them."""
+
+
+class Policies:
+    """Drafts of one client. `epoch_ms`: unix time at 0 s of the experiment."""
+
+    def __init__(self, client: str, dice: random.Random, epoch_ms: int) -> None:
+        self._client = client
+        self._dice = dice
+        self._epoch_ms = epoch_ms
+
+    def draft(self, serial: int, now_s: float) -> JobDraft:
+        kinds: tuple[Callable[[float], dict[str, Any]], ...] = (
+            self._catches_up,
+            self._catches_up,
+            self._ends,
+            self._ends,
+            self._keeps_days_off,
+            self._keeps_days_off,
+            self._is_hopeless,
+            self._outlasts_lease,
+        )
+        usual: dict[str, Any] = {"target": self._target(), "max_retries": 1, "timeout_s": ATTEMPT_S}
+        return JobDraft(
+            name=f"{self._client}-{serial}",
+            backoff_base_s=1.0,
+            args={"of": serial},
+            **{**usual, **self._dice.choice(kinds)(now_s)},
+        )
+
+    def _target(self) -> Target:
+        return NoopTarget() if self._dice.random() < 0.5 else HttpTarget(url="http://sink.example/quick")
+
+    def _catches_up(self, now_s: float) -> dict[str, Any]:
+        return {
+            "schedule": f"@every {self._dice.choice([1, 2, 3])}s",
+            "misfire_policy": "catch_up",
+            "misfire_grace_s": MISSED_AFTER_S,
+            "overlap_policy": self._dice.choice(["allow", "allow", "skip", "queue_one", "queue_all"]),
+            "target": HttpTarget(url=f"http://sink.example/{self._dice.choice(['quick', 'quick', 'deadly'])}"),
+        }
+
+    def _ends(self, now_s: float) -> dict[str, Any]:
+        """After so many runs, at a time, or after its only run; some jobs go when they are over."""
+        after = {"after_completion": self._dice.choice(["keep", "delete"])}
+        which = self._dice.random()
+        if which < 0.2:
+            return {**after, "run_at": self._text(now_s + self._dice.uniform(0.0, 10.0))}
+        times: dict[str, Any] = {"schedule": f"@every {self._dice.choice([1, 2, 3])}s"}
+        if which < 0.7:
+            times["max_runs"] = self._dice.choice(RUNS_MAX)
+        if which < 0.45:  # ticks that are skipped for an overlap must not count
+            slow = HttpTarget(url="http://sink.example/slow")
+            times |= {"schedule": "@every 1s", "overlap_policy": "skip", "target": slow}
+        if self._dice.random() < 0.5:
+            times["starts_at"] = self._text(now_s + self._dice.uniform(*STARTS_IN_S))
+        if which >= 0.6:
+            times["ends_at"] = self._text(now_s + STARTS_IN_S[1] + self._dice.uniform(*ENDS_IN_S))
+        return {**after, **times, **self._misfire()}
+
+    def _keeps_days_off(self, now_s: float) -> dict[str, Any]:
+        return {
+            "schedule": f"@every {self._dice.choice([1, 2])}s",
+            "tz": self._dice.choice(ZONES),
+            "exclude_calendars": self._dice.choice([CALENDARS[:1], CALENDARS[1:], CALENDARS]),
+            **self._misfire(),
+        }
+
+    def _misfire(self) -> dict[str, Any]:
+        return {
+            "misfire_policy": self._dice.choice(["skip", "run_once", "catch_up"]),
+            "misfire_grace_s": self._dice.choice([MISSED_AFTER_S, 60.0]),
+        }
+
+    def _is_hopeless(self, now_s: float) -> dict[str, Any]:
+        """Each of its runs dies, so it is paused after some; whoever resumes it has it paused again."""
+        return {
+            "schedule": f"@every {self._dice.choice([1, 2])}s",
+            "target": HttpTarget(url=f"http://sink.example/{HOPELESS}"),
+            "max_retries": 0,
+            "pause_on_failure": self._dice.choice(FAILURES_MAX),
+        }
+
+    def _outlasts_lease(self, now_s: float) -> dict[str, Any]:
+        """A node that is cut off must kill these attempts; shorter ones mostly end by themselves."""
+        target = HttpTarget(url=f"http://sink.example/{LASTING}")
+        return {"schedule": "@every 3s", "target": target, "timeout_s": LASTING_S + 1.5, "max_retries": 0}
+
+    def _text(self, at_s: float) -> str:
+        at_ms = self._epoch_ms + round(at_s * 1000)
+        return datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")

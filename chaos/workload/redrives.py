@@ -1,0 +1,33 @@
+"""What clients do about dead runs: try one anew, or all of a job."""
+
+from __future__ import annotations
+
+from chaos.workload.client_state import Known
+from chaos.workload.requests import Requests
+from node.interface import RunState
+
+
+class Redrives:
+    """Of one client."""
+
+    def __init__(self, requests: Requests, known: Known) -> None:
+        self._requests = requests
+        self._dice = requests.dice
+        self._known = known
+
+    async def one(self) -> None:
+        if not self._known.jobs:
+            return
+        job_id = self._dice.choice(self._known.jobs)
+        page = await self._requests.repeat(
+            "list_runs", lambda scheduler: scheduler.runs_of_job(job_id, states=(RunState.DEAD,))
+        )
+        if page is not None and page.items:
+            run_id = self._dice.choice(page.items).run_id
+            await self._requests.repeat("redrive", lambda scheduler: scheduler.redrive_run(run_id), subject=run_id)
+
+    async def many(self) -> None:
+        if self._known.jobs:
+            job_id = self._dice.choice(self._known.jobs)
+            call = lambda scheduler: scheduler.redrive_dead(job_id=job_id)  # noqa: E731
+            await self._requests.repeat("redrive_dead", call, subject=job_id)

@@ -1,0 +1,234 @@
+"""What clients do while everything fails: create, delete and run jobs through the Scheduler of any node, and write down
+what they were told. Knows nothing of the inside."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Callable, Mapping
+
+from chaos.history.events import Operation
+from chaos.workload.backfills import Backfills
+from chaos.workload.calendars import CALENDARS, Calendars
+from chaos.workload.client_state import Known, Made
+from chaos.workload.jobs import LIMITED_TEAM, Drafts
+from chaos.workload.redrives import Redrives
+from chaos.workload.requests import Reach, Requests, as_json
+from node.interface import (
+    FINAL_STATES,
+    LIST_LIMIT_MAX,
+    Consistency,
+    JobDraft,
+    JobPage,
+    OverlapPolicy,
+    ResumeFrom,
+    RunState,
+    TeamDraft,
+)
+
+LIFTS_MAX = 5
+"""How often a client asks that a quota be lifted before it goes home."""
+SINCE: tuple[ResumeFrom, ...] = ("now", "paused_at")
+REACTS = 0.3
+"""Fraction of the requests that meet a failed node after which the client throttles and pauses."""
+MISUSED = 0.5
+"""Part of the keys that are used again, for something else."""
+UNFINISHED = tuple(state for state in RunState if state not in FINAL_STATES)
+HOW: Mapping[bool, Consistency] = {True: "local", False: "linearizable"}
+OVERLAPS: tuple[OverlapPolicy | None, ...] = (None, None, None, "allow", "skip", "queue_one", "queue_all", "replace")
+LOCAL_READS = 0.3
+LISTS = 0.5
+"""Part of the reads of a client that only reads."""
+RUNS_READ_MAX = 5
+"""So many of the last runs that it made does a client look at."""
+
+
+class Client:
+    """One client: one request at a time, repeated on another node, under the same key, when its fate is unknown."""
+
+    def __init__(
+        self,
+        name: str,
+        nodes: tuple[str, ...],
+        reach: Reach,
+        now: Callable[[], float],
+        dice: random.Random,
+        epoch_ms: int,
+    ) -> None:
+        """`epoch_ms`: the right unix time when `now` was 0."""
+        self._dice = dice
+        self._drafts = Drafts(name, dice, epoch_ms)
+        self.leaving = False
+        self._known = Known()
+        self._requests = Requests(name, nodes, reach, now, dice)
+        self._backfills = Backfills(self._requests, self._known, epoch_ms)
+        self._redrives = Redrives(self._requests, self._known)
+        self._calendars = Calendars(self._requests, epoch_ms)
+
+    @property
+    def operations(self) -> list[Operation]:
+        """What it asked and was told; also what it asked and still waits for."""
+        return self._requests.operations
+
+    async def create(self, draft: JobDraft | None = None) -> None:
+        """A job of any kind, or this one."""
+        draft, key = draft or self.draft(), self._requests.key()
+        made = await self._requests.repeat(
+            "create", lambda scheduler: scheduler.create_job(draft, idempotency_key=key), name=draft.name, draft=draft
+        )
+        if made is not None:
+            self._known.jobs.append(made.job_id)
+            self._known.made.append(Made(draft, key, made.job_id))
+
+    async def use_a_key_again(self) -> None:
+        """For what it was used for, which must answer the same; or for something else, which must be refused."""
+        if self._known.made:
+            draft, key, job_id = self._dice.choice(self._known.made)
+            misused = self._dice.random() < MISUSED
+            asked = self._drafts.other(draft) if misused else draft
+            call = lambda scheduler: scheduler.create_job(asked, idempotency_key=key)  # noqa: E731
+            await self._requests.repeat("misuse" if misused else "repeat", call, earlier=job_id)
+
+    async def ask_too_much(self) -> None:
+        draft = self._drafts.bad(self._requests.number(), self._requests.now())
+        await self._requests.repeat("excess", lambda scheduler: scheduler.create_job(draft))
+
+    async def set_quota(self, draft: TeamDraft | None = None) -> None:
+        quota = self._drafts.quota() if draft is None else draft
+        await self._requests.repeat(
+            "quota", lambda scheduler: scheduler.put_team(LIMITED_TEAM, quota), subject=LIMITED_TEAM
+        )
+
+    async def delete(self) -> None:
+        if self._known.jobs:
+            job_id = self._known.jobs.pop(self._dice.randrange(len(self._known.jobs)))
+            await self._requests.repeat("delete", lambda scheduler: scheduler.delete_job(job_id), subject=job_id)
+
+    async def pause(self) -> None:
+        if self._known.jobs:
+            await self._pause(self._dice.choice(self._known.jobs))
+
+    async def _pause(self, job_id: str) -> None:
+        key = self._requests.key()
+        call = lambda scheduler: scheduler.pause_job(job_id, reason="chaos", idempotency_key=key)  # noqa: E731
+        await self._requests.repeat("pause", call, subject=job_id)
+
+    async def throttle_and_pause(self) -> None:
+        """React to a node failure like an operator: lower the team's quota and pause its job. The runs that the node
+        held then wait behind the quota while the pause takes effect."""
+        jobs = [one.job_id for one in self._known.made if one.draft.team == LIMITED_TEAM]
+        if jobs:
+            await self.set_quota(TeamDraft(max_concurrent=1))
+            await self._pause(self._dice.choice(jobs))
+
+    async def resume(self) -> None:
+        if self._known.jobs:
+            job_id, key, since = self._dice.choice(self._known.jobs), self._requests.key(), self._dice.choice(SINCE)
+            call = lambda scheduler: scheduler.resume_job(job_id, since=since, idempotency_key=key)  # noqa: E731
+            await self._requests.repeat("resume", call, subject=job_id)
+
+    async def update(self) -> None:
+        """Of one of its own jobs, something that does not move its ticks."""
+        known = [(draft, job_id) for draft, _, job_id in self._known.made if job_id in self._known.jobs]
+        if known:
+            draft, job_id = self._dice.choice(known)
+            changed = self._drafts.changed(draft)
+            call = lambda scheduler: scheduler.update_job(job_id, changed)  # noqa: E731
+            await self._requests.repeat("update", call, subject=job_id, draft=changed)
+
+    async def run_now(self) -> None:
+        if self._known.jobs:
+            job_id, key = self._dice.choice(self._known.jobs), self._requests.key()
+            args, policy = self._requests.maybe_args(), self._dice.choice(OVERLAPS)
+            call = lambda scheduler: scheduler.run_now(  # noqa: E731
+                job_id, args=args, overlap_policy=policy, idempotency_key=key
+            )
+            run = await self._requests.repeat("run_now", call, job_id=job_id, args=as_json(args), overlap_policy=policy)
+            if run is not None:
+                self._known.runs.append(run.run_id)
+
+    async def cancel(self) -> None:
+        """A run of one of its jobs that is not over: one that is to come, waits, or is under way."""
+        if not self._known.jobs:
+            return
+        job_id = self._dice.choice(self._known.jobs)
+        page = await self._requests.repeat(
+            "list_runs", lambda scheduler: scheduler.runs_of_job(job_id, states=UNFINISHED)
+        )
+        if page is not None and page.items:
+            run_id = self._dice.choice(page.items).run_id
+            call = lambda scheduler: scheduler.cancel_run(run_id, reason="chaos")  # noqa: E731
+            await self._requests.repeat("cancel", call, subject=run_id)
+
+    async def read(self) -> None:
+        if self._known.jobs:
+            job_id, local = self._dice.choice(self._known.jobs), self._dice.random() < LOCAL_READS
+            how = HOW[local]
+            await self._requests.repeat(
+                "read", lambda scheduler: scheduler.job(job_id, consistency=how), subject=job_id, local=local
+            )
+
+    async def read_run(self) -> None:
+        if self._known.runs:
+            run_id = self._dice.choice(self._known.runs[-RUNS_READ_MAX:])
+            await self._requests.repeat("read_run", lambda scheduler: scheduler.run(run_id), subject=run_id)
+
+    async def list_jobs(self) -> JobPage | None:
+        """None: no answer."""
+        local = self._dice.random() < LOCAL_READS
+        how = HOW[local]
+        page: JobPage | None = await self._requests.repeat(
+            "list", lambda scheduler: scheduler.jobs(limit=LIST_LIMIT_MAX, consistency=how), local=local
+        )
+        return page
+
+    async def work(self, every_s: float, jobs: int) -> None:
+        """Until it is to go home: first the calendars and the jobs, then a mix."""
+        for name in CALENDARS:
+            await self._calendars.set(name)
+        await self.create(self.steady_draft())
+        for _ in range(jobs):
+            if not self.leaving:
+                await self.create()
+        acts = [
+            *(self.create, self.create, self.delete, self.run_now, self.run_now),
+            *(self.read, self.read, self.read_run, self.list_jobs),
+            *(self.use_a_key_again, self.ask_too_much, self.set_quota, self.cancel, self.cancel),
+            *(self.pause, self.resume, self.resume, self.update),
+            *(self._backfills.plan, self._backfills.start, self._backfills.start, self._backfills.cancel),
+            *(self._redrives.one, self._redrives.one, self._redrives.many, self._calendars.set_any),
+        ]
+        while not self.leaving:
+            await self._dice.choice(acts)()
+            if self._requests.answered[-1].tries > 1 and not self.leaving and self._dice.random() < REACTS:
+                await self.throttle_and_pause()
+            await asyncio.sleep(self._dice.expovariate(1 / every_s))
+        await self._lift_quota()
+
+    async def _lift_quota(self) -> None:
+        """What waits for it is to be done by the end."""
+        for _ in range(LIFTS_MAX):
+            await self.set_quota(TeamDraft())
+            if self._requests.answered[-1].answer == "ok":
+                return
+
+    async def look(self, every_s: float) -> None:
+        """Until it is to go home: read what others make and delete."""
+        while not self.leaving:
+            if self._dice.random() < LISTS:
+                page = await self.list_jobs()
+                if page is not None:
+                    self._known.jobs = [view.job.job_id for view in page.items]
+            else:
+                await self.read()
+            await asyncio.sleep(self._dice.expovariate(1 / every_s))
+
+    def go_home(self) -> None:
+        """Ask nothing more; what is under way is waited for."""
+        self.leaving = True
+
+    def draft(self) -> JobDraft:
+        return self._drafts.good(self._requests.number(), self._requests.now())
+
+    def steady_draft(self) -> JobDraft:
+        return self._drafts.steady(self._requests.number())

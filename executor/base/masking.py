@@ -1,0 +1,168 @@
+"""Mask secret values in run logs and error details.
+
+This prevents accidents, such as a target that echoes its request or environment. It cannot stop a job's author, who can
+encode a secret in any way.
+"""
+
+from __future__ import annotations
+
+import base64
+import html
+import json
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+from io import BytesIO
+from itertools import chain, groupby, islice, zip_longest
+from os.path import commonprefix
+from typing import AnyStr
+from urllib.parse import quote
+
+from yarl import URL
+
+from executor.base.interface import OutputSink
+from executor.base.pacing import call_paced
+from executor.base.text import DETAIL_CHARS_MAX, printable_line
+
+MASK = "***"
+CHARS_MIN = 4
+"""Shorter values are not masked: they would match everywhere."""
+PART_CHARS = 8
+"""A fragment of a value counts as a match from this length on."""
+PART_SEARCH_CHARS = 32 * 1024
+"""How much of the encoded values is searched for fragments of an error detail."""
+LINES_MAX = 128
+"""Lines of multi-line values that are also masked on their own, as loggers prefix or indent them."""
+ANCHOR_BYTES = 64
+"""A stream is masked from where this much of a value matches, so at most this much output is ever held back."""
+CUT = "…"
+UNPACED_VALUES_MAX, UNPACED_CHARS_MAX = 4, 1024
+"""Masking a detail for this many values, of this total length, costs less than the attempt itself."""
+
+
+def masked(text: str, values: Sequence[str]) -> str:
+    """Mask the values in a one-line error detail. Details are truncated, so fragments are masked too."""
+    forms = _forms(values)
+    searched = "\0".join(forms)[:PART_SEARCH_CHARS]
+    spans = [
+        (at, at + PART_CHARS) for at in range(len(text) - PART_CHARS + 1) if text[at : at + PART_CHARS] in searched
+    ]
+    for form in forms:
+        start = text.find(form[:PART_CHARS])
+        while start >= 0:
+            end = start + _prefix_length(form, text[start:])
+            spans.append((start, end))
+            start = text.find(form[:PART_CHARS], end)
+        sizes = range(CHARS_MIN, min(PART_CHARS, len(form)))
+        spans += [(len(text) - 1 - size, len(text) - 1) for size in sizes if text.endswith(form[:size] + CUT)]
+    hidden = {at for start, end in spans for at in range(start, end)}
+    runs = groupby(range(len(text)), key=hidden.__contains__)
+    return "".join(MASK if is_hidden else "".join(text[at] for at in run) for is_hidden, run in runs)
+
+
+async def masked_paced(text: str, values: Sequence[str]) -> str:
+    """Like `masked`, but many or large values wait for the CPU budget: hundreds of attempts may time out at once."""
+    if len(values) <= UNPACED_VALUES_MAX and sum(map(len, values)) <= UNPACED_CHARS_MAX:
+        return masked(text, values)
+    return await call_paced(lambda: masked(text, values))
+
+
+class MaskedOutput:
+    """An OutputSink that masks values wherever the writes split them. Call `close` after the last write."""
+
+    def __init__(self, output: OutputSink | BytesIO, values: Sequence[str]) -> None:
+        self._output = output
+        self._values = values
+        self._held = b""
+        """The end of the output, which may turn out to be the start of a value."""
+        self._held_masked = 0
+        """How many bytes of `_held` belong to an earlier match."""
+        self._matching: dict[bytes, int] = {}
+        """Forms that matched up to the end of the last write, and how many of their bytes did."""
+        self._ends_with_mask = False
+
+    @cached_property
+    def _forms(self) -> list[bytes]:
+        return sorted(form.encode() for form in _forms(self._values))
+
+    def write(self, data: bytes) -> None:
+        if not data:
+            return
+        text = self._held + data
+        matching, self._matching = self._matching, {}
+        spans = [(0, self._follow(text, len(self._held), form, matched)) for form, matched in matching.items()]
+        self._emit(text, spans, self._undecided_from(text))
+
+    def close(self) -> None:
+        """Write what was held back. A value that the end of the output cut short is masked."""
+        if self._held:
+            self._emit(self._held, [(0, len(self._held))] if len(self._held) >= PART_CHARS else [], len(self._held))
+
+    def _undecided_from(self, text: bytes) -> int:
+        for start in range(max(len(text) - ANCHOR_BYTES + 1, 0), len(text)):
+            place = bisect_right(self._forms, text[start:])
+            if place < len(self._forms) and self._forms[place].startswith(text[start:]):
+                return start
+        return len(text)
+
+    def _matches(self, text: bytes, before: int) -> Iterator[tuple[int, int]]:
+        for form in self._forms:
+            anchor = form[:ANCHOR_BYTES]
+            start = text.find(anchor)
+            while 0 <= start < before:
+                end = self._follow(text, start, form, 0)
+                yield start, end
+                start = text.find(anchor, end - len(anchor) // 2)  # the next occurrence may overlap this one
+
+    def _follow(self, text: bytes, start: int, form: bytes, matched: int) -> int:
+        """Return where `text[start:]` stops agreeing with `form[matched:]`."""
+        expected = form[matched : matched + len(text) - start]
+        if not text.startswith(expected, start):
+            return start + _prefix_length(expected, text[start : start + len(expected)])
+        if matched + len(expected) < len(form):
+            self._matching.setdefault(form, matched + len(expected))
+        return start + len(expected)
+
+    def _emit(self, text: bytes, spans: list[tuple[int, int]], until: int) -> None:
+        """Write `text[:until]` with one mask for each run of adjacent matches, and hold the rest."""
+        result, position = bytearray(), 0
+        for start, end in sorted([(0, self._held_masked), *spans, *self._matches(text, until), (until, until)]):
+            if start > position:
+                result += text[position:start]
+                self._ends_with_mask = False
+            if end > start and not self._ends_with_mask:
+                result += MASK.encode()
+                self._ends_with_mask = True
+            position = max(position, end)
+        self._held, self._held_masked = text[until:], position - until
+        self._output.write(bytes(result))
+
+
+def _prefix_length(first: AnyStr, second: AnyStr) -> int:
+    return len(commonprefix([first, second]))  # noqa: RUF071  (not paths)
+
+
+def _forms(values: Sequence[str]) -> list[str]:
+    """Return all texts to mask, the plain values first."""
+    encoded = zip_longest(*(_encodings(value) for value in values if len(value) >= CHARS_MIN), fillvalue="")
+    lines = (line.strip() for value in values for line in value.split("\n", LINES_MAX))
+    long_lines = islice((line for line in lines if len(line) >= PART_CHARS), LINES_MAX)
+    return [form for form in dict.fromkeys(chain(*encoded, long_lines)) if len(form) >= CHARS_MIN]
+
+
+def _encodings(value: str) -> Iterator[str]:
+    yield from (value, value.strip(), printable_line(value[:DETAIL_CHARS_MAX]))
+    yield value.lower()  # URL parsers lowercase host names
+    percent = quote(value, safe="")
+    yield from (percent, percent.replace("%2F", "/"), percent.replace("%20", "+"))
+    sent = URL(f"/x{percent.replace('%2F', '/')}?{percent}")  # yarl normalizes the escapes of a request
+    yield from (sent.raw_path[2:], sent.raw_query_string, URL.build(path=f"/{value}").raw_path[1:])
+    escaped = json.dumps(value)[1:-1]
+    yield from (escaped, escaped.replace("/", "\\/"), json.dumps(value, ensure_ascii=False)[1:-1])
+    yield from (repr(value)[1:-1], html.escape(value), value.replace("'", "'\\''"))
+    data = value.encode()
+    yield data.hex()
+    yield base64.b64encode(data).decode()
+    for shift in range(3):  # inside a longer base64 text, such as Basic credentials, the value has any alignment
+        inner = base64.b64encode(bytes(shift) + data).decode()[(4 * shift + 2) // 3 : 4 * (shift + len(data)) // 3]
+        yield from (inner, inner.replace("+", "-").replace("/", "_"))

@@ -1,0 +1,80 @@
+"""The one parser of target and webhook URLs: admission, requests and redirects all use `parse_url`."""
+
+from __future__ import annotations
+
+import re
+from urllib.parse import urljoin
+
+from aiohttp import BasicAuth
+from yarl import URL
+
+from executor.http.egress import literal_address, refusal
+
+_AUTHORITY = re.compile(
+    r"https?://([^/?#\\\[\]]*@)?(\[[0-9a-f:.]+(%[\w.-]+)?\]|[^/?#\\\[\]@:]*)(:[0-9]*)?([/?#]|\Z)", re.I | re.ASCII
+)
+"""Brackets only around an IPv6 address, and no backslash: URL libraries disagree about anything else."""
+_HOST = re.compile(r"(?=.{1,254}\Z)([\w-]{1,63}\.)*[\w-]{1,63}\.?", re.ASCII)
+"""What a resolver can be asked for, in ASCII; which names there are is its business."""
+
+
+class InvalidUrl(ValueError):
+    """The message completes the sentence "The URL ..." and never contains the URL, which may hold a secret."""
+
+
+def parse_url(text: str) -> URL:
+    """Parse an absolute http or https URL. Raises InvalidUrl; nothing done with the result raises later."""
+    if re.search(r"[\x00-\x20\x7f]", text):
+        raise InvalidUrl("has a space or control character; percent-encode it")
+    if not text.lower().startswith(("http://", "https://")):
+        raise InvalidUrl("must begin with http:// or https://")
+    if not _AUTHORITY.match(text):
+        raise InvalidUrl("is not a valid URL; check host and port, and percent-encode the user name and password")
+    try:
+        url = URL(text)
+        has_host = url.host and url.port  # yarl validates lazily
+        split_credentials(url)
+    except (ValueError, IndexError):
+        raise InvalidUrl("is not a valid URL") from None
+    if not has_host:
+        raise InvalidUrl("names no host; write an absolute URL such as https://example.com/hook")
+    if not _HOST.fullmatch(str(url.raw_host)) and not (":" in str(url.raw_host) and literal_address(str(url.raw_host))):
+        raise InvalidUrl("names a host that cannot exist; its labels have 1 to 63 characters")
+    return url
+
+
+def resolve_location(base: URL, location: str) -> URL:
+    """Resolve a Location header, without its credentials and fragment. Raises InvalidUrl."""
+    try:
+        text = urljoin(str(base), str(URL(location)))  # URL.join would unescape the path of `base`
+    except (ValueError, IndexError):
+        raise InvalidUrl("is not a valid URL") from None
+    return parse_url(text).with_user(None).with_fragment(None)
+
+
+def split_credentials(url: URL) -> tuple[URL, dict[str, str]]:
+    """Return the URL without user name and password, and the Authorization header that carries them, if any."""
+    login = BasicAuth.from_url(url, encoding="utf-8")
+    return (url, {}) if login is None else (url.with_user(None), {"Authorization": login.encode()})
+
+
+def url_fault(text: str, allow_link_local: bool) -> str | None:
+    """Return why a job may not call this URL, or None. Does not resolve names."""
+    try:
+        host = str(parse_url(text).raw_host)
+    except InvalidUrl as error:
+        return str(error)
+    address = literal_address(host.removesuffix("."))  # with the dot that ends a full name it would not be called
+    return None if address is None else _address_fault(host, address, allow_link_local)
+
+
+def _address_fault(host: str, address: str, allow_link_local: bool) -> str | None:
+    refused = None if allow_link_local else refusal(address)
+    if refused is None and ":" not in host and host != address:
+        return f"spells an address in an unusual way; write {address}"
+    return refused
+
+
+def plain_url(url: URL) -> str:
+    """Without what may be secret: user part, query, fragment."""
+    return str(url.with_user(None).with_query(None).with_fragment(None))

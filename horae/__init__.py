@@ -1,0 +1,1 @@
+"""The `horae` command, process start-up and the Python client."""

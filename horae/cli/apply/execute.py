@@ -1,0 +1,250 @@
+"""Applying documents: the calls that make the cluster's jobs what the files say."""
+
+from __future__ import annotations
+
+import asyncio
+import datetime
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Literal
+
+from horae.cli.apply.diff import Change, Wanted, changes_of, key_of, patch_of, read_wanted
+from horae.cli.support.manifests import Document
+from httpapi.client.client import Client, ClientError, NoQuorum, Refused
+from node.interface import FieldError, Invalid
+
+Result = Literal["created", "updated", "unchanged", "pruned", "refused"]
+
+CALLS_AT_ONCE = 8
+"""Enough to share the log's commits, and no more than a node answers beside its other work."""
+TRIES_MAX = 5
+"""How often a job is read anew because somebody else changed it meanwhile."""
+FAR_AWAY = datetime.datetime(2999, 1, 1, tzinfo=datetime.UTC).isoformat()
+"""When a job that is to be paused would begin, in the moment between its creation and its pause."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Applied:
+    """What became of a document, or (`document` None) of a job that is in none. `effective` False: what the definition
+    before made may still start for some seconds."""
+
+    document: Document | None
+    team: str | None
+    name: str | None
+    result: Result
+    job_id: str | None = None
+    version: int | None = None
+    changes: Sequence[Change] = ()
+    errors: Sequence[FieldError] = ()
+    effective: bool = True
+
+
+@dataclass(kw_only=True)
+class Work:
+    """Documents on their way. `outcomes` is filled as they come, by their number; `failure`: what stopped the rest."""
+
+    client: Client
+    documents: Sequence[Document]
+    team: str | None
+    now_ms: int
+    is_dry_run: bool
+    told: Callable[[], None] = lambda: None
+    """Called whenever one more is done."""
+    outcomes: dict[int, Applied] = field(default_factory=dict)
+    failure: ClientError | None = None
+
+    async def run(self) -> None:
+        """All documents; a refused one does not hold up the others. Raises ClientError when nobody answers any more."""
+        numbers = iter(range(len(self.documents)))
+        earlier = _earlier_places(self.documents, self.team)
+        await asyncio.gather(*(self._worker(numbers, earlier) for _ in range(CALLS_AT_ONCE)))
+        if self.failure is not None:
+            raise self.failure
+
+    async def _worker(self, numbers: Iterator[int], earlier: Mapping[int, Document]) -> None:
+        for number in numbers:
+            if self.failure is not None:
+                return
+            document = self.documents[number]
+            try:
+                if number in earlier:
+                    message = f"is the same job as in {earlier[number].at('')}; which of them is meant?"
+                    raise Invalid(errors=[FieldError(path="name", message=message)])
+                self.outcomes[number] = await self._apply(document)
+            except Invalid as refused:
+                self.outcomes[number] = _refused(document, self.team, refused.errors)
+            except Refused as refused:
+                if isinstance(refused, NoQuorum):
+                    self.failure = refused
+                    return
+                self.outcomes[number] = _refused(document, self.team, _errors_of(refused))
+            except ClientError as failure:
+                self.failure = failure
+                return
+            self.told()
+
+    async def _apply(self, document: Document) -> Applied:
+        read_wanted(document.body, team=self.team, now_ms=0)
+        for _ in range(TRIES_MAX):
+            current = await self._current(document)
+            # Of a job that is there its time may be past; of a new one it must not be.
+            now_ms = self.now_ms if current is None else 0
+            wanted = read_wanted(document.body, team=self.team, now_ms=now_ms)
+            changes = changes_of(wanted, current)
+            if self.is_dry_run:
+                return _planned(document, wanted, current, changes)
+            try:
+                if current is None:
+                    return await self._create(document, wanted, changes)
+                return await self._update(document, wanted, current, changes)
+            except Refused as refused:
+                if not _is_a_race(refused, is_new=current is None):
+                    raise
+        raise Invalid(errors=[FieldError(path="", message="somebody else changes the job again and again")])
+
+    async def _current(self, document: Document) -> Mapping[str, Any] | None:
+        key = key_of(document.body, self.team)
+        assert key is not None, "what was read has a name"
+        team, name = key
+        async for job in self.client.all_jobs(team=team, name=name):
+            if (job["team"], job["name"]) == key:
+                return job
+        return None
+
+    async def _create(self, document: Document, wanted: Wanted, changes: Sequence[Change]) -> Applied:
+        if wanted.keeps_secret:
+            message = "is the mask of a secret, and there is no such job yet; write the secret itself"
+            raise Invalid(errors=[FieldError(path=f"{part}.signing_secret", message=message) for part in wanted.masked])
+        if wanted.state == "paused":
+            created = await self._create_paused(wanted)
+        else:
+            created = await self.client.create_job(wanted.draft)
+        return _applied(document, wanted, "created", created, changes)
+
+    async def _create_paused(self, wanted: Wanted) -> Mapping[str, Any]:
+        """Not a single tick may come before the pause: the job begins far away until it is paused."""
+        held = wanted.draft if "run_at" in wanted.draft else wanted.draft | {"starts_at": FAR_AWAY, "ends_at": None}
+        created = await self.client.create_job(held)
+        paused = await self.client.pause_job(created["job_id"], reason=wanted.pause_reason)
+        if held is wanted.draft:
+            return paused
+        return await self.client.update_job(created["job_id"], _without_key(wanted.draft), version=paused["version"])
+
+    async def _update(
+        self, document: Document, wanted: Wanted, current: Mapping[str, Any], changes: Sequence[Change]
+    ) -> Applied:
+        job_id, after = current["job_id"], dict(current)
+        is_turned = any(change.path == "state" for change in changes)
+        if is_turned and wanted.state == "paused":
+            after = await self.client.pause_job(job_id, reason=wanted.pause_reason, version=after["version"])
+        if wanted.hides_secret or any(change.path != "state" for change in changes):
+            after = await self._replace(job_id, wanted, current, after["version"])
+        if is_turned and wanted.state == "active":
+            after = await self.client.resume_job(job_id, version=after["version"])
+        result: Result = "unchanged" if after["version"] == current["version"] else "updated"
+        return _applied(document, wanted, result, after, changes)
+
+    async def _replace(self, job_id: str, wanted: Wanted, current: Mapping[str, Any], version: int) -> dict[str, Any]:
+        if wanted.keeps_secret:
+            return await self.client.patch_job(job_id, patch_of(wanted, current), version=version)
+        return await self.client.update_job(job_id, _without_key(wanted.draft), version=version)
+
+
+async def jobs_to_prune(
+    client: Client, documents: Sequence[Document], *, team: str | None, own_team: str | None, labels: Mapping[str, str]
+) -> list[Mapping[str, Any]]:
+    """Jobs of `team` (None: of all) that have all the labels and are in no document."""
+    kept = {key_of(document.body, own_team) for document in documents}
+    return [
+        job
+        async for job in client.all_jobs(team=team)
+        if labels.items() <= job["labels"].items() and (job["team"], job["name"]) not in kept
+    ]
+
+
+async def prune(client: Client, jobs: Sequence[Mapping[str, Any]]) -> list[Applied]:
+    """Delete them, each only as it was seen. Raises ClientError when nobody answers any more."""
+    done = []
+    for job in jobs:
+        errors: Sequence[FieldError] = ()
+        effective = True
+        try:
+            effective = (await client.delete_job(job["job_id"], version=job["version"]))["effective"]
+        except NoQuorum:
+            raise
+        except Refused as refused:
+            errors = () if refused.status == 404 else _errors_of(refused)
+        done.append(pruned(job, errors=errors, effective=effective))
+    return done
+
+
+def pruned(job: Mapping[str, Any], *, errors: Sequence[FieldError] = (), effective: bool = True) -> Applied:
+    return Applied(
+        document=None,
+        team=job["team"],
+        name=job["name"],
+        result="refused" if errors else "pruned",
+        job_id=job["job_id"],
+        errors=errors,
+        effective=effective,
+    )
+
+
+def _is_a_race(refused: Refused, *, is_new: bool) -> bool:
+    """Whether somebody else created, changed or deleted the job since it was read."""
+    if is_new:
+        return refused.status == 409 and [error.get("path") for error in refused.errors] == ["name"]
+    return refused.status in (404, 412)
+
+
+def _earlier_places(documents: Sequence[Document], team: str | None) -> dict[int, Document]:
+    """Documents that mean the same job as one before them, which they are given with."""
+    first: dict[tuple[str, str], Document] = {}
+    earlier: dict[int, Document] = {}
+    for number, document in enumerate(documents):
+        key = key_of(document.body, team)
+        if key is None:
+            continue
+        if key in first:
+            earlier[number] = first[key]
+        first.setdefault(key, document)
+    return earlier
+
+
+def _without_key(draft: Mapping[str, Any]) -> dict[str, Any]:
+    """An idempotency key is for creating."""
+    return {name: value for name, value in draft.items() if name != "idempotency_key"}
+
+
+def _planned(
+    document: Document, wanted: Wanted, current: Mapping[str, Any] | None, changes: Sequence[Change]
+) -> Applied:
+    if current is None:
+        return _applied(document, wanted, "created", {}, changes)
+    return _applied(document, wanted, "updated" if changes else "unchanged", current, changes)
+
+
+def _applied(
+    document: Document, wanted: Wanted, result: Result, after: Mapping[str, Any], changes: Sequence[Change]
+) -> Applied:
+    team, name = wanted.key
+    return Applied(
+        document=document,
+        team=team,
+        name=name,
+        result=result,
+        job_id=after.get("job_id"),
+        version=after.get("version"),
+        changes=changes,
+        effective=after.get("effective", True),
+    )
+
+
+def _refused(document: Document, team: str | None, errors: Sequence[FieldError]) -> Applied:
+    owner, name = key_of(document.body, team) or (None, None)
+    return Applied(document=document, team=owner, name=name, result="refused", errors=errors)
+
+
+def _errors_of(refused: Refused) -> list[FieldError]:
+    found = [FieldError(path=str(one.get("path")), message=str(one.get("message"))) for one in refused.errors]
+    return found or [FieldError(path="", message=str(refused))]

@@ -1,0 +1,174 @@
+"""`horae job backfill` and `horae backfill`: a job is run for ticks that are past."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+
+from horae.cli.commands.cli_job_turns import team_option
+from horae.cli.support.api import CallRefused, call, find_job, server_option
+from horae.cli.support.completers import complete_jobs
+from horae.cli.support.job_options import parse_json
+from horae.cli.support.output import Json, cell, output_option, show, table
+from horae.cli.support.paging import page_options, with_more
+from horae.cli.support.progress import progress
+from horae.cli.support.watch import answer_or_watch, watch_option
+
+if TYPE_CHECKING:
+    from httpapi.client.client import Client
+
+WAIT_EVERY_S = 1.0
+
+
+@click.command("backfill")
+@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@click.option("--from", "from_", required=True, help="The first instant: 2026-11-01T00:00:00Z (inclusive).")
+@click.option("--to", required=True, help="The end: 2026-11-08T00:00:00Z (exclusive); not to come.")
+@click.option("--dry-run", is_flag=True, help="Only say how many ticks there are, the first and the last.")
+@click.option("--args", help="JSON that takes the place of the job's args.")
+@click.option("--overlap-policy", help="Of its runs. [default: allow if that is the job's, else queue_all]")
+@click.option("--idempotency-key", help="Repeating the command with the same key starts no second backfill.")
+@click.option("--wait", is_flag=True, help="Until all of its runs have ended; exits with 1 if it was cancelled.")
+@team_option
+@server_option
+@output_option
+def backfill_job(
+    server: str,
+    output: str | None,
+    team: str | None,
+    job: str,
+    from_: str,
+    to: str,
+    dry_run: bool,
+    args: str | None,
+    overlap_policy: str | None,
+    idempotency_key: str | None,
+    wait: bool,
+) -> None:
+    """Run a job for its ticks of a range that is past.
+
+    \b
+    Examples:
+      horae job backfill nightly-report --from 2026-11-01T00:00:00Z --to 2026-11-08T00:00:00Z --dry-run
+      horae job backfill nightly-report --from 2026-11-01T00:00:00Z --to 2026-11-08T00:00:00Z --wait
+    """
+    if dry_run and wait:
+        raise click.UsageError("--dry-run starts nothing that could be waited for; leave out --wait.")
+    own_args = None if args is None else parse_json("--args", args)
+
+    async def work(client: Client) -> Json:
+        found = await find_job(client, job, team)
+        if dry_run:
+            return await client.plan_backfill(found["job_id"], from_=from_, to=to)
+        started = await client.backfill_job(
+            found["job_id"],
+            from_=from_,
+            to=to,
+            args=own_args,
+            overlap_policy=overlap_policy,
+            idempotency_key=idempotency_key,
+        )
+        if not wait:
+            return started
+        plan = await client.plan_backfill(found["job_id"], from_=from_, to=to)
+        return await _ended(client, started, plan["count"])
+
+    answer = call(server, work)
+    show(answer, output, _planned if dry_run else lambda one: f"backfill {one['backfill_id']} is {one['state']}")
+    if wait and answer["state"] == "cancelled":
+        raise SystemExit(CallRefused.exit_code)
+
+
+async def _ended(client: Client, started: Json, total: int) -> Json:
+    """The backfill when its last run has ended."""
+    with progress("backfilling", total) as told:
+        done = 0
+        while True:
+            one = await _found(client, started)
+            ended = one["made"] - one["outstanding"]
+            told(ended - done)
+            done = ended
+            if one["state"] != "running" and not one["outstanding"]:
+                return one
+            await pause()
+
+
+async def _found(client: Client, started: Json) -> Json:
+    cursor: str | None = None
+    while True:
+        page = await client.backfills(started["job_id"], cursor=cursor)
+        found: list[Json] = [one for one in page["items"] if one["backfill_id"] == started["backfill_id"]]
+        if found:
+            return found[0]
+        cursor = page["next_cursor"]
+        if cursor is None:
+            raise CallRefused(f"Backfill {started['backfill_id']} is not there any more.")
+
+
+async def pause() -> None:
+    import asyncio
+
+    await asyncio.sleep(WAIT_EVERY_S)
+
+
+@click.group()
+def backfill() -> None:
+    """Backfills of jobs: list and cancel them (`horae job backfill` starts one).
+
+    \b
+    Example:
+      horae backfill list nightly-report
+    """
+
+
+@backfill.command("list")
+@click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
+@page_options(has_all=False)
+@team_option
+@watch_option
+@server_option
+@output_option
+def list_backfills(
+    server: str, output: str | None, team: str | None, job: str, limit: int, cursor: str | None, watch: bool
+) -> None:
+    """List a job's backfills, oldest first.
+
+    \b
+    Examples:
+      horae backfill list nightly-report
+      horae backfill list nightly-report --watch
+    """
+
+    async def work(client: Client) -> Json:
+        found = await find_job(client, job, team)
+        return await client.backfills(found["job_id"], limit=limit, cursor=cursor)
+
+    answer_or_watch(server, work, output, _table, watch=watch)
+
+
+@backfill.command()
+@click.argument("backfill_id", metavar="ID")
+@click.option("--reason", help="Why, for those who will wonder.")
+@server_option
+@output_option
+def cancel(server: str, output: str | None, backfill_id: str, reason: str | None) -> None:
+    """Make no further runs of a backfill, and end those that are not over.
+
+    \b
+    Example:
+      horae backfill cancel 01JD7Q0000000000000000000
+    """
+    answer = call(server, lambda client: client.cancel_backfill(backfill_id, reason=reason))
+    show(answer, output, lambda one: f"backfill {cell(one['backfill_id'])} is {one['state']}")
+
+
+def _planned(plan: Json) -> str:
+    span = f", from {plan['first_at']} to {plan['last_at']}" if plan["count"] else ""
+    return f"{plan['count']} ticks{span}"
+
+
+def _table(page: Json) -> str:
+    names = ("backfill_id", "state", "from", "to", "made", "outstanding", "next_at")
+    columns = [name.upper().replace("_", " ") for name in names]
+    return with_more(table(columns, [[one[name] for name in names] for one in page["items"]]), page, has_all=False)

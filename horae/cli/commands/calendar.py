@@ -1,0 +1,91 @@
+"""`horae calendar`: named days on which jobs do not run."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from horae.cli.support.api import call, server_option
+from horae.cli.support.completers import complete_calendars
+from horae.cli.support.output import Json, cell, output_option, show, table
+from horae.cli.support.paging import page_options, page_work, with_more
+
+
+@click.group()
+def calendar() -> None:
+    """Named days on which the jobs that name them do not run.
+
+    \b
+    Example:
+      horae calendar set holidays --day 2026-12-25 --day 2026-12-31/2027-01-01 --tz Europe/Berlin
+    """
+
+
+@calendar.command("set")
+@click.argument("name", shell_complete=complete_calendars)
+@click.option("--day", "days", multiple=True, required=True, help="2026-12-25, or a span 2026-12-24/2027-01-01.")
+@click.option("--tz", help="Whose days they are. [default: each job's own zone]")
+@click.option("--version", type=click.IntRange(0), help="Only if it still has this version; 0: if there is none.")
+@server_option
+@output_option
+def set_calendar(
+    server: str, output: str | None, name: str, days: tuple[str, ...], tz: str | None, version: int | None
+) -> None:
+    """Set the days of a calendar: these and no others. Counts for every tick that is not fired yet.
+
+    \b
+    Example:
+      horae calendar set holidays --day 2026-12-25 --day 2026-12-31/2027-01-01
+    """
+    answer = call(server, lambda client: client.put_calendar(name, days, tz=tz, version=version))
+    show(answer, output, lambda one: f"calendar {cell(one['name'])}, version {one['version']}")
+
+
+@calendar.command("list")
+@page_options()
+@server_option
+@output_option
+def list_calendars(server: str, output: str | None, **asked: Any) -> None:
+    """List calendars.
+
+    \b
+    Example:
+      horae calendar list
+    """
+    work = page_work(lambda client, **at: client.calendars(**at), **asked)
+    show(call(server, work), output, _table)
+
+
+@calendar.command("show")
+@click.argument("name", shell_complete=complete_calendars)
+@server_option
+@output_option
+def show_calendar(server: str, output: str | None, name: str) -> None:
+    """Show the days of a calendar.
+
+    \b
+    Example:
+      horae calendar show holidays
+    """
+    show(call(server, lambda client: client.calendar(name)), output, lambda one: "\n".join(map(cell, one["days"])))
+
+
+@calendar.command()
+@click.argument("name", shell_complete=complete_calendars)
+@click.option("--version", type=click.IntRange(1), help="Only if the calendar still has this version.")
+@server_option
+def delete(server: str, name: str, version: int | None) -> None:
+    """Delete a calendar that no job names.
+
+    \b
+    Example:
+      horae calendar delete holidays
+    """
+    call(server, lambda client: client.delete_calendar(name, version=version))
+    click.echo(f"deleted calendar {cell(name)}", err=True)
+
+
+def _table(page: Json) -> str:
+    rows = [(one["name"], one["tz"], len(one["days"]), one["version"]) for one in page["items"]]
+    return with_more(table(("NAME", "TZ", "SPANS", "VERSION"), rows), page)

@@ -1,0 +1,262 @@
+"""`horae run`: the history of a job, single runs, their logs, cancelling and redriving them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from horae.cli.commands.cli_completion import complete, heartbeat
+from horae.cli.support.api import CallRefused, call, find_job, looks_like_an_id, server_option
+from horae.cli.support.completers import complete_dead_runs, complete_jobs, complete_runs
+from horae.cli.support.output import Json, cell, fields, output_option, show, table
+from horae.cli.support.paging import page_options, with_more
+from horae.cli.support.progress import progress
+from horae.cli.support.watch import answer_or_watch, watch_option
+
+if TYPE_CHECKING:
+    from httpapi.client.client import Client, LogEvent
+
+LIST_DEFAULT = 20
+PROGRESS_FROM = 20
+"""Runs from which on a bar shows how far it is."""
+
+
+@click.group()
+def run() -> None:
+    """List, show and cancel runs, and read their logs.
+
+    \b
+    Example:
+      horae run list hello
+    """
+
+
+run.add_command(complete)
+run.add_command(heartbeat)
+
+
+@run.command("list")
+@click.argument("job", metavar="[JOB]", required=False, shell_complete=complete_jobs)
+@click.option("--state", "states", multiple=True, help="Only runs in this state; may be repeated.")
+@click.option("--from", "from_", help="Only runs due at or after this time (RFC 3339, with its offset).")
+@click.option("--to", help="Only runs due before this time.")
+@page_options(limit=LIST_DEFAULT, has_all=False)
+@click.option("--team", help="Look for the job's name in this team only.")
+@watch_option
+@server_option
+@output_option
+def list_runs(
+    server: str,
+    output: str | None,
+    watch: bool,
+    job: str | None,
+    team: str | None,
+    states: tuple[str, ...],
+    from_: str | None,
+    to: str | None,
+    limit: int,
+    cursor: str | None,
+) -> None:
+    """List the runs of a job (its name or id), newest first. Skipped ticks are runs too.
+    Without a job, with --state dead: the dead runs of all, or of a --team.
+
+    \b
+    Examples:
+      horae run list nightly-report
+      horae run list nightly-report --state dead --state skipped --from 2026-11-01T00:00:00Z
+      horae run list --state dead --team billing
+      horae run list nightly-report --watch
+    """
+    if job is None and (states != ("dead",) or from_ is not None or to is not None):
+        raise click.UsageError(
+            "Say whose runs: horae run list JOB. The dead runs of all jobs are listed with --state dead alone."
+        )
+
+    async def work(client: Client) -> Json:
+        from httpapi.client.client import Refused
+
+        if job is None:
+            return await client.dead_runs(team=team, limit=limit, cursor=cursor)
+
+        async def runs_of(job_id: str) -> Json:
+            return await client.runs(job_id, states=states, from_=from_, to=to, limit=limit, cursor=cursor)
+
+        if looks_like_an_id(job):
+            try:
+                return await runs_of(job)  # a deleted job is found by its id only, and its history stays
+            except Refused as refusal:
+                if refusal.status != 404:
+                    raise
+        return await runs_of((await find_job(client, job, team))["job_id"])
+
+    answer_or_watch(server, work, output, lambda page: _run_table(page, with_job=job is None), watch=watch)
+
+
+@run.command("show")
+@click.argument("run_id", shell_complete=complete_runs)
+@watch_option
+@server_option
+@output_option
+def show_run(server: str, output: str | None, run_id: str, watch: bool) -> None:
+    """Show a run and its attempts.
+
+    \b
+    Examples:
+      horae run show 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6
+      horae run show 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --watch
+    """
+    answer_or_watch(server, lambda client: client.run(run_id), output, _run_fields, watch=watch)
+
+
+@run.command()
+@click.argument("run_id", shell_complete=complete_runs)
+@click.option("--reason", help="Why, for the history.")
+@server_option
+@output_option
+def cancel(server: str, output: str | None, run_id: str, reason: str | None) -> None:
+    """Cancel a run that is not over: its attempt is killed, and none follows.
+
+    \b
+    Example:
+      horae run cancel 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --reason 'wrong input'
+    """
+    show(call(server, lambda client: client.cancel_run(run_id, reason=reason)), output, _cancelled)
+
+
+@run.command()
+@click.argument("run_id", shell_complete=complete_runs)
+@click.option("--attempt", type=click.IntRange(1), help="Which attempt. [default: the one running, or the last]")
+@click.option("-f", "--follow", is_flag=True, help="Go on with what comes, through retries, until the run is over.")
+@server_option
+def logs(server: str, run_id: str, attempt: int | None, follow: bool) -> None:
+    """Print what an attempt put out, from whichever node has it. With --follow, a run that has not begun is waited for;
+    what is not output (the next attempt, the end) is told on stderr.
+
+    \b
+    Examples:
+      horae run logs 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --attempt 1
+      horae run logs -f 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6
+    """
+    if not follow:
+        click.echo(call(server, lambda client: client.run_log(run_id, attempt=attempt)), nl=False)
+        return
+
+    async def work(client: Client) -> None:
+        async for event in client.follow_log(run_id, attempt=attempt):
+            _print_event(event)
+
+    call(server, work)
+
+
+def _print_event(event: LogEvent) -> None:
+    if event.piece is not None:
+        if event.cut_bytes:
+            click.echo(f"[{event.cut_bytes} bytes are not kept]", err=True)
+        click.echo(event.piece.data, nl=False)
+        return
+    click.echo(_told(event.name, event.data), err=True)
+
+
+def _told(name: str, data: Json) -> str:
+    """What a person is told of a log besides the output."""
+    if name == "attempt":
+        return f"--- attempt {data.get('attempt')} on {cell(data.get('node'))}"
+    if name == "end":
+        reason = data.get("reason")
+        return f"--- {cell(data.get('state'))}" + ("" if reason is None else f": {cell(reason)}")
+    return f"--- {cell(data.get('detail'))}"
+
+
+@run.command()
+@click.argument("run_ids", metavar="[RUN_ID]...", nargs=-1, shell_complete=complete_dead_runs)
+@click.option("--job", shell_complete=complete_jobs, help="All dead runs of this job (its name or id).")
+@click.option("--team", help="All dead runs of this team; with --job, where to look for its name.")
+@server_option
+@output_option
+def redrive(server: str, output: str | None, run_ids: tuple[str, ...], job: str | None, team: str | None) -> None:
+    """Try dead runs anew, by the current definition of their job.
+
+    A run with the reason `lost` may already have done its work. --job and --team include such runs.
+    Exits with 1 if any run is refused.
+
+    \b
+    Examples:
+      horae run redrive 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6
+      horae run redrive --job nightly-report
+      horae run redrive --team billing
+    """
+    if bool(run_ids) == (job is not None or team is not None):
+        raise click.UsageError("Say which: either run ids, or --job, or --team.")
+
+    async def work(client: Client) -> Json:
+        if run_ids:
+            with progress("redriving", len(run_ids), least=PROGRESS_FROM) as told:
+                for run_id in run_ids:
+                    await client.redrive_run(run_id)
+                    told()
+            return {"redriven": len(run_ids), "refused": 0, "remaining": False}
+        job_id = None if job is None else (await find_job(client, job, team))["job_id"]
+        return await _redrive_all(client, job_id, team if job is None else None)
+
+    done = call(server, work)
+    show(done, output, _redriven)
+    if done["refused"]:
+        raise CallRefused("Some runs were not redriven. Run `horae run redrive RUN_ID` to see the reason.")
+
+
+async def _redrive_all(client: Client, job_id: str | None, team: str | None) -> Json:
+    """Slice after slice, from the newest to the oldest: each run is looked at once."""
+    redriven = refused = 0
+    cursor: str | None = None
+    with progress("redriving", None) as told:
+        while True:
+            done = await client.redrive_dead(job_id=job_id, team=team, cursor=cursor)
+            redriven += done["redriven"]
+            refused += done["refused"]
+            told(done["redriven"])
+            cursor = done.get("next_cursor")
+            if cursor is None:
+                return {"redriven": redriven, "refused": refused, "remaining": False}
+
+
+def _redriven(done: Json) -> str:
+    refused = f", {done['refused']} refused" if done["refused"] else ""
+    return f"{done['redriven']} redriven{refused}"
+
+
+def _cancelled(one: Json) -> str:
+    if one["effective"]:
+        return f"run {one['run_id']} is {one['state']}"
+    return f"run {one['run_id']} will be cancelled; {one['node']} has not confirmed yet that its attempt is gone"
+
+
+def _run_table(page: Json, *, with_job: bool) -> str:
+    job_columns = {"TEAM": "team", "JOB ID": "job_id"} if with_job else {}
+    columns = (*job_columns, "DUE", "STATE", "KIND", "ATTEMPT", "NODE", "STARTED", "FINISHED", "REASON", "RUN ID")
+    rows = [(*(one[name] for name in job_columns.values()), *_run_row(one)) for one in page["items"]]
+    return with_more(table(columns, rows), page, has_all=False)
+
+
+def _run_row(one: Json) -> Sequence[Any]:
+    reason = one["reason"] if one.get("count", 1) == 1 else f"{one['reason']} ({one['count']} ticks)"
+    return (
+        *(one["due_at"], one["state"], one["kind"], one["attempt"], one["node"]),
+        *(one["started_at"], one["finished_at"], reason, one["run_id"]),
+    )
+
+
+def _run_fields(one: Json) -> str:
+    head = fields([(name, value) for name, value in one.items() if name != "attempts"])
+    if not one["attempts"]:
+        return head
+    columns = ("ATTEMPT", "OUTCOME", "NODE", "STATUS", "STARTED", "FINISHED", "DETAIL")
+    rows = [
+        (
+            *(attempt["attempt"], attempt["outcome"], attempt["node"], attempt["status"]),
+            *(attempt["started_at"], attempt["finished_at"], attempt.get("detail")),
+        )
+        for attempt in one["attempts"]
+    ]
+    return f"{head}\n\n{table(columns, rows, truncate=False)}"

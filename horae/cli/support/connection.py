@@ -1,0 +1,110 @@
+"""Which cluster a command talks to, with which token, and who vouches for its nodes: flags before the environment
+before the contexts' file."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+import click
+from click.core import ParameterSource
+
+from horae.cli.support.contexts import Context, contexts_path, read_contexts
+
+if TYPE_CHECKING:
+    import ssl
+
+DEFAULT_SERVER = "http://127.0.0.1:8101"
+TOKEN_VARIABLE = "HORAE_TOKEN"
+TOKEN_BYTES_MAX = 4096
+CA_VARIABLE = "HORAE_CACERT"
+_FLAG = "horae.context"
+_CHOICE = "horae.choice"
+
+
+class Choice(NamedTuple):
+    """The addresses that a command goes to, and where they were said."""
+
+    servers: str
+    origin: str
+    context: Context | None = None
+
+
+def choose_context(context: click.Context, parameter: click.Parameter, name: str | None) -> None:
+    """Remember what `horae --context` said, or HORAE_CONTEXT, for the command below."""
+    if name:
+        is_flag = context.get_parameter_source(parameter.name or "") is ParameterSource.COMMANDLINE
+        context.meta[_FLAG] = (name, is_flag)
+
+
+def choose_server(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
+    """The addresses, separated by commas. Raises UsageError for a context that is not there."""
+    name, is_flag = context.meta.get(_FLAG, (None, False))
+    source = context.get_parameter_source(parameter.name or "")
+    if value and (source is ParameterSource.COMMANDLINE or not is_flag):
+        choice = Choice(value, "--server" if source is ParameterSource.COMMANDLINE else "HORAE_URL")
+    else:
+        choice = _of_context(name, "--context" if is_flag else "HORAE_CONTEXT")
+    context.meta[_CHOICE] = choice
+    return choice.servers
+
+
+def _of_context(name: str | None, said_by: str) -> Choice:
+    path = contexts_path()
+    contexts = read_contexts(path)
+    if name is None and contexts.current is None:
+        return Choice(DEFAULT_SERVER, "the default")
+    chosen = contexts.named(name or contexts.current or "")
+    origin = f"context {chosen.name} of {path}" + ("" if name is None else f", by {said_by}")
+    return Choice(",".join(chosen.servers), origin, chosen)
+
+
+def current_choice() -> Choice | None:
+    """What the running command goes to; None in one that goes nowhere."""
+    context = click.get_current_context(silent=True)
+    choice = None if context is None else context.meta.get(_CHOICE)
+    return choice if isinstance(choice, Choice) else None
+
+
+def current_token() -> tuple[str | None, str]:
+    """The token to show, and where it is from. A context's token goes to that context's servers only. Raises
+    UsageError for a file that cannot be read."""
+    token = os.environ.get(TOKEN_VARIABLE, "").strip()
+    if token:
+        return token, TOKEN_VARIABLE
+    choice = current_choice()
+    if choice is None or choice.context is None or choice.context.token_file is None:
+        return None, "nowhere"
+    path = Path(choice.context.token_file).expanduser()
+    try:
+        with path.open("rb") as file:
+            text = file.read(TOKEN_BYTES_MAX).decode().strip()
+    except (OSError, UnicodeDecodeError) as fault:
+        raise click.UsageError(f"The token of context {choice.context.name} cannot be read: {fault}") from None
+    return text or None, str(path)
+
+
+server_option = click.option(
+    "--server",
+    envvar="HORAE_URL",
+    show_envvar=True,
+    callback=choose_server,
+    help=f"Addresses of the API, separated by commas; tried in turn. [default: the context's, else {DEFAULT_SERVER}]",
+)
+
+
+def current_tls() -> ssl.SSLContext | None:
+    """Who vouches for the nodes; None: whom the machine knows. Raises UsageError for a file that cannot be used."""
+    choice = current_choice()
+    named = None if choice is None or choice.context is None else choice.context.ca_file
+    file = os.environ.get(CA_VARIABLE, "").strip() or named
+    if file is None:
+        return None
+    import ssl
+
+    try:
+        return ssl.create_default_context(cafile=Path(file).expanduser())
+    except (OSError, ssl.SSLError) as fault:
+        reason = fault.strerror if not isinstance(fault, ssl.SSLError) else "holds no certificates in PEM"
+        raise click.UsageError(f"{file}, which says who vouches for the nodes: {reason}") from None

@@ -1,0 +1,75 @@
+"""`horae chaos fuzz`: search for a failing request sequence, or replay one."""
+
+from __future__ import annotations
+
+import os
+import secrets
+from collections.abc import Sequence
+from contextlib import closing
+from typing import NoReturn, TextIO
+
+import click
+
+from chaos.fuzz.generate import generate
+from chaos.fuzz.model import Finding
+from chaos.fuzz.runner import run_scenario, search, shrink_scenario
+from chaos.fuzz.scenario import parse_scenario
+from horae.cli.tools.chaos_live import parse_duration_s
+from node.base.clock import SystemClock
+
+PROGRESS_EVERY = 200
+FINDINGS_SHOWN = 5
+
+
+@click.command()
+@click.option("--duration", default="1m", show_default=True, callback=parse_duration_s, help="Stop after this time.")
+@click.option("--seed", type=click.IntRange(0), help="The first seed.  [default: random]")
+@click.option("--seeds", type=click.IntRange(1), help="Stop after this many seeds.")
+@click.option("--jobs", type=click.IntRange(1), help="Number of processes.  [default: one per processor]")
+@click.option("--replay", type=click.File(), help="Run the scenario in this file instead of searching.")
+def fuzz(duration: float, seed: int | None, seeds: int | None, jobs: int | None, replay: TextIO | None) -> None:
+    """Send random API request sequences to a cluster on virtual time, and check every tick.
+
+    Stops at the first failure, prints a shrunk scenario that --replay accepts, and exits with 1.
+
+    \b
+    Examples:
+      horae chaos fuzz --duration 15m
+      horae chaos fuzz --seed 42 --seeds 1
+    """
+    if replay is not None:
+        _replay(replay)
+        return
+    first_seed = secrets.randbelow(10**9) if seed is None else seed
+    click.echo(f"starting at seed {first_seed}", err=True)
+    clock = SystemClock()
+    deadline_s = clock.monotonic() + duration
+    with closing(search(first_seed, jobs=1 if seeds == 1 else jobs or os.cpu_count() or 1)) as results:
+        for done, findings in enumerate(results, start=1):
+            if findings or done == seeds or clock.monotonic() >= deadline_s:
+                break
+            if done % PROGRESS_EVERY == 0:
+                click.echo(f"{done} scenarios passed", err=True)
+    last_seed = first_seed + done - 1
+    if findings:
+        click.echo(f"# FAILED ({findings[0].check}): horae chaos fuzz --seed {last_seed} --seeds 1")
+        steps = shrink_scenario(generate(last_seed), findings[0].check)
+        click.echo("\n".join(map(str, steps)))
+        _fail(run_scenario(steps))
+    click.echo(f"passed: seeds {first_seed} to {last_seed}")
+
+
+def _replay(file: TextIO) -> None:
+    try:
+        steps = parse_scenario(file.read())
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--replay") from None
+    if findings := run_scenario(steps):
+        _fail(findings)
+    click.echo(f"passed: {len(steps)} steps")
+
+
+def _fail(findings: Sequence[Finding]) -> NoReturn:
+    for check, detail in findings[:FINDINGS_SHOWN]:
+        click.echo(f"# {check}: {detail}")
+    raise SystemExit(1)

@@ -1,0 +1,103 @@
+"""Certificates of a node: read when it starts, and again when their files have changed (raftlog/transport/tls_files.py)."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from horae.server.settings import ServeSettings
+from node.base.config import ConfigError
+from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
+from raftlog.transport.tls import RaftTls, RaftTlsFiles
+from raftlog.transport.tls_files import LOOK_EVERY_S, TlsFilesRefused, WatchedFiles, load_authorities, load_pair
+
+
+def server_context(certificate: Path, key: Path) -> ssl.SSLContext:
+    """For a listener. Raises TlsFilesRefused naming the file that cannot be used."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    load_pair(context, certificate, key)
+    return context
+
+
+def client_context(ca: Path | None) -> ssl.SSLContext:
+    """For calls of other nodes: the machine's authorities, or those in `ca` alone. Raises TlsFilesRefused."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    if ca is None:
+        context.load_default_certs()
+    else:
+        load_authorities(context, ca)
+    return context
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class NodeTls:
+    """What a node needs to speak TLS; no contexts when its API does not."""
+
+    expiry: CertificateExpiry
+    listener: ssl.SSLContext | None = None
+    peers: ssl.SSLContext | None = None
+    watched: Sequence[WatchedFiles] = ()
+
+    @classmethod
+    def of(cls, settings: ServeSettings, wall_ms: Callable[[], int]) -> NodeTls:
+        """`wall_ms` gives unix milliseconds. Raises ConfigError naming the file that cannot be used."""
+        try:
+            return cls._of(settings, CertificateExpiry(wall_ms))
+        except TlsFilesRefused as refused:
+            raise ConfigError(str(refused)) from None
+
+    @classmethod
+    def _of(cls, settings: ServeSettings, expiry: CertificateExpiry) -> NodeTls:
+        certificate, key, ca, raft = settings.tls_cert, settings.tls_key, settings.tls_ca, settings.raft_tls_files()
+        watched = [] if raft is None else [_watched_raft(raft, expiry)]
+        if certificate is None or key is None:
+            return cls(expiry=expiry, watched=watched)
+        listener, peers = server_context(certificate, key), client_context(ca)
+        watched.append(_watched_pair(listener, certificate, key, expiry))
+        if ca is not None:
+            watched.append(_watched_authorities(peers, ca, expiry))
+        return cls(expiry=expiry, listener=listener, peers=peers, watched=watched)
+
+    async def keep_looking(self, *, every_s: float = LOOK_EVERY_S) -> None:
+        """For new files, and for certificates that expire. Until cancelled."""
+        while True:
+            for one in self.watched:
+                one.look()
+            self.expiry.maybe_warn()
+            await asyncio.sleep(every_s)
+
+
+def _watched_pair(listener: ssl.SSLContext, certificate: Path, key: Path, expiry: CertificateExpiry) -> WatchedFiles:
+    load = _loading(lambda: load_pair(listener, certificate, key), {"tls-cert": certificate}, expiry)
+    return WatchedFiles((certificate, key), load)
+
+
+def _watched_authorities(peers: ssl.SSLContext, ca: Path, expiry: CertificateExpiry) -> WatchedFiles:
+    return WatchedFiles((ca,), _loading(lambda: load_authorities(peers, ca), {"tls-ca": ca}, expiry))
+
+
+def _watched_raft(files: RaftTlsFiles, expiry: CertificateExpiry) -> WatchedFiles:
+    """The log process uses them, and logs what becomes of new ones. Here they are judged as it does: before it is told
+    of them, and to know which are in use."""
+    certificates = {"raft-tls-cert": files.certificate, "raft-tls-ca": files.ca}
+    load = _loading(lambda: RaftTls(files, clock=float), certificates, expiry)
+    return WatchedFiles(files.all, load, is_logged=False)
+
+
+def _loading(
+    load: Callable[[], object], certificates: Mapping[str, Path], expiry: CertificateExpiry
+) -> Callable[[], None]:
+    """`load`, and after it those certificates are the ones in use."""
+
+    def loading() -> None:
+        found = [CertificateFile.read(setting, path) for setting, path in certificates.items()]
+        load()
+        for one in found:
+            expiry.use(one)
+
+    return loading

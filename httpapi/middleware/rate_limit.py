@@ -1,0 +1,115 @@
+"""How many requests a client may make in a second: a bucket of tokens each, which fills as time passes.
+
+The limit on requests at once (request_limits.py) keeps the node whole; this one keeps one client from taking all of it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import math
+from collections import OrderedDict
+from collections.abc import Callable
+
+from aiohttp import web
+from aiohttp.typedefs import Handler, Middleware
+
+from httpapi.middleware.request_limits import UNCOUNTED_PATHS
+from httpapi.wire.problem import TooMany
+from node.interface import TENANT, Unauthorized
+
+REQUESTS_PER_S_DEFAULT = 500
+"""Far above what a person, a script or a dashboard asks; below what would starve the others."""
+BURST_S = 2.0
+"""How long a client that was quiet may go faster: its bucket holds so many seconds' worth."""
+CLIENTS_MAX = 10_000
+"""Clients that are remembered; the one that was quiet for longest is forgotten, and begins with a full bucket."""
+V6_PREFIX = 64
+"""What of an IPv6 address is one client's: its owner has all the rest."""
+
+
+class RateLimit:
+    """Buckets by client. `per_s` 0: no limit. `clock` is monotonic seconds."""
+
+    def __init__(self, per_s: float, clock: Callable[[], float]) -> None:
+        self._per_s = per_s
+        self._burst = max(per_s * BURST_S, 1.0)
+        self._clock = clock
+        self._buckets: OrderedDict[str, tuple[float, float]] = OrderedDict()
+
+    def wait_s(self, client: str) -> float:
+        """Take one token; 0: it was there. Else how long until the next is, and nothing is taken."""
+        now_s = self._clock()
+        tokens, at_s = self._buckets.pop(client, (self._burst, now_s))
+        tokens = min(self._burst, tokens + (now_s - at_s) * self._per_s)
+        wait_s = 0.0 if tokens >= 1 else (1 - tokens) / self._per_s
+        self._buckets[client] = (tokens if wait_s else tokens - 1, now_s)
+        if len(self._buckets) > CLIENTS_MAX:
+            self._buckets.popitem(last=False)
+        return wait_s
+
+
+def client_of(address: str | None) -> str | None:
+    """Whose requests come from an address; None: the machine's own, which are not limited (a proxy beside the node
+    speaks for many, and counts for itself)."""
+    try:
+        found = ipaddress.ip_address((address or "").partition("%")[0])
+    except ValueError:
+        return address or "unknown"
+    mapped = found.ipv4_mapped if isinstance(found, ipaddress.IPv6Address) else None
+    found = mapped or found
+    if found.is_loopback:
+        return None
+    if found.version == 6:
+        return str(ipaddress.ip_network((found, V6_PREFIX), strict=False).network_address)
+    return str(found)
+
+
+def _loop_time_s() -> float:
+    return asyncio.get_running_loop().time()
+
+
+def rate_limited(per_s: float) -> Middleware:
+    """Limit the request rate per address and tenant, so that teams behind one proxy do not share a bucket."""
+    check = _rate_check(per_s)
+
+    @web.middleware
+    async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
+        check(request)
+        return await handler(request)
+
+    return middleware
+
+
+def failures_rate_limited(per_s: float) -> Middleware:
+    """Limit the rate of failed authentications per address. Valid tokens from that address are not affected."""
+    check = _rate_check(per_s)
+
+    @web.middleware
+    async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
+        try:
+            return await handler(request)
+        except Unauthorized as error:
+            if error.definite:
+                check(request)
+            raise
+
+    return middleware
+
+
+def _rate_check(per_s: float) -> Callable[[web.Request], None]:
+    """Return a function that counts a request and raises TooMany above the rate. Probes and metrics are exempt."""
+    limit = RateLimit(per_s, _loop_time_s)
+
+    def check(request: web.Request) -> None:
+        client = client_of(request.remote)
+        if per_s and client is not None and request.path not in UNCOUNTED_PATHS:
+            wait_s = limit.wait_s(f"{client} {TENANT.get().name}")
+            if wait_s:
+                raise TooMany(
+                    f"More than {per_s:g} requests a second come from {client} (requests_per_s). "
+                    "Wait for as long as Retry-After says; many jobs go in one POST /v1/jobs:batch.",
+                    retry_after_s=math.ceil(wait_s),
+                )
+
+    return check

@@ -1,0 +1,110 @@
+"""Charge each request to a tenant and admit it within that tenant's share (docs/limits.md)."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack, suppress
+
+from aiohttp import web
+from aiohttp.typedefs import Handler, Middleware
+
+from httpapi.middleware.time_slices import TimeSlices
+from httpapi.server.connections import CONNECTIONS
+from httpapi.web.parsing import BODY_BYTES_MAX
+from httpapi.web.respond import WRITE_S
+from httpapi.wire.problem import SAFE_METHODS
+from node.interface import CALLER, TENANT, UNAUTHENTICATED, NotFound, Overloaded, Scheduler, SharedLimit, Tenant
+
+REQUESTS_MAX = 2_048
+"""Concurrent requests on a node, including streams and forwarded requests."""
+WRITES_MAX = 512
+"""Concurrent writes. A single tenant gets up to half: about one group commit."""
+REFUSAL_WAIT_S = 0.2
+"""Delay before a 429, so that clients that ignore Retry-After do not become the load."""
+SMALL_BODY_BYTES = 64 * 1024
+"""A larger request or response body counts against BODY_MEMORY_BYTES, and keeps its request slot until it is sent."""
+BODY_MEMORY_BYTES = 64 * 1024 * 1024
+"""Large request bodies in memory, and separately large responses."""
+UNCOUNTED_PATHS = frozenset({"/healthz", "/readyz", "/metrics"})
+
+
+def with_tenant(scheduler: Scheduler) -> Middleware:
+    """Set TENANT for the request. Must follow authentication."""
+
+    @web.middleware
+    async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
+        tenant = await _tenant_of(request, scheduler)
+        request.app[CONNECTIONS].assign(request.transport, tenant)
+        previous = TENANT.set(tenant)
+        try:
+            return await handler(request)
+        finally:
+            TENANT.reset(previous)
+
+    return middleware
+
+
+async def _tenant_of(request: web.Request, scheduler: Scheduler) -> Tenant:
+    caller = CALLER.get()
+    if caller is None:
+        return UNAUTHENTICATED
+    if caller.fence_token is not None:
+        with suppress(NotFound):
+            run, _ = await scheduler.run(request.match_info["run_id"], consistency="local")
+            return Tenant(f"targets of team {run.team}")
+        return UNAUTHENTICATED
+    if caller.team is None:
+        return Tenant(f"caller {caller.name}", is_admin=caller.may("admin"))
+    # A team's admins must be able to revoke a token that fills the team's share.
+    return Tenant(f"admins of team {caller.team}" if caller.may("admin") else f"team {caller.team}")
+
+
+def bounded(slices: TimeSlices, requests_max: int, writes_max: int) -> Middleware:
+    """Run handlers in time slices. Respond with 429, before reading the body, to a tenant that is over its share."""
+    requests = SharedLimit("concurrent requests", requests_max)
+    writes = SharedLimit("concurrent writes", writes_max)
+    uploads = SharedLimit("large request bodies", BODY_MEMORY_BYTES)
+    downloads = SharedLimit("large unread responses", BODY_MEMORY_BYTES)
+
+    @web.middleware
+    async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
+        if request.path in UNCOUNTED_PATHS:
+            return await (slices.run(handler(request)) if request.path == "/metrics" else handler(request))
+        async with AsyncExitStack() as slots:
+            try:
+                slots.enter_context(requests.hold())
+                if request.method not in SAFE_METHODS:
+                    slots.enter_context(writes.hold())
+            except Overloaded:
+                await slots.aclose()
+                await asyncio.sleep(REFUSAL_WAIT_S)
+                raise
+            if (size := _body_bytes_max(request)) > SMALL_BODY_BYTES:
+                await slots.enter_async_context(uploads.wait_and_hold(size))
+            response = await slices.run(handler(request))
+            if not response.prepared and (size := response.content_length or 0) > SMALL_BODY_BYTES:
+                if request.method in SAFE_METHODS:  # a write has taken effect, so its response cannot be refused
+                    slots.enter_context(downloads.hold(size))
+                await _send(request, response)
+            return response
+
+    return middleware
+
+
+def _body_bytes_max(request: web.Request) -> int:
+    """Return how much of the body a handler may hold. The size of a chunked or compressed one is not known yet."""
+    if not request.body_exists:
+        return 0
+    if request.content_length is None or "Content-Encoding" in request.headers:
+        return BODY_BYTES_MAX
+    return min(request.content_length, BODY_BYTES_MAX)
+
+
+async def _send(request: web.Request, response: web.StreamResponse) -> None:
+    try:
+        async with asyncio.timeout(WRITE_S):
+            await response.prepare(request)
+            await response.write_eof()
+    except (TimeoutError, ConnectionError):
+        if request.transport is not None:
+            request.transport.abort()

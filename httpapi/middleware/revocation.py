@@ -1,0 +1,50 @@
+"""End open requests and streams whose token has been revoked or has expired."""
+
+from __future__ import annotations
+
+import asyncio
+
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from httpapi.middleware.authorization import still_may
+from node.interface import CALLER, CLUSTER_KEY, Unauthorized
+
+RECHECK_S = 1.0
+BACKUP_PATH = "/v1/cluster/snapshot"
+
+
+class TokenRevoked(Unauthorized):
+    """The token was revoked or expired while the request was in progress."""
+
+    definite = False
+
+
+@web.middleware
+async def until_revoked(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Cancel the handler once its token is invalid: respond with 401, or drop a response that has already started."""
+    caller = CALLER.get()
+    # Tokens derived from the cluster secret cannot be revoked, and expire sooner than a large backup ends.
+    if caller is None or (caller.caller_id == CLUSTER_KEY and request.path == BACKUP_PATH):
+        return await handler(request)
+    try:
+        async with asyncio.timeout(None) as scope:
+            watcher = asyncio.create_task(_watch(request, scope))
+            try:
+                return await handler(request)
+            finally:
+                watcher.cancel()
+    except TimeoutError:
+        if not scope.expired():
+            raise
+        if request.writer.output_size and request.transport is not None:
+            request.transport.abort()
+        raise TokenRevoked from None
+
+
+async def _watch(request: web.Request, scope: asyncio.Timeout) -> None:
+    while True:
+        await asyncio.sleep(RECHECK_S)
+        if not await still_may(request):
+            scope.reschedule(0)
+            return

@@ -1,0 +1,51 @@
+"""Contain bugs in background work: an exception costs the item that triggered it, and the node keeps running."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import traceback
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from typing import Literal, get_args
+
+from statemachine.recovery.errors import is_local_fault
+
+Component = Literal["apply", "schedule", "backfill", "attempt", "notification", "retention", "run_logs", "reaper"]
+
+RESTART_DELAY_S = 5.0
+LOGGED_IN_FULL = 100
+"""After this many errors of a component, only one in this many is logged."""
+
+error_counts: Counter[str] = Counter(dict.fromkeys(get_args(Component), 0))
+"""Contained errors of this process by component, exported as `horae_internal_errors_total`."""
+
+logger = logging.getLogger(__name__)
+
+
+def contain(component: Component, subject: str, error: Exception) -> None:
+    """Log and count an unexpected error about `subject`. Re-raise database and memory faults, which stop the node.
+
+    An OSError is contained too: in this process it comes from a socket or a run log, never from the replicated state.
+    """
+    if is_local_fault(error) and not isinstance(error, OSError):
+        raise error
+    error_counts[component] += 1
+    count = error_counts[component]
+    if count <= LOGGED_IN_FULL or count % LOGGED_IN_FULL == 0:
+        logger.error("internal error in %s (%s): %s", component, subject, describe_error(error))
+
+
+async def supervise(component: Component, loop: Callable[[], Awaitable[None]]) -> None:
+    """Run an auxiliary loop until it returns, restarting it after an unexpected error."""
+    while True:
+        try:
+            return await loop()
+        except Exception as error:
+            contain(component, "restarting the loop", error)
+        await asyncio.sleep(RESTART_DELAY_S)
+
+
+def describe_error(error: BaseException) -> str:
+    """Return the exception's type and stack. Its message is omitted because it may quote a secret."""
+    return f"{type(error).__name__}\n{''.join(traceback.format_tb(error.__traceback__))}".rstrip()

@@ -1,0 +1,104 @@
+"""Per-tenant shares of a node's in-memory resources (docs/limits.md)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, deque
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from contextvars import ContextVar
+from typing import NamedTuple
+
+from node.interface.errors import Overloaded
+from statemachine.model.shared_limits import within_share
+
+QUEUE_TIMEOUT_S = 5.0
+
+
+class Tenant(NamedTuple):
+    """The party that a request is charged to. Cluster admins may use the reserve of each limit."""
+
+    name: str
+    is_admin: bool = False
+
+
+UNAUTHENTICATED = Tenant("unauthenticated clients")
+TENANT: ContextVar[Tenant] = ContextVar("tenant", default=UNAUTHENTICATED)
+"""The tenant of the current request."""
+
+
+class SharedLimit:
+    """A weighted semaphore that no tenant can exhaust. `resource` names it in error messages."""
+
+    def __init__(self, resource: str, capacity: int) -> None:
+        self._resource = resource
+        self._capacity = capacity
+        self._used = 0
+        self._held: Counter[Tenant] = Counter()
+        self._waiters: dict[Tenant, deque[tuple[asyncio.Future[None], int]]] = {}
+
+    @contextmanager
+    def hold(self, units: int = 1) -> Iterator[None]:
+        """Hold `units` for the current tenant. Raises Overloaded if its share is used up."""
+        tenant = TENANT.get()
+        if not self._has_room(tenant):
+            raise self._overloaded(tenant)
+        self._add(tenant, units)
+        try:
+            yield
+        finally:
+            self._release(tenant, units)
+
+    @asynccontextmanager
+    async def wait_and_hold(self, units: int = 1) -> AsyncIterator[None]:
+        """Hold `units` for the current tenant, queueing behind its own earlier calls only.
+
+        Raises Overloaded after QUEUE_TIMEOUT_S.
+        """
+        tenant = TENANT.get()
+        if self._has_room(tenant):
+            self._add(tenant, units)
+        else:
+            await self._wait(tenant, units)
+        try:
+            yield
+        finally:
+            self._release(tenant, units)
+
+    async def _wait(self, tenant: Tenant, units: int) -> None:
+        granted = asyncio.get_running_loop().create_future()
+        self._waiters.setdefault(tenant, deque()).append((granted, units))
+        try:
+            async with asyncio.timeout(QUEUE_TIMEOUT_S):
+                await granted
+        except (TimeoutError, asyncio.CancelledError) as error:
+            if not granted.cancelled():  # granted in the same loop iteration
+                self._release(tenant, units)
+            if isinstance(error, TimeoutError):
+                raise self._overloaded(tenant) from None
+            raise
+
+    def _release(self, tenant: Tenant, units: int) -> None:
+        self._add(tenant, -units)
+        for waiting, queue in list(self._waiters.items()):
+            while queue and self._has_room(waiting):
+                granted, wanted = queue.popleft()
+                if not granted.cancelled():
+                    self._add(waiting, wanted)
+                    granted.set_result(None)
+                    self._waiters[waiting] = self._waiters.pop(waiting)  # round-robin when the limit is full
+            if not queue:
+                del self._waiters[waiting]
+
+    def _has_room(self, tenant: Tenant) -> bool:
+        held = self._held[tenant]
+        return within_share(held=held, used=self._used, capacity=self._capacity, use_reserve=tenant.is_admin)
+
+    def _add(self, tenant: Tenant, units: int) -> None:
+        self._used += units
+        self._held[tenant] += units
+        if not self._held[tenant]:
+            del self._held[tenant]
+
+    def _overloaded(self, tenant: Tenant) -> Overloaded:
+        return Overloaded(f"Too many {self._resource} for {tenant.name} on this node. Retry later or use another node.")

@@ -1,0 +1,114 @@
+"""Drives the leader's duties, and the healer, beside the log's leader."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Coroutine
+from typing import Any
+
+from node.base.clock import Clock
+from node.base.config import NodeConfig
+from node.base.wakeup import Wakeup
+from node.leader.coordinator import Duty, DutyDone, LeaderDuties
+from node.leader.repair import HealAnswered, Healer
+from node.views import StateSource
+from raftlog.base.errors import LogError
+from raftlog.base.interface import Lane, Log, LogStatus, Role
+from statemachine.cluster.stuck import subject_of
+from statemachine.protocol.codec import decode_reply, encode_command
+from statemachine.protocol.commands import AnyReply, Command, Heal, HealReply, SessionReply
+from statemachine.protocol.healing_commands import HEALTHY
+from statemachine.runs.indexes import RUN_ID_AT
+
+logger = logging.getLogger(__name__)
+
+
+class DutyLoop:
+    """Looks at the state a few times a second while this node leads, and does nothing else."""
+
+    def __init__(self, *, config: NodeConfig, log: Log, source: StateSource, clock: Clock) -> None:
+        self._config = config
+        self._log = log
+        self._source = source
+        self._clock = clock
+        self._duties = LeaderDuties(config.cluster)
+        self._healer = Healer()
+        self._heal_answered: list[HealAnswered] = []
+        self._term: int | None = None
+        self._done: list[DutyDone] = []
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._wakeup = Wakeup()
+
+    async def wait_answered(self) -> None:
+        """Until no proposal of a duty waits for its answer."""
+        while self._tasks:
+            await asyncio.wait(self._tasks)
+
+    def on_status(self, status: LogStatus) -> None:
+        """A new leader begins at once."""
+        self._wakeup.wake()
+
+    def on_buckets_moved(self) -> None:
+        """Buckets have changed hands; nothing is urgent about it."""
+        self._duties.buckets_moved()
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        while True:
+            self.turn()
+            await self._wakeup.sleep(self._config.duties_every_s)
+
+    def turn(self) -> None:
+        status = self._log.status
+        if status.role is not Role.LEADER or status.term != self._term:
+            self._duties.stand_down()
+            self._healer.stand_down()
+        self._term = status.term
+        if status.role is not Role.LEADER:
+            return
+        done, self._done = self._done, []
+        answered, self._heal_answered = self._heal_answered, []
+        now_s, now_ms = self._clock.boottime(), self._clock.wall_ms()
+        with self._source.view() as view:
+            duties = self._duties.step(now_s, now_ms, view, done)
+            heal = self._healer.step(now_s, now_ms, view, answered)
+        for duty in duties:
+            self._spawn(self._propose(duty))
+        if heal is not None:
+            self._spawn(self._heal(heal))
+
+    def _spawn(self, call: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.get_running_loop().create_task(call)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _heal(self, heal: Heal) -> None:
+        try:
+            reply = await self._propose_once(heal, Lane.WORK)
+        except LogError as error:
+            logger.warning("what rests past its deadline was not healed: %s", error)
+        else:
+            codes = reply.codes if isinstance(reply, HealReply) else ()
+            for item, code in zip(heal.items, codes, strict=False):
+                if code != HEALTHY:
+                    subject = subject_of(item.place, item.key)
+                    fields = {"run_id": subject} if item.place in RUN_ID_AT else {}
+                    logger.warning("healed (%s): %s in %s", code, subject, item.place, extra=fields)
+        self._heal_answered.append(HealAnswered())
+
+    async def _propose(self, duty: Duty) -> None:
+        try:
+            reply = await self._propose_once(duty.command, Lane.URGENT)
+            while isinstance(reply, SessionReply) and reply.remaining:
+                # At once: a dead node may have held tens of thousands of claims, and they all wait.
+                reply = await self._propose_once(duty.command, Lane.URGENT)
+        except LogError as error:
+            logger.warning("%s %s: %s", *duty.name[:2], error)
+        else:
+            logger.info("%s %s: %s", *duty.name[:2], reply.code)
+        self._done.append(DutyDone(duty=duty.name))
+
+    async def _propose_once(self, command: Command, lane: Lane) -> AnyReply:
+        data, timeout_s = encode_command(command), self._config.propose_timeout_s
+        return decode_reply(await self._log.propose(data, lane=lane, timeout_s=timeout_s))

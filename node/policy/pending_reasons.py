@@ -1,0 +1,102 @@
+"""Why a run waits, for people: nothing here decides anything (the hand-out is statemachine/dispatch/dispatcher.py)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from itertools import islice
+
+import msgspec
+
+from statemachine.dispatch.capacity import Rooms, spare_fraction
+from statemachine.model.records import Run, RunState, Session
+from statemachine.queries.read_view import Snapshot
+from statemachine.store.apply_context import Seat
+from statemachine.store.keys import KIND_MASK, KINDS, LANE_SLOW, kind_of_lane
+
+UNPLACEABLE_COUNTED_MAX = 10_000
+"""The count of unplaceable runs stops here, which bounds the cost of a scrape."""
+NEEDS_READ_MAX = 1_000
+START_REPORTED_MS = 2_000
+"""A claim that is this much overdue has not started: its node would have reported the start by now."""
+_HEADROOM = "free slots are headroom for teams that hold fewer"
+
+
+def explained(snapshot: Snapshot, run: Run) -> Run:
+    """The run, with a `reason` if it is past its time and waits for more than its turn."""
+    clock_ms = snapshot.clock_ms()
+    is_early = clock_ms is not None and run.release_ms > clock_ms
+    if run.reason is not None or is_early:
+        return run
+    why = None
+    if run.state is RunState.QUEUED:
+        live = _live(snapshot)
+        why = _unfit(live, run) or _quota(snapshot, run) or _headroom(snapshot, live, run) or _slow(run)
+    elif run.state is RunState.CLAIMED and max(run.release_ms, run.claimed_ms or 0) + START_REPORTED_MS < (
+        clock_ms or 0
+    ):
+        why = _node_queue(snapshot, run)
+    return run if why is None else msgspec.structs.replace(run, reason=f"waits: {why}")
+
+
+def unplaceable(snapshot: Snapshot) -> int:
+    """How many runs wait that no live node can run, whatever room it has."""
+    live = _live(snapshot)
+    count = snapshot.unmatched_depth(UNPLACEABLE_COUNTED_MAX)
+    for need, run in islice(snapshot.needs_waiting(), NEEDS_READ_MAX):
+        if _unfit(live, run) is not None:
+            count += snapshot.need_depth(need, UNPLACEABLE_COUNTED_MAX - count)
+    return count
+
+
+def _live(snapshot: Snapshot) -> list[Session]:
+    return [session for session in snapshot.sessions() if session.live]
+
+
+def _unfit(live: Sequence[Session], run: Run) -> str | None:
+    """What no live node has that the run needs."""
+    with_tags = [session for session in live if run.run_on.items() <= session.tags.items()]
+    if not with_tags:
+        return f"no live node has the tags {_text(run.run_on)}" if run.run_on else "no node is live"
+    kind = kind_of_lane(run.lane)
+    where = f" with the tags {_text(run.run_on)}" if run.run_on else ""
+    if all(session.kind_slots.get(kind) == 0 for session in with_tags):
+        return f"no live node{where} runs targets of type {kind}"
+    if all(session.kind_slots.get(kind) == 0 or kind in session.down for session in with_tags):
+        return f"no live node{where} can run targets of type {kind} at present"
+    return None
+
+
+def _quota(snapshot: Snapshot, run: Run) -> str | None:
+    team = snapshot.team(run.team)
+    if team is None or team.max_concurrent is None or snapshot.team_use(run.team).held < team.max_concurrent:
+        return None
+    return f"team {run.team} has its max_concurrent of {team.max_concurrent} runs under way"
+
+
+def _headroom(snapshot: Snapshot, live: Sequence[Session], run: Run) -> str | None:
+    seats = [Seat(session) for session in live if run.run_on.items() <= session.tags.items()]
+    rooms = Rooms((seat for seat in seats if seat.takes_claims), run.lane[1] & KIND_MASK)
+    use, team = snapshot.team_use(run.team), snapshot.team(run.team)
+    weight = 1 if team is None else team.weight
+    if run.parked or not rooms.has_free(ahead=False) or rooms.admit(use, weight, ahead=False):
+        return None
+    return f"team {run.team} holds {rooms.held_by(use, ahead=False)} slots; {_HEADROOM}"
+
+
+def _node_queue(snapshot: Snapshot, run: Run) -> str | None:
+    """Explain an overdue claim on a node that has more claims than unreserved slots. The node's own queue is not
+    replicated, so this is inferred from the counts."""
+    session = None if run.node is None else snapshot.session(run.node)
+    code = run.lane[1] & KIND_MASK
+    if session is None or not code or spare_fraction(Seat(session), KINDS[code]) >= 0:
+        return None
+    return f"node {run.node} has no slot for team {run.team}; {_HEADROOM}"
+
+
+def _slow(run: Run) -> str | None:
+    is_slow = run.lane[1] & LANE_SLOW
+    return "its target times out often, and holds its share of the slots" if is_slow else None
+
+
+def _text(tags: Mapping[str, str]) -> str:
+    return ", ".join(f"{name}={value}" for name, value in sorted(tags.items()))

@@ -1,0 +1,438 @@
+"""The ticker: turns the ticks of this node's buckets into runs, a few seconds before they are due.
+
+`step(now_ms, view, owned, events) -> TickerStep`. It reads the `due` index up to the look-ahead from where the last
+step stopped, so its cost follows what is due and never the number of jobs. What it proposes is a compare-and-set on
+the tick that a job stands at: two tickers that both believe they own a job cannot make two runs, and a proposal whose
+fate is not known is simply read again.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import NamedTuple, Protocol, TypeVar
+
+from node.base.config import COVER_MS
+from node.base.isolation import contain
+from node.policy.misfire import Account, Closed, Ticks, account_ticks, without_recorded
+from node.policy.plans import JobSource, Plan, PlanCache
+from node.scheduling.look_ahead import DueCount, LookAhead
+from node.scheduling.tick_queue import DueTick, TickQueue
+from statemachine.model.clock import is_off
+from statemachine.protocol.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, FireItem, Release
+from statemachine.store.keys import parse_run_id
+
+BUCKET_AFTER_ALL = 0xFFFF
+"""Sorts behind every bucket: the end of an instant."""
+SETTLE_MS = 2_000
+"""How long an accepted tick is not read again: the state that this node reads may lag behind the reply it got."""
+RETRY_MS = 250
+"""How soon a refused or failed proposal is read again."""
+STEP_FIRES_MAX = 2
+STEP_S = 0.02
+"""A step ends after STEP_FIRES_MAX commands or this much computation, whichever comes first."""
+FIRE_RECORDS_MAX = 1_024
+"""Runs and skips at which a Fire is full. Bounds its size, its apply time and the wait of the commands behind it."""
+RUN_COST_S = 0.000_05
+"""Computation time that counts as much as one run against a team's turn."""
+SCAN_ROWS_MAX = 4_096
+"""Rows of the `due` index that one step reads."""
+REREAD_ROWS_PER_MS = 50
+REREAD_DELAY_MAX_MS = 2_000
+"""A long scan delays the next one in proportion, so that rereading a backlog does not crowd out firing it."""
+SWEEP_EVERY_MS = 500
+SWEEP_TEAM_MAX = 256
+"""Timers per team that one sweep releases ahead of another team's backlog."""
+BACKLOG_MS = 1_000
+"""How long a job that catches up is left alone when enough of its runs wait."""
+POISON_MS = 60_000
+"""How long a job whose schedule cannot be computed is left alone; it stays in the index and is counted as overdue."""
+CLOCK_STEP_MS = 1_000
+"""A wall clock that goes back by more was set, not slewed."""
+TIMER_AHEAD_MS = 200
+"""How far ahead the timers are read, to wake at their very instant."""
+
+logger = logging.getLogger(__name__)
+
+Key = TypeVar("Key")
+
+
+class TimerDue(NamedTuple):
+    """An entry of the timers: a run that its bucket's owner releases then."""
+
+    at_ms: int
+    bucket: int
+    run_id: str
+    token: int
+    team: str = ""
+
+
+class TickerView(DueCount, JobSource, Protocol):
+    """What the ticker reads, from one snapshot of the state."""
+
+    def due_ticks(self, after: DueTick | None, until_ms: int) -> Iterable[DueTick]:
+        """In order, from just behind `after` (None: from the beginning), up to and including `until_ms`."""
+        ...
+
+    def timers_until(self, until_ms: int, after: TimerDue | None = None) -> Iterable[TimerDue]:
+        """In order, from just behind `after` (None: from the beginning), up to and including `until_ms`."""
+        ...
+
+    def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
+        """Due times of the job's scheduled records from `from_ms` on."""
+        ...
+
+    def clock_ms(self) -> int | None:
+        """The cluster's clock: what it was at the newest command."""
+        ...
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Fired:
+    """What became of a Fire: a code an item, or None when there is no answer."""
+
+    fire: Fire
+    codes: Sequence[str] | None
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Released:
+    """A Release got its answer (whatever it says, the run has moved on) or none."""
+
+    run_id: str
+    token: int
+    answered: bool
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Appeared:
+    """A tick or timer appeared at an instant that may have been read already."""
+
+    at_ms: int
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Moved:
+    """The buckets were assigned anew: what was passed over may be ours now."""
+
+
+Memo = dict[tuple[object, ...], tuple[Ticks, Closed | None, Account]]
+"""What one step has computed. It holds the ticks and days, too, so that their identity in the key stays theirs."""
+
+TickerEvent = Fired | Released | Appeared | Moved
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TickerStep:
+    """What to propose now, when a timer is due that this step was too early for, and whether this step stopped although
+    there is more to do at once."""
+
+    fires: Sequence[Fire]
+    releases: Sequence[Release]
+    wake_ms: int | None
+    more: bool
+
+
+class Ticker:
+    """One node's ticker. `fires_max` and `releases_max` bound what waits for an answer at once."""
+
+    def __init__(
+        self,
+        *,
+        node: str,
+        plans: PlanCache,
+        look_ahead: LookAhead,
+        fires_max: int,
+        releases_max: int,
+        rescan_every_ms: int,
+        monotonic: Callable[[], float] = lambda: 0.0,
+    ) -> None:
+        self._monotonic = monotonic
+        self._queue = TickQueue()
+        self._rewind_ms: int | None = None
+        self._next_reread_ms = 0
+        self._rows_read = 0
+        self._sweep_at: TimerDue | None = None
+        self._swept: Counter[str] = Counter()
+        self._next_sweep_ms = 0
+        self._node = node
+        self._plans = plans
+        self._look_ahead = look_ahead
+        self._fires_max = fires_max
+        self._releases_max = releases_max
+        self._rescan_every_ms = rescan_every_ms
+        self._read_to: DueTick | None = None
+        self._read_all = False
+        self._next_rescan_ms = 0
+        self._last_ms = 0
+        self._past_ms = 0
+        """What was due before this may have been missed: no clock alone decides that, so it is the earlier of this
+        node's and the cluster's."""
+        self._fires_in_flight = 0
+        self._pending: dict[tuple[str, int, int], int | None] = {}
+        self._releasing: dict[tuple[str, int], int | None] = {}
+        self._refused: set[tuple[str, int]] = set()
+        """Of these, those that were not released yet when they were last asked for."""
+        self._catching_up: set[str] = set()
+        """Jobs of which missed ticks are being made runs of."""
+
+    def step(
+        self, now_ms: int, view: TickerView, owned: Mapping[int, int], events: Sequence[TickerEvent] = ()
+    ) -> TickerStep:
+        """`owned` maps the buckets of this node to their epochs."""
+        if now_ms < self._last_ms - CLOCK_STEP_MS:
+            self._on_clock_set_back()
+        self._last_ms = now_ms
+        for event in events:
+            self._take(now_ms, event)
+        clock_ms = view.clock_ms()
+        if is_off(now_ms, clock_ms):
+            # This clock is wrong, or the state is of before an outage. Either way the cluster would refuse all of it.
+            return TickerStep(fires=(), releases=(), wake_ms=None, more=False)
+        self._past_ms = now_ms if clock_ms is None else min(now_ms, clock_ms)
+        self._maybe_rescan(now_ms)
+        fires = self._fires(now_ms, view, owned)
+        appeared_ms = {event.at_ms for event in events if isinstance(event, Appeared)}
+        releases, wake_ms = self._releases(now_ms, view, owned, appeared_ms)
+        more = bool(owned) and (not self._read_all or (bool(self._queue) and self._fires_in_flight < self._fires_max))
+        return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more or self._sweep_at is not None)
+
+    def _take(self, now_ms: int, event: TickerEvent) -> None:
+        match event:
+            case Fired():
+                self._on_fired(now_ms, event)
+            case Released():
+                key = (event.run_id, event.token)
+                self._releasing[key] = now_ms + (SETTLE_MS if event.answered else RETRY_MS)
+                self._refused = self._refused - {key} if event.answered else self._refused | {key}
+            case Appeared():
+                self._read_from(event.at_ms)
+            case Moved():
+                self._read_to = None
+
+    def _on_fired(self, now_ms: int, event: Fired) -> None:
+        self._fires_in_flight -= 1
+        self._catching_up -= {item.job_id for item in event.fire.items}
+        codes = event.codes if event.codes is not None else ("no_answer",) * len(event.fire.items)
+        for item, code in zip(event.fire.items, codes, strict=True):
+            self._pending[item.job_id, item.version, item.expected_ms] = now_ms + _settle_ms(item, code)
+            if code == "ok" and item.next_ms is not None:
+                self._read_from(item.next_ms)
+            elif code != "ok":
+                self._next_rescan_ms = min(self._next_rescan_ms, now_ms + RETRY_MS)
+
+    def _on_clock_set_back(self) -> None:
+        """Every instant kept here is of the old clock: waiting for one could stall the jobs for as long as it
+        jumped."""
+        self._next_rescan_ms = self._next_reread_ms = self._next_sweep_ms = 0
+        self._pending = {key: None for key, until in self._pending.items() if until is None}
+        self._releasing = {key: None for key, until in self._releasing.items() if until is None}
+        self._look_ahead.probe_now()
+
+    def _read_from(self, at_ms: int) -> None:
+        """Make the next scan start at this instant, if it was read already."""
+        if self._read_to is not None and at_ms <= self._read_to.due_ms:
+            self._rewind_ms = at_ms if self._rewind_ms is None else min(at_ms, self._rewind_ms)
+
+    def _maybe_rescan(self, now_ms: int) -> None:
+        """Rewind the scan, but only after it reached its end: a backlog must not hide the ticks behind it."""
+        if self._read_to is not None and (not self._read_all or now_ms < self._next_reread_ms):
+            return
+        if self._read_to is not None and self._rewind_ms is not None:
+            self._read_to = DueTick(self._rewind_ms - 1, BUCKET_AFTER_ALL, "", 0)
+        self._rewind_ms = None
+        if now_ms < self._next_rescan_ms:
+            return
+        self._next_rescan_ms = now_ms + self._rescan_every_ms
+        self._read_to = None
+        self._pending = _unsettled(self._pending, now_ms)
+        self._releasing = _unsettled(self._releasing, now_ms)
+        self._refused &= self._releasing.keys()
+
+    def _fires(self, now_ms: int, view: TickerView, owned: Mapping[int, int]) -> list[Fire]:
+        horizon_ms = now_ms + self._look_ahead.reach_ms(now_ms, view)
+        if not owned:
+            return []
+        self._scan(now_ms, horizon_ms, view, owned)
+        fires: list[Fire] = []
+        deadline_s = self._monotonic() + STEP_S
+        for _ in range(min(self._fires_max - self._fires_in_flight, STEP_FIRES_MAX)):
+            items = self._next_items(now_ms, horizon_ms, view, owned, deadline_s)
+            if not items:
+                break
+            fires.append(Fire(now_ms=now_ms, node=self._node, items=tuple(items)))
+        self._fires_in_flight += len(fires)
+        return fires
+
+    def _scan(self, now_ms: int, horizon_ms: int, view: TickerView, owned: Mapping[int, int]) -> None:
+        """Queue this node's ticks from the next rows of the index."""
+        ticks = list(islice(view.due_ticks(self._read_to, horizon_ms), SCAN_ROWS_MAX))
+        for tick in ticks:
+            self._read_to = tick
+            if tick.bucket in owned and (tick.job_id, tick.version, tick.due_ms) not in self._pending:
+                self._queue.add(tick)
+        self._read_all = len(ticks) < SCAN_ROWS_MAX
+        if not self._read_all:
+            self._rows_read += len(ticks)
+        elif self._rows_read:
+            if now_ms >= self._next_reread_ms:
+                self._next_reread_ms = now_ms + min(self._rows_read // REREAD_ROWS_PER_MS, REREAD_DELAY_MAX_MS)
+            self._rows_read = 0
+
+    def _next_items(
+        self, now_ms: int, horizon_ms: int, view: TickerView, owned: Mapping[int, int], deadline_s: float
+    ) -> list[FireItem]:
+        """Take ticks from the queue until one Fire is full or the step's time is up."""
+        items: list[FireItem] = []
+        memo: Memo = {}
+        records = 0
+        while self._queue and len(items) < FIRE_ITEMS_MAX and records < FIRE_RECORDS_MAX:
+            started_s = self._monotonic()
+            if started_s >= deadline_s:
+                break
+            tick = self._queue.pop()
+            if (
+                tick.bucket not in owned
+                or tick.due_ms > horizon_ms
+                or (tick.job_id, tick.version, tick.due_ms) in self._pending
+            ):
+                continue  # changed while it was queued; a later scan finds it again
+            item = self._maybe_item(now_ms, horizon_ms, view, tick, owned[tick.bucket], memo)
+            size = 1 if item is None else len(item.runs) + len(item.skips)
+            self._queue.charge(tick.team, size + (self._monotonic() - started_s) / RUN_COST_S)
+            records += size
+            if item is not None:
+                items.append(item)
+        return items
+
+    def _maybe_item(
+        self,
+        now_ms: int,
+        horizon_ms: int,
+        view: TickerView,
+        tick: DueTick,
+        epoch: int,
+        memo: Memo,
+    ) -> FireItem | None:
+        self._pending[tick.job_id, tick.version, tick.due_ms] = None
+        try:
+            plan = self._plans.plan(view, tick.job_id, tick.version)
+            if plan is None:
+                del self._pending[tick.job_id, tick.version, tick.due_ms]  # a newer version may stand at the same tick
+                return None
+            account = _account(plan, tick.due_ms, self._past_ms, horizon_ms + COVER_MS, memo)
+            skips = account.skips
+            if skips and tick.version > 1:
+                recorded_ms = view.recorded_ticks(tick.job_id, tick.due_ms)
+                skips = tuple([without_recorded(plan.ticks, skip, recorded_ms) for skip in skips])
+        except Exception as error:
+            contain("schedule", f"job {tick.job_id}", error)
+            self._pending[tick.job_id, tick.version, tick.due_ms] = now_ms + POISON_MS
+            return None
+        if any(run.catch_up for run in account.runs):
+            self._catching_up.add(tick.job_id)
+        return FireItem(
+            job_id=tick.job_id,
+            expected_ms=tick.due_ms,
+            version=tick.version,
+            epoch=epoch,
+            runs=account.runs,
+            skips=skips,
+            next_ms=account.next_ms,
+        )
+
+    def _releases(
+        self, now_ms: int, view: TickerView, owned: Mapping[int, int], appeared_ms: set[int]
+    ) -> tuple[list[Release], int | None]:
+        """The runs of a job are to begin in order: one whose release was refused holds back the later ones, and missed
+        ticks that are being made runs of hold back what was made before."""
+        releases: list[Release] = []
+        held_back = set(self._catching_up)
+        sweep_at, self._sweep_at = self._sweep_at, None
+        in_flight = sum(until is None for until in self._releasing.values())
+        for timer in view.timers_until(now_ms + TIMER_AHEAD_MS) if owned else ():
+            key = (timer.run_id, timer.token)
+            if timer.at_ms in appeared_ms and self._releasing.get(key) is not None and key not in self._refused:
+                del self._releasing[key]  # An update rescheduled a run that was just released, under the same token.
+            until = self._releasing.get(key, 0)
+            job_id = _job_of(timer.run_id) if self._refused or held_back else ""
+            is_held_back = job_id in held_back
+            if key in self._refused:
+                held_back.add(job_id)
+            if is_held_back or timer.bucket not in owned or until is None or until > now_ms:
+                continue
+            if timer.at_ms > now_ms:
+                return releases, timer.at_ms
+            if in_flight + len(releases) >= self._releases_max:
+                if sweep_at is None and now_ms >= self._next_sweep_ms:
+                    sweep_at, self._swept = timer, Counter({timer.team: SWEEP_TEAM_MAX})
+                if sweep_at is not None and in_flight < 2 * self._releases_max:
+                    releases += self._sweep(now_ms, view.timers_until(now_ms, sweep_at), owned)
+                break
+            self._releasing[key] = None
+            releases.append(Release(now_ms=now_ms, run_id=timer.run_id, token=timer.token))
+        return releases, None
+
+    def _sweep(self, now_ms: int, timers: Iterable[TimerDue], owned: Mapping[int, int]) -> list[Release]:
+        """Look behind one team's backlog of timers and release the first ones of every other team."""
+        self._next_sweep_ms = now_ms + SWEEP_EVERY_MS
+        held_back = self._catching_up | {_job_of(run_id) for run_id, _ in self._refused}
+        releases: list[Release] = []
+        for rows, timer in enumerate(timers, 1):
+            key = (timer.run_id, timer.token)
+            if self._swept[timer.team] < SWEEP_TEAM_MAX and timer.bucket in owned and key not in self._releasing:
+                if _job_of(timer.run_id) in held_back:
+                    self._swept[timer.team] = SWEEP_TEAM_MAX  # later runs of that job must not overtake this one
+                else:
+                    self._swept[timer.team] += 1
+                    self._releasing[key] = None
+                    releases.append(Release(now_ms=now_ms, run_id=timer.run_id, token=timer.token))
+            if rows == SCAN_ROWS_MAX or len(releases) == self._releases_max:
+                self._sweep_at = timer
+                break
+        return releases
+
+
+def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, memo: Memo) -> Account:
+    """Jobs that share a schedule and the rules for it share the computation, too."""
+    job = plan.job
+    rules = (job.misfire_policy, job.misfire_grace_s, job.misfire_window_s)
+    key = (id(plan.ticks), id(plan.closed), due_ms, *rules, plan.jitter_ms)
+    known = memo.get(key)
+    if known is not None:
+        return known[2]
+    account = account_ticks(
+        plan.ticks,
+        job,
+        expected_ms=due_ms,
+        now_ms=now_ms,
+        until_ms=until_ms,
+        jitter_ms=plan.jitter_ms,
+        runs_max=FIRE_RUNS_MAX,
+        closed=plan.closed,
+    )
+    memo[key] = (plan.ticks, plan.closed, account)
+    return account
+
+
+def _job_of(run_id: str) -> str:
+    key = parse_run_id(run_id)
+    return run_id if key is None else key.job_id
+
+
+def _settle_ms(item: FireItem, code: str) -> int:
+    if code == "ok":
+        return SETTLE_MS
+    if code == "backlog":
+        return BACKLOG_MS
+    if code == "malformed":
+        logger.error("the cluster calls this tick malformed: job %s at %d", item.job_id, item.expected_ms)
+        return POISON_MS
+    return RETRY_MS
+
+
+def _unsettled(entries: Mapping[Key, int | None], now_ms: int) -> dict[Key, int | None]:
+    return {key: until for key, until in entries.items() if until is None or until > now_ms}

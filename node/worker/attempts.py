@@ -1,0 +1,332 @@
+"""Runs claims on this machine: takes those whose time has come, and reports how each ended.
+
+Attempts that need no waiting (noop) are settled in one go, without a task each. The others get a task, within the
+slots; what is beyond waits here. An attempt that is killed with its session is not reported: its claim is another
+node's by then, or will be when the session has ended. One that was stopped alone is reported as cancelled. One that
+ended by itself is reported whenever that is noticed, under its own token: after a pause that is how the state machine
+comes to refuse, and count, a zombie's result.
+
+A claim with `commit_start` takes its slot, then stays pending until the cluster has committed its start. Pending work
+has not started: it is given up like any other work that waits.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping, Set
+from dataclasses import dataclass, replace
+from typing import Protocol
+
+from executor import describe_missing
+from executor.base.interface import Executor, InstantExecutor, Outcome, OutcomeKind
+from executor.base.pacing import CURRENT_TEAM
+from executor.base.text import one_line
+from node.base.clock import Clock
+from node.runlogs.live_log import LiveLog
+from node.worker.assignment import Work
+from node.worker.backlog import Backlog
+from node.worker.outcomes import INTERNAL_ERROR
+from node.worker.slots import Slots
+from node.worker.target_secrets import SecretMissing, TargetSecrets
+from node.worker.timers import ClaimKey
+from node.worker.tracing import AttemptSpan, AttemptTracer
+from statemachine.model.limits import LOSSES_MAX
+from statemachine.model.records import Job
+from statemachine.protocol.commands import RunClaimed, Start
+
+INSTANT_SLICE_MAX = 256
+"""Attempts settled between two looks at whether the session still holds."""
+ISOLATE_AFTER_LOSSES = LOSSES_MAX - 2
+"""A node runs only one run with this many losses at a time. A run that kills its node then reaches LOSSES_MAX alone,
+without the runs that were redelivered along with it."""
+
+
+class AttemptSink(Protocol):
+    """What attempts tell."""
+
+    def commit_start(self, work: Work) -> None:
+        """Ask the cluster to commit a start, then call `grant_start` or `drop_pending`."""
+        ...
+
+    def started(self, work: Work, started_ms: int) -> None:
+        """An attempt starts now."""
+        ...
+
+    def crashed(self, claim: RunClaimed, error: Exception) -> None:
+        """Fail an attempt that raised an unexpected error."""
+        ...
+
+    def lasting(self, team: str, start: Start) -> None:
+        """An attempt has been running for a while."""
+        ...
+
+    def open_log(self, work: Work) -> LiveLog:
+        """Where an attempt puts out what it does."""
+        ...
+
+    def close_log(self, log: LiveLog) -> int | None:
+        """An attempt has ended, however it did. Answers how many bytes of its log are kept."""
+        ...
+
+    def ended(
+        self, work: Work, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
+    ) -> None:
+        """An attempt ended by itself, or was stopped."""
+        ...
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Running:
+    """An attempt under way."""
+
+    work: Work
+    task: asyncio.Task[Outcome]
+    started_ms: int
+
+
+class Attempts:
+    """All attempts of one node. `may_start` is asked at the very instant of each start."""
+
+    def __init__(
+        self,
+        *,
+        slots: int,
+        kind_slots: Mapping[str, int] | None = None,
+        start_report_after_s: float,
+        clock: Clock,
+        executors: Mapping[str, Executor],
+        sink: AttemptSink,
+        may_start: Callable[[], bool],
+        secrets: TargetSecrets,
+        missing_grant: Callable[[Job], str | None] = lambda job: None,
+        tracer: AttemptTracer | None = None,
+    ) -> None:
+        self._slots = Slots(slots, kind_slots or {})
+        self._start_report_after_s = start_report_after_s
+        self._clock = clock
+        self._executors = executors
+        # Asking for the protocol at each run cost a twelfth of a node's time.
+        self._instant_executors = {kind: one for kind, one in executors.items() if isinstance(one, InstantExecutor)}
+        self._sink = sink
+        self._may_start = may_start
+        self._tracer = tracer
+        self._secrets = secrets
+        self._missing_grant = missing_grant
+        self._instant: deque[Work] = deque()
+        self._backlog = Backlog(self._slots)
+        self._running: dict[ClaimKey, Running] = {}
+        self._pending: dict[ClaimKey, Work] = {}
+        self._granted: deque[ClaimKey] = deque()
+        self._isolated: ClaimKey | None = None
+        self._awaiting_isolation = Backlog(self._slots)
+        self._stopping: set[ClaimKey] = set()
+        self._unreported: deque[tuple[float, ClaimKey]] = deque()
+        self._start_by_ms: int | None = None
+        """The earliest deadline of what waits; may be of something that waits no more."""
+
+    def __len__(self) -> int:
+        """Attempts under way."""
+        return len(self._running)
+
+    @property
+    def waiting(self) -> int:
+        """Claims past their time that wait for a slot."""
+        return len(self._backlog) + len(self._instant) + len(self._awaiting_isolation)
+
+    def running_by_kind(self) -> dict[str, int]:
+        return dict.fromkeys(self._executors, 0) | self._slots.used_by_kind
+
+    def take(self, works: Iterable[Work]) -> None:
+        """Work whose time has come."""
+        for work in works:
+            if work.definition.kind in self._instant_executors and not work.claim.commit_start:
+                self._instant.append(work)
+            else:
+                self._backlog.push(work)
+            self._note_deadline(work)
+
+    def _note_deadline(self, work: Work) -> None:
+        start_by_ms = work.claim.start_by_ms
+        if start_by_ms is not None and (self._start_by_ms is None or start_by_ms < self._start_by_ms):
+            self._start_by_ms = start_by_ms
+
+    def give_up_late(self) -> list[Work]:
+        """Take back what waits and must not begin any more: its deadline passed on its way here, or while no slot was
+        free."""
+        now_ms = self._clock.wall_ms()
+        if self._start_by_ms is None or now_ms < self._start_by_ms:
+            return []
+        late = self.give_up(lambda work: work.claim.start_by_ms is not None and work.claim.start_by_ms <= now_ms)
+        self._start_by_ms = None
+        for work in (*self._instant, *self._backlog, *self._awaiting_isolation, *self._pending.values()):
+            self._note_deadline(work)
+        return late
+
+    def step(self) -> None:
+        """Start what may start, and report the starts of attempts that last."""
+        while self._instant and self._may_start():
+            for _ in range(min(INSTANT_SLICE_MAX, len(self._instant))):
+                self._guarded(self._settle, self._instant.popleft())
+        self._start_granted()
+        if not self._is_isolating() and (suspect := self._awaiting_isolation.pop()) is not None:
+            self._backlog.push(suspect)
+        while self._backlog and self._may_start():
+            work = self._backlog.pop()
+            if work is None:
+                break
+            self._admit(work)
+        self._report_starts()
+
+    def _admit(self, work: Work) -> None:
+        if work.claim.losses >= ISOLATE_AFTER_LOSSES:
+            if self._is_isolating():
+                self._awaiting_isolation.push(work)
+                return
+            self._isolated = work.key
+        if work.claim.commit_start:
+            self._pending[work.key] = work
+            self._slots.count(work, 1)
+            self._sink.commit_start(work)
+        else:
+            self._guarded(self._start, work)
+
+    def _is_isolating(self) -> bool:
+        return self._isolated in self._running or self._isolated in self._pending
+
+    def grant_start(self, key: ClaimKey) -> None:
+        """Let the next step start pending work, if it is still pending and the lease still holds."""
+        self._granted.append(key)
+
+    def drop_pending(self, key: ClaimKey) -> Work | None:
+        """Remove pending work and free its slot. Return None if it was given up already."""
+        work = self._pending.pop(key, None)
+        if work is not None:
+            self._slots.count(work, -1)
+        return work
+
+    def _start_granted(self) -> None:
+        while self._granted and self._may_start():
+            work = self.drop_pending(self._granted.popleft())
+            if work is not None:
+                self._guarded(self._settle if work.definition.kind in self._instant_executors else self._start, work)
+
+    def next_report_s(self) -> float | None:
+        """When the next start is to be reported, on the monotonic clock."""
+        return self._unreported[0][0] if self._unreported else None
+
+    def give_up(self, matches: Callable[[Work], bool]) -> list[Work]:
+        """Take back what waits and matches; it has not started, nor will it."""
+        instant = [work for work in self._instant if matches(work)]
+        if instant:
+            self._instant = deque(work for work in self._instant if not matches(work))
+        pending = [work for work in self._pending.values() if matches(work)]
+        for work in pending:
+            self.drop_pending(work.key)
+        return instant + pending + self._backlog.take_out(matches) + self._awaiting_isolation.take_out(matches)
+
+    def kill(self, session: int) -> int:
+        """Kill every attempt that was claimed by this session; returns how many. They are not reported."""
+        running = [attempt for attempt in self._running.values() if attempt.work.key not in self._stopping]
+        victims = [attempt for attempt in running if attempt.work.claim.session == session]
+        for attempt in victims:
+            attempt.task.cancel()
+        return len(victims)
+
+    def stop(self, keys: Set[ClaimKey]) -> list[Work]:
+        """Kill the attempts of these claims; each is reported as cancelled once it is gone. Returns those that wait
+        here, and never start. Repeating it does not disturb an executor that is tidying up."""
+        for key in (keys & self._running.keys()) - self._stopping:
+            self._stopping.add(key)
+            self._running[key].task.cancel()
+        return self.give_up(lambda work: work.key in keys)
+
+    async def wait_idle(self, timeout_s: float) -> bool:
+        """Whether every attempt under way ended in time."""
+        if self._running:
+            await asyncio.wait([attempt.task for attempt in self._running.values()], timeout=timeout_s)
+        return not self._running
+
+    def _guarded(self, step: Callable[..., None], work: Work, *arguments: object) -> None:
+        """Run one step of an attempt. An unexpected error fails that attempt only."""
+        try:
+            step(work, *arguments)
+        except Exception as error:
+            self._sink.crashed(work.claim, error)
+
+    def _settle(self, work: Work) -> None:
+        executor = self._instant_executors[work.definition.kind]
+        started_ms = self._clock.wall_ms()
+        self._sink.started(work, started_ms)
+        span = self._begin_span(work, started_ms)
+        outcome = executor.run_instantly(work.assignment(started_ms))
+        finished_ms = self._clock.wall_ms()
+        if span is not None:
+            span.end(outcome, finished_ms)
+        self._sink.ended(work, outcome, started_ms, finished_ms)
+
+    def _start(self, work: Work) -> None:
+        started_ms = self._clock.wall_ms()
+        self._sink.started(work, started_ms)
+        log = self._sink.open_log(work)
+        span = self._begin_span(work, started_ms)
+        traceparent = None if span is None else span.traceparent
+        task = asyncio.get_running_loop().create_task(self._outcome(work, started_ms, log, traceparent))
+        # Not inside the task: one that is cancelled before its first step never runs a line of its own.
+        task.add_done_callback(lambda _: self._guarded(self._on_done, work, task, log, started_ms, span))
+        self._running[work.key] = Running(work=work, task=task, started_ms=started_ms)
+        self._slots.count(work, 1)
+        self._unreported.append((self._clock.monotonic() + self._start_report_after_s, work.key))
+
+    def _begin_span(self, work: Work, started_ms: int) -> AttemptSpan | None:
+        return None if self._tracer is None else self._tracer.begin(work, started_ms)
+
+    def _on_done(
+        self, work: Work, task: asyncio.Task[Outcome], log: LiveLog, started_ms: int, span: AttemptSpan | None
+    ) -> None:
+        if self._running.pop(work.key, None) is not None:
+            self._slots.count(work, -1)
+        was_stopped = work.key in self._stopping
+        self._stopping.discard(work.key)
+        log_bytes = self._sink.close_log(log)
+        finished_ms = self._clock.wall_ms()
+        if span is not None and not task.cancelled() and task.exception() is not None:
+            span.end(INTERNAL_ERROR, finished_ms)
+        outcome = None if task.cancelled() else task.result()
+        if was_stopped and outcome is None:
+            outcome = Outcome(kind=OutcomeKind.CANCELLED, detail="stopped on request")
+        if span is not None:
+            span.end(outcome, finished_ms)
+        if outcome is not None:
+            self._sink.ended(work, outcome, started_ms, finished_ms, log_bytes)
+
+    async def _outcome(self, work: Work, started_ms: int, output: LiveLog, traceparent: str | None) -> Outcome:
+        executor = self._executors.get(work.definition.kind)
+        if executor is None:
+            return Outcome(kind=OutcomeKind.FAILED, detail=describe_missing(work.definition.kind))
+        if denial := self._missing_grant(work.definition.job):
+            return Outcome(kind=OutcomeKind.FAILED, detail=denial)
+        try:
+            given = self._secrets.given(work.definition.job.team, work.definition.target)
+        except (SecretMissing, ValueError) as error:
+            return Outcome(kind=OutcomeKind.FAILED, detail=one_line(str(error)))
+        assignment = replace(work.assignment(started_ms), target=given.target, traceparent=traceparent)
+        CURRENT_TEAM.set(work.definition.job.team)
+        with given.masking(output) as sink:
+            return await given.outcome(await executor.run(assignment, sink))
+
+    def _report_starts(self) -> None:
+        now_s = self._clock.monotonic()
+        while self._unreported and self._unreported[0][0] <= now_s:
+            attempt = self._running.get(self._unreported.popleft()[1])
+            if attempt is not None:
+                claim = attempt.work.claim
+                self._sink.lasting(
+                    claim.team,
+                    Start(
+                        now_ms=self._clock.wall_ms(),
+                        run_id=claim.run_id,
+                        token=claim.token,
+                        started_ms=attempt.started_ms,
+                    ),
+                )

@@ -1,0 +1,86 @@
+"""The node's queue of due claims that wait for a slot.
+
+Claims made ahead of time can far outnumber the slots, so the node repeats the dispatcher's order: the team with the
+fewest slots relative to its weight first; within a team by priority, then by release time.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import OrderedDict
+from collections.abc import Callable, Iterator
+from itertools import count
+
+from node.worker.assignment import Work
+from node.worker.slots import Slots
+
+Entry = tuple[int, int, str, int, Work]
+
+
+class Backlog:
+    """Bounded by the claims that the state machine hands this node (its slots and its ahead room)."""
+
+    def __init__(self, slots: Slots) -> None:
+        self._slots = slots
+        self._heaps: dict[str, OrderedDict[str, list[Entry]]] = {}
+        """By kind, then by team in order of turn. A kind without free slots is skipped as a whole."""
+        self._turns: dict[str, int] = {}
+        """When each waiting team arrived or was last served."""
+        self._sequence = count()
+        self._length = 0
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __iter__(self) -> Iterator[Work]:
+        """Yield all waiting work, in no particular order."""
+        return (entry[-1] for teams in self._heaps.values() for heap in teams.values() for entry in heap)
+
+    def push(self, work: Work) -> None:
+        claim, team = work.claim, work.definition.job.team
+        heap = self._heaps.setdefault(work.definition.kind, OrderedDict()).setdefault(team, [])
+        heapq.heappush(heap, (-claim.priority, claim.release_ms, claim.run_id, claim.token, work))
+        self._turns.setdefault(team, next(self._sequence))
+        self._length += 1
+
+    def pop(self) -> Work | None:
+        """Remove and return the next work that the slots admit, or None. The caller occupies the slot."""
+        best = min(self._candidates(), default=None)
+        if best is None:
+            return None
+        team = best[-1]
+        heaps = [teams[team] for teams in self._heaps.values() if team in teams]
+        work = heapq.heappop(min(heap for heap in heaps if self._slots.admit(heap[0][-1])))[-1]
+        self._length -= 1
+        self._turns[team] = next(self._sequence)
+        self._heaps[work.definition.kind].move_to_end(team)
+        self._drop_if_empty(work.definition.kind, team)
+        return work
+
+    def take_out(self, matches: Callable[[Work], bool]) -> list[Work]:
+        """Remove and return the work that matches."""
+        taken = [work for work in self if matches(work)]
+        for kind, team in {(work.definition.kind, work.definition.job.team) for work in taken}:
+            heap = self._heaps[kind][team]
+            heap[:] = [entry for entry in heap if not matches(entry[-1])]
+            heapq.heapify(heap)
+            self._drop_if_empty(kind, team)
+        self._length -= len(taken)
+        return taken
+
+    def _candidates(self) -> Iterator[tuple[float, int, str]]:
+        """Yield (weighted load, turn, team). No team beats one without a slot, so the slots bound the search."""
+        slots = self._slots
+        for kind in filter(slots.has_free, self._heaps):
+            for team, heap in self._heaps[kind].items():
+                if slots.admit(heap[0][-1]):
+                    held = slots.held_by(team, kind)
+                    yield held / heap[0][-1].weight, self._turns[team], team
+                    if not held:
+                        break
+
+    def _drop_if_empty(self, kind: str, team: str) -> None:
+        if not self._heaps[kind][team]:
+            del self._heaps[kind][team]
+            if not any(team in teams for teams in self._heaps.values()):
+                del self._turns[team]

@@ -1,0 +1,164 @@
+"""Spans of attempts for OpenTelemetry, sent by OTLP over HTTP from a thread of its SDK. Needs the extra `otel`, and is
+imported only by a node that is told to trace.
+
+What the SDK itself reads from the environment holds here, too: OTEL_EXPORTER_OTLP_HEADERS (how a collector is shown who
+sends), OTEL_TRACES_SAMPLER, OTEL_SERVICE_NAME, OTEL_RESOURCE_ATTRIBUTES.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import threading
+
+from opentelemetry.context import Context
+from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+from opentelemetry.sdk.resources import OTELResourceDetector, Resource
+from opentelemetry.sdk.trace import SpanProcessor, TracerProvider
+from opentelemetry.sdk.trace.export import BatchSpanProcessor
+from opentelemetry.sdk.trace.id_generator import IdGenerator, RandomIdGenerator
+from opentelemetry.trace import Span, SpanKind, Status, StatusCode
+
+from executor.base.interface import Outcome, OutcomeKind
+from node.worker.assignment import Work
+
+TRACES_PATH = "/v1/traces"
+SPANS_WAITING_MAX = 16_384
+"""Some 2 KB each; beyond it the oldest go. A burst is sent within seconds, an outage of the collector is not kept."""
+SPANS_A_REQUEST = 512
+SEND_EVERY_S = 2.0
+REQUEST_S = 5.0
+CLOSE_S = 2.0
+"""What a node that leaves waits for its last spans: a collector that is away must not keep it."""
+SAY_AGAIN_S = 60.0
+TRACE_ID_BYTES = 16
+EXPORTER_LOGGER = "opentelemetry.exporter.otlp.proto.http.trace_exporter"
+HEADERS_LOGGER = "opentelemetry.util.re"
+
+
+class RunTraceIds(IdGenerator):
+    """All attempts of a run, on whichever nodes, are one trace: its id comes of `run_id`."""
+
+    run_id = ""
+    _random = RandomIdGenerator()
+
+    def generate_span_id(self) -> int:
+        return self._random.generate_span_id()
+
+    def generate_trace_id(self) -> int:
+        return trace_id_of(self.run_id)
+
+
+def trace_id_of(run_id: str) -> int:
+    """Never zero, which would mean none."""
+    return int.from_bytes(hashlib.blake2b(run_id.encode(), digest_size=TRACE_ID_BYTES).digest()) or 1
+
+
+class OtelTracer:
+    """Implements node.worker.tracing.AttemptTracer. For one thread, the node's loop."""
+
+    def __init__(self, provider: TracerProvider, trace_ids: RunTraceIds, *, node: str) -> None:
+        self._provider = provider
+        self._trace_ids = trace_ids
+        self._tracer = provider.get_tracer("horae")
+        self._node = node
+
+    def begin(self, work: Work, started_ms: int) -> OtelSpan:
+        claim, job, kind = work.claim, work.definition.job, work.definition.kind
+        self._trace_ids.run_id = claim.run_id
+        span = self._tracer.start_span(
+            f"attempt {kind}",
+            context=Context(),
+            kind=SpanKind.CLIENT if kind == "http" else SpanKind.INTERNAL,
+            start_time=started_ms * 1_000_000,
+            attributes={
+                "horae.job.id": claim.job_id,
+                "horae.job.name": job.name,
+                "horae.team": job.team,
+                "horae.run.id": claim.run_id,
+                "horae.attempt": claim.attempt,
+                "horae.node": self._node,
+                "horae.target.type": kind,
+                "horae.queue_delay_ms": max(started_ms - claim.release_ms, 0),
+            },
+        )
+        return OtelSpan(span, kind)
+
+    def close(self) -> None:
+        # In a thread that may be left behind: the SDK would wait for its own for half a minute.
+        closing = threading.Thread(target=self._provider.shutdown, daemon=True)
+        closing.start()
+        closing.join(CLOSE_S)
+
+
+class OtelSpan:
+    """Implements node.worker.tracing.AttemptSpan."""
+
+    def __init__(self, span: Span, kind: str) -> None:
+        self._span = span
+        self._kind = kind
+
+    @property
+    def traceparent(self) -> str:
+        context = self._span.get_span_context()
+        return f"00-{context.trace_id:032x}-{context.span_id:016x}-{context.trace_flags:02x}"
+
+    def end(self, outcome: Outcome | None, finished_ms: int) -> None:
+        if outcome is None:
+            self._span.set_attribute("horae.outcome", "lost")
+            self._span.set_status(Status(StatusCode.ERROR, "killed: the session of its node lapsed"))
+        else:
+            self._tell(outcome)
+        self._span.end(end_time=finished_ms * 1_000_000)
+
+    def _tell(self, outcome: Outcome) -> None:
+        self._span.set_attribute("horae.outcome", outcome.kind.value)
+        if outcome.status is not None:
+            name = "http.response.status_code" if self._kind == "http" else "process.exit.code"
+            self._span.set_attribute(name, outcome.status)
+        if outcome.kind in (OutcomeKind.FAILED, OutcomeKind.TIMED_OUT):
+            self._span.set_status(Status(StatusCode.ERROR, outcome.detail))
+
+
+def tracer_of(processor: SpanProcessor, *, node: str, version: str) -> OtelTracer:
+    """One that hands its spans to `processor`."""
+    own = {"service.name": "horae", "service.version": version, "service.instance.id": node}
+    trace_ids = RunTraceIds()
+    provider = TracerProvider(
+        resource=Resource.create(own).merge(OTELResourceDetector().detect()),
+        id_generator=trace_ids,
+        shutdown_on_exit=False,
+    )
+    provider.add_span_processor(processor)
+    return OtelTracer(provider, trace_ids, node=node)
+
+
+def sender_to(endpoint: str) -> SpanProcessor:
+    """Sends to the OTLP receiver whose base `endpoint` is, from a thread of its own."""
+    logging.getLogger(EXPORTER_LOGGER).addFilter(_NowAndThen())
+    logging.getLogger(HEADERS_LOGGER).addFilter(_without_what_is_secret)
+    base = endpoint.rstrip("/").removesuffix(TRACES_PATH)
+    return BatchSpanProcessor(
+        OTLPSpanExporter(endpoint=base + TRACES_PATH, timeout=REQUEST_S),
+        max_queue_size=SPANS_WAITING_MAX,
+        schedule_delay_millis=SEND_EVERY_S * 1000,
+        max_export_batch_size=SPANS_A_REQUEST,
+    )
+
+
+class _NowAndThen(logging.Filter):
+    """Lets a record a minute through: each of the requests that fail would have five."""
+
+    _last_s = 0.0
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        if 0 <= record.created - self._last_s < SAY_AGAIN_S:
+            return False
+        self._last_s = record.created
+        return True
+
+
+def _without_what_is_secret(record: logging.LogRecord) -> bool:
+    """The SDK repeats a header that it cannot read, with the key that is in it."""
+    record.msg, record.args = "OTEL_EXPORTER_OTLP_HEADERS: must be NAME=VALUE, separated by commas", ()
+    return True

@@ -1,0 +1,108 @@
+"""How an attempt's end becomes a report to the cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from executor.base.interface import Outcome, OutcomeKind
+from node.policy.retry import backoff_s, retry_at_ms
+from node.worker.assignment import Work
+from statemachine.model.limits import DETAIL_LENGTH_MAX
+from statemachine.model.records import AttemptOutcome
+from statemachine.protocol.commands import Detach, Finish, RunClaimed
+
+INTERNAL_ERROR = Outcome(kind=OutcomeKind.FAILED, detail="internal error; see the node's log")
+INTERNAL_ERROR_RETRY_MS = 10_000
+_OUTCOMES = {
+    OutcomeKind.SUCCEEDED: AttemptOutcome.SUCCEEDED,
+    OutcomeKind.FAILED: AttemptOutcome.FAILED,
+    OutcomeKind.TIMED_OUT: AttemptOutcome.TIMED_OUT,
+    OutcomeKind.CANCELLED: AttemptOutcome.CANCELLED,
+}
+
+
+def finish_of(
+    work: Work,
+    outcome: Outcome,
+    *,
+    started_ms: int,
+    finished_ms: int,
+    log_bytes: int | None,
+    random: Callable[[], float],
+) -> Finish:
+    """The report. Whoever proposes a failure chooses when to try again; the state machine knows whether to."""
+    retries = outcome.kind in (OutcomeKind.FAILED, OutcomeKind.TIMED_OUT)
+    return Finish(
+        now_ms=finished_ms,
+        run_id=work.claim.run_id,
+        token=work.claim.token,
+        outcome=_OUTCOMES[outcome.kind],
+        status=outcome.status,
+        detail=None if outcome.detail is None else outcome.detail[:DETAIL_LENGTH_MAX],
+        started_ms=started_ms,
+        finished_ms=max(finished_ms, started_ms),
+        retry_at_ms=retry_at_ms(
+            work.definition.job,
+            work.claim.retries + 1,
+            now_ms=finished_ms,
+            retry_after_s=outcome.retry_after_s,
+            random=random,
+        )
+        if retries
+        else None,
+        log_bytes=log_bytes,
+    )
+
+
+def internal_error_report(claim: RunClaimed, now_ms: int) -> Finish:
+    """Build a failure report from the claim alone, because the job's definition may be what caused the error."""
+    return Finish(
+        now_ms=now_ms,
+        run_id=claim.run_id,
+        token=claim.token,
+        outcome=AttemptOutcome.FAILED,
+        detail=INTERNAL_ERROR.detail,
+        started_ms=now_ms,
+        finished_ms=now_ms,
+        retry_at_ms=now_ms + INTERNAL_ERROR_RETRY_MS,
+    )
+
+
+def report_of(
+    work: Work,
+    outcome: Outcome,
+    *,
+    started_ms: int,
+    finished_ms: int,
+    log_bytes: int | None,
+    random: Callable[[], float],
+) -> Finish | Detach:
+    """What the cluster is told of an attempt that this node is done with."""
+    report = detach_of if outcome.kind is OutcomeKind.ACCEPTED else finish_of
+    return report(work, outcome, started_ms=started_ms, finished_ms=finished_ms, log_bytes=log_bytes, random=random)
+
+
+def detach_of(
+    work: Work,
+    outcome: Outcome,
+    *,
+    started_ms: int,
+    finished_ms: int,
+    log_bytes: int | None,
+    random: Callable[[], float],
+) -> Detach:
+    """The report of an attempt that its target completes itself: what is left of its time, and what to wait before the
+    next attempt should nothing be heard of it."""
+    job = work.definition.job
+    timeout_ms = round(job.timeout_s * 1000)
+    heartbeat_s = work.definition.target.get("heartbeat_s")
+    return Detach(
+        now_ms=finished_ms,
+        run_id=work.claim.run_id,
+        token=work.claim.token,
+        started_ms=started_ms,
+        left_ms=max(timeout_ms - max(finished_ms - started_ms, 0), 0),
+        heartbeat_ms=timeout_ms if heartbeat_s is None else round(heartbeat_s * 1000),
+        backoff_ms=round(backoff_s(job, work.claim.retries + 1, random) * 1000),
+        log_bytes=log_bytes,
+    )

@@ -1,0 +1,55 @@
+"""Count a node's occupied slots by team and by kind of target, and apply the headroom rule to them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+
+from executor.http.executor import CONNECTIONS_MAX
+from executor.process.container import CONTAINERS_MAX
+from node.worker.assignment import Work
+from statemachine.model.headroom import admits
+
+_EXECUTOR_LIMITS = {"http": CONNECTIONS_MAX, "container": CONTAINERS_MAX}
+"""Beyond these, attempts would queue inside the executor, in order of arrival and without regard to teams."""
+
+
+class Slots:
+    """`total` slots, of which each kind named in `by_kind` may use that many."""
+
+    def __init__(self, total: int, by_kind: Mapping[str, int]) -> None:
+        self._total = total
+        self._limits = dict(by_kind)
+        for kind, limit in _EXECUTOR_LIMITS.items():
+            if limit < by_kind.get(kind, total):
+                self._limits[kind] = limit
+        self.used_by_kind: Counter[str] = Counter()
+        self._used = 0
+        self._held: Counter[tuple[str, str | None]] = Counter()
+        """By (team, kind); the kind None is the team's total."""
+
+    def count(self, work: Work, change: int) -> None:
+        """Occupy (+1) or release (-1) a slot."""
+        team, kind = work.definition.job.team, work.definition.kind
+        self._used += change
+        self.used_by_kind[kind] += change
+        for key in ((team, None), (team, kind)):
+            self._held[key] += change
+            if not self._held[key]:
+                del self._held[key]
+
+    def has_free(self, kind: str) -> bool:
+        """Return whether a slot for this kind is free, reserved or not."""
+        return self._used < self._total and self.used_by_kind[kind] < self._limits.get(kind, self._total)
+
+    def admit(self, work: Work) -> bool:
+        """Return whether the work's team may start another attempt of its kind."""
+        team, kind = work.definition.job.team, work.definition.kind
+        if not admits(self._total, self._used, self._held[team, None], work.weight):
+            return False
+        limit = self._limits.get(kind)
+        return limit is None or admits(limit, self.used_by_kind[kind], self._held[team, kind], work.weight)
+
+    def held_by(self, team: str, kind: str) -> int:
+        """Count the team's slots; only those of this kind if the kind has its own limit."""
+        return self._held[team, kind if kind in self._limits else None]

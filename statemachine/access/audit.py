@@ -1,0 +1,211 @@
+"""Audited commands: what somebody asked for, applied together with the record of it.
+
+The records are bounded by age and by number; each new one removes at most two, so none costs more than another."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from statemachine.access.grants import requires_tokens
+from statemachine.access.secrets import secret_of
+from statemachine.model.audit_records import AuditEntry
+from statemachine.model.limits import (
+    AUDIT_ENTRIES_MAX,
+    AUDIT_KEPT_MS,
+    AUDIT_PRUNE_MAX,
+    AUDIT_TEAM_MIN,
+    CALENDAR_NAME_LENGTH_MAX,
+    JOB_ID_LENGTH_MAX,
+    NAME_LENGTH_MAX,
+    SECRET_NAME_LENGTH_MAX,
+    TEAM_LENGTH_MAX,
+)
+from statemachine.model.shared_limits import within_share
+from statemachine.model.token_records import ANONYMOUS
+from statemachine.protocol import commands as c
+from statemachine.protocol.codec import (
+    Undecodable,
+    decode_audit_entry,
+    decode_backfill,
+    decode_calendar,
+    decode_command,
+    decode_token,
+    encode,
+)
+from statemachine.store.apply_context import Work
+from statemachine.store.keys import U64, team_prefix
+from statemachine.store.team_counts import add_to_count, count_of
+
+Handle = Callable[[Work, c.Command], c.Reply]
+
+
+class _Subject(NamedTuple):
+    """What a command is about. `version` None: it has none, or is not there."""
+
+    about: str = ""
+    name: str | None = None
+    team: str | None = None
+    version: int | None = None
+
+
+def audited(work: Work, command: c.Audited, handle: Handle) -> c.Reply:
+    """Apply the command inside, and record what came of it."""
+    try:
+        inner = decode_command(command.command)
+    except Undecodable:
+        inner = command
+    if isinstance(inner, c.Audited):
+        return c.PlainReply(code="malformed", detail=c.REFUSALS["malformed"])
+    if command.caller_id == ANONYMOUS and requires_tokens(work.transaction, work.tables):
+        # The proposing node had not yet applied the entry that turned authentication on.
+        return c.PlainReply(code="token_required")
+    before = _subject(work, inner)
+    reply = handle(work, inner)
+    after = _subject(work, inner)
+    entry = AuditEntry(
+        number=_next_number(work),
+        at_ms=work.now_ms,
+        caller_id=command.caller_id,
+        caller=command.caller,
+        address=command.address,
+        verb=inner.verb if isinstance(inner, c.NoteAction) else str(type(inner).__struct_config__.tag),
+        about=_made(reply) or _cut(before.about),
+        name=None if before.name is None else _cut(before.name),
+        team=None if before.team is None else _cut(before.team),
+        version_before=before.version,
+        version_after=after.version,
+        code=reply.code,
+        caller_team=command.caller_team,
+    )
+    work.transaction.put(U64.pack(entry.number), encode(entry), db=work.tables.audit, append=True)
+    work.transaction.put(_team_key(entry), b"", db=work.tables.audit_by_team)
+    add_to_count(work, work.tables.audit_counts, entry.caller_team, 1)
+    _prune(work, entry.caller_team)
+    return reply
+
+
+def note_action(work: Work, command: c.NoteAction) -> c.PlainReply:
+    """What it tells is recorded by the Audited around it."""
+    return c.PlainReply()
+
+
+def _made(reply: c.Reply) -> str | None:
+    """The id of what came to be, or was there already."""
+    if isinstance(reply, c.JobReply):
+        return reply.job_id
+    return reply.run_id if isinstance(reply, c.RunReply) else None
+
+
+def _subject(work: Work, command: c.Command) -> _Subject:
+    match command:
+        case c.PutJob():
+            return _job(work, command.job.job_id, name=command.job.name, team=command.job.team)
+        case c.DeleteJob() | c.PauseJob() | c.ResumeJob() | c.ReleaseQuarantine() | c.RunNow():
+            return _job(work, command.job_id)
+        case c.StartBackfill():
+            return _job(work, command.job_id)._replace(about=command.backfill_id)
+        case c.CancelBackfill():
+            return _backfill(work, command.backfill_id)
+        case c.CancelRun() | c.Redrive():
+            run = work.run(command.run_id)
+            return _Subject(command.run_id, team=None if run is None else run.team)
+        case c.PutTeam():
+            return _team(work, command.team.team)
+        case c.DeleteTeam():
+            return _team(work, command.team)
+        case c.PutCalendar():
+            return _calendar(work, command.calendar.name)
+        case c.DeleteCalendar():
+            return _calendar(work, command.name)
+        case c.CreateToken():
+            return _Subject(command.token.token_id, command.token.name, command.token.team)
+        case c.RevokeToken():
+            return _token(work, command.token_id)
+        case c.PutSecret():
+            return _secret(work, command.secret.team, command.secret.name)
+        case c.DeleteSecret():
+            return _secret(work, command.team, command.name)
+        case c.NoteAction():
+            return _Subject(command.about)
+        case _:
+            return _Subject()
+
+
+def _job(work: Work, job_id: str, *, name: str | None = None, team: str | None = None) -> _Subject:
+    job = work.job(job_id) if 1 <= len(job_id) <= JOB_ID_LENGTH_MAX else None
+    return _Subject(job_id, name, team) if job is None else _Subject(job_id, job.name, job.team, job.version)
+
+
+def _team(work: Work, team: str) -> _Subject:
+    record = work.team_record(team) if 1 <= len(team) <= TEAM_LENGTH_MAX else None
+    return _Subject(team, team=team, version=None if record is None else record.version)
+
+
+def _calendar(work: Work, name: str) -> _Subject:
+    if not 1 <= len(name) <= CALENDAR_NAME_LENGTH_MAX:
+        return _Subject()
+    value = work.transaction.get(name.encode(), db=work.tables.calendars)
+    return _Subject(name, version=None if value is None else decode_calendar(value).version)
+
+
+def _backfill(work: Work, backfill_id: str) -> _Subject:
+    value = work.transaction.get(backfill_id.encode(), db=work.tables.backfills)
+    return _Subject(backfill_id, team=None if value is None else decode_backfill(value).team)
+
+
+def _token(work: Work, token_id: str) -> _Subject:
+    value = work.transaction.get(token_id.encode(), db=work.tables.tokens)
+    if value is None:
+        return _Subject(token_id)
+    token = decode_token(value)
+    return _Subject(token_id, token.name, token.team)
+
+
+def _secret(work: Work, team: str, name: str) -> _Subject:
+    if not (1 <= len(team) <= TEAM_LENGTH_MAX and 1 <= len(name) <= SECRET_NAME_LENGTH_MAX):
+        return _Subject(name, team=team)
+    secret = secret_of(work, team, name)
+    return _Subject(name, team=team, version=None if secret is None else secret.version)
+
+
+def _cut(text: str) -> str:
+    """What is refused may be longer than anything that is kept."""
+    return text[:NAME_LENGTH_MAX]
+
+
+def _next_number(work: Work) -> int:
+    cursor = work.transaction.cursor(db=work.tables.audit)
+    return int(U64.unpack(cursor.key())[0]) + 1 if cursor.last() else 1
+
+
+def _team_key(entry: AuditEntry) -> bytes:
+    return team_prefix(entry.caller_team or "") + U64.pack(entry.number)
+
+
+def _prune(work: Work, team: str | None) -> None:
+    """Remove old entries after `team` added one. The newest is never one of them."""
+    for _ in range(AUDIT_PRUNE_MAX):
+        entry = _next_to_prune(work, team)
+        if entry is None:
+            return
+        work.transaction.delete(U64.pack(entry.number), db=work.tables.audit)
+        work.transaction.delete(_team_key(entry), db=work.tables.audit_by_team)
+        add_to_count(work, work.tables.audit_counts, entry.caller_team, -1)
+
+
+def _next_to_prune(work: Work, team: str | None) -> AuditEntry | None:
+    """A team over its share overwrites its own entries, so that it cannot erase the history of others."""
+    cursor = work.transaction.cursor(db=work.tables.audit)
+    cursor.first()
+    oldest = decode_audit_entry(cursor.value())
+    if oldest.at_ms <= work.now_ms - AUDIT_KEPT_MS:
+        return oldest
+    held, used = count_of(work, work.tables.audit_counts, team), work.transaction.stat(work.tables.audit)["entries"]
+    if held <= AUDIT_TEAM_MIN or within_share(
+        held=held, used=used, capacity=AUDIT_ENTRIES_MAX, use_reserve=team is None
+    ):
+        return oldest if used > AUDIT_ENTRIES_MAX else None
+    own = work.transaction.cursor(db=work.tables.audit_by_team)
+    own.set_range(team_prefix(team or ""))
+    return decode_audit_entry(work.transaction.get(own.key()[-U64.size :], db=work.tables.audit))

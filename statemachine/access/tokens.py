@@ -1,0 +1,71 @@
+"""CreateToken and RevokeToken: who may call the API. What a role allows is the API's business."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from statemachine.model.limits import (
+    NAME_LENGTH_MAX,
+    TEAM_LENGTH_MAX,
+    TIME_MS_MAX,
+    TOKEN_DIGEST_BYTES,
+    TOKEN_ID_LENGTH_MAX,
+    TOKENS_MAX,
+)
+from statemachine.model.shared_limits import within_share
+from statemachine.model.token_records import Token
+from statemachine.protocol.codec import decode_token, encode
+from statemachine.protocol.commands import CreateToken, RevokeToken, TokenReply
+from statemachine.store.apply_context import Work
+from statemachine.store.keys import pair_prefix
+from statemachine.store.team_counts import add_to_count, count_of
+
+
+def create_token(work: Work, command: CreateToken) -> TokenReply:
+    """Names are unique, so that a person who reads one knows which token is meant."""
+    token = command.token
+    flaw = _flaw_of(token)
+    if flaw is not None:
+        return TokenReply(code="malformed", detail=flaw)
+    tables, name_key = work.tables, pair_prefix(token.name)
+    if work.transaction.get(name_key, db=tables.token_names) is not None or _token(work, token.token_id) is not None:
+        return TokenReply(code="token_name_taken")
+    held, used = count_of(work, tables.token_counts, token.team), work.transaction.stat(tables.tokens)["entries"]
+    if not within_share(held=held, used=used, capacity=TOKENS_MAX, use_reserve=token.team is None):
+        return TokenReply(code="tokens_limit")
+    add_to_count(work, tables.token_counts, token.team, 1)
+    stored = msgspec.structs.replace(token, created_ms=work.now_ms)
+    work.transaction.put(token.token_id.encode(), encode(stored), db=tables.tokens)
+    work.transaction.put(name_key, token.token_id.encode(), db=tables.token_names)
+    return TokenReply()
+
+
+def revoke_token(work: Work, command: RevokeToken) -> TokenReply:
+    """From the next command on it is as if it had never been."""
+    token = _token(work, command.token_id)
+    if token is None or command.team not in (None, token.team):
+        return TokenReply(code="unknown_token")
+    add_to_count(work, work.tables.token_counts, token.team, -1)
+    work.transaction.delete(command.token_id.encode(), db=work.tables.tokens)
+    work.transaction.delete(pair_prefix(token.name), db=work.tables.token_names)
+    return TokenReply()
+
+
+def _token(work: Work, token_id: str) -> Token | None:
+    value = work.transaction.get(token_id.encode(), db=work.tables.tokens)
+    return None if value is None else decode_token(value)
+
+
+def _flaw_of(token: Token) -> str | None:
+    return next((f"token.{field} is out of its limits" for field, is_right in _CHECKS if not is_right(token)), None)
+
+
+_CHECKS: tuple[tuple[str, Callable[[Token], bool]], ...] = (
+    ("token_id", lambda token: 1 <= len(token.token_id) <= TOKEN_ID_LENGTH_MAX and "\0" not in token.token_id),
+    ("name", lambda token: 1 <= len(token.name) <= NAME_LENGTH_MAX),
+    ("team", lambda token: token.team is None or 1 <= len(token.team) <= TEAM_LENGTH_MAX),
+    ("digest", lambda token: len(token.digest) == TOKEN_DIGEST_BYTES),
+    ("expires_ms", lambda token: token.expires_ms is None or 0 <= token.expires_ms <= TIME_MS_MAX),
+)

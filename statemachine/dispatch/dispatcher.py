@@ -1,0 +1,316 @@
+"""The dispatcher: assign waiting runs to sessions, once at the end of each apply.
+
+Teams come first: the next claim goes to the team that holds the fewest of the contested slots relative to its weight.
+Within a team, due runs precede future ones, then priority decides, then release time. A run that no session admits
+(rooms.py) blocks only its own team's runs with the same need. See "Dispatch" in DESIGN.md for the bounds on the work.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from heapq import heapify, heappop, heappush
+from itertools import chain, islice
+from typing import NamedTuple
+
+from statemachine.dispatch.capacity import Rooms, takes_claims
+from statemachine.dispatch.queue_scan import QueueScan
+from statemachine.model.limits import AGED_AFTER_MS, HANDOUT_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
+from statemachine.model.records import Run, RunState, SkipReason
+from statemachine.model.transitions import Move
+from statemachine.protocol.commands import RunClaimed
+from statemachine.recovery.quarantine import abort_run
+from statemachine.runs.deadlines import end_by_fields, is_late_to_begin
+from statemachine.runs.lanes import waiting_fields
+from statemachine.runs.lifecycle import change, move_lane, skip
+from statemachine.runs.supersede import is_superseded, supersede
+from statemachine.store.apply_context import Seat, Work
+from statemachine.store.keys import (
+    KIND_MASK,
+    LANE_END,
+    LANE_SLOW,
+    U64,
+    need_of,
+    queue_of,
+    split_waiting_key,
+    waiting_key,
+)
+from statemachine.store.recent_runs import newest_run_ids
+
+_DUE, _AHEAD, _STALE = range(3)
+"""Stages of a lane, in the order in which a team serves them. A stale lane was assigned before node tags changed."""
+
+
+def hand_out(work: Work) -> None:
+    """Dispatch waiting runs. At most HANDOUT_MAX runs are claimed, skipped or moved; the next apply continues."""
+    if not work.waiting:
+        return
+    seats = {node: seat for node, seat in work.seats.items() if takes_claims(work, seat)}
+    if seats:
+        _Dispatcher(work, seats).run()
+
+
+class _Head(NamedTuple):
+    """The oldest run of one lane of one team. Sorts in the team's order of dispatch."""
+
+    stage: int
+    class_: int
+    position: bytes
+    """Release time and run id."""
+    prefix: bytes
+    """The common prefix of the lane's keys."""
+    need: bytes
+    rooms: Rooms | None
+
+
+class _Team:
+    """A team's settings and the lanes found for it in this apply."""
+
+    def __init__(self, work: Work, name: str) -> None:
+        record = work.team_record(name)
+        self.name = name
+        self.weight = 1 if record is None else record.weight
+        self.quota = None if record is None else record.max_concurrent
+        self.use = work.usage[name]
+        self.heads: list[_Head] = []
+        self.blocked: set[bytes] = set()
+        """Needs that refused a run. Later runs with the same need must not overtake it."""
+        self.discarded = 0
+        """Runs skipped or moved in this apply. They count as load, so that one team cannot use up the budget."""
+
+    def is_full(self, *, ahead: bool) -> bool:
+        """Return whether the quota is used up (I7). Future runs get at most half, to leave room for due runs."""
+        if self.quota is None:
+            return False
+        return self.use.held >= self.quota or (ahead and self.use.held_ahead >= self.quota // 2)
+
+
+class _Dispatcher:
+    """The dispatch of one apply. `seats` are the sessions that accept claims."""
+
+    def __init__(self, work: Work, seats: dict[str, Seat]) -> None:
+        self._work = work
+        self._seats = seats
+        self._now_ms = work.now_ms
+        self._slow_limit = max(1, sum(seat.session.slots for seat in seats.values()) // SLOW_SHARE)
+        self._runs_left = HANDOUT_MAX
+        self._scan = QueueScan(work)
+        self._rooms: dict[bytes, Rooms | None] = {}
+        self._queues: set[bytes] = set()
+        self._teams: dict[str, _Team] = {}
+
+    def run(self) -> None:
+        self._supersede_redefined()
+        scans: dict[bytes, Iterator[list[bytes]]] = {}
+        for key in self._scan.needs():
+            rooms = self._rooms_for(key)
+            if rooms is None or rooms.has_free(ahead=False) or rooms.has_free(ahead=True):
+                batches = scans[need_of(key)] = self._scan.teams(need_of(key))
+                self._add_queues(next(batches))
+        # Runs queued by this apply do not wait until the scan reaches their team.
+        self._add_queues(self._work.waiting.new_queues())
+        self._serve()
+        for need, batches in scans.items():
+            while self._can_continue(need) and (batch := next(batches, None)):
+                self._add_queues(batch)
+                self._serve()
+
+    def _can_continue(self, need: bytes) -> bool:
+        rooms = self._rooms.get(need)
+        return self._scan.budget > 0 and self._runs_left > 0 and (rooms is None or rooms.has_free(ahead=False))
+
+    def _supersede_redefined(self) -> None:
+        """Supersede the newest waiting runs of jobs changed in this apply: the scan may never reach their lanes."""
+        work = self._work
+        job_ids = (job_id for job_id in sorted(work.redefined) if not work.is_quarantined(job_id))
+        run_ids = chain.from_iterable(newest_run_ids(work, job_id, REDEFINED_ROWS_MAX) for job_id in job_ids)
+        for run_id in work.each(list(islice(run_ids, HANDOUT_MAX // 2))):
+            run = self._load(run_id)
+            if run.state is RunState.QUEUED and not run.parked and is_superseded(work, run):
+                self._runs_left -= 1
+                supersede(work, run)
+
+    # --- finding candidates
+
+    def _rooms_for(self, key: bytes) -> Rooms | None:
+        """Return the sessions for the need of a waiting key, or None if its run must leave the lane."""
+        need = need_of(key)
+        if need in self._rooms:
+            return self._rooms[need]
+        work, seats, is_stale = self._work, list(self._seats.values()), False
+        if len(need) > 1:
+            # All runs of a need resolve to the same nodes, so any one of them can be asked.
+            run_id = split_waiting_key(key)[3]
+            if work.is_quarantined(run_id):
+                return None
+            [placement] = [work.topology.place(self._load(one).run_on) for one in work.each([run_id])]
+            seats = [self._seats[node] for node in placement.nodes if node in self._seats]
+            is_stale = placement.digest != need[1:]
+        rooms = self._rooms[need] = None if is_stale else Rooms(seats, need[0] & KIND_MASK)
+        return rooms
+
+    def _add_queues(self, keys: Iterable[bytes]) -> None:
+        """For each key, add all lanes with its need and team to the candidates."""
+        for key in keys:
+            queue, need = queue_of(key), need_of(key)
+            if queue in self._queues:
+                continue
+            self._queues.add(queue)
+            name = queue[len(need) : -1].decode()
+            team = self._teams.get(name) or self._teams.setdefault(name, _Team(self._work, name))
+            if not team.is_full(ahead=False):
+                self._add_lanes(team, queue, need)
+
+    def _add_lanes(self, team: _Team, queue: bytes, need: bytes) -> None:
+        start = queue
+        while (key := self._work.waiting.first_from(start)) is not None and key.startswith(queue):
+            prefix = key[: len(queue) + 1]
+            self._scan.budget -= 1
+            heappush(team.heads, self._head(key, prefix, need, self._rooms_for(key)))
+            start = prefix + LANE_END
+
+    def _head(self, key: bytes, prefix: bytes, need: bytes, rooms: Rooms | None) -> _Head:
+        position = key[len(prefix) :]
+        waited_ms = self._now_ms - U64.unpack_from(position)[0]
+        stage = _STALE if rooms is None else _AHEAD if waited_ms < 0 else _DUE
+        class_ = max(prefix[-1] - 1, 0) if waited_ms >= AGED_AFTER_MS else prefix[-1]
+        return _Head(stage, class_, position, prefix, need, rooms)
+
+    # --- serving them
+
+    def _serve(self) -> None:
+        """Dispatch the candidates, always for the team of the lowest rank."""
+        ranks = [self._rank(team) for team in self._teams.values() if self._has_next(team)]
+        heapify(ranks)
+        while ranks:
+            team = self._teams[heappop(ranks)[-1]]
+            while self._runs_left > 0 and self._has_next(team):
+                if ranks and (rank := self._rank(team)) > ranks[0]:
+                    heappush(ranks, rank)
+                    break
+                self._serve_lane(team, alone=not ranks)
+        self._teams.clear()
+
+    def _has_next(self, team: _Team) -> bool:
+        """Drop the team's lanes until the first one can be served. Return whether one is left."""
+        while team.heads:
+            stage, _, _, _, need, rooms = team.heads[0]
+            if rooms is None:
+                return True
+            ahead = stage == _AHEAD
+            is_throttled = need[0] & LANE_SLOW and team.use.held_slow >= self._slow_limit
+            is_blocked = is_throttled or need in team.blocked or team.is_full(ahead=ahead)
+            if not is_blocked and rooms.admit(team.use, team.weight, ahead=ahead):
+                return True
+            team.blocked.add(need)
+            heappop(team.heads)
+        return False
+
+    def _rank(self, team: _Team) -> tuple[float, int, str]:
+        """Order teams by weighted load on the slots that their next run needs, then by least recent turn."""
+        head = team.heads[0]
+        held = 0 if head.rooms is None else head.rooms.held_by(team.use, ahead=head.stage == _AHEAD)
+        return (held + team.discarded) / team.weight, team.use.turn, team.name
+
+    def _serve_lane(self, team: _Team, *, alone: bool) -> None:
+        """Serve the head of the team's first lane. In a burst without competition, continue down the lane."""
+        work = self._work
+        _, _, position, prefix, need, rooms = heappop(team.heads)
+        is_burst = alone and rooms is not None and team.quota is None and not need[0] & LANE_SLOW
+        may_move = rooms is None or bool(need[0] & LANE_SLOW) or work.targets.has_any()
+        key, id_start = prefix + position, len(prefix) + U64.size
+        while True:
+            work.subject = key[id_start:].decode()
+            has_left = self._serve_run(team, key, work.subject, rooms, may_move=may_move)
+            work.subject = None
+            work.items += 1
+            self._runs_left -= 1
+            key = work.waiting.first_from(key) or b""
+            if not key.startswith(prefix):
+                return
+            if not (is_burst and has_left and self._runs_left) or team.heads:
+                heappush(team.heads, self._head(key, prefix, need, self._rooms_for(key)))
+                return
+
+    def _serve_run(self, team: _Team, key: bytes, run_id: str, rooms: Rooms | None, *, may_move: bool) -> bool:
+        """Claim, end or move a run. Return False if it stays because no session admits it."""
+        work = self._work
+        if work.is_quarantined(run_id):
+            work.waiting.discard(key)
+            abort_run(work, run_id)
+            team.discarded += 1
+            return True
+        run, node = self._load(run_id), None
+        if rooms is not None:
+            ahead = run.release_ms > self._now_ms
+            node = rooms.choose(run, team.use, team.weight, work.owner_of(run.job_id), ahead=ahead)
+            if node is None:
+                return False
+        if is_superseded(work, run):
+            supersede(work, run)
+        elif is_late_to_begin(work, run):
+            skip(work, run, SkipReason.DEADLINE.value)
+        elif may_move and (lane := waiting_fields(work, run)["lane"]) != run.lane:
+            self._move(team, run, lane)
+        else:
+            assert node is not None, "a run in a stale lane must move"
+            claim(work, run, node)
+            work.usage.count_dispatch(team.use, team.weight)
+            return True
+        team.discarded += 1
+        return True
+
+    def _move(self, team: _Team, run: Run, lane: bytes) -> None:
+        """Move a run, and read the head of its new lane again: the run may be the oldest there."""
+        move_lane(self._work, run, lane)
+        need, prefix = lane[1:], queue_of(waiting_key(lane, run.team, 0, "")) + lane[:1]
+        key = self._work.waiting.first_from(prefix)
+        assert key is not None
+        team.heads = [head for head in team.heads if head.prefix != prefix]
+        team.heads.append(self._head(key, prefix, need, self._rooms_for(key)))
+        heapify(team.heads)
+
+    def _load(self, run_id: str) -> Run:
+        run = self._work.run(run_id)
+        assert run is not None, "a listed run must exist"
+        return run
+
+
+def claim(work: Work, run: Run, node: str) -> None:
+    """Give the run to the node's session, under the next fencing token."""
+    session = work.seats[node].session
+    claimed = change(
+        work,
+        run,
+        Move.CLAIM,
+        node=node,
+        session=session.incarnation,
+        token=run.token + 1,
+        ahead=run.release_ms > work.now_ms,
+        claimed_ms=work.now_ms,
+        **end_by_fields(work, run),
+    )
+    work.emit(node, claim_event(claimed))
+
+
+def claim_event(run: Run) -> RunClaimed:
+    """What the holder of a run is told; the same as when it was handed out, for as long as the claim lasts."""
+    assert run.session is not None
+    return RunClaimed(
+        run_id=run.run_id,
+        job_id=run.job_id,
+        job_version=run.job_version,
+        session=run.session,
+        token=run.token,
+        attempt=run.attempt,
+        attempts_max=run.attempts_max,
+        team=run.team,
+        priority=run.priority,
+        due_ms=run.due_ms,
+        release_ms=run.release_ms,
+        end_by_ms=run.end_by_ms,
+        start_by_ms=None if run.has_started else run.start_by_ms,
+        commit_start=run.commit_start,
+        retries=run.retries,
+        losses=run.losses,
+        has_started=run.has_started,
+    )

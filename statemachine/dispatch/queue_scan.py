@@ -1,0 +1,73 @@
+"""Find the needs and teams that have waiting runs, within a fixed budget per apply.
+
+When there are more than one apply can read, the position is saved in the `rotation` table and the next apply resumes.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator
+from itertools import chain
+
+from statemachine.model.limits import SCAN_SEEKS_MAX, SCAN_TEAMS_MAX
+from statemachine.store.apply_context import Work
+from statemachine.store.keys import AFTER_SEPARATOR, LANE_END, LANE_UNMATCHED, need_of, queue_of
+
+_NEEDS = b"needs"
+"""Key of the position among the needs. The position among the teams of a need is stored under that need."""
+
+
+class QueueScan:
+    """One apply's scan of `waiting`. Callers subtract their own seeks from `budget`."""
+
+    def __init__(self, work: Work) -> None:
+        self._work = work
+        self.budget = SCAN_SEEKS_MAX
+
+    def needs(self) -> Iterator[bytes]:
+        """Yield the first key of each need, except for needs that wait for a tag that no node has."""
+        start = self._position(_NEEDS)
+        for key, is_candidate in chain(self._needs(start, LANE_END), self._needs(b"", start)):
+            if self.budget <= 0:
+                self._save(_NEEDS, need_of(key))
+                return
+            self.budget -= 1
+            if is_candidate:
+                yield key
+
+    def teams(self, need: bytes) -> Iterator[list[bytes]]:
+        """Yield the first key of each team that waits with this need, in batches of SCAN_TEAMS_MAX."""
+        start = self._position(need) or need
+        batch: list[bytes] = []
+        for key in chain(self._teams(start, need + LANE_END), self._teams(need, start)):
+            if len(batch) == SCAN_TEAMS_MAX:
+                self._save(need, queue_of(key))
+                yield batch
+                batch = []
+            self.budget -= 1
+            batch.append(key)
+        yield batch
+
+    def _needs(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bool]]:
+        while start < end and (key := self._work.waiting.first_from(start)) is not None and key < end:
+            need = need_of(key)
+            candidate = self._next_matched(need) if need[0] & LANE_UNMATCHED else need
+            yield key, candidate == need
+            start = need + LANE_END if candidate == need else candidate
+
+    def _next_matched(self, need: bytes) -> bytes:
+        """Skip to the next tag that a node has: one seek passes any number of tags that no node has."""
+        digests = self._work.topology.tag_digests
+        index = bisect_left(digests, need[1:])
+        return need[:1] + digests[index] if index < len(digests) else bytes((need[0] + 1,))
+
+    def _teams(self, start: bytes, end: bytes) -> Iterator[bytes]:
+        while start < end and (key := self._work.waiting.first_from(start)) is not None and key < end:
+            yield key
+            start = queue_of(key)[:-1] + AFTER_SEPARATOR
+
+    def _position(self, name: bytes) -> bytes:
+        return self._work.transaction.get(name, db=self._work.tables.rotation) or b""
+
+    def _save(self, name: bytes, position: bytes) -> None:
+        self._work.transaction.put(name, position, db=self._work.tables.rotation)

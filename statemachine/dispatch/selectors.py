@@ -1,0 +1,63 @@
+"""Resolve `run_on` selectors to sets of nodes.
+
+Users can invent any number of selectors, but only operators create nodes. Runs are therefore queued by the set of nodes
+that their selector matches, and the number of queues that the dispatcher reads does not depend on the selectors.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cached_property
+from hashlib import blake2b
+from typing import NamedTuple
+
+from statemachine.protocol.codec import encode
+from statemachine.store.keys import LANE_TAGGED, LANE_UNMATCHED, TAGS_BYTES
+
+Tag = tuple[str, str]
+
+
+class Placement(NamedTuple):
+    """The nodes that match a selector, sorted, and the flag and digest that stand for them in a lane."""
+
+    nodes: tuple[str, ...]
+    flag: int
+    digest: bytes
+
+
+class Topology:
+    """The tags of every node that ever had a session. Stopped nodes count, so that a restart moves no runs."""
+
+    def __init__(self, tags_by_node: Mapping[str, Mapping[str, str]]) -> None:
+        self._nodes_by_tag: dict[Tag, set[str]] = {}
+        for node, tags in tags_by_node.items():
+            for tag in tags.items():
+                self._nodes_by_tag.setdefault(tag, set()).add(node)
+        self._version = _digest(sorted((node, sorted(tags.items())) for node, tags in tags_by_node.items() if tags))
+        self._placements: dict[tuple[Tag, ...], Placement] = {}
+
+    @cached_property
+    def tag_digests(self) -> list[bytes]:
+        """The digests of all tags that some node has, sorted."""
+        return sorted(map(_digest, self._nodes_by_tag))
+
+    def place(self, selector: Mapping[str, str]) -> Placement:
+        """Resolve a non-empty selector.
+
+        If no node has one of its tags, the digest is that tag's. Otherwise the digest covers the matching nodes and
+        the whole topology, so that a change of any node's tags makes it stale."""
+        tags = tuple(sorted(selector.items()))
+        if tags not in self._placements:
+            self._placements[tags] = self._resolve(tags)
+        return self._placements[tags]
+
+    def _resolve(self, tags: tuple[Tag, ...]) -> Placement:
+        for tag in tags:
+            if tag not in self._nodes_by_tag:
+                return Placement((), LANE_UNMATCHED, _digest(tag))
+        nodes = tuple(sorted(set.intersection(*(self._nodes_by_tag[tag] for tag in tags))))
+        return Placement(nodes, LANE_TAGGED, _digest((self._version, nodes)))
+
+
+def _digest(value: object) -> bytes:
+    return blake2b(encode(value), digest_size=TAGS_BYTES).digest()

@@ -1,0 +1,111 @@
+"""What can be asked of the state about what rests past its deadline: the part of a snapshot that the healer goes by."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from statemachine.cluster.stuck import Sight, fault_at
+from statemachine.model.records import FINAL_STATES, BucketOwner, Job, Record, Run, RunKind, RunState, Session
+from statemachine.protocol.codec import decode_bucket, decode_job, decode_run, decode_session, decoder_of
+from statemachine.protocol.healing_commands import Place
+from statemachine.recovery.errors import is_local_fault
+from statemachine.store.apply_context import NOBODY, read_clock_ms
+from statemachine.store.keys import U16, U64
+from statemachine.store.tables import Tables
+
+
+class Looked(NamedTuple):
+    """Rows that were looked at: the keys of those that are to be healed, and the last key; None: there are no more."""
+
+    keys: list[bytes]
+    last_key: bytes | None
+
+
+class RunHead(Record, frozen=True, kw_only=True):
+    """The beginning of a Run: to tell what is over from what is not, a fifth of the time is enough."""
+
+    run_id: str
+    job_id: str
+    job_version: int
+    team: str
+    kind: RunKind
+    due_ms: int
+    release_ms: int
+    priority: int
+    state: RunState
+
+
+_decode_head = decoder_of(RunHead)
+
+
+class HealingQueries:
+    """Of one transaction, as all of a snapshot."""
+
+    _transaction: Any
+    _tables: Tables
+
+    def resting(
+        self, place: Place, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
+    ) -> Looked:
+        """What is not as it should be among the next rows of a table, after this key; at most so many. `until_ms`: of a
+        table in order of time, only what is older."""
+        clock_ms = read_clock_ms(self._transaction, self._tables)
+        cursor = self._transaction.cursor(db=getattr(self._tables, place))
+        keys: list[bytes] = []
+        last_key = None
+        if clock_ms is None:
+            return Looked(keys, None)
+        sight = self._sight(clock_ms)
+        found = cursor.set_range(b"" if after_key is None else after_key + b"\0")
+        for _ in range(rows_max):
+            if not found or (until_ms is not None and U64.unpack_from(cursor.key())[0] > until_ms):
+                return Looked(keys, None)
+            last_key = cursor.key()
+            if _is_resting(sight, place, last_key, cursor.value()):
+                keys.append(last_key)
+                if len(keys) == keys_max:
+                    break
+            found = cursor.next()
+        return Looked(keys, last_key)
+
+    def _sight(self, clock_ms: int) -> Sight:
+        def get(table: Any, key: bytes) -> Any:
+            return self._transaction.get(key, db=table)
+
+        def run(run_id: str) -> Run | None:
+            value = get(self._tables.runs, run_id.encode())
+            return None if value is None else decode_run(value)
+
+        def job(job_id: str) -> Job | None:
+            value = get(self._tables.jobs, job_id.encode())
+            return None if value is None else decode_job(value)
+
+        def session(node: str) -> Session | None:
+            value = get(self._tables.sessions, node.encode())
+            return None if value is None else decode_session(value)
+
+        def owner(bucket: int) -> BucketOwner:
+            value = get(self._tables.buckets, U16.pack(bucket))
+            return NOBODY if value is None else decode_bucket(value)
+
+        return Sight(
+            transaction=self._transaction,
+            tables=self._tables,
+            clock_ms=clock_ms,
+            run=run,
+            job=job,
+            session=session,
+            owner=owner,
+            waits=lambda key: get(self._tables.waiting, key) is not None,
+        )
+
+
+def _is_resting(sight: Sight, place: Place, key: bytes, value: bytes) -> bool:
+    if place == "runs" and _decode_head(value).state in FINAL_STATES:
+        return False
+    try:
+        return fault_at(sight, place, key) is not None
+    except Exception as error:
+        if is_local_fault(error):
+            raise
+        return True  # Heal repeats the check during apply, where the same exception quarantines the job.

@@ -1,0 +1,33 @@
+"""When a job runs next, as people are shown it: ticks that are near have become runs already, ahead of their time."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from statemachine.model.records import Job, Run, RunState
+from statemachine.protocol.codec import decode_run
+from statemachine.store.keys import row_prefix, row_run_id, tick_row_key
+from statemachine.store.schedule_cursor import next_tick
+from statemachine.store.tables import Tables
+
+RUNS_AHEAD_MAX = 100
+"""Of a job, that are looked at: a minute and a half of one that runs every second. Nearly always it is the first."""
+_UNSTARTED = (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED)
+
+
+def upcoming_ms(transaction: Any, tables: Tables, job: Job, now_ms: int) -> int | None:
+    """When the first run of a live job is due that was made ahead and has not started; else the tick that it stands at.
+    None: no tick is to come, or the job is paused."""
+    if job.paused_ms is not None or job.quarantine is not None:
+        return None
+    prefix = row_prefix(job.job_id, scheduled=True)
+    cursor = transaction.cursor(db=tables.job_runs)
+    found = cursor.set_range(tick_row_key(job.job_id, now_ms + 1))
+    for _ in range(RUNS_AHEAD_MAX):
+        if not found or not cursor.key().startswith(prefix):
+            break
+        run: Run = decode_run(transaction.get(row_run_id(job.job_id, cursor.key()).encode(), db=tables.runs))
+        if run.job_version == job.version and run.state in _UNSTARTED:
+            return run.due_ms
+        found = cursor.next()
+    return next_tick(transaction, tables, job)

@@ -1,0 +1,27 @@
+"""Classify unexpected exceptions: a local fault stops one node, and any other is a bug that must be contained."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import lmdb
+
+from statemachine.protocol.codec import Undecodable
+
+
+def is_local_fault(error: BaseException) -> bool:
+    """Return whether the error comes from this machine (I/O, memory, corruption), so other replicas may not see it."""
+    if isinstance(error, lmdb.BadValsizeError):  # an empty or oversized key fails on every replica
+        return False
+    return isinstance(error, lmdb.Error | OSError | MemoryError | SystemError | Undecodable)
+
+
+@contextmanager
+def best_effort() -> Iterator[None]:
+    """Ignore a bug in the block. For clean-up of a quarantined job, which may reach the code that failed for it."""
+    try:
+        yield
+    except Exception as error:
+        if is_local_fault(error):
+            raise

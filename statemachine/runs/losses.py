@@ -1,0 +1,92 @@
+"""Take claims back from lost nodes. A loss never consumes a retry (I4); DESIGN.md, "Delivery", has the rules."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Any
+
+from msgspec.structs import replace
+
+from statemachine.model.limits import LOSSES_MAX
+from statemachine.model.records import Attempt, AttemptOutcome, Run, RunState
+from statemachine.model.transitions import Move
+from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped
+from statemachine.runs.lifecycle import change, requeue, with_attempt
+from statemachine.store.apply_context import Work
+
+
+class LossCause(StrEnum):
+    """Cause of a lost attempt, stored as the first word of its `detail`."""
+
+    SESSION_EXPIRED = "session_expired"
+    SESSION_REPLACED = "session_replaced"
+    NODE_SHUTDOWN = "node_shutdown"
+    CLAIM_OVERDUE = "claim_overdue"
+
+
+_EXPLANATIONS = {
+    LossCause.SESSION_EXPIRED: "stopped renewing its session (crash, stall or network partition)",
+    LossCause.SESSION_REPLACED: "restarted, or reconnected after its lease lapsed",
+    LossCause.NODE_SHUTDOWN: "was shut down before the attempt finished",
+    LossCause.CLAIM_OVERDUE: "never reported a result, and the healer revoked its claim",
+}
+
+
+def lose(work: Work, run: Run) -> None:
+    """Revoke the claim on a held run, then queue the run for redelivery or end it."""
+    if _may_have_started(work, run):
+        _lose_attempt(work, run)
+    elif _must_stop(run):
+        end_stopped(work, run, finished_ms=work.now_ms)
+    else:
+        requeue(work, run, Move.LOSE, stop=None, redelivered=True)
+
+
+def _may_have_started(work: Work, run: Run) -> bool:
+    return run.started_ms is not None or (not run.commit_start and run.release_ms <= work.now_ms)
+
+
+def _must_stop(run: Run) -> bool:
+    """A short `run_timeout_s` expires before a dead node's session does. That must not end a run that never started."""
+    if run.stop == RUN_TIMEOUT:
+        return run.state is RunState.RUNNING or run.has_started
+    return run.stop is not None
+
+
+def _lose_attempt(work: Work, run: Run) -> None:
+    cause = _cause(work, run)
+    losses = run.losses + (cause is not LossCause.NODE_SHUTDOWN)
+    attempts = with_attempt(run, _lost_attempt(work, run, cause))
+    final: dict[str, Any] = {"attempts": attempts, "losses": losses, "finished_ms": work.now_ms}
+    if _must_stop(run):
+        end_stopped(work, run, **final)
+    elif run.delivery == "at_most_once" or losses >= LOSSES_MAX:
+        change(work, run, Move.EXHAUST, reason=AttemptOutcome.LOST.value, stop=None, **final)
+    else:
+        work.count("attempts_retried")
+        numbers = {"attempt": run.attempt + 1, "attempts_max": run.attempts_max + 1}
+        lost = replace(run, attempts=attempts, losses=losses)
+        requeue(work, lost, Move.LOSE, stop=None, redelivered=True, commit_start=True, **numbers)
+
+
+def _cause(work: Work, run: Run) -> LossCause:
+    seat = work.seat_of(run)
+    if seat is None:
+        return LossCause.SESSION_REPLACED
+    if seat.session.live:
+        return LossCause.CLAIM_OVERDUE
+    return LossCause.NODE_SHUTDOWN if seat.session.draining else LossCause.SESSION_EXPIRED
+
+
+def _lost_attempt(work: Work, run: Run, cause: LossCause) -> Attempt:
+    assert run.node is not None
+    # A committed start is only an intent. It must not lift the start deadline of a run that is redelivered.
+    is_started = run.state is RunState.RUNNING or run.delivery == "at_most_once"
+    return Attempt(
+        attempt=run.attempt,
+        node=run.node,
+        outcome=AttemptOutcome.LOST,
+        detail=f"{cause}: node {run.node} {_EXPLANATIONS[cause]}",
+        started_ms=run.started_ms if is_started else None,
+        finished_ms=work.now_ms,
+    )

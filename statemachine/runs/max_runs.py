@@ -1,0 +1,95 @@
+"""Enforce `max_runs`: the number of a job's ticks that execute, counted from when the limit was set.
+
+Fire reserves one unit of the job's budget for each run, so the limit cannot be exceeded. The schedule stops when the
+budget is used up. A run that ends without an attempt refunds its unit, and the schedule continues where it stopped.
+Manual runs and backfills are not counted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from struct import Struct
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from statemachine.model.records import FINAL_STATES, Job, Run
+from statemachine.protocol.commands import FireItem, FireRun
+from statemachine.store.apply_context import Work
+from statemachine.store.keys import run_id_of
+from statemachine.store.schedule_cursor import stand_at, tell_owner
+
+_BUDGET = Struct(">QQQQ")
+
+
+class _Budget(NamedTuple):
+    """A row of `run_counts`."""
+
+    used: int
+    """Ticks that executed or still may."""
+    budget_id: int
+    """The job version that first used this budget. Runs reserved under an earlier, removed limit carry another id."""
+    stopped_version: int = 0
+    """The job version whose schedule the limit stopped; 0 if there is no tick to continue at."""
+    stopped_at_ms: int = 0
+
+
+def fire_within_limit(work: Work, job: Job, item: FireItem, make_run: Callable[[Work, Job, FireRun], None]) -> FireItem:
+    """Call `make_run` for each tick that fits the budget. Return the item, cut off where the budget ends."""
+    assert job.max_runs is not None
+    used, budget_id, *_ = _read(work, job.job_id) or _Budget(0, job.version)
+    next_ms = item.next_ms
+    for tick in sorted(item.runs, key=lambda tick: tick.due_ms):
+        run_id = run_id_of(job.job_id, tick.due_ms)
+        before = work.run(run_id)
+        is_reserved = before is not None and before.budget_id == budget_id
+        if used - is_reserved >= job.max_runs:
+            next_ms = tick.due_ms
+            break
+        make_run(work, job, tick)
+        run = work.run(run_id)
+        if run is not None and not is_reserved and run.state not in FINAL_STATES:
+            work.put_run(replace(run, budget_id=budget_id))
+            used += 1
+    if used < job.max_runs or next_ms is None:
+        _write(work, job.job_id, _Budget(used, budget_id))
+        return item
+    _write(work, job.job_id, _Budget(used, budget_id, job.version, next_ms))
+    work.put_job(replace(job, first_due_ms=None))
+    runs = tuple([tick for tick in item.runs if tick.due_ms < next_ms])
+    skips = tuple([ticks for ticks in item.skips if ticks.until_ms < next_ms])
+    return replace(item, runs=runs, skips=skips, next_ms=None)
+
+
+def refund(work: Work, run: Run) -> None:
+    """Return the unit of a run that ended without executing, and restart the schedule if the limit had stopped it."""
+    budget = _read(work, run.job_id)
+    if budget is None or budget.budget_id != run.budget_id:
+        return
+    job = work.job(run.job_id)
+    assert job is not None and job.max_runs is not None, "a budget is deleted with its limit"
+    budget = budget._replace(used=budget.used - 1)
+    # A pause raises the version but keeps the job's position. Any other change sets a new position.
+    version = job.version if job.paused_ms is None else job.version - 1
+    if budget.used < job.max_runs and budget.stopped_version == version:
+        work.put_job(replace(job, first_due_ms=budget.stopped_at_ms))
+        if job.paused_ms is None and job.quarantine is None:
+            stand_at(work, job, budget.stopped_at_ms)
+            tell_owner(work, job.job_id, budget.stopped_at_ms)
+        budget = _Budget(budget.used, budget.budget_id)
+    _write(work, job.job_id, budget)
+
+
+def forget_runs_made(work: Work, job: Job) -> None:
+    """The job has no limit any more, or is gone."""
+    if job.max_runs is not None:
+        work.transaction.delete(job.job_id.encode(), db=work.tables.run_counts)
+
+
+def _read(work: Work, job_id: str) -> _Budget | None:
+    value = work.transaction.get(job_id.encode(), db=work.tables.run_counts)
+    return None if value is None else _Budget(*_BUDGET.unpack(value))
+
+
+def _write(work: Work, job_id: str, budget: _Budget) -> None:
+    work.transaction.put(job_id.encode(), _BUDGET.pack(*budget), db=work.tables.run_counts)

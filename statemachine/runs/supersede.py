@@ -1,0 +1,154 @@
+"""What becomes of runs when their job's definition changes (I8), and of ticks that two definitions share (I1).
+
+An update withdraws all runs but retries. The old definition may have made runs of ticks that the new one has too:
+such a run stays the tick's only one and is made anew, for the new definition, under the same token, so that tokens only
+rise.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from operator import attrgetter
+
+import msgspec
+
+from statemachine.model.concurrency import is_judged
+from statemachine.model.limits import RESERVED_SCAN_MAX
+from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
+from statemachine.model.transitions import Move
+from statemachine.protocol.codec import decode_job
+from statemachine.runs.deadlines import start_by_ms
+from statemachine.runs.lanes import lane_of
+from statemachine.runs.lifecycle import allows, attempt_policy, change, deactivate, skip
+from statemachine.store.apply_context import Work
+from statemachine.store.keys import archive_key, row_prefix, row_run_id, tick_row_key, unpack_row
+from statemachine.store.schedule_cursor import is_range, rows_before, tell_owner
+
+_TAKEN_BACK = (SkipReason.SUPERSEDED, SkipReason.PAUSED, SkipReason.CALENDAR)
+"""Why a run may have been skipped that a later definition makes anew."""
+_tick_settings = attrgetter(
+    "expressions",
+    "run_at_ms",
+    "tz",
+    "dst_gap",
+    "dst_fold",
+    "starts_at_ms",
+    "ends_at_ms",
+    "jitter_s",
+    "exclude_calendars",
+    "max_runs",
+)
+_KEPT_ON_REARM = ("token", "attempt", "attempts", "losses", "redelivered", "budget_id")
+
+
+def scheduled_run(work: Work, job: Job, run_id: str, due_ms: int, release_ms: int, *, catch_up: bool = False) -> Run:
+    """A run of a tick, as it begins."""
+    must_wait = catch_up or is_judged(job)
+    return Run(
+        run_id=run_id,
+        job_id=job.job_id,
+        job_version=job.version,
+        team=job.team,
+        kind=RunKind.SCHEDULED,
+        due_ms=due_ms,
+        release_ms=release_ms,
+        priority=job.priority,
+        state=RunState.SCHEDULED if must_wait else RunState.QUEUED,
+        **attempt_policy(job),
+        created_ms=work.now_ms,
+        lane=b"" if must_wait else lane_of(work, job),
+        run_on=job.run_on,
+        catch_up=catch_up,
+        start_by_ms=start_by_ms(job, release_ms),
+    )
+
+
+def is_superseded(work: Work, run: Run) -> bool:
+    """Whether the job is gone, or has changed and the run is not a retry. A redelivery is not a retry."""
+    job = work.job(run.job_id)
+    return job is None or (job.version != run.job_version and not run.retries)
+
+
+def supersede(work: Work, run: Run) -> None:
+    """End a run of a definition that is gone, unless somebody still counts on it: the new one has come past this tick
+    already, or the run was asked for by hand. Then it is made anew. It waits among the timers, since this may happen in
+    the middle of a hand-out."""
+    job = work.job(run.job_id)
+    if job is None or not _is_counted_on(work, job, run):
+        skip(work, run, _reason(work, run).value)
+        return
+    release_ms = run.rearm_release_ms or run.release_ms
+    fresh = scheduled_run(work, job, run.run_id, run.due_ms, release_ms, catch_up=run.catch_up)
+    rearm(work, run, msgspec.structs.replace(fresh, kind=run.kind, args=run.args, overlap_policy=run.overlap_policy))
+    tell_owner(work, run.job_id, release_ms)
+
+
+def supersede_reserved(work: Work, job: Job) -> None:
+    """Supersede an updated job's scheduled runs now, so that the new definition can use their `max_runs` budget."""
+    rows = rows_before(work.transaction, work.tables, row_prefix(job.job_id, scheduled=True), None)
+    for key, _ in islice(rows, RESERVED_SCAN_MAX):
+        run = work.run(row_run_id(job.job_id, key))
+        if run is not None and run.state is RunState.SCHEDULED and run.budget_id is not None:
+            supersede(work, run)
+
+
+def definition_at(work: Work, job_id: str, version: int) -> Job | None:
+    """Return a version of a live job (the current one for any later version), or None if it is no longer kept."""
+    job = work.job(job_id)
+    if job is None or version >= job.version:
+        return job
+    value = work.transaction.get(archive_key(job_id, version), db=work.tables.job_archive)
+    return None if value is None else decode_job(value)
+
+
+def is_rearmed_by(run: Run, job: Job) -> bool:
+    """Whether the job, coming to the tick of a run that exists, makes it anew. Not if somebody holds it: it is for the
+    holder to withdraw it first."""
+    if run.job_version == job.version or run.retries or is_range(run):
+        return False
+    if run.state is RunState.SKIPPED:
+        return run.reason in _TAKEN_BACK
+    return run.state in (RunState.SCHEDULED, RunState.QUEUED)
+
+
+def rearm(work: Work, before: Run, run: Run) -> Run:
+    """Let `run` take the place of the one before it, as scheduled."""
+    deactivate(work, before)
+    fields = msgspec.structs.asdict(run) | {name: getattr(before, name) for name in _KEPT_ON_REARM}
+    fields["attempts_max"] += before.attempt - 1
+    fields["commit_start"] |= bool(before.attempts)
+    del fields["state"]
+    return change(work, before, Move.REARM, **fields)
+
+
+def _is_counted_on(work: Work, job: Job, run: Run) -> bool:
+    """What was asked for by hand belongs to the job, whatever its definition. A tick belongs to the definition that
+    came past it last, as its row says."""
+    if run.retries or run.job_version == job.version or not allows(run, Move.REARM):
+        return False
+    if run.kind is not RunKind.SCHEDULED:
+        return True
+    value = work.transaction.get(tick_row_key(job.job_id, run.due_ms), db=work.tables.job_runs)
+    version = run.job_version if value is None else unpack_row(value)[0]
+    if version == job.version:
+        return True
+    if job.paused_ms is not None or not (run.redelivered or _is_ready_on_same_schedule(work, job, run)):
+        return False
+    # The tick was due before the change, so the new definition does not fire it again.
+    successor = definition_at(work, job.job_id, version + 1) or job
+    return successor.paused_ms is None and run.release_ms <= successor.updated_ms
+
+
+def _is_ready_on_same_schedule(work: Work, job: Job, run: Run) -> bool:
+    """Whether no other run of the job holds this one back, and the update left the job's ticks unchanged."""
+    before = None if run.parked else definition_at(work, job.job_id, run.job_version)
+    return before is not None and _tick_settings(before) == _tick_settings(job)
+
+
+def _reason(work: Work, run: Run) -> SkipReason:
+    """The skip reason: the change that followed the run's definition, or the pause that prevents its redelivery."""
+    job = work.job(run.job_id)
+    if run.redelivered and job is not None and job.paused_ms is not None:
+        return SkipReason.PAUSED
+    after = definition_at(work, run.job_id, run.job_version + 1)
+    return SkipReason.SUPERSEDED if after is None or after.paused_ms is None else SkipReason.PAUSED

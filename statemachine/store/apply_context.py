@@ -1,0 +1,417 @@
+"""The working set of one apply: what it has read and what it means to write.
+
+Sessions, counters and buckets are touched by every run, so they are decoded once and written once an apply. Nothing
+here outlives the apply: a tick that is aborted leaves no trace in memory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from operator import attrgetter
+from typing import Any, NamedTuple, TypeVar
+
+import msgspec
+
+from statemachine.dispatch.selectors import Topology
+from statemachine.model.clock import cluster_clock_ms, is_off
+from statemachine.model.counter_records import Counters
+from statemachine.model.history_records import Ending
+from statemachine.model.records import BucketOwner, Job, Run, Session, Team
+from statemachine.protocol.codec import (
+    decode_bucket,
+    decode_counters,
+    decode_job,
+    decode_run,
+    decode_session,
+    decode_team,
+    encode,
+    encode_event,
+)
+from statemachine.protocol.commands import AnyEvent, RunsChanged
+from statemachine.protocol.events import change_of
+from statemachine.store.keys import U16, U64, bucket_of, job_id_of, kind_of_lane
+from statemachine.store.ready_queue import WaitingQueue
+from statemachine.store.slow_targets import Targets
+from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, Tables
+from statemachine.store.usage import Usage
+
+EVERY_NODE = "*"
+"""The topic of events that concern every node; any other topic is a node id."""
+WATCHERS = "*runs"
+"""The topic of what becomes of runs; nobody needs it to do his work."""
+NOBODY = BucketOwner(node=None, epoch=0)
+
+
+NO_TIME = -1
+"""The clock of an apply that has not understood a command yet."""
+
+
+T = TypeVar("T")
+Step = Callable[["Work"], None]
+
+
+class Event(NamedTuple):
+    """A hint for the node processes of `topic`; `body` is codec.encode_event's."""
+
+    topic: str
+    body: bytes
+
+
+class Seat:
+    """A node's session with what changes at every run: the counts of what it holds, and what its clock said last."""
+
+    __slots__ = ("held_ahead", "held_due", "kinds_ahead", "kinds_due", "session", "wall_ms")
+
+    def __init__(self, session: Session) -> None:
+        self.session = session
+        self.held_due = session.held_due
+        self.held_ahead = session.held_ahead
+        self.kinds_due = dict(session.kinds_due)
+        self.kinds_ahead = dict(session.kinds_ahead)
+        self.wall_ms = session.wall_ms
+
+    @property
+    def takes_claims(self) -> bool:
+        return self.session.live and not self.session.draining and not self.session.suspect
+
+    def hold(self, run: Run, change: int) -> None:
+        if run.ahead:
+            self.held_ahead += change
+        else:
+            self.held_due += change
+        assert self.held_due >= 0 and self.held_ahead >= 0
+        if self.session.kind_slots:
+            self._hold_kind(run, change)
+
+    def _hold_kind(self, run: Run, change: int) -> None:
+        kind = kind_of_lane(run.lane)
+        if kind in self.session.kind_slots:
+            held = self.kinds_ahead if run.ahead else self.kinds_due
+            count = held.pop(kind, 0) + change
+            assert count >= 0
+            if count:
+                held[kind] = count
+
+    def current(self) -> Session:
+        """The session as it is to be stored."""
+        session = self.session
+        now = (self.held_due, self.held_ahead, self.wall_ms, self.kinds_due, self.kinds_ahead)
+        if (session.held_due, session.held_ahead, session.wall_ms, session.kinds_due, session.kinds_ahead) == now:
+            return session
+        return msgspec.structs.replace(
+            session,
+            held_due=self.held_due,
+            held_ahead=self.held_ahead,
+            wall_ms=self.wall_ms,
+            kinds_due=dict(sorted(self.kinds_due.items())),
+            kinds_ahead=dict(sorted(self.kinds_ahead.items())),
+        )
+
+
+class Work:
+    """Reads and writes of one apply, of a proposal of the node `proposer`."""
+
+    def __init__(self, transaction: Any, tables: Tables, proposer: str) -> None:
+        self.transaction = transaction
+        self.tables = tables
+        self.proposer = proposer
+        self.subject: str | None = None
+        """Id of the job or run being processed. If an exception is raised now, that job is quarantined."""
+        self.items = 0
+        """Batch items processed so far: the work that a rollback discards."""
+        self.deferred: list[Step] | None = None
+        """Set during recovery: maintenance is added here to run in its own steps, so it cannot fail a command."""
+        self._has_quarantine = transaction.stat(tables.quarantine)["entries"] > 0
+        self._heard_ms = NO_TIME
+        self._now_ms = NO_TIME
+        self._clock_ms = self._stored_clock_ms = read_clock_ms(transaction, tables)
+        self._clocks_changed = False
+        self.events: list[Event] = []
+        self.waiting = WaitingQueue(transaction, tables)
+        self.usage = Usage(transaction, tables)
+        self.targets = Targets(transaction, tables)
+        self._teams: dict[str, Team | None] = {}
+        self.freed: set[str] = set()
+        """Jobs of which something ended or changed that may have held runs back (overlap.py)."""
+        self.redefined: set[str] = set()
+        """Jobs that were changed or deleted; their waiting runs may be superseded."""
+        self.history_reads: dict[str, int] = {}
+        """Runs loaded to search job histories, by team (recent_runs.py)."""
+        self._stopping: dict[str, bool] = {}
+        self._jobs: dict[str, Job | None] = {}
+        self._runs: dict[bytes, Run] = {}
+        self._moved: dict[bytes, None] = {}
+        self._buckets: dict[int, BucketOwner] = {}
+        self._seats: dict[str, Seat] | None = None
+        self._stored_sessions: dict[str, Session] = {}
+        self._topology: Topology | None = None
+        self._endings: list[Ending] = []
+        self._counts: dict[str, int] = {}
+        self._ticks_skipped: dict[str, int] = {}
+        self._healed: dict[str, int] = {}
+
+    # --- fault isolation
+
+    def each(self, items: Iterable[T], subject_of: Callable[[T], str] = str) -> Iterator[T]:
+        """Iterate over a batch, with `subject` set to the job id or run id of the current item."""
+        outer = self.subject
+        for item in items:
+            self.subject = subject_of(item)
+            self.items += 1
+            yield item
+            self.subject = outer
+
+    def is_quarantined(self, subject: str) -> bool:
+        """Return whether the job of this job id or run id is quarantined."""
+        if not self._has_quarantine:
+            return False
+        key = job_id_of(subject).encode()
+        return bool(key) and self.transaction.get(key, db=self.tables.quarantine) is not None
+
+    # --- the time
+
+    def hear(self, wall_ms: int) -> None:
+        """A command says what time it is for its proposer. It may have waited long for its way into the log, so only a
+        renewal sets the reading back. Nor does it make a clock right that its renewal showed as off: a node that knows
+        of its wrong clock stamps everything else with the others' time."""
+        seat = self.seats.get(self.proposer)
+        if seat is not None and seat.session.live and not is_off(seat.wall_ms, self._stored_clock_ms):
+            seat.wall_ms = max(seat.wall_ms, wall_ms)
+        if wall_ms > self._heard_ms:
+            self._heard_ms = wall_ms
+        self._clocks_changed = True
+
+    def reread_clocks(self) -> None:
+        """A session was opened, renewed, suspected or ended."""
+        self._clocks_changed = True
+
+    @property
+    def clock_ms(self) -> int | None:
+        """The cluster's clock; None before the first session."""
+        if self._clocks_changed:
+            self._read_clocks()
+        return self._clock_ms
+
+    @property
+    def now_ms(self) -> int:
+        """The time of this apply: the proposer's, unless that is behind the cluster's clock or off."""
+        if self._clocks_changed:
+            self._read_clocks()
+        return self._now_ms
+
+    def is_off(self, wall_ms: int) -> bool:
+        """Whether this wall clock is too far from the cluster's to decide anything."""
+        return is_off(wall_ms, self.clock_ms)
+
+    def off_at_ms(self, wall_ms: int) -> int | None:
+        """Return `Session.off_at_ms` for a clock reading that arrives in this apply."""
+        return self._stored_clock_ms if is_off(wall_ms, self._stored_clock_ms) else None
+
+    def _read_clocks(self) -> None:
+        self._clocks_changed = False
+        clock_ms = cluster_clock_ms([seat.current() for seat in self.seats.values()], self._stored_clock_ms)
+        self._clock_ms, self._now_ms = clock_ms, self._heard_ms
+        if clock_ms is not None and (self._heard_ms < clock_ms or is_off(self._heard_ms, clock_ms)):
+            self._now_ms = clock_ms
+
+    # --- jobs, runs, buckets
+
+    def job(self, job_id: str) -> Job | None:
+        """The live job of this id."""
+        if job_id not in self._jobs:
+            value = self.transaction.get(job_id.encode(), db=self.tables.jobs)
+            self._jobs[job_id] = None if value is None else decode_job(value)
+        return self._jobs[job_id]
+
+    def put_job(self, job: Job) -> None:
+        self.transaction.put(job.job_id.encode(), encode(job), db=self.tables.jobs)
+        self.freed.add(job.job_id)
+        if job.version > 1:
+            self.redefined.add(job.job_id)
+        self._jobs[job.job_id] = job
+
+    def drop_job(self, job_id: str) -> None:
+        self.transaction.delete(job_id.encode(), db=self.tables.jobs)
+        self.freed.add(job_id)
+        self.redefined.add(job_id)
+        self._jobs[job_id] = None
+
+    def run(self, run_id: str) -> Run | None:
+        key = run_id.encode()
+        run = self._runs.get(key)
+        if run is None:
+            value = self.transaction.get(key, db=self.tables.runs)
+            return None if value is None else decode_run(value)
+        return run
+
+    def is_stopping(self, run_id: str) -> bool:
+        """Return whether a run is marked to be stopped. Decodes it at most once per apply."""
+        if run_id not in self._stopping:
+            run = self.run(run_id)
+            self._stopping[run_id] = run is not None and run.stop is not None
+        return self._stopping[run_id]
+
+    def put_run(self, run: Run) -> None:
+        if self._stopping:
+            self._stopping.pop(run.run_id, None)
+        self._runs[run.run_id.encode()] = run
+
+    def drop_run(self, run_id: str) -> None:
+        key = run_id.encode()
+        self._runs.pop(key, None)
+        self.transaction.delete(key, db=self.tables.runs)
+
+    def bucket(self, bucket: int) -> BucketOwner:
+        owner = self._buckets.get(bucket)
+        if owner is None:
+            value = self.transaction.get(U16.pack(bucket), db=self.tables.buckets)
+            owner = self._buckets[bucket] = NOBODY if value is None else decode_bucket(value)
+        return owner
+
+    def put_bucket(self, bucket: int, owner: BucketOwner) -> None:
+        self.transaction.put(U16.pack(bucket), encode(owner), db=self.tables.buckets)
+        self._buckets[bucket] = owner
+
+    def owner(self, job_id: str) -> BucketOwner:
+        """Who owns the job's bucket, and since which assignment."""
+        return self.bucket(bucket_of(job_id))
+
+    def owner_of(self, job_id: str) -> str | None:
+        """The node that fires this job's ticks."""
+        return self.bucket(bucket_of(job_id)).node
+
+    # --- sessions
+
+    @property
+    def seats(self) -> dict[str, Seat]:
+        """Every node's last session, by node, in order of node id."""
+        if self._seats is None:
+            cursor = self.transaction.cursor(db=self.tables.sessions)
+            self._stored_sessions = {key.decode(): decode_session(value) for key, value in cursor}
+            self._seats = {node: Seat(session) for node, session in self._stored_sessions.items()}
+        return self._seats
+
+    @property
+    def topology(self) -> Topology:
+        """The tags of all nodes, for resolving `run_on` selectors."""
+        if self._topology is None:
+            self._topology = Topology({node: seat.session.tags for node, seat in self.seats.items()})
+        return self._topology
+
+    def seat_of(self, run: Run) -> Seat | None:
+        """The seat that holds the run's claim; None if a newer incarnation has taken the node's place."""
+        assert run.node is not None
+        seat = self.seats.get(run.node)
+        return seat if seat is not None and seat.session.incarnation == run.session else None
+
+    def open_seat(self, session: Session) -> None:
+        self._seats = dict(sorted((self.seats | {session.node: Seat(session)}).items()))
+        self._topology = None
+        self.reread_clocks()
+
+    # --- teams
+
+    def team_record(self, team: str) -> Team | None:
+        """The team's settings; None if it has none of its own."""
+        if team not in self._teams:
+            value = self.transaction.get(team.encode(), db=self.tables.teams)
+            self._teams[team] = None if value is None else decode_team(value)
+        return self._teams[team]
+
+    def forget_team(self, team: str) -> None:
+        """Its settings were changed."""
+        self._teams.pop(team, None)
+
+    # --- effects
+
+    def count(self, name: str, change: int = 1) -> None:
+        """Raise one of the Counters."""
+        self._counts[name] = self._counts.get(name, 0) + change
+
+    def count_dead(self, team: str) -> None:
+        """Count a dead run in the team's own row: nearly every apply rewrites Counters, so that must stay small."""
+        key, table = team.encode(), self.tables.dead_counts
+        (count,) = U64.unpack(self.transaction.get(key, bytes(U64.size), db=table))
+        self.transaction.put(key, U64.pack(count + 1), db=table)
+
+    def count_skip(self, reason: str, ticks: int) -> None:
+        self.count("runs_skipped")
+        self._ticks_skipped[reason] = self._ticks_skipped.get(reason, 0) + ticks
+
+    def count_healed(self, fault: str) -> None:
+        self._healed[fault] = self._healed.get(fault, 0) + 1
+
+    def note_ending(self, ending: Ending) -> None:
+        """Something of a run is over: to be settled by a later apply."""
+        self._endings.append(ending)
+
+    def note_moved(self, run: Run) -> None:
+        """A run came to be or moved on: whoever watches runs is told, once an apply."""
+        self._moved[run.run_id.encode()] = None
+
+    def emit(self, topic: str, event: AnyEvent) -> None:
+        self.events.append(Event(topic, encode_event(event)))
+
+    # --- the end
+
+    def flush(self) -> None:
+        """Write everything that was held back."""
+        put, tables = self.transaction.put, self.tables
+        for key in self.each(sorted(self._runs), bytes.decode):
+            put(key, encode(self._runs[key]), db=tables.runs)
+        self._tell_watchers()
+        for node, seat in (self._seats or {}).items():
+            session = seat.current()
+            if session is not self._stored_sessions.get(node):
+                put(node.encode(), encode(session), db=tables.sessions)
+        self.waiting.flush()
+        self._flush_endings()
+        self.usage.flush()
+        self.targets.flush()
+        self._flush_counters()
+        self._flush_clock()
+
+    def _tell_watchers(self) -> None:
+        runs = [self._runs[key] for key in self._moved if key in self._runs]
+        if runs:
+            self.emit(WATCHERS, RunsChanged(changes=tuple(map(change_of, self.each(runs, attrgetter("run_id"))))))
+
+    def _flush_endings(self) -> None:
+        if not self._endings:
+            return
+        cursor = self.transaction.cursor(db=self.tables.ended)
+        number = U64.unpack(cursor.key())[0] + 1 if cursor.last() else 0
+        for place, ending in enumerate(self._endings, number):
+            cursor.put(U64.pack(place), encode(ending), append=True)
+
+    def _flush_clock(self) -> None:
+        clock_ms = self.clock_ms
+        if clock_ms is not None and clock_ms != self._stored_clock_ms:
+            self.transaction.put(CLOCK_KEY, U64.pack(clock_ms), db=self.tables.meta)
+
+    def _flush_counters(self) -> None:
+        if not (self._counts or self._healed):
+            return
+        counters = read_counters(self.transaction, self.tables)
+        sums: dict[str, Any] = {name: getattr(counters, name) + change for name, change in self._counts.items()}
+        sums["ticks_skipped"] = _sum(counters.ticks_skipped, self._ticks_skipped)
+        sums["healed"] = _sum(counters.healed, self._healed)
+        counters = msgspec.structs.replace(counters, **sums)
+        self.transaction.put(COUNTERS_KEY, encode(counters), db=self.tables.meta)
+
+
+def _sum(counts: dict[str, int], changes: dict[str, int]) -> dict[str, int]:
+    if not changes:
+        return counts
+    return {name: counts.get(name, 0) + changes.get(name, 0) for name in sorted(counts.keys() | changes.keys())}
+
+
+def read_clock_ms(transaction: Any, tables: Tables) -> int | None:
+    """The cluster's clock as of the last command; None before the first session."""
+    value = transaction.get(CLOCK_KEY, db=tables.meta)
+    return None if value is None else int(U64.unpack(value)[0])
+
+
+def read_counters(transaction: Any, tables: Tables) -> Counters:
+    value = transaction.get(COUNTERS_KEY, db=tables.meta)
+    return Counters() if value is None else decode_counters(value)

@@ -1,0 +1,96 @@
+"""The fuzzer passes on the product, fails on planted bugs, and replays every scenario that once failed."""
+
+from __future__ import annotations
+
+from collections.abc import Set
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+from msgspec.structs import replace
+
+from chaos.fuzz.generate import JOB_FIELDS, generate
+from chaos.fuzz.runner import run_scenario, run_seed
+from chaos.fuzz.scenario import parse_scenario
+from executor.noop import SUCCEEDED
+from horae.cli.tools.chaos_fuzz import fuzz
+from node.interface import JobDraft
+from node.policy.misfire import Ticks, without_recorded
+from statemachine.model.records import SkipReason
+from statemachine.protocol.commands import FireSkip
+from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.slow
+
+SCENARIOS = ROOT / "tests" / "chaos" / "scenarios"
+PAUSED_UPDATE = parse_scenario((SCENARIOS / "schedule_changed_while_paused.txt").read_text())
+
+
+def test_every_job_field_has_a_generator() -> None:
+    assert set(JOB_FIELDS) == set(JobDraft.__struct_fields__)
+
+
+def test_a_printed_scenario_parses_to_the_same_steps() -> None:
+    for seed in range(30):
+        assert parse_scenario("\n".join(map(str, generate(seed)))) == generate(seed)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_generated_scenario(seed: int) -> None:
+    assert run_seed(seed) == []
+
+
+@pytest.mark.parametrize("path", sorted(SCENARIOS.iterdir()), ids=lambda path: path.stem)
+def test_regression_scenario(path: Path) -> None:
+    assert run_scenario(parse_scenario(path.read_text())) == []
+
+
+def subtract_every_record(ticks: Ticks, skip: FireSkip, recorded_ms: Set[int]) -> FireSkip:
+    """The planted bug: records of another schedule count as ticks of the range."""
+    inside = sum(skip.from_ms <= at_ms <= skip.until_ms for at_ms in recorded_ms)
+    return replace(without_recorded(ticks, skip, recorded_ms), recorded=min(inside, skip.count))
+
+
+@pytest.mark.parametrize(
+    ("name", "bug", "check"),
+    [
+        ("statemachine.runs.skips.create", lambda *_: None, "tables"),
+        ("statemachine.jobs.pause.record_skip", lambda *_: 1 / 0, "error-log"),
+        ("statemachine.jobs.fire.is_rearmed_by", lambda *_: False, "unjustified-skipped-paused"),
+        ("statemachine.runs.overlap._may_go", lambda *_: False, "unjustified-skipped-overlap"),
+        ("chaos.fuzz.target._InstantTarget.run_instantly", lambda *_: SUCCEEDED, "unjustified-succeeded"),
+    ],
+)
+def test_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str, bug: Any, check: str) -> None:
+    monkeypatch.setattr(name, bug)
+    steps = PAUSED_UPDATE + parse_scenario('16 PATCH /v1/jobs/{a} {"overlap_policy": "allow"}')
+    steps += parse_scenario("19 POST /v1/jobs/{a}:pause\n20 POST /v1/jobs/{a}:resume")
+    assert check in {finding.check for finding in run_scenario(steps)}
+
+
+def test_a_pause_excuses_only_the_redeliveries_after_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("statemachine.runs.supersede._is_counted_on", lambda *_: False)
+    monkeypatch.setattr("statemachine.runs.supersede._reason", lambda *_: SkipReason.PAUSED)
+    create, update, _pause, kill = parse_scenario((SCENARIOS / "node_lost_while_paused.txt").read_text())
+    findings = run_scenario([create, update, kill])
+    assert any(check == "unjustified-skipped-paused" and "due at 5.000" in detail for check, detail in findings)
+
+
+def test_a_failure_is_shrunk_and_its_output_can_be_replayed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.policy.resume_point.without_recorded", subtract_every_record)
+    for module in ("chaos.fuzz.runner", "horae.cli.tools.chaos_fuzz"):
+        monkeypatch.setattr(f"{module}.generate", lambda seed: PAUSED_UPDATE)
+    found = CliRunner().invoke(fuzz, ["--seeds", "1"])
+    assert found.exit_code == 1 and "missing-tick" in found.stdout
+    assert 0 < len(parse_scenario(found.stdout)) < len(PAUSED_UPDATE)
+    replayed = CliRunner().invoke(fuzz, ["--replay", "-"], input=found.stdout)
+    assert replayed.exit_code == 1 and replayed.stdout and found.stdout.endswith(replayed.stdout)
+    monkeypatch.undo()
+    assert CliRunner().invoke(fuzz, ["--replay", "-"], input=found.stdout).exit_code == 0
+
+
+@pytest.mark.parametrize("line", ["nonsense", "1 KILL n9 3", "1 POST /v1/jobs {"])
+def test_an_invalid_scenario_is_a_usage_error(line: str) -> None:
+    result = CliRunner().invoke(fuzz, ["--replay", "-"], input=f"# comment\n{line}")
+    assert result.exit_code == 2 and "line 2" in result.stderr

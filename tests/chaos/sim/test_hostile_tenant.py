@@ -1,0 +1,29 @@
+"""The hostile-tenant workload passes in the simulator, and fails when the product keeps no slots free."""
+
+from __future__ import annotations
+
+import pytest
+
+from chaos.checkers.check_isolation import bystander_ticks
+from chaos.sim.campaign import Campaign, SeedVerdict, run_seed
+from node.base.clock import SystemClock
+from tests.support.chaos.mutants import MUTANTS
+
+pytestmark = pytest.mark.slow
+SEED = 1
+
+
+def simulate() -> SeedVerdict:
+    campaign = Campaign(first_seed=SEED, seeds=1, nodes=3, steps=0, brief=True, hostile=True, keep_history=True)
+    return run_seed(SEED, campaign, SystemClock().monotonic)
+
+
+def test_other_teams_are_unaffected() -> None:
+    verdict = simulate()
+    assert verdict.violations == []
+    assert verdict.history is not None and len(bystander_ticks(verdict.history)) > 50
+
+
+def test_attack_succeeds_without_headroom() -> None:
+    with MUTANTS["no-headroom"].planted():
+        assert "isolation" in {violation.promise for violation in simulate().violations}

@@ -1,0 +1,52 @@
+"""The mutants of `make mutants` apply to the current code, and ordinary seeds catch a removed fencing check."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from statemachine.model.headroom import admits
+from tests.support.chaos.mutants import MUTANTS, StaleMutant
+from tests.support.chaos.run_mutants import hunt
+from tests.support.paths import ROOT
+
+
+@pytest.mark.parametrize("name", MUTANTS)
+def test_mutant_applies(name: str) -> None:
+    function, code = MUTANTS[name].compile()
+    assert code != function.__code__
+
+
+@pytest.mark.parametrize(
+    "change", [{"old": "no such code"}, {"old": "free"}, {"function": "node.service.core.reads:missing"}]
+)
+def test_stale_mutant_is_an_error(change: dict[str, str]) -> None:
+    with pytest.raises(StaleMutant):
+        replace(MUTANTS["no-headroom"], **change).compile()  # type: ignore[arg-type]
+
+
+def test_make_chaos_runs_the_campaign_of_every_mutant() -> None:
+    recipe = (ROOT / "Makefile").read_text().partition("\nchaos:")[2].partition("\n\n")[0]
+    for campaign in {mutant.campaign for mutant in MUTANTS.values()}:
+        assert f"chaos sim --seeds {campaign.seeds}{campaign.options}\n" in recipe
+
+
+def test_mutant_affects_existing_imports_and_is_removed_afterwards() -> None:
+    with MUTANTS["no-headroom"].planted():
+        assert admits(100, 99, 99, 1)
+    assert not admits(100, 99, 99, 1)
+
+
+@pytest.mark.slow
+def test_removed_fencing_check_is_caught_within_ten_seeds() -> None:
+    assert "tokens_rise" in hunt(MUTANTS["fencing-check-removed"], seeds=10).checkers
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("name", "checker"),
+    [("lease-never-lapses", "lapsed_has_killed"), ("change-effective-too-early", "old_definitions_start_nothing")],
+)
+def test_lease_workload_catches_mutant(name: str, checker: str) -> None:
+    assert checker in hunt(MUTANTS[name], seeds=8).checkers

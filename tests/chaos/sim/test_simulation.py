@@ -1,0 +1,147 @@
+"""Seeded runs of whole clusters on virtual time, judged by all checkers; and runs with a guard off, which must fail."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from chaos.checkers.check_ends import TARGETS_ASK
+from chaos.checkers.check_lateness import RECOVERED_S, lateness_of
+from chaos.history.events import History
+from chaos.sim.campaign import FAULT_KINDS, Campaign, SeedVerdict, run_seed
+from chaos.sim.cluster import SimulatedCluster
+from chaos.sim.plan import CALM_S, FORGETS_S, HEAL_S, Plan
+from chaos.truth import replica_state
+from node.base.clock import SystemClock
+from node.base.config import ClusterSettings
+from node.interface import FINAL_STATES
+from tests.support.chaos.mutants import MUTANTS
+from tests.support.chaos.searching import seen_by
+from tests.support.paths import ROOT
+
+SEEDS = 2
+LONG_SEEDS = 200
+SEEDS_A_TEST = 10
+
+
+def run(seed: int, *, nodes: int = 3, steps: int = 12, faults: tuple[str, ...] | None = None) -> SeedVerdict:
+    campaign = Campaign(first_seed=seed, seeds=1, nodes=nodes, steps=steps)
+    if faults is not None:
+        campaign = Campaign(first_seed=seed, seeds=1, nodes=nodes, steps=steps, faults=faults)
+    return run_seed(seed, campaign, SystemClock().monotonic)
+
+
+def must_hold(verdict: SeedVerdict) -> None:
+    assert verdict.violations == [], verdict.replay
+    assert verdict.effects > 20, "a run in which nothing happens proves nothing"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_three_nodes_keep_every_promise(seed: int) -> None:
+    must_hold(run(seed))
+
+
+@pytest.mark.slow
+def test_five_nodes_keep_every_promise() -> None:
+    must_hold(run(2, nodes=5, steps=6))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first_seed", range(SEEDS, LONG_SEEDS, SEEDS_A_TEST))
+def test_three_nodes_keep_every_promise_in_many_more_runs(first_seed: int) -> None:
+    for seed in range(first_seed, first_seed + SEEDS_A_TEST):
+        must_hold(run(seed))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first_seed", range(SEEDS, LONG_SEEDS, SEEDS_A_TEST))
+def test_five_nodes_keep_every_promise_in_many_more_runs(first_seed: int) -> None:
+    for seed in range(first_seed, first_seed + SEEDS_A_TEST):
+        must_hold(run(seed, nodes=5))
+
+
+@pytest.mark.slow
+def test_a_brief_seed_does_not_wait_for_what_comes_late_and_is_replayed_as_brief() -> None:
+    seed = next(seed for seed in range(100) if Plan.draw(seed, nodes=3, steps=3, faults=FAULT_KINDS).calm_s > HEAL_S)
+    verdict = run_seed(seed, Campaign(first_seed=seed, seeds=1, nodes=3, steps=3, brief=True), SystemClock().monotonic)
+    must_hold(verdict)
+    assert len(verdict.faults) == 3
+    assert verdict.virtual_s < FORGETS_S
+    assert verdict.replay.endswith(" --brief")
+
+
+@pytest.mark.long
+def test_one_processor_simulates_three_nodes_at_moderate_load_twenty_times_as_fast_as_they_live() -> None:
+    """Moderate is the middle one of the loads that seeds draw."""
+    plans = {seed: Plan.draw(seed, nodes=3, steps=12, faults=FAULT_KINDS) for seed in range(60)}
+    campaign = Campaign(first_seed=0, seeds=len(plans), nodes=3, steps=12)
+    seeds = [seed for seed, plan in plans.items() if plan.jobs == 8 and not plan.has_worker]
+    verdicts = [run_seed(seed, campaign, time.process_time) for seed in seeds]
+    assert sum(one.virtual_s for one in verdicts) / sum(one.real_s for one in verdicts) >= 20
+
+
+@pytest.mark.slow
+def test_a_run_ends_when_nothing_is_left_to_wait_for(tmp_path: Path) -> None:
+    history = simulated(1, tmp_path, steps=2)
+    assert CALM_S <= history.end_s - history.healed_s < HEAL_S
+    assert len({(state.applied_index, state.digest) for state in history.states}) == 1
+    assert all(one.ended_s <= history.end_s for one in history.operations if one.kind not in TARGETS_ASK)
+    recovered_ms = history.wall_ms(history.healed_s + RECOVERED_S)
+    runs = history.states[0].runs.values()
+    assert runs and all(run.state in FINAL_STATES for run in runs if run.release_ms < recovered_ms)
+    assert lateness_of(history, history.healed_s + RECOVERED_S).count > 5
+
+
+@pytest.mark.slow
+def test_a_run_that_does_not_settle_is_judged_all_the_same(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Nothing counts as final here: the run goes on until every run must have been."""
+    monkeypatch.setattr(replica_state, "FINAL_STATES", frozenset())
+    history = simulated(1, tmp_path, steps=2)
+    assert history.end_s - history.healed_s == pytest.approx(HEAL_S, abs=0.2)
+
+
+def simulated(seed: int, root: Path, *, steps: int) -> History:
+    cluster = SimulatedCluster(seed, Plan.draw(seed, nodes=3, steps=steps, faults=FAULT_KINDS), root)
+    try:
+        return cluster.run()
+    finally:
+        cluster.close()
+
+
+@pytest.mark.slow
+def test_a_seed_tells_the_whole_story() -> None:
+    """The same trace in processes whose text hashes are salted otherwise, from the command that a failing seed
+    prints."""
+    told = {_trace(2, salt) for salt in ("1", "2")}
+    assert len(told) == 1
+    assert told == {run(2, steps=4).trace[:16]}
+    assert told != {run(2, steps=5).trace[:16]}
+
+
+def _trace(seed: int, salt: str) -> str:
+    command = [sys.executable, "-m", "horae.cli.main", "chaos", "sim", "--seed", str(seed), "--steps", "4"]
+    environment = os.environ | {"PYTHONHASHSEED": salt}
+    told = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True)
+    [line] = [line for line in told.stdout.splitlines() if line.startswith("seed ")]
+    return line.rpartition(" ")[2]
+
+
+@pytest.mark.slow
+def test_acknowledgements_that_leave_before_the_commit_are_caught() -> None:
+    """A run that must fail: what nodes acknowledge is not on their disks yet when they are killed."""
+    with MUTANTS["ack-before-fsync"].planted():
+        assert seen_by("broken", 29, steps=10, faults=("kill-chain",))
+
+
+@pytest.mark.slow
+def test_without_the_lease_guard_a_lapsed_node_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A run that must fail: nodes that wake up after a pause go on starting what they held."""
+    monkeypatch.setattr(ClusterSettings, "fence_s", 1e6)
+    monkeypatch.setattr(ClusterSettings, "kill_s", 2e6)
+    assert seen_by("I9", 38, steps=2, faults=("pause",))

@@ -1,0 +1,29 @@
+"""What the end of a run of chaos waits for."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+from chaos.truth.replica_state import Leftovers
+from statemachine.protocol.commands import CancelRun, RunNow
+from tests.support.statemachine.driver import NOW_MS, Driver
+
+
+def test_leftovers_are_gone_with_the_last_of_them_not_with_the_one_that_was_found(tmp_path: Path) -> None:
+    driver, leftovers = Driver(tmp_path), Leftovers()
+
+    def are_gone(before_ms: int) -> bool:
+        with driver.snapshot() as snapshot:
+            return leftovers.are_gone(snapshot, (), before_ms)
+
+    with closing(driver.environment):
+        run_ids = []
+        for job_id in "AB":
+            driver.put(job_id)
+            run_ids.append(driver.apply(RunNow(now_ms=NOW_MS, job_id=job_id, nonce="a")).reply.run_id)
+        assert are_gone(NOW_MS), "none was released before then"
+        for run_id in run_ids:
+            assert not are_gone(NOW_MS + 1)
+            driver.apply(CancelRun(now_ms=NOW_MS, run_id=run_id))
+        assert are_gone(NOW_MS + 1)

@@ -1,0 +1,34 @@
+"""The examples of docs/api.md, as a shell runs them, against a real node."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+from pathlib import Path
+
+from bench.harness.local_cluster import LocalCluster
+from tests.support.paths import ROOT
+
+PAGE = ROOT / "docs" / "api.md"
+EXAMPLES = re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
+
+
+async def test_the_examples_run(tmp_path: Path) -> None:
+    assert len(EXAMPLES) >= 5
+    async with LocalCluster(tmp_path, size=1) as cluster:
+        [url] = cluster.urls.values()
+        script = "set -eu\n" + "\necho\n".join(EXAMPLES)
+        process = await asyncio.create_subprocess_exec(
+            *("bash", "-c", script.replace("curl -s", "curl --fail-with-body -sS")),
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT,
+            env=os.environ | {"HORAE_URL": url},
+        )
+        async with asyncio.timeout(60):
+            output = (await process.communicate())[0].decode()
+        assert process.returncode == 0, output
+        assert '"job_id"' in output
+        assert output.count('"status":201') == 2, "both lines of the batch"
+        assert "event: start" in output
+        assert "problem+json" not in output and "urn:horae:error" not in output

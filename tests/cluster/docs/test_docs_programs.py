@@ -1,0 +1,92 @@
+"""The programs of the documentation, as they stand there, against a real node."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import sqlite3
+import sys
+from pathlib import Path
+
+import aiohttp
+
+from bench.harness.api import Api
+from bench.harness.local_cluster import LocalCluster
+from bench.harness.ports import PortBlock
+from tests.cluster.docs.test_docs_run import BLOCKS, ROOT, run
+from tests.support.cluster.conditions import until
+
+DOCS = ROOT / "docs"
+
+
+def block(page: str, kind: str) -> str:
+    [found] = [text for its_kind, text in BLOCKS.findall((DOCS / page).read_text()) if its_kind == kind]
+    return str(found)
+
+
+async def test_the_server_of_idempotent_targets_books_each_run_once(tmp_path: Path) -> None:
+    """Called by a real run, then again as a repeat and as a zombie would. (I3, I4)"""
+    ports = PortBlock(1)
+    [port] = ports.ports
+    (tmp_path / "ledger.py").write_text(block("idempotent-targets.md", "python"))
+    server = await asyncio.create_subprocess_exec(
+        sys.executable, "ledger.py", str(port), "ledger.db", cwd=tmp_path, stderr=asyncio.subprocess.DEVNULL
+    )
+    url = f"http://127.0.0.1:{port}/"
+    try:
+        async with LocalCluster(tmp_path / "cluster", size=1) as cluster, Api(cluster.urls) as api:
+            commands = block("idempotent-targets.md", "sh").replace("http://127.0.0.1:9000/", url)
+            await until("the server answers", lambda: answers(url), 20)
+            await run(f"set -eu\n{commands}", tmp_path, next(iter(cluster.urls.values())))
+            [made] = await until("it is booked", lambda: rows(tmp_path / "ledger.db"), 20)
+            run_id, due_at, amount = made
+            assert amount == 7
+
+            async def succeeded() -> bool:
+                return bool((await api.call("GET", f"/v1/runs/{run_id}"))["state"] == "succeeded")
+
+            await until("the run succeeds", succeeded, 20)
+            assert await post(url, run_id, due_at, token=1) == (200, "was booked before")
+            assert await post(url, run_id, due_at, token=2) == (200, "was booked before")
+            assert (await post(url, run_id, due_at, token=1))[0] == 409
+            assert await rows(tmp_path / "ledger.db") == [made]
+    finally:
+        server.kill()
+        await server.wait()
+        ports.release()
+
+
+async def answers(url: str) -> bool:
+    try:
+        async with aiohttp.ClientSession() as session, session.get(url) as answer:
+            return answer.status == 501  # it knows POST alone
+    except aiohttp.ClientError:
+        return False
+
+
+async def rows(path: Path) -> list[tuple[str, str, int]]:
+    database = sqlite3.connect(path)
+    try:
+        return database.execute("SELECT run_id, due_at, amount FROM ledger").fetchall()
+    finally:
+        database.close()
+
+
+async def post(url: str, run_id: str, due_at: str, *, token: int) -> tuple[int, str]:
+    headers = {"Idempotency-Key": run_id, "Horae-Fence-Token": str(token), "Horae-Due-At": due_at}
+    async with (
+        aiohttp.ClientSession() as session,
+        session.post(url, headers=headers, json={"amount": 7}) as answer,
+    ):
+        return answer.status, await answer.text()
+
+
+async def test_the_program_of_the_python_client_does_what_it_shows(tmp_path: Path) -> None:
+    (tmp_path / "program.py").write_text(block("python-client.md", "python"))
+    async with LocalCluster(tmp_path / "cluster", size=1) as cluster:
+        [url] = cluster.urls.values()
+        printed = (await run("python program.py", tmp_path, url)).splitlines()
+    shown = block("python-client.md", "").splitlines()
+    assert len(printed) == len(shown)
+    for line, expected in zip(printed, shown, strict=True):
+        assert re.fullmatch(".*".join(map(re.escape, expected.split("…"))), line), (line, expected)

@@ -1,0 +1,155 @@
+"""The commands of the documentation, as a shell runs them, against a real node. docs/api.md has test_api_docs.py, the
+tutorial tests/browser/test_tutorial.py, the pages about migrating tests/horae/cli/apply/test_migration_docs.py."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import shutil
+import sys
+from itertools import product
+from pathlib import Path
+
+from bench.harness.local_cluster import LocalCluster
+from tests.support.cluster.sink import Sink
+from tests.support.paths import ROOT
+
+BLOCKS = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
+COMMANDS = re.compile(r"^(horae|curl) ", re.MULTILINE)
+ELSEWHERE = {
+    "docs/api.md": "tests/cluster/docs/test_api_docs.py",
+    "docs/tutorial.md": "tests/browser/test_tutorial.py",
+    "docs/idempotent-targets.md": "tests/cluster/docs/test_docs_programs.py",
+    "docs/migrate-from-celery-beat.md": "tests/horae/cli/apply/test_migration_docs.py",
+    "docs/migrate-from-dkron.md": "tests/horae/cli/apply/test_migration_docs.py",
+    "docs/migrate-from-kubernetes.md": "tests/horae/cli/apply/test_migration_docs.py",
+    "docs/migrate-from-crontab.md": "tests/horae/cli/apply/test_migration_docs.py",
+    "docs/members.md": "tests/cluster/operations/test_members.py",
+    "docs/schedules.md": "tests/node/cron/test_docs.py",
+    "docs/chaos.md": "tests/chaos/: they take minutes",
+    "docs/cli.md": "tests/horae/cli/test_examples.py: they are the commands' own examples",
+}
+NOT_HERE = ("horae dev", "horae serve", "make ", "pip install")
+"""Blocks that start nodes, or install: the tutorial does."""
+CREATED = re.compile(r"job create --name ([\w-]+)")
+
+
+def blocks_of(page: Path) -> list[str]:
+    found = [text for kind, text in BLOCKS.findall(page.read_text()) if kind in ("", "sh", "bash")]
+    return [text for text in found if COMMANDS.search(text) and not any(one in text for one in NOT_HERE)]
+
+
+def names_of(pages: list[Path]) -> list[str]:
+    return [page.relative_to(ROOT).as_posix() for page in pages if blocks_of(page)]
+
+
+PAGES = names_of([ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))])
+HERE = [page for page in PAGES if page not in ELSEWHERE]
+
+
+def prepared(page: str, folder: Path) -> str:
+    """What a page takes for granted: jobs in files, a run, a backfill."""
+    if page == "docs/jobs-as-files.md":
+        [jobs] = [text for kind, text in BLOCKS.findall((ROOT / page).read_text()) if kind == "yaml"]
+        (folder / "jobs").mkdir()
+        (folder / "jobs" / "billing.yaml").write_text(jobs)
+    if page == "docs/quarantine.md":
+        return "horae job create --name stock-sync --schedule @daily --tz UTC --noop\n"
+    if page == "docs/logs.md":
+        return (
+            "horae job create --name talks --schedule @daily --tz UTC --command 'echo hello' >&2\n"
+            "run_id=$(horae job run talks -o yaml | awk '$1 == \"run_id:\" {print $2}')\n"
+            "horae run logs -f $run_id >&2\n"
+        )
+    return ""
+
+
+def script_of(page: str, folder: Path) -> str:
+    """All blocks; a name that was used for another example before is free again."""
+    lines = ["set -euo pipefail", prepared(page, folder)]
+    for block in blocks_of(ROOT / page):
+        for name, team in product(CREATED.findall(block), ("default", "billing")):
+            lines.append(f"horae job delete {name} --team {team} 2>/dev/null || true")
+        lines.append(block)
+    script = "\n".join(lines)
+    for written, meant in (
+        ("curl -s", "curl --fail-with-body -sS"),
+        ("curl -X", "curl --fail-with-body -sS -X"),
+        ("RUN_ID", "$run_id"),
+        ("BACKFILL_ID", "$(horae backfill list report -o yaml | awk '$2 == \"backfill_id:\" {print $3}')"),
+        ("nightly-report … ", "nightly-report --schedule @daily --tz UTC --noop "),
+        ("--team billing --prune", "--team billing --prune --yes"),  # a person is asked
+        ("horae secret set", "printf 'what a person types' | horae secret set"),
+        ("/var/lib/horae", str(folder)),
+        ("export HORAE_URL=", "shown_url="),
+    ):
+        script = re.sub(rf"(?<![\w-]){re.escape(written)}", lambda _, meant=meant: meant, script)
+    return script
+
+
+async def run(script: str, folder: Path, url: str, **variables: str) -> str:
+    process = await asyncio.create_subprocess_exec(
+        *("bash", "-c", script),
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+        cwd=folder,
+        env={
+            **os.environ,
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+            "PYTHONPATH": str(ROOT),
+            "HORAE_URL": url,
+            **variables,
+        },
+    )
+    async with asyncio.timeout(90):
+        output = (await process.communicate())[0].decode()
+    assert process.returncode == 0, f"{script}\n{output}"
+    return output
+
+
+async def test_the_commands_of_the_pages_run(tmp_path: Path) -> None:
+    """One node for all: a page finds what those before it left, as a reader's cluster has jobs of its own."""
+    async with LocalCluster(tmp_path / "cluster", size=1, flags=["--allow-commands"]) as cluster:
+        [url] = cluster.urls.values()
+        for page in HERE:
+            if page == "docs/http-targets.md":
+                continue
+            folder = tmp_path / Path(page).stem
+            folder.mkdir()
+            shutil.copy(tmp_path / "cluster" / "secret", folder / "secret")
+            output = await run(script_of(page, folder), folder, url)
+            assert "urn:horae:error" not in output, page
+
+
+async def test_a_target_finishes_later_as_the_page_says(tmp_path: Path) -> None:
+    """What docs/http-targets.md sends completes the attempt. The node asks for no tokens, so any will do."""
+    page = "docs/http-targets.md"
+    sink = Sink()
+    await sink.open()
+
+    async def accept(seen: object) -> int:
+        return 202
+
+    sink.answer, sink.headers = accept, {"Horae-Completion": "async"}
+    try:
+        async with LocalCluster(tmp_path / "cluster", size=1) as cluster:
+            [url] = cluster.urls.values()
+            await run(f"horae job create --name later --schedule @daily --tz UTC --url {sink.url}/", tmp_path, url)
+            await run("horae job run later", tmp_path, url)
+            await sink.wait_count(1, 20)
+            [seen] = sink.seen
+            callback = f"{url}/v1/runs/{seen.run_id}"
+            script = script_of(page, tmp_path)
+            output = await run(script, tmp_path, url, HORAE_CALLBACK_URL=callback, HORAE_COMPLETION_TOKEN="x")
+            assert '"succeeded"' in output
+    finally:
+        await sink.close()
+
+
+def test_every_page_with_commands_is_run_somewhere() -> None:
+    assert len(HERE) >= 9
+    assert set(ELSEWHERE) <= {*PAGES}, "these have no commands any more"
+    for place in ELSEWHERE.values():
+        assert (ROOT / place.partition(":")[0]).exists()

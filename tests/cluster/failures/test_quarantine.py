@@ -1,0 +1,89 @@
+"""Real nodes with a bug planted in the state machine, and a real node with a damaged index."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from bench.harness.api import Api
+from bench.harness.local_cluster import LocalCluster
+from httpapi.client.client import Client
+from statemachine.machine import Machine
+from statemachine.store.tables import open_environment
+from tests.support.cluster.conditions import create, http_target, until
+from tests.support.cluster.replicas import digests_at_one_index
+from tests.support.cluster.sink import Sink
+from tests.support.planted_bugs import SECRET
+
+pytestmark = pytest.mark.plants_bug
+
+SITECUSTOMIZE = f"""
+from statemachine import fire
+SECRET = {SECRET!r}
+original = fire.stand_at
+def broken(work, job, due_ms):
+    if job.name == "broken":
+        raise KeyError(SECRET)
+    original(work, job, due_ms)
+fire.stand_at = broken
+"""
+
+
+async def test_a_job_is_quarantined_and_released_after_a_fix(tmp_path: Path, sink: Sink) -> None:
+    bug = tmp_path / "sitecustomize.py"
+    bug.write_text(SITECUSTOMIZE)
+    async with (
+        LocalCluster(tmp_path, workers=1, environment={"PYTHONPATH": str(tmp_path)}) as cluster,
+        Api(cluster.urls) as api,
+    ):
+        for name in ("broken", "healthy"):
+            await create(api, name, schedule="@every 1s", target=http_target(f"{sink.url}/{name}"))
+        [job] = await until("a quarantined job", lambda: api.pages("/v1/jobs?state=quarantined"), 15)
+        assert (job["name"], job["state"], job["next_run_at"]) == ("broken", "quarantined", None)
+        assert job["quarantine_reason"].startswith("KeyError")
+        for verb in ("run", "pause", "resume"):
+            assert (await api.once("POST", f"/v1/jobs/{job['job_id']}:{verb}", json={}))[0] == 409
+        await sink.wait_count(4, 15)
+        assert {seen.path for seen in sink.seen} == {"healthy"}
+        cluster.check_alive()
+        for node in cluster.places:
+            assert "horae_jobs_quarantined 1.0" in (await api.text("/metrics", node=node))[1]
+            log = cluster.log_tail(node, 1000)
+            assert "internal error in apply" in log and SECRET not in log
+        assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
+
+        bug.unlink()
+        shutil.rmtree(cluster.places["w1"].data_dir)  # an empty node must not replay the failed entry on the fixed code
+        cluster.start(*cluster.places)
+        await cluster.wait_ready(*cluster.places)
+        async with Client(cluster.urls["n1"]) as client:
+            assert (await client.release_job(job["job_id"]))["state"] == "active"
+
+        async def ticks_delivered() -> bool:
+            return len({seen.due_at for seen in sink.seen if seen.path == "broken"}) >= 4
+
+        await until("runs of the released job", ticks_delivered, 20)
+        assert len(set((await digests_at_one_index(cluster, api)).values())) == 1
+
+
+async def test_a_damaged_index_stops_only_its_node(cluster: LocalCluster, api: Api) -> None:
+    path = "/v1/jobs/" + (await create(api, "job", run_at="2099-01-01T00:00:00Z", target={"type": "noop"}))["job_id"]
+    await api.call("GET", path, node="n3")
+    await cluster.stop("n3")
+    with open_environment(str(cluster.places["n3"].data_dir / "db")) as environment:
+        machine = Machine(environment)
+        with environment.begin(write=True) as transaction:
+            transaction.drop(machine.tables(transaction).due, delete=False)
+    await api.call("POST", f"{path}:pause", node="n1", json={})
+
+    async def stopped() -> bool:
+        return "n3" not in cluster.running
+
+    for _ in range(2):
+        cluster.start("n3")
+        await until("n3 to stop", stopped, 30)
+        assert "docs/quarantine.md" in cluster.log_tail("n3", 3)
+    cluster.check_alive("n1", "n2")
+    assert (await api.call("GET", path, node="n1"))["state"] == "paused"

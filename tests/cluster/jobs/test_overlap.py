@@ -1,0 +1,111 @@
+"""(M9, I7) Overlap policies hold while the leader, and with it a third of the runs, is killed."""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import pairwise
+
+from bench.harness.api import Api, Json, spread
+from bench.harness.local_cluster import LocalCluster
+from bench.harness.stats import unix_s
+from tests.support.cluster.conditions import create, final_runs_of, http_target, leader_of, runs_of, until
+from tests.support.cluster.sink import Seen, Sink
+
+POLICIES = ("skip", "queue_one", "replace")
+ROUNDS_MAX = 30
+"""Of one job of each policy: until the leader has a run of each."""
+
+
+class Gate:
+    """A target that does not answer before it is opened."""
+
+    def __init__(self) -> None:
+        self.open = asyncio.Event()
+
+    async def answer(self, seen: Seen) -> int:
+        await self.open.wait()
+        return 200
+
+
+async def test_no_two_runs_of_a_job_are_active_while_the_leader_is_killed(
+    cluster: LocalCluster, api: Api, sink: Sink
+) -> None:
+    gate = Gate()
+    sink.answer = gate.answer
+    leader = await leader_of(api)
+    policies: dict[str, str] = {}
+    held: dict[str, Json] = {}
+    for number in range(ROUNDS_MAX):
+        for policy in POLICIES:
+            job = await create(api, f"{policy}-{number}", **drafted(policy, sink))
+            policies[job["job_id"]] = policy
+        await until("a run of each job is under way", lambda: all_seen(sink, set(policies)), 15)
+        for job_id in policies:
+            held |= {run["run_id"]: run for run in await runs_of(api, job_id) if is_held(run, leader)}
+        if {policies[run["job_id"]] for run in held.values()} == set(POLICIES):
+            break
+    else:
+        raise AssertionError("the kill would hit too few")
+    await cluster.kill(leader)
+    await until(
+        "what the killed leader held is over or held by another", lambda: taken_over(api, list(held), leader), 20
+    )
+    gate.open.set()
+    await sink.wait_count(len(sink.seen) + 2 * len(policies), timeout_s=15)
+    await spread(list(policies), lambda job_id: api.call("POST", f"/v1/jobs/{job_id}:pause", json={}))
+    for job_id, policy in policies.items():
+        runs = await final_runs_of(api, job_id)
+        check_ticks(runs)
+        check_apart(sink, runs)
+        check_policy(policy, runs)
+
+
+def drafted(policy: str, sink: Sink) -> Json:
+    target = http_target(f"{sink.url}/{policy}")
+    return {"schedule": "@every 1s", "overlap_policy": policy, "timeout_s": 60, "backoff_base_s": 0.5, "target": target}
+
+
+async def all_seen(sink: Sink, job_ids: set[str]) -> bool:
+    return {seen.job_id for seen in sink.seen} == job_ids
+
+
+def is_held(run: Json, node: str) -> bool:
+    return run["node"] == node and run["state"] in ("claimed", "running")
+
+
+async def taken_over(api: Api, held: list[str], leader: str) -> bool:
+    now = await spread(held, lambda run_id: api.call("GET", f"/v1/runs/{run_id}"))
+    return not any(is_held(run, leader) for run in now)
+
+
+def check_ticks(runs: list[Json]) -> None:
+    """Each second from the first to the last has one run, or is passed over by one."""
+    due_s = [round(unix_s(run["due_at"])) for run in runs]
+    assert due_s == list(range(due_s[0], due_s[0] + len(due_s)))
+
+
+def check_apart(sink: Sink, runs: list[Json]) -> None:
+    """As the target saw it: a run's first request comes after the end of the run before it."""
+    first_s: dict[str, float] = {}
+    for seen in sink.seen:
+        first_s.setdefault(seen.run_id, seen.arrived_s)
+    begun = sorted((run for run in runs if run["run_id"] in first_s), key=lambda run: first_s[run["run_id"]])
+    assert len(begun) >= 2
+    for before, after in pairwise(begun):
+        assert unix_s(before["finished_at"]) <= first_s[after["run_id"]]
+
+
+def check_policy(policy: str, runs: list[Json]) -> None:
+    ids = {run["run_id"] for run in runs}
+    skipped = [run for run in runs if run["state"] == "skipped" and run["reason"] != "paused"]
+    replaced = [run for run in runs if run["state"] == "cancelled"]
+    others = {run["state"] for run in runs} - {"skipped", "cancelled"}
+    assert others == {"succeeded"}
+    assert all(run["reason"].partition(": ")[2] in ids for run in skipped)
+    if policy == "replace":
+        assert replaced and {run["reason"].partition(":")[0] for run in replaced} == {"replaced"}
+    else:
+        assert skipped and not replaced
+    if policy == "queue_one":
+        held, next_one = [run for run in runs if run["state"] == "succeeded"][:2]
+        assert unix_s(next_one["due_at"]) == unix_s(held["due_at"]) + 1, "the one behind it waits, the others do not"

@@ -1,0 +1,178 @@
+"""Three real nodes that speak TLS: targets, other nodes and clients find them all the same."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+import shutil
+import socket
+import ssl
+import subprocess
+import sys
+import time
+import urllib.request
+from collections.abc import Callable
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from bench.harness.local_cluster import LocalCluster
+from tests.support.certificates import Authority
+
+WAIT_S = 30.0
+HORAE = (sys.executable, "-m", "horae.cli.main")
+YEAR = timedelta(days=365)
+OWN = ("tls-cert", "raft-tls-cert")
+
+
+class Commands:
+    """`horae`, told who vouches for the nodes."""
+
+    def __init__(self, urls: dict[str, str], ca: Path) -> None:
+        self.urls = urls
+        self._ca = ca
+
+    def __call__(self, *arguments: str, node: str = "n1") -> Any:
+        done = self.run(*arguments, node=node)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def run(self, *arguments: str, node: str = "n1", trusting: bool = True) -> subprocess.CompletedProcess[str]:
+        variables = {"HORAE_URL": self.urls[node]} | ({"HORAE_CACERT": str(self._ca)} if trusting else {})
+        return subprocess.run(
+            [*HORAE, *arguments],
+            env=os.environ | variables,
+            capture_output=True,
+            text=True,
+            timeout=WAIT_S,
+            check=False,
+        )
+
+    async def until(self, what: str, holds: Callable[[], bool]) -> None:
+        async with asyncio.timeout(WAIT_S):
+            while not await asyncio.to_thread(holds):
+                pass
+
+
+async def test_a_cluster_that_speaks_tls(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    certificate, key = authority.issue("node")
+    flags = ("--tls-cert", str(certificate), "--tls-key", str(key), "--tls-ca", str(authority.file), "--allow-commands")
+    async with LocalCluster(tmp_path / "nodes", flags=flags, ca=authority.file) as cluster:
+        horae = Commands(cluster.urls, authority.file)
+        assert all(url.startswith("https://") for url in cluster.urls.values())
+
+        refused = horae.run("cluster", "status", trusting=False)
+        assert refused.returncode == 3
+        assert "its certificate is not accepted" in refused.stderr
+        assert "HORAE_CACERT" in refused.stderr
+
+        horae("job", "create", "--name", "says", "--schedule", "@every 1d", "--command", "sh -c 'echo $HORAE_RUN_ID'")
+        run_id = json.loads(horae("job", "run", "says"))["run_id"]
+        await horae.until("it is over", lambda: json.loads(horae("run", "show", run_id))["state"] == "succeeded")
+        for node in cluster.places:
+            assert horae("run", "logs", run_id, node=node) == f"{run_id}\n", "one node has it, the others ask that one"
+            assert run_id in horae("run", "logs", "-f", run_id, node=node)
+        leader = json.loads(horae("cluster", "status"))["leader"]
+        other = next(name for name in cluster.places if name != leader)
+        assert json.loads(horae("cluster", "drain", other, node=leader))["node"] == other
+
+
+async def test_a_cluster_whose_logs_speak_tls_too(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    certificate, key = authority.issue("node")
+    files = ("--tls-cert", certificate, "--tls-key", key, "--tls-ca", authority.file)
+    raft_files = ("--raft-tls-cert", certificate, "--raft-tls-key", key, "--raft-tls-ca", authority.file)
+    flags = (*map(str, (*files, *raft_files)), "--allow-commands")
+    async with LocalCluster(tmp_path / "nodes", workers=1, flags=flags, ca=authority.file) as cluster:
+        horae = Commands(cluster.urls, authority.file)
+        horae("job", "create", "--name", "says", "--schedule", "@every 1d", "--command", "sh -c 'echo $HORAE_RUN_ID'")
+        leader = json.loads(horae("cluster", "status"))["leader"]
+        await cluster.kill(leader)
+        others = [name for name in cluster.running if name != leader]
+
+        def runs() -> bool:
+            return horae.run("job", "run", "says", node=others[0]).returncode == 0
+
+        await horae.until("another leads", runs)
+        run_id = json.loads(horae("job", "run", "says", node=others[0]))["run_id"]
+        await horae.until(
+            "it is over", lambda: json.loads(horae("run", "show", run_id, node=others[0]))["state"] == "succeeded"
+        )
+        for node in others:
+            assert horae("run", "logs", run_id, node=node) == f"{run_id}\n"
+
+        address = cluster.places[others[0]].http
+        first = await asyncio.to_thread(shown_by, address)
+        assert re.search(r"WARNING.* raft-tls-cert \S*node.pem: expires on ", cluster.places[others[0]].log.read_text())
+        for new, old in zip(authority.issue("renewed", good_for=YEAR), (certificate, key), strict=True):
+            shutil.copy(new, old)
+        await horae.until("the new one is shown", lambda: shown_by(address) != first)
+        await horae.until("both are exported", lambda: good_for_a_year(address, authority.file) == {*OWN})
+        cluster.start(leader)
+        await cluster.wait_ready(leader)
+        raft = next(cluster.places[name].raft for name in others if not name.startswith("w"))
+        await horae.until("the log process shows it, too", lambda: shown_by(raft) != first)
+        await cluster.kill("n3")  # of two nodes the one with the smaller id dials
+        shown = await asyncio.to_thread(shown_to, cluster.places["n3"].raft, certificate, key, authority.file)
+        assert shown == certificate.read_text(), "and also where it dials"
+
+
+def good_for_a_year(address: str, ca: Path) -> set[str]:
+    """Settings of the files whose certificates, as the node exports it, are good for about a year."""
+    context = ssl.create_default_context(cafile=ca)
+    with urllib.request.urlopen(f"https://{address}/metrics", timeout=WAIT_S, context=context) as answer:
+        text = answer.read().decode()
+    found = re.findall(r'^horae_certificate_expiry_timestamp_seconds{setting="(.*)"} (.*)$', text, re.MULTILINE)
+    return {name for name, expiry_s in found if float(expiry_s) > time.time() + YEAR.total_seconds() / 2}
+
+
+def shown_to(address: str, certificate: Path, key: Path, ca: Path) -> str:
+    """The certificate that a node shows when it calls another one, which listened there."""
+    host, port = address.split(":")
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ca)
+    context.verify_mode = ssl.CERT_REQUIRED
+    context.load_cert_chain(certificate, key)
+    with socket.create_server((host, int(port))) as listening:
+        listening.settimeout(WAIT_S)
+        plain, _ = listening.accept()
+        with context.wrap_socket(plain, server_side=True) as connection:
+            return ssl.DER_cert_to_PEM_cert(connection.getpeercert(binary_form=True) or b"")
+
+
+def shown_by(address: str) -> str:
+    host, port = address.split(":")
+    return ssl.get_server_certificate((host, int(port)), timeout=WAIT_S)
+
+
+@pytest.mark.parametrize(
+    ("flags", "says"),
+    [
+        (("--tls-cert", "/c.pem"), "tls-key: goes with --tls-cert; give both, or neither"),
+        (("--tls-ca", "/c.pem"), "tls-ca: vouches for nodes that speak TLS; it needs --tls-cert and --tls-key"),
+        (("--tls-cert", "/none.pem", "--tls-key", "/none.key"), "tls-cert /none.pem: No such file"),
+        (("--raft-tls-cert", "/c.pem", "--raft-tls-ca", "/a.pem"), "raft-tls-key: --raft-tls-cert, --raft-tls-key and"),
+        (
+            ("--raft-tls-cert", "/none.pem", "--raft-tls-key", "/none.key", "--raft-tls-ca", "/none.ca"),
+            "raft-tls-cert /none.pem: No such file",
+        ),
+    ],
+)
+def test_settings_that_cannot_work_are_told_before_a_node_starts(
+    tmp_path: Path, flags: tuple[str, ...], says: str
+) -> None:
+    (tmp_path / "secret").write_text("0123456789abcdef")
+    places = ("--data-dir", str(tmp_path / "data"), "--node-id", "n1", "--peers", "n1=127.0.0.1:7101")
+    done = subprocess.run(
+        [*HORAE, "serve", *places, "--cluster-secret-file", str(tmp_path / "secret"), *flags],
+        capture_output=True,
+        text=True,
+        timeout=WAIT_S,
+        check=False,
+    )
+    assert (done.returncode, "Traceback" in done.stderr) == (2, False)
+    assert says in done.stderr

@@ -1,0 +1,218 @@
+"""References to secrets in targets: what is one, what is refused, and what comes of it."""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import parse_qs, unquote, urlsplit
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from yarl import URL
+
+from executor import check_target
+from executor.base.secret_refs import filled, is_reference, is_secret_name, needs_filling, reference_faults
+
+VALUES = {"key": "s3cret", "a.b-c_9": 'q"\n& ä/%', "x": "xyz"}
+URL_TARGET = {"type": "http", "url": "https://a.example/hook"}
+
+
+def fill(text: str) -> str:
+    target = filled(URL_TARGET | {"body": text}, VALUES.__getitem__)
+    return str(target["body"])
+
+
+@pytest.mark.parametrize(
+    ("text", "becomes"),
+    [
+        ("${secret:key}", "s3cret"),
+        ("Bearer ${secret:key}.", "Bearer s3cret."),
+        ("${secret:key}${secret:x}", "s3cretxyz"),
+        ("${secret:a.b-c_9}", 'q"\n& ä/%'),
+        ("$${secret:key}", "${secret:key}"),
+        ("$$${secret:key}", "$${secret:key}"),
+        ("$${secret:-none}", "${secret:-none}"),
+        (
+            "$${x} $$ ${x} ${secretary} ${SECRET_KEY} $secret {secret:key}",
+            "$${x} $$ ${x} ${secretary} ${SECRET_KEY} $secret {secret:key}",
+        ),
+    ],
+)
+def test_a_reference_becomes_its_value_and_an_escape_the_text(text: str, becomes: str) -> None:
+    assert fill(text) == becomes
+    assert needs_filling(URL_TARGET | {"body": text}) is (text != becomes)
+    assert check_target(URL_TARGET | {"body": text}) == []
+
+
+def test_a_value_is_no_reference() -> None:
+    assert filled(URL_TARGET | {"body": "${secret:x}"}, lambda name: "${secret:y}$${secret:z}")["body"] == (
+        "${secret:y}$${secret:z}"
+    )
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "${secrets:key}",
+        "${secret:}",
+        "${secret}",
+        "${secret:Key}",
+        "${Secret:key}",
+        "${secret: key}",
+        "${ secret:key }",
+        "${secret.key}",
+        "${secret:key",
+        "${secret:-x}",
+        "${{ secrets.KEY }}",
+        "${secret:" + "x" * 64 + "}",
+        "${secret:key\n}",
+        "ok ${secret:key} and ${secret:kéy}",
+    ],
+)
+def test_what_only_looks_like_a_reference_is_refused_with_what_to_write(text: str) -> None:
+    for target in (
+        URL_TARGET | {"body": text},
+        URL_TARGET | {"headers": {"X-Key": text}},
+        URL_TARGET | {"signing_secret": text},
+        {"type": "container", "image": "a", "env": {"KEY": text}},
+        {"type": "command", "argv": ["a"], "env": {"KEY": text}},
+    ):
+        [(path, message)] = check_target(target)
+        assert path in ("target.body", "target.headers.X-Key", "target.signing_secret", "target.env.KEY")
+        assert "which refers to no secret; write ${secret:NAME} with a NAME of 1 to 63" in message
+        assert "$${secret" in message and len(message) < 250
+
+
+def test_every_place_that_may_hold_one_is_filled() -> None:
+    http = URL_TARGET | {
+        "url": "https://a.example/${secret:key}?k=${secret:x}",
+        "headers": {"A": "Bearer ${secret:key}", "B": "b"},
+        "signing_secret": "${secret:x}",
+        "success_codes": "200",
+    }
+    assert filled(http, VALUES.__getitem__) == http | {
+        "url": "https://a.example/s3cret?k=xyz",
+        "headers": {"A": "Bearer s3cret", "B": "b"},
+        "signing_secret": "xyz",
+    }
+    for target in ({"type": "container", "image": "a"}, {"type": "command", "argv": ["a"]}):
+        target |= {"env": {"A": "${secret:key}", "B": "b"}}
+        assert filled(target, VALUES.__getitem__)["env"] == {"A": "s3cret", "B": "b"}
+    assert not needs_filling({"type": "noop"})
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "https://${secret:x}/hook",
+        "https://${secret:x}.example/hook",
+        "https://a.example:${secret:x}/hook",
+        "https://user:${secret:x}@a.example/hook",
+        "https://a.example${secret:x}",
+        "https://a.example${secret:x}/hook",
+        "${secret:x}",
+        "${secret:x}://a.example/",
+        "https:${secret:x}",
+        "https://a.example\\${secret:x}/",
+    ],
+)
+def test_no_secret_says_which_host_is_called(url: str) -> None:
+    [(path, message)] = check_target(URL_TARGET | {"url": url})
+    assert (path, "where the host stands" in message) == ("target.url", True)
+    with pytest.raises(ValueError, match="where the host stands"):
+        filled(URL_TARGET | {"url": url}, VALUES.__getitem__)
+
+
+@given(value=st.text(min_size=1, max_size=30))
+def test_whatever_a_value_is_it_changes_neither_the_host_nor_the_rest_of_the_url(value: str) -> None:
+    url = filled(URL_TARGET | {"url": "https://a.example/v1/${secret:x}/end?k=${secret:x}&z=1#f"}, lambda name: value)[
+        "url"
+    ]
+    parts = urlsplit(url)
+    assert (parts.scheme, parts.netloc, parts.fragment) == ("https", "a.example", "f")
+    assert unquote(parts.path) == f"/v1/{value}/end"
+    assert parse_qs(parts.query, keep_blank_values=True) == {"k": [value], "z": ["1"]}
+    assert URL(url).host == "a.example"
+    assert URL(url).query["k"] == value
+
+
+def test_a_path_of_several_steps_stays_one() -> None:
+    url = filled(URL_TARGET | {"url": "https://a.example/${secret:x}"}, lambda name: "T0/B0/x y")["url"]
+    assert url == "https://a.example/T0/B0/x%20y"
+
+
+@pytest.mark.parametrize(
+    ("target", "path"),
+    [
+        ({"type": "command", "argv": ["a", "${secret:x}"]}, "target.argv[1]"),
+        ({"type": "container", "image": "a", "command": ["--key=${secret:x}"]}, "target.command[0]"),
+        ({"type": "container", "image": "a", "entrypoint": ["${secret:x}"]}, "target.entrypoint[0]"),
+    ],
+)
+def test_arguments_hold_none(target: dict[str, Any], path: str) -> None:
+    """They are shown to every user of a machine; a shell's own ${secret} stays possible there."""
+    assert check_target(target) == [
+        (path, "is seen by every user of the machine, so no secret goes there; put it into target.env")
+    ]
+    assert check_target({"type": "command", "argv": ["sh", "-c", 'echo "${secret:-none} $${secret}"']}) == []
+
+
+def test_the_other_checks_go_on_beside_a_reference() -> None:
+    target = URL_TARGET | {
+        "url": "http://169.254.169.254/${secret:x}",
+        "headers": {"Horae-Run-Id": "${secret:x}", "X": "${secret:}"},
+        "signing_secret": "${secret:x}",
+        "method": "${secret:x}",
+    }
+    assert [path for path, _ in check_target(target)] == [
+        "target.headers.X",
+        "target.url",
+        "target.method",
+        "target.headers.Horae-Run-Id",
+    ]
+
+
+def test_a_signing_secret_may_be_one_whose_length_is_not_known_yet() -> None:
+    assert check_target(URL_TARGET | {"signing_secret": "${secret:x}"}) == []
+    assert check_target(URL_TARGET | {"signing_secret": "whsec_${secret:x}"}) == []
+    assert [path for path, _ in check_target(URL_TARGET | {"signing_secret": "x"})] == ["target.signing_secret"]
+
+
+def test_what_is_one_reference_and_nothing_else_is_known() -> None:
+    assert is_reference("${secret:key}")
+    assert not any(
+        map(is_reference, ("", "key", "${secret:key} ", "$${secret:key}", "${secrets:key}", "${secret:a}${secret:b}"))
+    )
+
+
+@pytest.mark.parametrize(
+    ("name", "fits"),
+    [
+        ("a", True),
+        ("a.b_c-9", True),
+        ("9" * 63, True),
+        ("", False),
+        ("A", False),
+        ("-a", False),
+        (".", False),
+        ("a b", False),
+        ("a/b", False),
+        ("a\n", False),
+        ("x" * 64, False),
+        ("é", False),
+    ],
+)
+def test_names(name: str, fits: bool) -> None:
+    assert is_secret_name(name) is fits
+
+
+@pytest.mark.parametrize("path", ["url", "body", "headers.A", "env.A"])
+def test_expansion_is_bounded(path: str) -> None:
+    field, _, key = path.partition(".")
+    text = "http://a.example/" + "${secret:a}" * 5000
+    target = {"type": "http", field: {key: text} if key else text}
+    assert [found for found, _ in reference_faults(target)] == [f"target.{path}"]
+    opened = []
+    with pytest.raises(ValueError, match="64 KiB"):
+        filled(target, lambda name: opened.append(name) or "x" * 16384)
+    assert len(opened) == 5

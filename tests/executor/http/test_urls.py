@@ -1,0 +1,51 @@
+"""A URL that admission accepts never raises later."""
+
+from contextlib import suppress
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from executor import check_target
+from executor.base.secret_refs import filled
+from executor.http.redirects import RedirectRefused, redirected
+from executor.http.request import build_call
+from executor.http.urls import parse_url, plain_url
+from statemachine.model.records import HttpTarget
+from statemachine.store.slow_targets import target_name
+from tests.support.executor.servers import assignment
+
+NOISE = st.lists(
+    st.sampled_from([*"[]@:/\\?#%.a1ü\u2100\uff20\uff3b\u00ad\u00a8", "%3A", "%ff", "xn--", "::1", "${secret:a}"]),
+    max_size=3,
+).map("".join)
+URLS = st.tuples(
+    st.sampled_from(["http://", "HTTPS://"]),
+    st.just("") | NOISE.map("{}@".format),
+    st.sampled_from(["a.example", "[::1]", "10.0.0.1", "bücher.example"]) | NOISE,
+    st.sampled_from(["", ":9", "/", ":9/"]),
+    NOISE,
+).map("".join)
+
+
+@pytest.mark.parametrize(
+    "url",
+    ["http://u:p[@[::1]:9/", "http://[::1]@/", "http://a\\@b/", "http://x[::1]/", "http://u%3A:p@a/", "http://xn--/"],
+)
+def test_ambiguous_urls_are_rejected(url: str) -> None:
+    assert [path for path, _ in check_target({"type": "http", "url": url})] == ["target.url"]
+
+
+@settings(max_examples=400, deadline=None)
+@given(url=URLS, secret=NOISE, location=URLS | NOISE)
+@example(url="http://u:p%5B@[::1]:9/", secret="", location="//[::1]@")
+def test_an_admitted_url_is_usable_everywhere(url: str, secret: str, location: str) -> None:
+    target = {"type": "http", "url": url}
+    if check_target(target):
+        return
+    call = build_call(assignment(filled(target, lambda name: secret)["url"]))
+    grouped_by = str(target_name(HttpTarget(url=url))).replace("host ", f"{call.url.scheme}://")
+    for other in map(parse_url, (url, plain_url(call.url), grouped_by)):
+        assert (other.raw_host, other.port) == (call.url.raw_host, call.url.port)
+    with suppress(RedirectRefused):
+        plain_url(redirected(call, 307, {"Location": location}, allow_link_local=False).url)

@@ -1,0 +1,332 @@
+"""`horae job apply` against a node that answers."""
+
+from __future__ import annotations
+
+import json
+import socket
+from pathlib import Path
+from typing import Any
+
+import click
+import msgspec
+import pytest
+import yaml
+from click.testing import CliRunner
+
+from horae.cli.apply.diff import changes_of, read_wanted
+from horae.cli.main import main
+from node.interface import JobDraft, PreconditionFailed, Unavailable
+from tests.horae.cli.test_calls import Horae, Server, create, horae, server
+
+__all__ = ["horae", "server"]
+
+SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
+JOBS = """
+name: nightly
+team: billing
+schedule: 0 2 * * *
+tz: Europe/Berlin
+target: {type: http, url: "https://billing.example/report", headers: {X-Env: prod}}
+labels: {tier: gold}
+---
+name: beat
+schedule: "@every 5s"
+target: {type: noop}
+"""
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Path:
+    (tmp_path / "jobs.yaml").write_text(JOBS)
+    return tmp_path / "jobs.yaml"
+
+
+def edit(file: Path, old: str, new: str) -> None:
+    text = file.read_text()
+    assert old in text
+    file.write_text(text.replace(old, new))
+
+
+def summary(result: Any) -> dict[str, int]:
+    counts: dict[str, int] = json.loads(result.stdout)["summary"]
+    return {name: count for name, count in counts.items() if count}
+
+
+def test_jobs_are_created_updated_and_left_alone(horae: Horae, file: Path) -> None:
+    assert summary(horae("job", "apply", "-f", str(file))) == {"created": 2}
+    assert summary(horae("job", "apply", "-f", str(file))) == {"unchanged": 2}
+    edit(file, "0 2 * * *", "0 3 * * *")
+    edit(file, "X-Env: prod", "X-Env: test")
+    result = horae("job", "apply", "-f", str(file))
+    assert summary(result) == {"updated": 1, "unchanged": 1}
+    assert json.loads(result.stdout)["items"][0]["changes"] == [
+        {"path": "schedule", "old": "0 2 * * *", "new": "0 3 * * *"},
+        {"path": "target.headers.X-Env", "old": "prod", "new": "test"},
+    ]
+    job = json.loads(horae("job", "show", "nightly").stdout)
+    assert (job["schedule"], job["version"]) == ("0 3 * * *", 2)
+    assert json.loads(horae("job", "show", "beat").stdout)["version"] == 1
+
+
+def test_what_a_file_leaves_out_gets_its_default(horae: Horae, file: Path) -> None:
+    horae("job", "apply", "-f", str(file))
+    edit(file, "labels: {tier: gold}\n", "")
+    edit(file, "tz: Europe/Berlin\n", "tz: Europe/Berlin\npriority: normal\ntimeout_s: 60\nmax_retries: 3\n")
+    result = json.loads(horae("job", "apply", "-f", str(file)).stdout)
+    assert result["items"][0]["changes"] == [{"path": "labels.tier", "old": "gold"}]
+    assert json.loads(horae("job", "show", "nightly").stdout)["labels"] == {}
+
+
+def test_a_diff_changes_nothing_and_says_what_would(horae: Horae, file: Path) -> None:
+    text = horae("job", "apply", "-f", str(file), "--diff", "-o", "table").stdout
+    assert "would be created billing/nightly\n" in text
+    assert '  + schedule: "0 2 * * *"\n' in text
+    assert text.endswith("nothing was done; there would be: 2 created, 0 updated, 0 unchanged, 0 pruned, 0 refused\n")
+    assert json.loads(horae("job", "list").stdout)["items"] == []
+    horae("job", "apply", "-f", str(file))
+    edit(file, "0 2 * * *", "0 3 * * *")
+    edit(file, "labels: {tier: gold}", "labels: {env: prod}")
+    text = horae("job", "apply", "-f", str(file), "--dry-run", "-o", "table", color=True).stdout
+    assert click.style('  ~ schedule: "0 2 * * *" → "0 3 * * *"', fg="yellow") in text
+    assert click.style('  + labels.env: "prod"', fg="green") in text
+    assert click.style('  - labels.tier: "gold"', fg="red") in text
+    assert json.loads(horae("job", "show", "nightly").stdout)["version"] == 1
+
+
+def test_colours_can_be_turned_off(horae: Horae, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("NO_COLOR", "1")
+    assert "\x1b" not in horae("job", "apply", "-f", str(file), "--diff", "-o", "table", color=True).stdout
+
+
+def test_what_is_shown_can_be_applied(horae: Horae) -> None:
+    horae(
+        *(
+            "job",
+            "create",
+            "--name",
+            "report",
+            "--schedule",
+            "0 2 * * *",
+            "--schedule",
+            "0 3 * * *",
+            "--tz",
+            "Asia/Tokyo",
+        ),
+        *("--url", "https://billing.example/r", "--args", '{"on": [null, 1.5, "no"]}', "--priority", "high"),
+        *("--notify-url", "https://alerts.example/x", "--keep-days", "7", "--run-on", "zone=eu"),
+    )
+    horae("job", "create", "--name", "once", "--run-at", "2030-01-01T09:00:00", "--tz", "Asia/Tokyo", "--noop")
+    for name in ("report", "once"):
+        shown = horae("job", "show", name, "-o", "yaml").stdout
+        assert summary(horae("job", "apply", "-f", "-", input=shown)) == {"unchanged": 1}
+        as_json = horae("job", "show", name, "-o", "json").stdout
+        assert summary(horae("job", "apply", "-f", "-", input=as_json)) == {"unchanged": 1}
+    listed = horae("job", "list", "--all", "-o", "yaml").stdout
+    assert summary(horae("job", "apply", "-f", "-", input=listed)) == {"unchanged": 2}
+    shown = yaml.safe_load(horae("job", "show", "report", "-o", "yaml").stdout)
+    missing = [name for name in JobDraft.__struct_fields__ if name not in shown]
+    assert missing == ["idempotency_key"]
+
+
+def test_one_refusal_does_not_hold_up_the_others(horae: Horae, file: Path) -> None:
+    more = (
+        '---\nname: bad\nschedule: "61 * * * *"\ntz: UTC\ntarget: {type: noop}\nretires: 3\n---\n[]\n---\nname: beat\n'
+    )
+    file.write_text(file.read_text() + more + "---\nplain\n")
+    result = horae("job", "apply", "-f", str(file), exit_code=1)
+    assert summary(result) == {"created": 2, "refused": 3}
+    lines = result.stderr.splitlines()
+    assert f'refused {file}:3:retires (line 17): bad: unknown field; did you mean "max_retries"?' in lines
+    assert (
+        f"refused {file}:5:name (line 21): beat: is the same job as in {file}:2 (line 9); which of them is meant?"
+        in lines
+    )
+    assert f"refused {file}:6 (line 23): must be a job: name, schedule, target, …" in lines
+
+
+def test_what_the_cluster_refuses_is_told_by_field(horae: Horae, file: Path) -> None:
+    file.write_text("name: a\nschedule: '@every 5s'\ntarget: {type: noop}\nexclude_calendars: [nowhere]\n")
+    result = horae("job", "apply", "-f", str(file), "-o", "table", exit_code=1)
+    assert f"refused {file}:1:exclude_calendars" in result.stderr
+    assert result.stdout == "0 created, 0 updated, 0 unchanged, 0 pruned, 1 refused\n"
+
+
+def test_a_past_time_is_refused_of_a_new_job_only(horae: Horae, server: Server) -> None:
+    body = "name: once\nrun_at: 2001-01-01T00:00:00Z\ntarget: {type: noop}\n"
+    assert "run_at" in horae("job", "apply", "-f", "-", input=body, exit_code=1).stderr
+    horae("job", "create", "--name", "once", "--run-at", "2030-01-01T00:00:00Z", "--noop")
+    [job] = server.twin.jobs_by_id.values()
+    server.twin.jobs_by_id[job.job_id] = msgspec.structs.replace(job, run_at_ms=978_307_200_000)
+    assert summary(horae("job", "apply", "-f", "-", input=body)) == {"unchanged": 1}
+
+
+def test_pruning_takes_what_is_in_no_file(horae: Horae, file: Path) -> None:
+    horae("job", "apply", "-f", str(file))
+    for name, team in (("old", "billing"), ("other", "ops")):
+        create(horae, "--team", team)
+        patched = {"name": name, "team": team, "schedule": "@every 5s", "target": {"type": "noop"}}
+        horae("job", "apply", "-f", "-", input=json.dumps(patched | {"labels": {"tier": "gold"}}))
+    listed = ("job", "apply", "-f", str(file), "--prune", "--team", "billing", "--label", "tier=gold")
+    planned = horae(*listed, "--diff", "-o", "table").stdout
+    assert "would be pruned billing/old\n" in planned
+    assert "beat" not in planned.split("would be pruned")[1]
+    assert summary(horae(*listed, "--yes")) == {"unchanged": 2, "pruned": 1}
+    left = [(job["team"], job["name"]) for job in json.loads(horae("job", "list").stdout)["items"]]
+    assert left == [("billing", "beat"), ("billing", "nightly"), ("default", "beat"), ("ops", "beat"), ("ops", "other")]
+    assert summary(horae("job", "apply", "-f", str(file), "--prune", "-l", "tier=gold", "--yes"))["pruned"] == 1
+
+
+def test_nothing_is_pruned_beside_what_cannot_be_read(horae: Horae, file: Path) -> None:
+    horae("job", "apply", "-f", str(file))
+    for text in ("schedule: '@daily'\n", "a: [\n"):
+        file.write_text(text)
+        result = horae("job", "apply", "-f", str(file), "--prune", "--team", "billing", "--yes", exit_code=1)
+        assert "Nothing is pruned" in result.stderr
+    assert len(json.loads(horae("job", "list").stdout)["items"]) == 2
+
+
+@pytest.mark.parametrize(
+    ("options", "says"),
+    [
+        (("--prune",), "--team"),
+        (("--label", "a=b"), "--prune"),
+        (("--prune", "--team", "billing"), "--yes"),
+        (("--prune", "--team", "billing", "--label", "a"), "NAME=VALUE"),
+    ],
+)
+def test_pruning_by_mistake_is_wrong_usage(horae: Horae, file: Path, options: tuple[str, ...], says: str) -> None:
+    assert says in horae("job", "apply", "-f", str(file), *options, exit_code=2).stderr
+
+
+def test_pruning_asks_on_a_terminal(horae: Horae, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    horae("job", "apply", "-f", str(file))
+    horae("job", "create", "--name", "old", "--team", "billing", "--schedule", "@every 5s", "--noop")
+    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda self: True, raising=False)
+    asked = ("job", "apply", "-f", str(file), "--prune", "--team", "billing", "-o", "json")
+    result = horae(*asked, input="n\n")
+    assert "  - billing/old" in result.stderr and "Nothing is pruned." in result.stderr
+    assert summary(horae(*asked, input="y\n"))["pruned"] == 1
+
+
+def test_a_job_is_paused_and_resumed_by_its_file(horae: Horae, file: Path) -> None:
+    file.write_text(JOBS.split("---")[0] + "state: paused\npause_reason: not yet\n")
+    assert summary(horae("job", "apply", "-f", str(file))) == {"created": 1}
+    job = json.loads(horae("job", "show", "nightly").stdout)
+    assert (job["state"], job["pause_reason"], job["starts_at"]) == ("paused", "not yet", None)
+    assert summary(horae("job", "apply", "-f", str(file))) == {"unchanged": 1}
+    edit(file, "state: paused", "state: active")
+    edit(file, "0 2 * * *", "0 3 * * *")
+    result = json.loads(horae("job", "apply", "-f", str(file)).stdout)
+    assert [change["path"] for change in result["items"][0]["changes"]] == ["schedule", "state"]
+    job = json.loads(horae("job", "show", "nightly").stdout)
+    assert (job["state"], job["schedule"]) == ("active", "0 3 * * *")
+    horae("job", "pause", "nightly")
+    edit(file, "state: active\n", "")
+    assert summary(horae("job", "apply", "-f", str(file))) == {"unchanged": 1}
+    file.write_text(file.read_text() + "state: asleep\n")
+    assert "must be one of active, paused" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
+    file.write_text("name: once\nrun_at: 2030-01-01T00:00:00Z\ntarget: {type: noop}\nstate: paused\n")
+    assert summary(horae("job", "apply", "-f", str(file))) == {"created": 1}
+    assert json.loads(horae("job", "show", "once").stdout)["state"] == "paused"
+
+
+@pytest.mark.parametrize("state", ["active", "paused"])
+def test_an_exported_quarantined_job_can_be_applied(horae: Horae, file: Path, state: str) -> None:
+    file.write_text(JOBS + f"state: {state}\n")
+    horae("job", "apply", "-f", str(file))
+    original = json.loads(horae("job", "show", "beat").stdout)
+    quarantined = original | {"state": "quarantined"}
+    for document in (original, quarantined):
+        assert changes_of(read_wanted(document, team=None, now_ms=0), quarantined) == []
+    file.write_text(yaml.safe_dump(quarantined | {"name": "copy"}))
+    assert summary(horae("job", "apply", "-f", str(file))) == {"created": 1}
+    assert json.loads(horae("job", "show", "copy").stdout)["state"] == state
+
+
+def test_a_secret_is_kept_under_its_mask_and_set_when_it_is_written(horae: Horae, server: Server, file: Path) -> None:
+    file.write_text(JOBS.split("---")[0].replace("{type: http,", f"{{type: http, signing_secret: {SECRET},"))
+    assert summary(horae("job", "apply", "-f", str(file))) == {"created": 1}
+    assert summary(horae("job", "apply", "-f", str(file))) == {"unchanged": 1}
+    assert SECRET not in horae("job", "apply", "-f", str(file), "--diff", "-o", "table").stdout
+    file.write_text(horae("job", "show", "nightly", "-o", "yaml").stdout)
+    assert SECRET not in file.read_text()
+    assert summary(horae("job", "apply", "-f", str(file))) == {"unchanged": 1}
+    edit(file, "X-Env: prod", "X-Other: test")
+    edit(file, "timeout_s: 60.0", "timeout_s: 5")
+    edit(file, "args: null", "args: {a: 1}")
+    assert summary(horae("job", "apply", "-f", str(file))) == {"updated": 1}
+    [job] = server.twin.jobs_by_id.values()
+    assert (job.target.signing_secret, job.target.headers, job.timeout_s) == (SECRET, {"X-Other": "test"}, 5)  # type: ignore[union-attr]
+    edit(file, "args: {a: 1}", "args: {a: null}")
+    assert "args" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
+    edit(file, "name: nightly", "name: another")
+    assert "there is no such job yet" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
+
+
+def test_the_secret_of_what_is_told_is_kept_under_its_mask(horae: Horae, server: Server, file: Path) -> None:
+    notify = f"notify: {{url: 'https://a.example/alerts', signing_secret: {SECRET}}}\n"
+    file.write_text("name: told\nschedule: '@every 5s'\ntarget: {type: noop}\n" + notify)
+    assert summary(horae("job", "apply", "-f", str(file))) == {"created": 1}
+    file.write_text(horae("job", "show", "told", "-o", "yaml").stdout)
+    assert SECRET not in file.read_text()
+    assert summary(horae("job", "apply", "-f", str(file))) == {"unchanged": 1}
+    edit(file, "timeout_s: 60.0", "timeout_s: 5")
+    assert summary(horae("job", "apply", "-f", str(file))) == {"updated": 1}
+    [job] = server.twin.jobs_by_id.values()
+    assert job.notify is not None and (job.notify.signing_secret, job.timeout_s) == (SECRET, 5)
+    edit(file, "name: told", "name: another")
+    assert "notify.signing_secret" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
+
+
+def test_a_change_in_between_is_read_anew(
+    horae: Horae, server: Server, file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    horae("job", "apply", "-f", str(file))
+    edit(file, "0 2 * * *", "0 3 * * *")
+    update_job, tries = server.twin.update_job, []
+
+    async def late(job_id: str, draft: JobDraft, *, expected_version: int | None = None) -> Any:
+        tries.append(expected_version)
+        if len(tries) == 1:
+            raise PreconditionFailed
+        return await update_job(job_id, draft, expected_version=expected_version)
+
+    monkeypatch.setattr(server.twin, "update_job", late)
+    assert summary(horae("job", "apply", "-f", str(file))) == {"updated": 1, "unchanged": 1}
+    assert tries == [1, 1]
+    monkeypatch.setattr(server.twin, "update_job", lambda *_, **__: late_always())
+    edit(file, "0 3 * * *", "0 4 * * *")
+    assert "again and again" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
+
+
+async def late_always() -> None:
+    raise PreconditionFailed
+
+
+def test_what_was_done_is_told_when_nobody_answers_any_more(horae: Horae, server: Server, file: Path) -> None:
+    server.twin.broken = Unavailable()
+    result = horae("job", "apply", "-f", str(file), exit_code=3)
+    assert summary(result) == {"not_tried": 2}
+    with socket.create_server(("127.0.0.1", 0)) as closed:
+        address = f"127.0.0.1:{closed.getsockname()[1]}"
+    assert address in horae("job", "apply", "-f", str(file), "--server", address, exit_code=3).stderr
+
+
+def test_a_change_that_is_not_effective_yet_is_said(horae: Horae, server: Server, file: Path) -> None:
+    horae("job", "apply", "-f", str(file))
+    server.twin.effective = False
+    edit(file, "0 2 * * *", "0 3 * * *")
+    assert "not effective yet" in horae("job", "apply", "-f", str(file), "-o", "table").stdout
+
+
+def test_nothing_to_apply_is_wrong_usage(horae: Horae) -> None:
+    horae("job", "apply", "-f", "-", input="# nothing\n", exit_code=2)
+    assert CliRunner().invoke(main, ["job", "apply"]).exit_code == 2
+    kubernetes = "apiVersion: batch/v1\nkind: CronJob\n"
+    assert "horae k8s import" in horae("job", "apply", "-f", "-", input=kubernetes, exit_code=1).stderr
+
+
+def test_the_team_of_the_command_is_for_those_that_name_none(horae: Horae, file: Path) -> None:
+    horae("job", "apply", "-f", str(file), "--team", "ops")
+    teams = {job["name"]: job["team"] for job in json.loads(horae("job", "list").stdout)["items"]}
+    assert teams == {"nightly": "billing", "beat": "ops"}

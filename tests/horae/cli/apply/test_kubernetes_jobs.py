@@ -1,0 +1,209 @@
+"""What the fields of a CronJob become, and what is said of those that become nothing."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from horae.cli.apply.cli_kubernetes_fields import HARMLESS, LOST, PASSED_OVER, is_harmless
+from horae.cli.apply.importer import Imported
+from horae.cli.apply.k8s_convert import job_of
+from horae.cli.support.manifests import Document
+
+POD = "spec.jobTemplate.spec.template.spec"
+
+
+def cron_job(**spec: Any) -> dict[str, Any]:
+    container = {"name": "main", "image": "a:1"} | spec.pop("container", {})
+    pod = {"restartPolicy": "Never", "containers": [container]} | spec.pop("pod", {})
+    work = {"template": {"spec": pod}} | spec.pop("work", {})
+    metadata = {"name": "a"} | spec.pop("metadata", {})
+    body = {"schedule": "@daily", "timeZone": "UTC", "jobTemplate": {"spec": work}} | spec
+    return {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": metadata, "spec": body}
+
+
+def read(body: Any, **options: Any) -> Imported:
+    settings: dict[str, Any] = {"tz": None, "team": None, "is_lossy": False} | options
+    imported = job_of(Document(file="x", place="1", body=body), **settings)
+    assert imported is not None
+    return imported
+
+
+def job(body: Any, **options: Any) -> dict[str, Any]:
+    imported = read(body, **options)
+    assert imported.refusals == []
+    assert imported.body is not None
+    return imported.body
+
+
+def test_the_least_of_a_cron_job() -> None:
+    assert job(cron_job()) == {
+        "name": "a",
+        "schedule": "@daily",
+        "tz": "UTC",
+        "overlap_policy": "allow",
+        "misfire_policy": "run_once",
+        "max_retries": 6,
+        "backoff_max_s": 360.0,
+        "timeout_s": 86_400.0,
+        "target": {"type": "container", "image": "a:1", "pull": "missing"},
+    }
+
+
+def test_what_is_carried_over() -> None:
+    made = job(
+        cron_job(
+            metadata={"name": "report", "namespace": "billing", "labels": {"app": "x"}},
+            timeZone="Europe/Berlin",
+            concurrencyPolicy="Forbid",
+            startingDeadlineSeconds=600,
+            suspend=True,
+            successfulJobsHistoryLimit=5,
+            work={"backoffLimit": 2, "activeDeadlineSeconds": 3600},
+            pod={},
+        )
+    )
+    assert (made["name"], made["team"], made["labels"], made["tz"]) == (
+        "report",
+        "billing",
+        {"app": "x"},
+        "Europe/Berlin",
+    )
+    assert (made["overlap_policy"], made["misfire_window_s"], made["start_deadline_s"]) == ("skip", 600.0, 600.0)
+    assert (made["state"], made["keep_runs"], made["max_retries"]) == ("paused", 6, 2)
+    assert (made["run_timeout_s"], made["timeout_s"]) == (3600.0, 3600.0)
+    assert job(cron_job(concurrencyPolicy="Replace"))["overlap_policy"] == "replace"
+    assert job(cron_job(failedJobsHistoryLimit=0, successfulJobsHistoryLimit=0))["keep_runs"] == 1
+    assert job(cron_job(), team="ops")["team"] == "ops"
+
+
+def test_the_container_is_carried_over() -> None:
+    container = {
+        "command": ["sh", "-c"],
+        "args": ["run $(REGION) $$(date) $(OTHER)"],
+        "env": [{"name": "REGION", "value": "eu"}, {"name": "PLACE", "value": "$(REGION)-1"}, {"name": "EMPTY"}],
+        "resources": {"limits": {"cpu": "500m", "memory": "1Gi"}},
+        "imagePullPolicy": "Always",
+    }
+    assert job(cron_job(container=container))["target"] == {
+        "type": "container",
+        "image": "a:1",
+        "pull": "always",
+        "entrypoint": ["sh", "-c"],
+        "command": ["run eu $(date) $(OTHER)"],
+        "env": {"REGION": "eu", "PLACE": "eu-1", "EMPTY": ""},
+        "cpu": 0.5,
+        "memory_mb": 1024,
+    }
+
+
+@pytest.mark.parametrize(
+    ("image", "pull"),
+    [("a", "always"), ("a:latest", "always"), ("h:5000/a", "always"), ("a:1", "missing"), ("h:5000/a:1", "missing")],
+)
+def test_an_image_without_a_version_is_pulled_each_time(image: str, pull: str) -> None:
+    assert job(cron_job(container={"image": image}))["target"]["pull"] == pull
+
+
+def test_the_deadline_of_the_pod_is_that_of_an_attempt() -> None:
+    made = job(cron_job(work={"activeDeadlineSeconds": 600}, pod={"activeDeadlineSeconds": 60}))
+    assert (made["timeout_s"], made["run_timeout_s"]) == (60.0, 600.0)
+
+
+def test_nodes_are_chosen_by_their_tags() -> None:
+    imported = read(cron_job(pod={"nodeSelector": {"kubernetes.io/os": "linux", "disk": "ssd"}, "hostNetwork": True}))
+    assert imported.body is not None
+    assert (imported.body["run_on"], imported.body["target"]["network"]) == ({"disk": "ssd"}, "host")
+    assert any("--tag disk=ssd" in note for note in imported.notes)
+
+
+def test_a_missing_zone_is_told() -> None:
+    body = cron_job()
+    del body["spec"]["timeZone"]
+    assert any("UTC is taken" in note for note in read(body).notes)
+    assert job(body, tz="Asia/Tokyo")["tz"] == "Asia/Tokyo"
+
+
+def placed(path: str, value: Any) -> dict[str, Any]:
+    """A CronJob with that member, other than the ones that `cron_job` has."""
+    body = cron_job()
+    at: Any = body
+    *above, name = path.split(".")
+    for step in above:
+        at = at[step.removesuffix("[0]")][0] if step.endswith("[0]") else at.setdefault(step, {})
+    at[name] = value
+    return body
+
+
+@pytest.mark.parametrize("path", sorted(LOST))
+def test_what_would_be_missed_is_refused_or_with_lossy_named(path: str) -> None:
+    body = placed(path, {"some": "thing"})
+    [refusal] = read(body).refusals
+    assert refusal.startswith(f"{path}: cannot be carried over ({LOST[path]})")
+    lossy = read(body, is_lossy=True)
+    assert lossy.refusals == []
+    assert f"{path}: is lost: {LOST[path]}" in lossy.notes
+
+
+@pytest.mark.parametrize("path", sorted(set(PASSED_OVER) - {f"{POD}.containers[0].name", "metadata.creationTimestamp"}))
+def test_what_counts_for_nothing_is_named(path: str) -> None:
+    imported = read(placed(path, {"some": "thing"}))
+    assert imported.refusals == []
+    assert f"{path}: {PASSED_OVER[path]}" in imported.notes
+
+
+@pytest.mark.parametrize("path", sorted(HARMLESS))
+def test_what_kubernetes_fills_in_is_not_told(path: str) -> None:
+    known = HARMLESS[path]
+    value = "x" if known is str else known[0] if isinstance(known, tuple) else known
+    assert is_harmless(path, value)
+    imported = read(placed(path, value))
+    assert not [line for line in imported.notes + imported.refusals if line.startswith(path)]
+
+
+def test_every_field_that_is_harmless_is_otherwise_named() -> None:
+    assert set(HARMLESS) <= set(LOST) | set(PASSED_OVER)
+
+
+@pytest.mark.parametrize(
+    ("body", "refusal"),
+    [
+        (cron_job(scheduel="@daily"), "spec.scheduel: is not known here"),
+        (cron_job(schedule=None), "spec.schedule: is required"),
+        (cron_job(schedule=5), "spec.schedule: is 5"),
+        (cron_job(startingDeadlineSeconds=True), "spec.startingDeadlineSeconds: is True"),
+        (cron_job(concurrencyPolicy="Never"), "spec.concurrencyPolicy: must be one of"),
+        (cron_job(jobTemplate=[]), "spec.jobTemplate: must be an object"),
+        (cron_job(metadata={"name": None}), "metadata.name: is required"),
+        (cron_job(pod={"containers": []}), f"{POD}.containers: has 0 containers"),
+        (cron_job(pod={"containers": [{"image": "a"}] * 2}), f"{POD}.containers: has 2 containers"),
+        (cron_job(container={"image": None}), f"{POD}.containers[0].image: is required"),
+        (cron_job(container={"imagePullPolicy": "Maybe"}), f"{POD}.containers[0].imagePullPolicy: must be"),
+        (cron_job(container={"env": [{"value": "x"}]}), f"{POD}.containers[0].env[0].name: is required"),
+        (cron_job(container={"env": ["x"]}), f"{POD}.containers[0].env[0]: must be an object"),
+        (
+            cron_job(container={"resources": {"limits": {"cpu": "much"}}}),
+            f"{POD}.containers[0].resources.limits: 'much'",
+        ),
+        (cron_job() | {"apiVersion": "batch/v2"}, "apiVersion: must be batch/v1"),
+    ],
+)
+def test_what_is_wrong_is_refused_by_its_path(body: Any, refusal: str) -> None:
+    assert any(one.startswith(refusal) for one in read(body).refusals), read(body).refusals
+
+
+def test_secrets_and_devices_are_lost_by_name() -> None:
+    secret = {"name": "P", "valueFrom": {"secretKeyRef": {"name": "s", "key": "k"}}}
+    container = {"env": [secret], "resources": {"limits": {"nvidia.com/gpu": 1}}}
+    refusals = read(cron_job(container=container)).refusals
+    assert [one.split(":")[0] for one in refusals] == [
+        f"{POD}.containers[0].env.P",
+        f"{POD}.containers[0].resources.limits.nvidia.com/gpu",
+    ]
+    assert "secretKeyRef" in refusals[0] and "${secret:NAME}" in refusals[0]
+
+
+def test_what_is_no_cron_job_is_none() -> None:
+    for body in ({"kind": "ConfigMap"}, [], None):
+        assert job_of(Document(file="x", place="1", body=body), tz=None, team=None, is_lossy=False) is None

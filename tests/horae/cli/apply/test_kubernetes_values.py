@@ -1,0 +1,61 @@
+"""Quantities and references of Kubernetes manifests."""
+
+from __future__ import annotations
+
+import contextlib
+from decimal import Decimal
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from horae.cli.apply.cli_kubernetes_values import expanded, mebibytes, quantity
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        ("500m", "0.5"),
+        (1, "1"),
+        (0.25, "0.25"),
+        ("1Gi", "1073741824"),
+        ("1k", "1000"),
+        ("1e3", "1000"),
+        ("2E", "2e18"),
+        (".5", "0.5"),
+    ],
+)
+def test_quantities(text: Any, value: str) -> None:
+    assert quantity(text) == Decimal(value)
+
+
+@pytest.mark.parametrize("text", ["", "1 Gi", "1K", "1mi", "m", "1ki", True, None, "1e", "0x1"])
+def test_what_is_no_quantity_is_refused(text: Any) -> None:
+    with pytest.raises(ValueError, match="no quantity"):
+        quantity(text)
+
+
+@pytest.mark.parametrize(("text", "value"), [("1Gi", 1024), ("128Mi", 128), ("100M", 96), (1, 1), ("1Mi", 1)])
+def test_memory_is_never_less_than_was_asked_for(text: Any, value: int) -> None:
+    assert mebibytes(text) == value
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [("$(A)-$(B)", "1-$(B)"), ("$$(A)", "$(A)"), ("$A", "$A"), ("$(A", "$(A"), ("a$$b", "a$b"), ("$(A)$(A)", "11")],
+)
+def test_references_to_variables(text: str, value: str) -> None:
+    assert expanded(text, {"A": "1"}) == value
+
+
+@given(st.text())
+def test_any_text_is_a_quantity_or_refused(text: str) -> None:
+    with contextlib.suppress(ValueError):
+        quantity(text)
+
+
+@pytest.mark.parametrize("text", ["1e99", "99E", "1e999999999", "1e99999999999999999999"])
+def test_more_than_there_can_be_is_refused(text: str) -> None:
+    with pytest.raises(ValueError, match="more than any machine has"):
+        mebibytes(text)

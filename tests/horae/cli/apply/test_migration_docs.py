@@ -1,0 +1,65 @@
+"""The examples of docs/migrate-from-*.md do what they say: files are applied, commands run, and both mean the same."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from typing import Any
+
+import pytest
+
+from tests.horae.cli.test_calls import Horae, horae, server
+from tests.support.paths import ROOT
+
+__all__ = ["horae", "server"]
+
+DOCS = ROOT / "docs"
+NOT_COMPARED = ("job_id", "created_at", "updated_at", "next_run_at", "version")
+
+
+def blocks(page: str, kind: str) -> list[str]:
+    found = re.findall(r"^```(\w*)\n(.*?)^```$", (DOCS / page).read_text(), re.DOTALL | re.MULTILINE)
+    return [text for its_kind, text in found if its_kind == kind]
+
+
+def jobs(horae: Horae) -> dict[str, Any]:
+    listed = json.loads(horae("job", "list", "--all").stdout)["items"]
+    return {job["name"]: {name: value for name, value in job.items() if name not in NOT_COMPARED} for job in listed}
+
+
+@pytest.mark.parametrize("page", ["migrate-from-dkron.md", "migrate-from-celery-beat.md"])
+def test_files_and_commands_make_the_same_jobs(horae: Horae, page: str) -> None:
+    [text] = blocks(page, "yaml")
+    horae("job", "apply", "-f", "-", input=text)
+    applied = jobs(horae)
+    assert applied
+    for name in applied:
+        horae("job", "delete", name)
+    [commands] = blocks(page, "")
+    for line in re.sub(r"\\\n\s*", " ", commands).splitlines():
+        horae(*shlex.split(line)[1:])
+    assert jobs(horae) == applied
+
+
+def test_the_crontab_page_imports_what_it_shows(horae: Horae) -> None:
+    [commands] = blocks("migrate-from-crontab.md", "")
+    for line in commands.splitlines():
+        _, _, after = line.rpartition("horae ")
+        words = shlex.split(re.sub(r"\s+#.*|>.*", "", after))
+        if "-" in words:
+            horae(*words, input="0 2 * * * /opt/backup.sh\n")
+    assert list(jobs(horae)) == ["backup"]
+
+
+def test_the_kubernetes_page_imports_what_it_shows(horae: Horae) -> None:
+    [commands] = blocks("migrate-from-kubernetes.md", "")
+    container = {"image": "a:1", "envFrom": [{"secretRef": {"name": "x"}}]}
+    pod = {"template": {"spec": {"containers": [container]}}}
+    spec = {"schedule": "@daily", "timeZone": "UTC", "jobTemplate": {"spec": pod}}
+    body = {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "a"}, "spec": spec}
+    import_line = next(line for line in commands.splitlines() if "--lossy" in line)
+    words = shlex.split(import_line.rpartition("horae ")[2].partition(">")[0])
+    printed = horae(*words, input=json.dumps(body)).stdout
+    horae("job", "apply", "-f", "-", input=printed)
+    assert list(jobs(horae)) == ["a"]

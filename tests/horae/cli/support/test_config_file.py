@@ -1,0 +1,163 @@
+"""The settings of `horae serve` in a file."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from dataclasses import asdict, fields
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from horae.cli.commands.serve import serve
+from horae.cli.main import main
+from horae.cli.support.config_file import ORIGINS, settings_of
+from horae.server.settings import ServeSettings
+from tests.horae.cli.commands.test_serve import served
+
+__all__ = ["served"]
+
+WHOLE = """
+data-dir = "/d"
+node_id = "n2"
+http = "0.0.0.0:8102"
+raft = "127.0.0.1:7102"
+cluster_secret_file = "/s"
+bootstrap = true
+worker = false
+insecure = true
+tls_cert = "/cert.pem"
+tls_key = "/key.pem"
+tls_ca = "/ca.pem"
+raft_tls_cert = "/raft.pem"
+raft_tls_key = "/raft.key"
+raft_tls_ca = "/raft-ca.pem"
+auth = "tokens"
+open = "healthz"
+slots = 8
+container_slots = 3
+command_slots = 2
+ahead = 9
+callback_url = "https://horae.example"
+keep_days = 7.5
+requests_per_s = 20
+raft_log_mib = 2
+log_mib = 3
+log_store = "s3://logs/prod"
+log_store_endpoint = "http://127.0.0.1:9000"
+allow_link_local = true
+allow_egress = "10.1.0.0/16"
+deny_egress = "10.0.0.0/8"
+allow_commands = true
+docker_socket = "unix:///d.sock"
+allow_host_network = true
+access_log = true
+otel_endpoint = "http://127.0.0.1:4318"
+log_level = "debug"
+log_format = "json"
+
+[peers]
+n1 = "127.0.0.1:7101"
+n2 = "127.0.0.1:7102"
+
+[tags]
+zone = "eu"
+"""
+LEAST = 'data_dir = "/d"\nnode_id = "n1"\ncluster_secret_file = "/s"\nslots = 8\npeers = {n1 = "127.0.0.1:7101"}\n'
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Path:
+    (tmp_path / "horae.toml").write_text(LEAST)
+    return tmp_path / "horae.toml"
+
+
+def horae(*arguments: str, environment: dict[str, str] | None = None) -> Result:
+    return CliRunner(env=environment or {}).invoke(main, ["serve", *arguments])
+
+
+def test_every_setting_can_be_in_a_file(served: list[ServeSettings], file: Path) -> None:
+    file.write_text(WHOLE)
+    keys = {name.replace("-", "_") for name in tomllib.loads(WHOLE)}
+    assert keys == {field.name for field in fields(ServeSettings)}, "name every setting in this test"
+    assert horae("--config", str(file)).exit_code == 7
+    default = ServeSettings(
+        data_dir=Path("/"), node_id="x", http="x", raft="x", peers={}, cluster_secret_file=Path("/")
+    )
+    [settings] = served
+    same = {name for name, value in asdict(settings).items() if value == getattr(default, name)}
+    assert same == {"worker"}
+    assert (settings.peers, settings.tags) == ({"n1": "127.0.0.1:7101", "n2": "127.0.0.1:7102"}, {"zone": "eu"})
+    assert (settings.data_dir, settings.keep_days, settings.bootstrap) == (Path("/d"), 7.5, True)
+
+
+def test_a_flag_goes_before_the_environment_before_the_file(served: list[ServeSettings], file: Path) -> None:
+    horae("--config", str(file))
+    horae("--config", str(file), environment={"HORAE_SLOTS": "7"})
+    horae("--config", str(file), "--slots", "6", environment={"HORAE_SLOTS": "7"})
+    horae(environment={"HORAE_CONFIG": str(file)})
+    horae("--config", str(file), "--peers", "n1=127.0.0.1:7101,n9=127.0.0.1:7109")
+    assert [settings.slots for settings in served] == [8, 7, 6, 8, 8]
+    assert list(served[-1].peers) == ["n1", "n9"]
+
+
+@pytest.mark.parametrize(
+    ("more", "says"),
+    [
+        ("slts = 1", "slts is not known; did you mean 'slots'?"),
+        ("zzzzz = 1", "--print-config"),
+        ("config = 'x'", "config is not known"),
+        ("node-id = 'n1'", "is there twice"),
+        ("bootstrap = 'yes'", "bootstrap must be true or false"),
+        ("ahead = true", "ahead must be a number"),
+        ("ahead = '9'", "ahead must be a number"),
+        ("ahead = -9", "-9 is not in the range"),
+        ("http = 8101", "http must be a text"),
+        ("http = 'a'", "HOST:PORT"),
+        ("log_level = 'loud'", "loud"),
+        ("tags = ['zone=eu']", "tags must be a table of texts"),
+        ("tags = {zone = 1}", "tags must be a table of texts"),
+        ("a = [", "this is not TOML"),
+    ],
+)
+def test_what_is_wrong_in_a_file_is_wrong_usage(served: list[ServeSettings], file: Path, more: str, says: str) -> None:
+    file.write_text(LEAST + more)
+    result = horae("--config", str(file))
+    assert (result.exit_code, served) == (2, [])
+    assert says in result.output
+
+
+def test_a_file_that_is_not_there_is_wrong_usage(served: list[ServeSettings], tmp_path: Path) -> None:
+    result = horae("--config", str(tmp_path / "none.toml"))
+    assert (result.exit_code, "no such file" in result.output.lower()) == (2, True)
+
+
+def test_what_is_printed_is_a_file_that_says_the_same(served: list[ServeSettings], file: Path) -> None:
+    for text in (LEAST, WHOLE):
+        file.write_text(text)
+        horae("--config", str(file), "--log-format", "json")
+        printed = horae("--config", str(file), "--log-format", "json", "--print-config")
+        assert printed.exit_code == 0
+        file.write_text(printed.output)
+        horae("--config", str(file))
+        assert served[-1] == served[-2]
+    assert 'log_format = "json"  # flag\n' in printed.output
+    assert 'log_level = "debug"  # file\n' in printed.output
+    assert "[peers]  # file\n" in printed.output
+
+
+def test_what_is_printed_says_where_it_is_from(file: Path) -> None:
+    shown = horae("--config", str(file), "--print-config", environment={"HORAE_AHEAD": "5"}).output
+    assert "ahead = 5  # environment\n" in shown
+    assert "slots = 8  # file\n" in shown
+    assert 'log_level = "info"  # default\n' in shown
+    assert "# callback_url = …  # not set\n" in shown
+    assert {"flag", "environment", "file", "default"} == set(ORIGINS.values())
+    for option in settings_of(serve):
+        assert re.search(rf"^(# |\[)?{option.name}\b", shown, re.MULTILINE), option.name
+
+
+def test_settings_that_cannot_work_are_not_printed(file: Path) -> None:
+    result = horae("--config", str(file), "--raft", "127.0.0.1:9", "--print-config")
+    assert (result.exit_code, "raft: peers says" in result.output) == (2, True)

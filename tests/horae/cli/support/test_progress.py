@@ -1,0 +1,34 @@
+"""Bars for long work."""
+
+from __future__ import annotations
+
+import io
+import sys
+
+import pytest
+
+from horae.cli.support.progress import progress
+
+
+class Screen(io.StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+@pytest.mark.parametrize("total", [3, None])
+def test_a_bar_is_shown_on_a_terminal(monkeypatch: pytest.MonkeyPatch, total: int | None) -> None:
+    monkeypatch.setattr(sys, "stderr", Screen())
+    monkeypatch.setenv("TERM", "xterm")
+    with progress("working", total) as told:
+        told()
+        told(2)
+    assert "working" in sys.stderr.getvalue()  # type: ignore[attr-defined]
+
+
+def test_nothing_is_shown_where_nobody_looks_or_of_little_work(monkeypatch: pytest.MonkeyPatch) -> None:
+    for stream, total in ((io.StringIO(), 100), (Screen(), 2)):
+        monkeypatch.setattr(sys, "stderr", stream)
+        with progress("working", total, least=3) as told:
+            told()
+            told(5)
+        assert stream.getvalue() == ""

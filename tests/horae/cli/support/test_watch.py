@@ -1,0 +1,157 @@
+"""`--watch`: on a terminal and in a pipe."""
+
+from __future__ import annotations
+
+import io
+import json
+from collections.abc import Callable
+from typing import Any
+
+import click
+import pytest
+from rich.console import Console
+
+from horae.cli.support import watch
+from horae.cli.support.cli_watch_terminal import Terminal
+from horae.cli.support.output import clean
+from horae.cli.support.watch import keep_asking
+from httpapi.client.client import NoQuorum, Unreachable
+from node.interface import Unavailable
+from tests.horae.cli.test_calls import Horae, Server, create, horae, server
+
+__all__ = ["horae", "server"]
+
+
+class Seen:
+    """A screen that remembers."""
+
+    def __init__(self, *, goes_on: bool) -> None:
+        self.shown: list[Any] = []
+        self.troubles: list[str] = []
+        self._goes_on = goes_on
+
+    def show(self, value: Any) -> None:
+        self.shown.append(value)
+
+    def troubled(self, message: str) -> bool:
+        self.troubles.append(message)
+        return self._goes_on
+
+
+class Enough(Exception):
+    """The test has seen enough."""
+
+
+def answering(*answers: Any) -> Callable[[Any], Any]:
+    left = list(answers)
+
+    async def work(client: Any) -> Any:
+        if not left:
+            raise Enough
+        answer = left.pop(0)
+        if isinstance(answer, Exception):
+            raise answer
+        return answer
+
+    return work
+
+
+async def no_pause() -> None:
+    """The next try is at once."""
+
+
+LOST = Unreachable(["a: gone"], definite=True)
+
+
+async def test_it_goes_on_through_trouble_when_the_screen_says_so() -> None:
+    seen = Seen(goes_on=True)
+    with pytest.raises(Enough):
+        await keep_asking(None, answering(1, LOST, NoQuorum({"detail": "none"}), 2), seen, no_pause)  # type: ignore[arg-type]
+    assert (seen.shown, seen.troubles) == ([1, 2], ["a: gone", "none"])
+
+
+async def test_trouble_at_the_first_try_or_for_a_program_ends_it() -> None:
+    for seen, answers in ((Seen(goes_on=True), (LOST,)), (Seen(goes_on=False), (1, LOST))):
+        with pytest.raises(Unreachable):
+            await keep_asking(None, answering(*answers), seen, no_pause)  # type: ignore[arg-type]
+
+
+def stop_after(monkeypatch: pytest.MonkeyPatch, pauses: int, between: Callable[[], object] = lambda: None) -> None:
+    left = [pauses]
+
+    async def pause() -> None:
+        between()
+        left[0] -= 1
+        if left[0] == 0:
+            raise click.Abort
+
+    monkeypatch.setattr(watch, "_pause", pause)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ("job", "list"),
+        ("job", "show", "beat"),
+        ("run", "list", "beat"),
+        ("cluster", "status"),
+        ("backfill", "list", "beat"),
+    ],
+)
+def test_a_pipe_gets_a_line_for_each_change(
+    horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch, command: tuple[str, ...]
+) -> None:
+    create(horae)
+    stop_after(monkeypatch, 3)
+    [line] = horae(*command, "--watch", exit_code=1).stdout.splitlines()
+    assert json.loads(line) == json.loads(horae(*command).stdout)
+
+
+def test_changes_come_as_further_lines(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    create(horae)
+    [job_id] = server.twin.jobs_by_id
+    stop_after(monkeypatch, 2, lambda: server.twin.fire(job_id, 0))
+    lines = horae("run", "list", "beat", "-w", exit_code=1).stdout.splitlines()
+    assert [len(json.loads(line)["items"]) for line in lines] == [0, 1]
+    [run_id] = server.twin.runs_by_id
+    stop_after(monkeypatch, 1)
+    assert horae("run", "show", run_id, "-w", exit_code=1).stdout.count("\n") == 1
+
+
+def test_ctrl_c_is_how_it_ends(horae: Horae, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def interrupted() -> None:
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(watch, "_pause", interrupted)
+    result = horae("job", "list", "--watch")
+    assert (result.stdout.count("\n"), result.stderr) == (1, "")
+
+
+def test_a_table_needs_a_terminal(horae: Horae) -> None:
+    for output in ("table", "yaml"):
+        assert "streams JSON lines" in horae("job", "list", "--watch", "-o", output, exit_code=2).stderr
+
+
+def test_nobody_there_exits_with_3(horae: Horae, server: Server) -> None:
+    server.twin.broken = Unavailable()
+    horae("job", "list", "--watch", exit_code=3)
+
+
+def test_a_terminal_is_redrawn_and_left_with_the_last_answer() -> None:
+    file = io.StringIO()
+    console = Console(file=file, force_terminal=True, width=40, height=10)
+    with Terminal(lambda value: f"\x1b[31m{value}\x1b[0m line", clean, console) as terminal:
+        terminal.show("one")  # type: ignore[arg-type]
+        assert terminal.troubled("gone\x1b[2J")
+        assert "gone [2J" in file.getvalue()
+        terminal.show("two " + "x" * 60)  # type: ignore[arg-type]
+    text = file.getvalue()
+    assert "\x1b[?1049h" in text
+    assert click.unstyle(text.split("\x1b[?1049l")[1]).strip() == f"two {'x' * 60} line"
+
+
+def test_a_terminal_is_asked_for(horae: Horae, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda self: True, raising=False)
+    stop_after(monkeypatch, 2)
+    create(horae, "-o", "json")
+    assert "beat" in horae("job", "list", "--watch", exit_code=1).stdout

@@ -1,0 +1,130 @@
+"""Every command has an example in its --help, and every example is a command line that is understood."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import click
+import pytest
+
+from horae.cli.main import main
+from tests.horae.cli.test_main import commands
+from tests.support.paths import ROOT
+
+ASSIGNMENT = re.compile(r"[A-Z_]+=")
+"""Stands before a command, for it alone."""
+SEPARATORS = frozenset({"|", "&&", "||", ";", ">", ">>", "<"})
+
+
+def examples_of(help_text: str) -> list[str]:
+    """The command lines after 'Example', with those that go on over several lines joined."""
+    _, _, after = help_text.partition("Example")
+    text = re.sub(r"\\\\?\n\s*", " ", after)
+    text = re.sub(r"\|\n\s*", "| ", text)
+    return [line.strip() for line in text.splitlines() if re.search(r"(^|[\s\"(])horae ", line)]
+
+
+def invocations(line: str) -> Iterator[list[str]]:
+    """The words of each `horae` in a line of shell, those in $( ) first."""
+    for inner in re.findall(r"\$\((.*?)\)", line):
+        yield from invocations(inner)
+    line = re.sub(r"\$\(.*?\)", "x", line)
+    lexer = shlex.shlex(line, posix=True, punctuation_chars="|&;<>")
+    lexer.whitespace_split = True
+    part: list[str] = []
+    for word in [*lexer, ";"]:
+        if word in SEPARATORS:
+            while part and (part[0] in ("eval", "do") or ASSIGNMENT.match(part[0])):
+                part = part[1:]
+            if part and part[0] in ("horae", ".venv/bin/horae"):
+                yield part[1:]
+            part = []
+        else:
+            part.append(word)
+
+
+def understand(words: list[str]) -> click.Command:
+    """Parse a command line down to its command, without running it. Raises UsageError."""
+    context = main.make_context("horae", list(words))
+    command: click.Command = main
+    while isinstance(command, click.Group):
+        rest = [*context._protected_args, *context.args]
+        name, found, rest = command.resolve_command(context, rest)
+        assert found is not None and name is not None
+        context = found.make_context(name, rest, parent=context)
+        command = found
+    return command
+
+
+@pytest.fixture(autouse=True)
+def _files_are_not_there(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """The files, folders and contexts of an example are the reader's."""
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    for variable in ("HORAE_URL", "HORAE_CONTEXT"):
+        monkeypatch.delenv(variable, raising=False)
+    (tmp_path / "horae").mkdir()
+    servers = 'servers = ["http://127.0.0.1:1"]\n'
+    (tmp_path / "horae" / "contexts.toml").write_text(f"[contexts.prod]\n{servers}[contexts.dev]\n{servers}")
+    monkeypatch.setattr(click.File, "convert", lambda self, value, parameter, context: value)
+    monkeypatch.setattr(click.Path, "convert", lambda self, value, parameter, context: Path(value))
+    monkeypatch.setattr("horae.cli.commands.serve.load_settings", lambda context, parameter, value: value)
+    from horae.cli.commands.serve import serve
+
+    for option in serve.params:
+        if option.name == "config":
+            monkeypatch.setattr(option, "callback", lambda context, parameter, value: _least(context, value))
+
+
+def _least(context: click.Context, value: Any) -> Any:
+    if value is not None:
+        context.default_map = {"data_dir": "/d", "node_id": "n1", "peers": "n1=a:1", "cluster_secret_file": "/s"}
+    return value
+
+
+ALL = [((), main), *commands(main)]
+
+
+@pytest.mark.parametrize(("path", "command"), ALL, ids=[" ".join(path) or "horae" for path, _ in ALL])
+def test_every_command_has_examples_that_are_understood(path: tuple[str, ...], command: click.Command) -> None:
+    context = click.Context(command, info_name=" ".join(("horae", *path)))
+    examples = examples_of(command.help or "")
+    assert examples, "has no example"
+    found = [understand(words) for line in examples for words in invocations(line)]
+    assert found
+    assert context.command is command
+
+
+TEXTS = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+
+
+@pytest.mark.parametrize("text", TEXTS, ids=lambda path: path.name)
+def test_every_command_line_of_the_documentation_is_understood(text: Path) -> None:
+    for kind, block in re.findall(r"^```(\w*)\n(.*?)^```$", text.read_text(), re.DOTALL | re.MULTILINE):
+        if kind not in ("", "sh", "bash"):
+            continue
+        joined = re.sub(r"\\\n\s*", " ", block)
+        for line in joined.splitlines():
+            line = re.sub(r"\s+#.*", "", line.removeprefix("$ "))
+            if not re.search(r"(^|[\s(])(\.venv/bin/)?horae ", line) or line.startswith(("#", "…")):
+                continue
+            for words in invocations(line):
+                if "…" not in words:
+                    understand([word for word in words if word != "$@"])
+
+
+def test_an_example_that_is_wrong_is_noticed() -> None:
+    [words] = invocations("horae job list --nonsense | jq .")
+    with pytest.raises(click.UsageError):
+        understand(words)
+    assert [
+        words
+        for line in examples_of("x\nExample:\n  a | horae b \\\n    c && horae d\n")
+        for words in invocations(line)
+    ] == [
+        ["b", "c"],
+        ["d"],
+    ]

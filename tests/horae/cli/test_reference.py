@@ -1,0 +1,39 @@
+"""docs/cli.md and docs/config.md say what the commands say of themselves."""
+
+from __future__ import annotations
+
+import os
+
+import click
+
+from horae.cli.main import main
+from tests.horae.cli.test_main import commands
+from tests.support.cli_reference import reference
+from tests.support.config_reference import config_page
+from tests.support.paths import ROOT
+
+PAGE = ROOT / "docs" / "cli.md"
+
+
+def test_the_page_is_as_the_commands_are() -> None:
+    assert isinstance(main, click.Group)
+    made = reference(main)
+    if os.environ.get("HORAE_REWRITE"):
+        PAGE.write_text(made)
+    assert PAGE.read_text() == made, "rewrite it: HORAE_REWRITE=1 pytest tests/horae/cli/test_reference.py"
+
+
+def test_the_page_of_settings_is_as_they_are() -> None:
+    page, made = PAGE.with_name("config.md"), config_page()
+    if os.environ.get("HORAE_REWRITE"):
+        page.write_text(made)
+    assert page.read_text() == made, "rewrite it: HORAE_REWRITE=1 pytest tests/horae/cli/test_reference.py"
+
+
+def test_every_command_and_option_is_on_the_page() -> None:
+    text = PAGE.read_text()
+    for path, command in commands(main):
+        assert f" horae {' '.join(path)}\n" in text, path
+        for option in command.params:
+            if isinstance(option, click.Option):
+                assert f"`{option.opts[-1]}`" in text, (path, option.opts)

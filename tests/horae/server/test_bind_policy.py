@@ -1,0 +1,82 @@
+"""Where a node may listen, and whom it lets in."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from horae.server.bind_policy import is_loopback, open_probes
+from horae.server.settings import ServeSettings
+from node.base.config import ConfigError
+
+SETTINGS = ServeSettings(
+    data_dir=Path("/nowhere"),
+    node_id="n1",
+    http="127.0.0.1:8101",
+    raft="127.0.0.1:7101",
+    peers={"n1": "127.0.0.1:7101"},
+    cluster_secret_file=Path("/nowhere/secret"),
+)
+ELSEWHERE = {"http": "10.0.0.1:8101"}
+
+
+@pytest.mark.parametrize(
+    ("change", "remedy"),
+    [
+        (ELSEWHERE, "TLS"),
+        (ELSEWHERE | {"auth": "none"}, "leave --auth out"),
+        ({"raft": "10.0.0.1:7101", "peers": {"n1": "10.0.0.1:7101"}}, "not encrypted"),
+        ({"deny_egress": "10.0.0.0/8,x"}, "deny_egress: 'x' is no network"),
+        ({"open": "healthz,everything"}, "healthz, readyz, metrics"),
+    ],
+)
+def test_a_node_that_would_let_anybody_in_does_not_start(change: dict[str, Any], remedy: str) -> None:
+    with pytest.raises(ConfigError, match=remedy):
+        replace(SETTINGS, **change).validate()
+
+
+def test_with_certificates_the_nodes_need_no_trusted_network() -> None:
+    files = {name: Path("/nowhere") for name in ("raft_tls_cert", "raft_tls_key", "raft_tls_ca")}
+    replace(SETTINGS, raft="10.0.0.1:7101", peers={"n1": "10.0.0.1:7101"}, **files).validate()  # type: ignore[arg-type]
+
+
+def test_tokens_are_asked_for_where_others_can_reach_it_insecure_or_not() -> None:
+    """To accept plain text on the network is not to let everybody in."""
+    settings = replace(SETTINGS, **ELSEWHERE, insecure=True)
+    settings.validate()
+    assert settings.asks_tokens
+    assert not replace(settings, auth="none").asks_tokens
+
+
+def test_on_loopback_tokens_are_asked_for_when_told() -> None:
+    assert not SETTINGS.asks_tokens
+    assert replace(SETTINGS, auth="tokens").asks_tokens
+
+
+@pytest.mark.parametrize(
+    ("host", "loopback"),
+    [("127.0.0.1", True), ("127.9.9.9", True), ("::1", True), ("localhost", True), ("0.0.0.0", False), ("a.b", False)],
+)
+def test_only_what_nobody_else_reaches_is_loopback(host: str, loopback: bool) -> None:
+    assert is_loopback(host) is loopback
+
+
+def test_probes_are_named_by_commas() -> None:
+    assert open_probes("healthz, metrics") == ("healthz", "metrics")
+    assert open_probes("") == ()
+
+
+def test_jobs_call_the_nodes_own_machine_only_if_nobody_else_reaches_it() -> None:
+    assert SETTINGS.egress_rules().allow_loopback
+    for change in ({"http": "0.0.0.0:8101"}, {"raft": "10.0.0.1:7101"}):
+        assert not replace(SETTINGS, **change).egress_rules().allow_loopback  # type: ignore[arg-type]
+    worker = replace(SETTINGS, worker=True, node_id="w1", raft="0.0.0.0:1")
+    assert worker.egress_rules().allow_loopback
+
+
+def test_a_loopback_worker_of_a_remote_cluster_does_not_let_jobs_call_its_machine() -> None:
+    worker = replace(SETTINGS, worker=True, node_id="w1", peers={"n1": "10.0.0.1:7101"})
+    assert worker.egress_rules().refusal("127.0.0.1") is not None

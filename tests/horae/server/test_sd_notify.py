@@ -1,0 +1,126 @@
+"""What a node tells whoever supervises it (sd_notify)."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from horae.cli.commands.dev import free_port
+from horae.server import sd_notify as module
+from horae.server.sd_notify import Supervisor, status_of
+
+
+@pytest.fixture
+def listening(tmp_path: Path) -> Iterator[socket.socket]:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
+        receiver.bind(str(tmp_path / "notify"))
+        receiver.settimeout(30)
+        yield receiver
+
+
+def heard(receiver: socket.socket) -> list[str]:
+    return receiver.recv(4096).decode().splitlines()
+
+
+def test_what_is_told_arrives(listening: socket.socket) -> None:
+    Supervisor(listening.getsockname()).tell("A=1", "B=2")
+    assert heard(listening) == ["A=1", "B=2"]
+
+
+def test_an_abstract_address_is_spoken_to() -> None:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
+        receiver.bind(f"\0horae-test-{os.getpid()}")
+        Supervisor(f"@horae-test-{os.getpid()}").tell("READY=1")
+        assert heard(receiver) == ["READY=1"]
+
+
+def test_nobody_is_told_when_nobody_asked(caplog: pytest.LogCaptureFixture, tmp_path: Path) -> None:
+    nobody = Supervisor.from_environment({}, pid=1)
+    nobody.tell("READY=1")
+    assert not nobody.is_there
+    with caplog.at_level(logging.WARNING):
+        Supervisor(str(tmp_path / "gone")).tell("READY=1")
+    assert "cannot be told" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("more", "every_s", "is_watched"),
+    [
+        ({}, 5.0, False),
+        ({"WATCHDOG_USEC": "2000000"}, 1.0, True),
+        ({"WATCHDOG_USEC": "60000000", "WATCHDOG_PID": "7"}, 5.0, True),
+        ({"WATCHDOG_USEC": "2000000", "WATCHDOG_PID": "8"}, 5.0, False),
+        ({"WATCHDOG_USEC": "0"}, 5.0, False),
+        ({"WATCHDOG_USEC": "soon"}, 5.0, False),
+    ],
+)
+def test_the_environment_says_who_listens_and_is_cleaned(
+    more: dict[str, str], every_s: float, is_watched: bool
+) -> None:
+    environment = {"NOTIFY_SOCKET": "/run/x", "PATH": "/bin"} | more
+    told = Supervisor.from_environment(environment, pid=7)
+    assert environment == {"PATH": "/bin"}
+    assert (told._every_s, told._wants_watchdog) == (every_s, is_watched)
+
+
+async def test_it_goes_on_telling_that_the_loop_turns_and_what_is_wrong(
+    listening: socket.socket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    turned = asyncio.Queue[None]()
+
+    async def next_turn(delay_s: float) -> None:
+        assert delay_s == 0.05
+        await turned.get()
+
+    monkeypatch.setattr(module.asyncio, "sleep", next_turn)
+    reason: list[str | None] = ["no quorum\nyet"]
+    told = Supervisor(listening.getsockname(), watchdog_s=0.1)
+    task = asyncio.create_task(told.keep_telling(lambda: reason[0]))
+
+    async def after_a_turn() -> list[str]:
+        turned.put_nowait(None)
+        return await asyncio.to_thread(heard, listening)
+
+    assert await asyncio.to_thread(heard, listening) == ["READY=1", f"MAINPID={os.getpid()}", "STATUS=no quorum yet"]
+    assert await after_a_turn() == ["WATCHDOG=1"]
+    reason[0] = None
+    assert await after_a_turn() == ["WATCHDOG=1", "STATUS=ready"]
+    told.tell_stopping()
+    assert (await asyncio.to_thread(heard, listening))[0] == "STOPPING=1"
+    reason[0] = "draining"
+    assert await after_a_turn() == ["WATCHDOG=1"]
+    task.cancel()
+    assert status_of("a\nb") == "STATUS=a b"
+
+
+async def test_without_a_supervisor_there_is_nothing_to_do() -> None:
+    await Supervisor(None).keep_telling(lambda: None)
+
+
+@pytest.mark.cluster
+@pytest.mark.slow
+def test_a_node_tells_that_it_is_up_alive_and_leaving(listening: socket.socket, tmp_path: Path) -> None:
+    environment = os.environ | {"NOTIFY_SOCKET": listening.getsockname(), "WATCHDOG_USEC": "1000000"}
+    address = f"127.0.0.1:{free_port(0)}"
+    command = [sys.executable, "-m", "horae.cli.main", "dev", "--data-dir", str(tmp_path / "data"), "--http", address]
+    with subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, start_new_session=True) as dev:
+        try:
+            assert heard(listening)[:2] == ["READY=1", f"MAINPID={dev.pid}"]
+            assert "WATCHDOG=1" in heard(listening)
+            dev.send_signal(signal.SIGTERM)
+            told: list[str] = []
+            while "STOPPING=1" not in told:
+                told = heard(listening)
+            assert dev.wait(15) == 0
+        finally:
+            if dev.poll() is None:
+                os.killpg(dev.pid, signal.SIGKILL)

@@ -1,0 +1,79 @@
+"""A node as a process that asks for tokens: the way in before there are any, and what strangers get."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from chaos.live.auth import NotLetIn, let_in
+from chaos.live.http import open_session
+from tests.horae.server.test_serve import Node, node, read_until
+
+pytestmark = pytest.mark.cluster
+__all__ = ["node"]
+
+
+def status(url: str, token: str | None = None) -> int:
+    request = urllib.request.Request(url)
+    if token is not None:
+        request.add_header("Authorization", f"Bearer {token}")
+    try:
+        with urllib.request.urlopen(request, timeout=30) as answer:
+            return int(answer.status)
+    except urllib.error.HTTPError as refusal:
+        return refusal.code
+
+
+def horae(*arguments: str, **environment: str) -> str:
+    return subprocess.run(
+        [sys.executable, "-c", "from horae.cli.main import main; main()", *arguments],
+        env=os.environ | environment,
+        check=True,
+        capture_output=True,
+        text=True,
+        timeout=60,
+    ).stdout.strip()
+
+
+@pytest.fixture
+def asking(node: Node) -> Iterator[Node]:
+    process = node.start("--auth", "tokens")
+    read_until(process, "API on http://")
+    yield node
+
+
+def test_the_clusters_secret_is_the_way_in_and_nothing_else_is(asking: Node, tmp_path: Path) -> None:
+    url = f"http://{asking.http}"
+    assert [status(f"{url}{path}") for path in ("/healthz", "/v1/jobs", "/metrics")] == [200, 401, 401]
+    assert status(f"{url}/v1/jobs", "hor_cluster_9999999999_" + "0" * 64) == 401
+    first = horae("token", "bootstrap", "--cluster-secret-file", str(asking.directory / "secret"))
+    made = json.loads(horae("token", "create", "root", "--role", "admin", HORAE_TOKEN=first, HORAE_URL=url))
+    assert status(f"{url}/v1/jobs", made["token"]) == 200
+    assert status(f"{url}/metrics", made["token"]) == 200
+    horae("token", "revoke", made["token_id"], HORAE_TOKEN=made["token"], HORAE_URL=url)
+    assert status(f"{url}/v1/jobs", made["token"]) == 401
+
+
+async def test_live_chaos_is_let_in_as_the_clusters_owner_is(asking: Node) -> None:
+    """Its nodes are elsewhere than on loopback, and so ask for tokens: without one every request was refused."""
+    url = f"http://{asking.http}"
+    async with open_session() as session:
+        await let_in(session, url, asking.directory / "secret")
+        async with session.get(f"{url}/v1/jobs") as answer:
+            assert answer.status == 200
+        with pytest.raises(NotLetIn, match="409 Another token has this name"):
+            await let_in(session, url, asking.directory / "secret")
+
+
+async def test_live_chaos_says_why_it_is_not_let_in(tmp_path: Path) -> None:
+    async with open_session() as session:
+        with pytest.raises(NotLetIn, match="nowhere"):
+            await let_in(session, "http://127.0.0.1:1", tmp_path / "nowhere")

@@ -1,0 +1,63 @@
+"""The client's batches, members and record of changes."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestClient
+
+from httpapi.client.client import Client, Unreachable
+from tests.httpapi.client.test_client import DRAFT, foreign, node
+from tests.httpapi.routes.test_audit import entry
+from tests.support.httpapi.twin import Twin
+from tests.support.one_answer import dying_server
+
+
+@pytest.fixture
+async def client(api: TestClient) -> AsyncIterator[Client]:
+    async with Client(str(api.make_url("/"))) as client:
+        yield client
+
+
+async def test_each_draft_has_a_verdict(client: Client) -> None:
+    verdicts = await client.create_jobs([DRAFT, b"", b"no json", DRAFT | {"name": "other"}])
+    assert [(one["line"], one["status"]) for one in verdicts] == [(1, 201), (3, 400), (4, 201)]
+    assert (await client.job(verdicts[0]["job_id"]))["name"] == "beat"
+    assert verdicts[1]["problem"]["status"] == 400
+
+
+async def test_the_same_key_makes_no_second_jobs(client: Client) -> None:
+    first = await client.create_jobs([DRAFT], idempotency_key="k")
+    again = await client.create_jobs([DRAFT], idempotency_key="k")
+    assert [first[0]["status"], again[0]["status"]] == [201, 200]
+    assert first[0]["job_id"] == again[0]["job_id"]
+
+
+async def test_a_node_that_dies_in_the_middle_is_no_reason_to_stop(api: TestClient) -> None:
+    async with dying_server() as dying, Client(f"{dying},{api.make_url('/')}") as client:
+        [verdict] = await client.create_jobs([DRAFT])
+        assert verdict["status"] == 201
+        assert [one["job_id"] async for one in client.all_jobs()] == [verdict["job_id"]]
+
+
+@pytest.mark.parametrize("text", ["<html>", "[1]\n", "7\n"])
+async def test_what_answers_something_else_is_not_believed(text: str) -> None:
+    async def answer(request: web.Request) -> web.Response:
+        return web.Response(text=text)
+
+    async with foreign(answer) as address, Client(address) as client:
+        with pytest.raises(Unreachable) as silence:
+            await client.create_jobs([DRAFT])
+    assert not silence.value.definite
+
+
+async def test_changes_are_found_page_after_page() -> None:
+    twin = Twin()
+    twin.changes = [entry(1, "red"), entry(2, "blue"), entry(3, "red")]
+    async with node(twin) as address, Client(address) as client:
+        assert [one["number"] async for one in client.all_audit(team="red")] == [3, 1]
+        page = await client.audit(limit=1, since="2026-11-30T01:00:00Z", until="2026-11-30T01:00:01Z")
+        assert [one["number"] for one in page["items"]] == [3]
+        assert page["next_cursor"] is not None

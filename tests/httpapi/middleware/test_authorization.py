@@ -1,0 +1,379 @@
+"""Who is let in, and how far, over HTTP: the in-memory scheduler behind the real application."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import AsyncIterator
+from typing import Any
+
+import msgspec
+import pytest
+from aiohttp import ClientPayloadError
+from aiohttp.test_utils import TestClient, TestServer
+
+from httpapi.app import build_app
+from httpapi.client.client import Client, Refused
+from httpapi.middleware import revocation
+from httpapi.middleware.authorization import Access
+from httpapi.middleware.roles import NEEDS
+from httpapi.web import event_stream
+from node.interface import (
+    ROLES,
+    EventGap,
+    EventPlace,
+    HttpTarget,
+    JobDraft,
+    Run,
+    RunEvent,
+    TokenDraft,
+    Unavailable,
+)
+from statemachine.protocol.events import change_of
+from tests.support.httpapi.described import held_to_its_description
+from tests.support.httpapi.twin import NOW_MS, Twin
+from tests.support.httpapi.twin_access import completion_token
+
+ASKING = Access(asks_tokens=True)
+
+
+@pytest.fixture
+async def api(twin: Twin) -> AsyncIterator[TestClient]:
+    """A node that asks for tokens."""
+    app = held_to_its_description(build_app(twin, node=twin.node, access=ASKING))
+    async with TestClient(TestServer(app)) as client:
+        yield client
+
+
+async def shown(twin: Twin, role: Any = "admin", team: str | None = None) -> dict[str, str]:
+    """The header of somebody with that role."""
+    made = await twin.create_token(TokenDraft(name=f"{role}-{team}", role=role, team=team))
+    return {"Authorization": f"Bearer {made.text}"}
+
+
+async def job_of(twin: Twin, team: str, name: str = "a") -> str:
+    draft = JobDraft(name=name, team=team, schedule="@every 5s", target=HttpTarget(url="https://a.example"))
+    return (await twin.create_job(draft)).job_id
+
+
+async def run_of(twin: Twin, team: str) -> Run:
+    return twin.fire(await job_of(twin, team), NOW_MS)
+
+
+# --- nobody without a token
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {},
+        {"Authorization": "Bearer"},
+        {"Authorization": "Bearer hor_x_y"},
+        {"Authorization": "Basic YTpi"},
+        {"Horae-Forwarded-By": "n2"},
+        {"X-Forwarded-User": "admin"},
+    ],
+    ids=["nothing", "no token", "wrong token", "password", "as a node", "as a proxy"],
+)
+async def test_every_call_is_refused_without_a_token(api: TestClient, headers: dict[str, str]) -> None:
+    for call, need in NEEDS.items():
+        method, path = call.split(" ")
+        if need in ("nothing", "probe"):
+            continue
+        answer = await api.request(method, re.sub(r"\{\w+\}", "x", path), headers=headers)
+        assert answer.status == 401, call
+        assert answer.headers["WWW-Authenticate"] == 'Bearer realm="horae"'
+        assert (await answer.json())["type"] == "urn:horae:error:unauthorized"
+
+
+async def test_what_is_not_there_is_not_told_to_strangers(api: TestClient, twin: Twin) -> None:
+    assert (await api.get("/v1/nothing")).status == 401
+    assert (await api.get("/v1/nothing", headers=await shown(twin, "viewer"))).status == 404
+
+
+async def test_health_and_the_document_need_no_token_but_metrics_do(api: TestClient, twin: Twin) -> None:
+    for path in ("/healthz", "/readyz", "/openapi.json", "/docs"):
+        assert (await api.get(path)).status == 200, path
+    assert (await api.get("/metrics")).status == 401
+    assert (await api.get("/metrics", headers=await shown(twin, "viewer"))).status == 200
+
+
+async def test_which_probes_are_open_is_configured(twin: Twin) -> None:
+    access = Access(asks_tokens=True, open_probes=("metrics",))
+    async with TestClient(TestServer(build_app(twin, access=access))) as api:
+        statuses = [(await api.get(f"/{name}")).status for name in ("metrics", "healthz", "readyz")]
+    assert statuses == [200, 401, 401]
+
+
+async def test_a_revoked_token_lets_nobody_in(api: TestClient, twin: Twin) -> None:
+    headers = await shown(twin, "viewer")
+    assert (await api.get("/v1/jobs", headers=headers)).status == 200
+    await twin.revoke_token(next(iter(twin.tokens_by_id)))
+    assert (await api.get("/v1/jobs", headers=headers)).status == 401
+
+
+async def test_a_node_that_asks_for_nothing_lets_anybody_do_everything(twin_api: TestClient) -> None:
+    assert (await twin_api.put("/v1/teams/red", json={"weight": 2})).status == 200
+
+
+async def test_one_connections_callers_are_told_apart(api: TestClient, twin: Twin) -> None:
+    """Requests of a connection share a task."""
+    headers = await shown(twin, "admin")
+    for _ in range(2):
+        assert (await api.get("/v1/jobs", headers=headers)).status == 200
+        assert (await api.get("/v1/jobs")).status == 401
+
+
+async def test_a_stream_ends_when_its_token_is_revoked(
+    api: TestClient, twin: Twin, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(revocation, "RECHECK_S", 0.001)
+    monkeypatch.setattr(event_stream, "HEARTBEAT_S", 0.01)
+    monkeypatch.setattr(event_stream, "FIRST_EVENT_S", 0.01)
+    headers = await shown(twin, "viewer")
+    async with api.get("/v1/events", headers=headers) as answer:
+        assert await answer.content.readany()
+        twin.broken = Unavailable()
+        assert await answer.content.readany(), "what cannot be asked is no refusal"
+        twin.broken = None
+        await twin.revoke_token(next(iter(twin.tokens_by_id)))
+        async with asyncio.timeout(10):
+            with pytest.raises(ClientPayloadError):
+                await answer.content.read()
+
+
+# --- roles
+
+
+@pytest.mark.parametrize("role", ROLES)
+async def test_each_role_may_do_what_it_is_for_and_no_more(api: TestClient, twin: Twin, role: Any) -> None:
+    headers = await shown(twin, role)
+    for call, need in NEEDS.items():
+        method, path = call.split(" ")
+        if need in ("nothing", "probe") or path == "/v1/events":
+            continue
+        least = "operator" if need == "attempt" else need
+        answer = await api.request(method, re.sub(r"\{\w+\}", "x", path), headers=headers)
+        may = ROLES.index(role) >= ROLES.index(least)
+        assert (answer.status != 403) is may, (call, answer.status)
+        if not may:
+            assert f"needs the role {least}" in (await answer.json())["detail"]
+
+
+# --- teams
+
+
+async def test_another_teams_things_are_not_there(api: TestClient, twin: Twin) -> None:
+    headers = await shown(twin, "admin", team="blue")
+    run = await run_of(twin, "red")
+    job = f"/v1/jobs/{run.job_id}"
+    draft = {"name": "a", "team": "blue", "schedule": "@every 5s", "target": {"type": "noop"}}
+    calls: list[tuple[str, str, Any]] = [
+        ("GET", job, None),
+        ("GET", f"{job}/runs", None),
+        ("GET", f"{job}/backfills", None),
+        ("GET", f"/v1/runs/{run.run_id}", None),
+        ("GET", f"/v1/runs/{run.run_id}/log", None),
+        ("GET", f"/v1/runs/{run.run_id}/log?follow=1", None),
+        ("GET", f"/v1/schedules:preview?job_id={run.job_id}", None),
+        ("GET", "/v1/teams/red", None),
+        ("PUT", job, draft),
+        ("PATCH", job, {"priority": 1}),
+        ("DELETE", job, None),
+        ("POST", f"{job}:pause", {}),
+        ("POST", f"{job}:resume", {}),
+        ("POST", f"{job}:run", {}),
+        ("POST", f"{job}:backfill", {"from": "2026-11-29T00:00:00Z", "to": "2026-11-29T00:01:00Z"}),
+        ("POST", f"{job}:backfill", {"from": "2026-11-29T00:00:00Z", "to": "2026-11-29T00:01:00Z", "dry_run": True}),
+        ("POST", f"/v1/runs/{run.run_id}:cancel", {}),
+        ("POST", f"/v1/runs/{run.run_id}:redrive", {}),
+        ("POST", f"/v1/runs/{run.run_id}:complete", {"fence_token": 1, "outcome": "succeeded"}),
+        ("POST", f"/v1/runs/{run.run_id}:heartbeat", {"fence_token": 1}),
+    ]
+    for method, path, body in calls:
+        answer = await api.request(method, path, headers=headers, json=body)
+        assert answer.status == 404, (method, path, await answer.text())
+        assert "red" not in (await answer.json())["detail"].replace("/v1/teams/red", "").replace("team red", "")
+    assert (await twin.job(run.job_id))[0].job.version == 1
+
+
+async def test_a_deleted_jobs_history_is_its_teams(api: TestClient, twin: Twin) -> None:
+    run = await run_of(twin, "red")
+    await twin.delete_job(run.job_id)
+    for team, status in (("blue", 404), ("red", 200)):
+        headers = await shown(twin, "viewer", team=team)
+        assert (await api.get(f"/v1/jobs/{run.job_id}/runs", headers=headers)).status == status
+
+
+async def test_lists_are_of_the_team_alone(api: TestClient, twin: Twin) -> None:
+    for team in ("red", "blue"):
+        await job_of(twin, team)
+        await shown(twin, "viewer", team)
+    headers = await shown(twin, "admin", team="blue")
+    for path, name in (("/v1/jobs", "team"), ("/v1/teams", "team"), ("/v1/tokens", "team")):
+        items = (await (await api.get(path, headers=headers)).json())["items"]
+        assert {item[name] for item in items} == {"blue"}, path
+    for path in ("/v1/jobs?team=red", "/v1/runs?state=dead&team=red", "/v1/tokens?team=red"):
+        answer = await api.get(path, headers=headers)
+        assert answer.status == 403, path
+        assert "for team blue" in (await answer.json())["detail"]
+
+
+async def test_a_team_without_anything_has_an_empty_list(api: TestClient, twin: Twin) -> None:
+    """Its settings alone are one that does not exist."""
+    answer = await api.get("/v1/teams", headers=await shown(twin, "viewer", "new"))
+    assert (answer.status, await answer.json()) == (200, {"items": [], "next_cursor": None})
+
+
+async def test_what_is_made_belongs_to_the_team(api: TestClient, twin: Twin) -> None:
+    headers = await shown(twin, "admin", team="blue")
+    draft = {"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}}
+    statuses = [
+        (await api.post("/v1/jobs", headers=headers, json=draft | fields)).status
+        for fields in ({}, {"team": "red"}, {"team": "blue"})
+    ]
+    assert statuses == [403, 403, 201]
+    job_id = next(iter(twin.jobs_by_id))
+    moved = await api.patch(f"/v1/jobs/{job_id}", headers=headers, json={"team": "red"})
+    assert moved.status == 403
+    for team, status in ((None, 403), ("red", 403), ("blue", 201)):
+        body = {"name": f"t{team}", "role": "admin", "team": team}
+        assert (await api.post("/v1/tokens", headers=headers, json=body)).status == status
+
+
+async def test_a_batch_is_judged_line_by_line(api: TestClient, twin: Twin) -> None:
+    headers = await shown(twin, "editor", team="blue") | {"Content-Type": "application/x-ndjson"}
+    lines = [
+        msgspec.json.encode({"name": "a", "team": team, "schedule": "@every 5s", "target": {"type": "noop"}})
+        for team in ("red", "blue")
+    ]
+    answer = await api.post("/v1/jobs:batch", headers=headers, data=b"\n".join(lines))
+    verdicts = [msgspec.json.decode(line)["status"] for line in (await answer.read()).splitlines()]
+    assert verdicts == [403, 201]
+
+
+async def test_what_belongs_to_no_team_is_changed_by_tokens_of_all_teams(api: TestClient, twin: Twin) -> None:
+    one, every = await shown(twin, "admin", team="blue"), await shown(twin, "admin")
+    calls: list[tuple[str, str, Any]] = [
+        ("PUT", "/v1/teams/blue", {"weight": 9}),
+        ("DELETE", "/v1/teams/blue", None),
+        ("PUT", "/v1/calendars/x", {"days": []}),
+        ("DELETE", "/v1/calendars/x", None),
+        ("POST", "/v1/cluster:transfer", {}),
+        ("GET", "/v1/cluster/snapshot", None),
+        ("POST", "/v1/cluster:drain", {"node": "n1"}),
+        ("GET", "/metrics", None),
+    ]
+    for method, path, body in calls:
+        refused = await api.request(method, path, headers=one, json=body)
+        assert refused.status == 403, path
+        assert "requires a token that is not limited to a team" in (await refused.json())["detail"]
+        assert (await api.request(method, path, headers=every, json=body)).status < 300, path
+    assert (await api.get("/v1/calendars", headers=one)).status == 200
+
+
+async def test_a_token_is_revoked_by_its_team_or_by_all(api: TestClient, twin: Twin) -> None:
+    await shown(twin, "viewer", team="red")
+    token_id = next(iter(twin.tokens_by_id))
+    statuses = [
+        (await api.delete(f"/v1/tokens/{token_id}", headers=await shown(twin, "admin", team=team))).status
+        for team in ("blue", "red")
+    ]
+    assert statuses == [404, 204]
+
+
+async def test_secrets_are_the_teams(api: TestClient, twin: Twin) -> None:
+    """Of a team's token, its own team is meant unless it says otherwise."""
+    red, blue = await shown(twin, "editor", team="red"), await shown(twin, "editor", team="blue")
+    path, body = "/v1/secrets/key", {"value": "hunter2"}
+    assert (await (await api.put(path, headers=red, json=body)).json())["team"] == "red"
+    assert (await api.get(path, headers=red)).status == 200
+    for call in (api.get(path, headers=blue), api.delete(path, headers=blue)):
+        assert (await call).status == 404
+    assert (await (await api.get("/v1/secrets", headers=blue)).json())["items"] == []
+    for call in (
+        api.put(path, headers=blue, json=body | {"team": "red"}),
+        api.get(f"{path}?team=red", headers=blue),
+        api.get("/v1/secrets?team=red", headers=blue),
+        api.delete(f"{path}?team=red", headers=blue),
+    ):
+        assert (await call).status == 403
+    viewer = await shown(twin, "viewer", team="red")
+    assert (await api.get(path, headers=viewer)).status == 200
+    assert (await api.put(path, headers=viewer, json=body)).status == 403
+    assert (await api.delete(path, headers=red)).status == 204
+
+
+async def test_events_are_the_teams(api: TestClient, twin: Twin) -> None:
+    headers = await shown(twin, "viewer", team="blue")
+    for number, team in enumerate(("red", "blue"), 1):
+        run = await run_of(twin, team)
+        twin.told.put_nowait(RunEvent(place=EventPlace(number, 0), change=change_of(run)))
+    twin.told.put_nowait(EventGap(after=EventPlace(2, 0), place=EventPlace(3, 0)))
+    async with api.get("/v1/events", headers=headers) as answer:
+        seen = b""
+        async for chunk in answer.content.iter_any():
+            seen += chunk
+            if b"event: gap" in seen:
+                break
+    assert b'"team":"blue"' in seen
+    assert b'"team":"red"' not in seen
+
+
+async def test_a_backfill_of_another_team_is_not_cancelled(api: TestClient, twin: Twin) -> None:
+    job_id = await job_of(twin, "red")
+    begun = await twin.start_backfill(job_id, from_ms=NOW_MS - 60_000, to_ms=NOW_MS - 30_000)
+    path = f"/v1/backfills/{begun.backfill.backfill_id}:cancel"
+    assert (await api.post(path, headers=await shown(twin, "admin", team="blue"), json={})).status == 404
+    assert (await api.post(path, headers=await shown(twin, "operator", team="red"), json={})).status == 200
+
+
+# --- targets that report
+
+
+async def test_a_target_reports_of_its_attempt_with_what_it_was_handed(api: TestClient, twin: Twin) -> None:
+    run = await run_of(twin, "red")
+    twin.put_run(msgspec.structs.replace(run, token=2))
+    path, body = f"/v1/runs/{run.run_id}:heartbeat", {"fence_token": 2}
+    for text, status in ((f"hrc_2_{run.run_id}x", 401), (completion_token(run.run_id, 1), 403)):
+        answer = await api.post(path, headers={"Authorization": f"Bearer {text}"}, json=body)
+        assert answer.status == status, text
+    own = {"Authorization": f"Bearer {completion_token(run.run_id, 2)}"}
+    assert (await api.post(path, headers=own, json=body)).status not in (401, 403)
+    for method, other in (("GET", f"/v1/runs/{run.run_id}"), ("POST", f"/v1/runs/{run.run_id}:cancel")):
+        assert (await api.request(method, other, headers=own)).status == 401
+
+
+# --- nodes that ask one another, and the client
+
+
+async def test_the_callers_own_token_goes_along_to_another_node() -> None:
+    """And is judged there anew: no node takes another's word for who somebody is."""
+    twins = {name: Twin(node=name) for name in ("n1", "n2")}
+    servers = {name: TestServer(build_app(twin, node=name, access=ASKING)) for name, twin in twins.items()}
+    for server in servers.values():
+        await server.start_server()
+    for twin in twins.values():
+        twin.addresses = {name: f"127.0.0.1:{server.port}" for name, server in servers.items()}
+        twin.leader = "n2"
+    headers = await shown(twins["n1"], "admin")
+    async with TestClient(servers["n1"]) as api:
+        stranger = await api.post("/v1/cluster:transfer", headers=headers)
+        await shown(twins["n2"], "admin")
+        known = await api.post("/v1/cluster:transfer", headers=headers)
+    await servers["n2"].close()
+    assert (stranger.status, known.status) == (401, 200)
+
+
+async def test_the_client_shows_its_token(api: TestClient, twin: Twin) -> None:
+    text = (await shown(twin, "editor"))["Authorization"].partition(" ")[2]
+    url = str(api.make_url("/"))
+    async with Client(url, token=text) as client:
+        made = await client.create_job({"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}})
+        with pytest.raises(Refused) as refused:
+            await client.create_token("x", role="admin")
+        assert refused.value.status == 403
+    async with Client(url) as client:
+        with pytest.raises(Refused) as refused:
+            await client.job(made["job_id"])
+        assert refused.value.status == 401

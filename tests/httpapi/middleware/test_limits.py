@@ -1,0 +1,114 @@
+"""Work per request is bounded, and tenants share a node's time and connections."""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import socket
+import tracemalloc
+from collections.abc import Awaitable, Callable
+
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+
+from httpapi.app import build_app
+from httpapi.middleware import rate_limit
+from httpapi.middleware.time_slices import SLICE_S, TimeSlices
+from httpapi.server import connections
+from httpapi.server.server import serving
+from httpapi.web.parsing import VALUES_MAX, decode_json
+from httpapi.wire.decode import ERRORS_MAX
+from node.cron.schedule import ScheduleSpec, compile_schedule
+from node.interface import TENANT, Malformed, Tenant
+from tests.httpapi.middleware.test_authorization import ASKING, shown
+from tests.support.httpapi.twin import NOW_MS, Twin
+
+JOB = {"schedule": "@daily", "tz": "UTC", "target": {"type": "noop"}}
+
+
+@pytest.fixture
+async def api(api_of: Callable[[str], Awaitable[TestClient]]) -> TestClient:
+    return await api_of("service")
+
+
+async def test_a_busy_tenant_blocks_neither_the_loop_nor_another_tenant(monkeypatch: pytest.MonkeyPatch) -> None:
+    slices, order = TimeSlices(), []
+    monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: order.count("red") * SLICE_S * 0.6)
+
+    async def handle(team: str) -> None:
+        order.append(team)
+
+    async def request(team: str) -> None:
+        TENANT.set(Tenant(team))
+        await slices.run(handle(team))
+
+    requests = asyncio.gather(*map(request, [*["red"] * 200, "blue"]))
+    while not requests.done():
+        before = order.count("red")
+        await asyncio.sleep(0)
+        assert order.count("red") - before <= 2
+    assert (order.index("blue"), len(order)) == (2, 201)
+
+
+async def test_idle_connections_evict_each_other(twin: Twin, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connections, "CONNECTIONS_MAX", 4)
+    listening = socket.create_server(("127.0.0.1", 0))
+    request = b"HEAD /v1/jobs HTTP/1.1\r\nHost: localhost\r\n\r\n"
+    async with serving(build_app(twin), listening, close_s=1.0), asyncio.timeout(10):
+        reader, writer = await asyncio.open_connection(*listening.getsockname())
+        writer.write(request)
+        await reader.readuntil(b"\r\n\r\n")
+        idle = [await asyncio.open_connection(*listening.getsockname()) for _ in range(8)]
+        assert [await evicted.read() for evicted, _ in idle[:5]] == [b""] * 5
+        writer.write(request)
+        assert b" 200 " in await reader.readline()
+        for _, one in [*idle, (reader, writer)]:
+            one.close()
+
+
+async def test_teams_at_one_address_have_separate_rate_limits(twin: Twin, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rate_limit, "client_of", lambda address: "10.0.0.7")
+    red, blue = await shown(twin, "viewer", "red"), await shown(twin, "viewer", "blue")
+    async with TestClient(TestServer(build_app(twin, access=ASKING, requests_per_s=0.01))) as client:
+        statuses = [(await client.get("/v1/jobs", headers=who)).status for who in ({}, {}, red, red, blue)]
+    assert statuses == [401, 429, 200, 429, 200]
+
+
+async def test_blank_lines_count_against_a_batch(api: TestClient) -> None:
+    headers = {"Content-Type": "application/x-ndjson", "Content-Encoding": "gzip"}
+    response = await api.post("/v1/jobs:batch", data=gzip.compress(b"\n" * 100_000), headers=headers)
+    verdict = await response.json(content_type=None)
+    assert (verdict["line"], verdict["status"]) == (10_101, 413)
+
+
+def test_values_are_counted_outside_of_strings_only() -> None:
+    assert decode_json(b'"\\"' + b"[," * VALUES_MAX + b'"')
+    with pytest.raises(Malformed):
+        decode_json(b'["\\\\",' + b"0," * VALUES_MAX + b"0]")
+
+
+def test_counting_long_periods_builds_no_large_integers() -> None:
+    spec = ScheduleSpec(expressions=("0 0 * * *", "@every 316223999s", "@every 316223997s"), tz="UTC")
+    schedule = compile_schedule(spec, "job")
+    tracemalloc.start()
+    try:
+        assert schedule.count_between(NOW_MS, NOW_MS + 3 * 86_400_000) == 3
+        assert tracemalloc.get_traced_memory()[1] < 1_000_000
+    finally:
+        tracemalloc.stop()
+
+
+async def test_an_error_response_is_bounded(api: TestClient) -> None:
+    response = await api.put("/v1/calendars/a", json={"days": ["x"] * 5_000})
+    assert len((await response.json())["errors"]) == ERRORS_MAX
+
+
+@pytest.mark.parametrize("sort", [{}, {"sort": "name"}, {"sort": "next_run_at"}])
+async def test_pages_of_large_jobs_are_short_and_complete(api: TestClient, sort: dict[str, str]) -> None:
+    for number in range(12):
+        response = await api.post("/v1/jobs", json=JOB | {"name": f"j{number}", "args": {"a": "x" * 60_000}})
+        assert response.status == 201, await response.text()
+    first = await (await api.get("/v1/jobs", params=sort)).json()
+    second = await (await api.get("/v1/jobs", params=sort | {"cursor": first["next_cursor"]})).json()
+    assert (len(first["items"]), len(second["items"]), second["next_cursor"]) == (9, 3, None)
+    assert len({job["name"] for job in first["items"] + second["items"]}) == 12

@@ -1,0 +1,85 @@
+"""Requests a second: a bucket of tokens for each client."""
+
+from __future__ import annotations
+
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+
+from httpapi.app import build_app
+from httpapi.middleware import rate_limit
+from httpapi.middleware.rate_limit import RateLimit, client_of
+from tests.support.httpapi.described import held_to_its_description
+from tests.support.httpapi.twin import Twin
+
+
+class Clock:
+    now_s = 100.0
+
+    def __call__(self) -> float:
+        return self.now_s
+
+
+def test_a_burst_and_then_the_rate() -> None:
+    clock = Clock()
+    limit = RateLimit(8, clock)
+    assert [limit.wait_s("a") for _ in range(16)] == [0.0] * 16
+    assert limit.wait_s("a") == pytest.approx(0.125)
+    assert limit.wait_s("b") == 0.0, "each client has its own"
+    clock.now_s += 0.125
+    assert limit.wait_s("a") == 0.0
+    assert limit.wait_s("a") > 0
+    clock.now_s += 1000
+    assert [limit.wait_s("a") for _ in range(16)] == [0.0] * 16
+    assert limit.wait_s("a") > 0, "a bucket holds no more than a burst"
+
+
+def test_less_than_one_a_second() -> None:
+    clock = Clock()
+    limit = RateLimit(0.1, clock)
+    assert limit.wait_s("a") == 0.0
+    assert limit.wait_s("a") == pytest.approx(10)
+
+
+def test_the_client_that_was_quiet_for_longest_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rate_limit, "CLIENTS_MAX", 2)
+    limit = RateLimit(0.5, Clock())
+    assert [limit.wait_s(name) for name in "abc"] == [0.0] * 3
+    assert limit.wait_s("c") > 0
+    assert limit.wait_s("a") == 0.0
+
+
+@pytest.mark.parametrize(
+    ("address", "client"),
+    [
+        ("10.0.0.7", "10.0.0.7"),
+        ("::ffff:10.0.0.7", "10.0.0.7"),
+        ("2001:db8:1:2:3:4:5:6", "2001:db8:1:2::"),
+        ("fe80::1%eth0", "fe80::"),
+        ("127.0.0.1", None),
+        ("::1", None),
+        ("::ffff:127.0.0.1", None),
+        (None, "unknown"),
+    ],
+)
+def test_who_a_client_is(address: str | None, client: str | None) -> None:
+    assert client_of(address) == client
+
+
+async def test_beyond_it_a_429_says_how_long_to_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rate_limit, "client_of", lambda address: "10.0.0.7")
+    app = held_to_its_description(build_app(Twin(), requests_per_s=0.25))
+    async with TestClient(TestServer(app)) as api:
+        assert (await api.get("/v1/jobs")).status == 200
+        refused = await api.post("/v1/jobs", json={})
+        assert (refused.status, refused.headers["Retry-After"]) == (429, "4")
+        problem = await refused.json()
+        assert problem["type"] == "urn:horae:error:too-many"
+        assert problem["outcome"] == "definite"
+        assert "requests_per_s" in problem["detail"] and "10.0.0.7" in problem["detail"]
+        assert (await api.get("/healthz")).status == 200, "probes are not counted"
+
+
+@pytest.mark.parametrize("per_s", [0.0, 0.25])
+async def test_no_limit_and_the_machines_own(per_s: float) -> None:
+    async with TestClient(TestServer(build_app(Twin(), requests_per_s=per_s))) as api:
+        assert [(await api.get("/v1/jobs")).status for _ in range(5)] == [200] * 5

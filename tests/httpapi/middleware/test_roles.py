@@ -1,0 +1,21 @@
+"""Which role each call needs."""
+
+from __future__ import annotations
+
+from httpapi.app import build_app
+from httpapi.middleware.roles import NEEDS
+from tests.support.httpapi.twin import Twin
+
+
+def test_every_call_is_in_the_table_and_nothing_else() -> None:
+    """A new call needs the greatest role until somebody has thought about it: this is where."""
+    routes = {
+        f"{route.method} {route.resource.canonical}"
+        for route in build_app(Twin()).router.routes()
+        if route.resource is not None and route.method != "HEAD"
+    }
+    assert routes == set(NEEDS)
+
+
+def test_what_changes_something_is_not_for_viewers() -> None:
+    assert [call for call, need in NEEDS.items() if not call.startswith("GET ") and need in ("viewer", "nothing")] == []

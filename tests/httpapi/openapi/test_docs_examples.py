@@ -1,0 +1,122 @@
+"""Each block of JSON, YAML, TOML, SQL or Python in the documentation is accepted by what reads such a thing."""
+
+from __future__ import annotations
+
+import ast
+import json
+import re
+import sqlite3
+import tomllib
+from collections.abc import Callable, Iterator
+from typing import Any, NamedTuple
+
+import msgspec
+import pytest
+import yaml
+
+from horae.cli.apply.diff import read_wanted
+from httpapi.wire.decode import build
+from httpapi.wire.responses import JobStatsAnswer
+from node.interface import JobDraft
+from node.policy.validation import admit
+from tests.support.httpapi.twin import NOW_MS
+from tests.support.paths import ROOT
+
+BLOCKS = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
+COMMANDS = {"", "sh", "bash", "text"}
+"""Commands and what they print: tests/cluster/docs/test_docs_run.py, tests/horae/cli/test_examples.py."""
+
+
+class Example(NamedTuple):
+    page: str
+    kind: str
+    text: str
+
+
+def examples() -> Iterator[Example]:
+    for path in [ROOT / "README.md", ROOT / "deploy" / "README.md", *sorted((ROOT / "docs").glob("*.md"))]:
+        page = path.relative_to(ROOT).as_posix()
+        yield from (
+            Example(page, kind, text) for kind, text in BLOCKS.findall(path.read_text()) if kind not in COMMANDS
+        )
+
+
+def accept_job(body: Any) -> None:
+    admit(build(JobDraft, body), job_id="01JD0000000000000000000000", now_ms=NOW_MS)
+
+
+def read_json(example: Example) -> None:
+    if example.page == "docs/migrate-from-dkron.md":
+        json.loads(example.text)  # Dkron's
+        return
+    if example.text.startswith('"stats"'):
+        shown = json.loads(f"{{{example.text}}}".replace('"…"', '"2026-11-30T01:00:03.120Z"'))["stats"]
+        msgspec.convert(shown, JobStatsAnswer)
+        assert list(shown) == [field.name for field in msgspec.structs.fields(JobStatsAnswer)]
+        return
+    body = json.loads(example.text)
+    if "target" not in body:
+        body = {"name": "example", "schedule": "@every 60s", "target": body}
+    accept_job(body)
+
+
+def read_yaml(example: Example) -> None:
+    for document in yaml.safe_load_all(example.text):
+        if "scrape_configs" in document:
+            assert example.page == "deploy/README.md"
+            continue
+        read_wanted(document, team=None, now_ms=NOW_MS)
+
+
+def read_toml(example: Example) -> None:
+    tomllib.loads(example.text)
+
+
+def read_python(example: Example) -> None:
+    ast.parse(example.text)
+
+
+def read_sql(example: Example) -> None:
+    """Of docs/idempotent-targets.md, on the tables that its program makes."""
+    [program] = [text for kind, text in BLOCKS.findall((ROOT / example.page).read_text()) if kind == "python"]
+    database = sqlite3.connect(":memory:")
+    database.executescript(re.search(r'TABLES = """(.*?)"""', program, re.DOTALL)[1])  # type: ignore[index]
+    for statement in example.text.split(";\n"):
+        call = {"run_id": "r", "fence_token": 1, "due_at": "2026-11-30T01:00:00.000Z", "amount": 7}
+        if statement.strip():
+            assert database.execute(statement, call).rowcount == 1
+    database.close()
+
+
+READERS: dict[str, Callable[[Example], None]] = {
+    "json": read_json,
+    "yaml": read_yaml,
+    "toml": read_toml,
+    "python": read_python,
+    "sql": read_sql,
+}
+EXAMPLES = list(examples())
+
+
+@pytest.mark.parametrize("example", EXAMPLES, ids=lambda one: f"{one.page}-{one.kind}")
+def test_an_example_is_accepted(example: Example) -> None:
+    assert example.kind in READERS, f"nobody reads {example.kind}: add a reader, or write it as text"
+    READERS[example.kind](example)
+
+
+def test_there_are_examples_of_most_kinds() -> None:
+    assert {"json", "yaml", "python"} <= {one.kind for one in EXAMPLES}
+
+
+@pytest.mark.parametrize(
+    ("kind", "text"),
+    [
+        ("json", '{"type": "http", "url": "https://a.example", "methd": "GET"}'),
+        ("json", '{"name": "a", "schedule": "61 * * * *", "tz": "UTC", "target": {"type": "noop"}}'),
+        ("yaml", "name: a\nschedule: '@daily'\ntarget: {type: noop}\ntimezone: UTC\n"),
+        ("python", "def broken(:"),
+    ],
+)
+def test_an_example_that_is_wrong_is_noticed(kind: str, text: str) -> None:
+    with pytest.raises(Exception, match=r"."):
+        READERS[kind](Example("docs/x.md", kind, text))

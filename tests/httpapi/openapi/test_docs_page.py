@@ -1,0 +1,71 @@
+"""/docs: the reference as a page that needs nothing from elsewhere."""
+
+from __future__ import annotations
+
+import html.parser
+import re
+
+from aiohttp.test_utils import TestClient
+
+from httpapi.openapi.docs_page import page_of
+
+
+class Page(html.parser.HTMLParser):
+    """What a page asks for, and where its links lead."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.sources: list[str] = []
+        self.links: list[str] = []
+        self.ids: list[str] = []
+        self.tags: set[str] = set()
+
+    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
+        values = dict(attrs)
+        self.tags.add(tag)
+        assert not any(name.startswith("on") or name == "style" for name in values), "no script, no style of its own"
+        if tag == "link":
+            self.sources.append(values["href"] or "")
+        if tag == "a":
+            self.links.append(values["href"] or "")
+        if values.get("id"):
+            self.ids.append(values["id"] or "")
+
+
+async def test_the_page_asks_for_its_style_only(twin_api: TestClient) -> None:
+    answer = await twin_api.get("/docs")
+    text = await answer.text()
+    page = Page()
+    page.feed(text)
+    assert answer.content_type == "text/html"
+    assert page.sources == ["/docs/style.css"]
+    assert page.tags.isdisjoint({"script", "style", "img", "iframe"})
+    assert "default-src 'none'" in answer.headers["Content-Security-Policy"]
+    assert "width=device-width" in text
+    style = await twin_api.get("/docs/style.css")
+    assert style.content_type == "text/css"
+    assert "url(" not in await style.text()
+
+
+async def test_each_call_is_on_it_and_each_link_leads_somewhere(twin_api: TestClient) -> None:
+    text = await (await twin_api.get("/docs")).text()
+    page = Page()
+    page.feed(text)
+    document = await (await twin_api.get("/openapi.json")).json()
+    for path, operations in document["paths"].items():
+        assert path in text
+        assert all(operation["operationId"] in page.ids for operation in operations.values())
+    assert {link[1:] for link in page.links if link.startswith("#")} <= set(page.ids)
+    assert len(page.ids) == len(set(page.ids))
+
+
+def test_what_stands_in_the_document_is_text() -> None:
+    document = {
+        "info": {"title": "<script>", "version": "1", "description": "a & b"},
+        "tags": [],
+        "paths": {},
+        "components": {"schemas": {}},
+    }
+    page = page_of(document, style="/s.css")
+    assert "<script>" not in page
+    assert re.search("a &amp; b", page)

@@ -1,0 +1,19 @@
+"""docs/security.md: each threat names tests that are there."""
+
+from __future__ import annotations
+
+import re
+
+from tests.support.paths import ROOT
+
+PAGE = (ROOT / "docs" / "security.md").read_text()
+
+
+def test_each_threat_names_tests_that_are_there() -> None:
+    defined = {
+        name for path in (ROOT / "tests").rglob("test_*.py") for name in re.findall(r"def (test_\w+)", path.read_text())
+    }
+    named = set(re.findall(r"`(test_\w+)`", PAGE))
+    assert len(named) > 10
+    assert named <= defined
+    assert [path for path in re.findall(r"`(tests/[\w/]+\.py)`", PAGE) if not (ROOT / path).exists()] == []

@@ -1,0 +1,280 @@
+"""POST /v1/jobs:batch: a verdict a line, in order, while lines are still coming."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from aiohttp import ClientPayloadError, web
+from aiohttp.test_utils import TestClient
+
+import httpapi.web.batch
+import httpapi.web.respond
+from httpapi.middleware.time_slices import TimeSlices
+from httpapi.web.batch import LINE_BYTES_MAX, Batch, lines_of
+from httpapi.wire import examples
+from httpapi.wire.problem import TooSlow
+from node.interface import HoraeError, JobCreated, JobDraft, Malformed, Overloaded, TooLarge
+from tests.support.httpapi.twin import Twin
+
+NDJSON = {"Content-Type": "application/x-ndjson"}
+
+
+def line(name: str, **changes: Any) -> str:
+    return json.dumps({"name": name, "schedule": "@every 60s", "target": {"type": "noop"}} | changes)
+
+
+async def send(api: TestClient, body: Any, **headers: str) -> list[dict[str, Any]]:
+    answer = await api.post("/v1/jobs:batch", data=body, headers=NDJSON | headers)
+    assert answer.status == 200, await answer.text()
+    assert answer.content_type == "application/x-ndjson"
+    return [json.loads(text) for text in (await answer.text()).splitlines()]
+
+
+async def test_each_line_has_its_own_verdict_in_order(api: TestClient) -> None:
+    body = "\n".join([line("a"), "", line("b", max_retires=3), "{", line("a"), line("c")])
+    verdicts = await send(api, body)
+    assert [(one["line"], one["status"]) for one in verdicts] == [(1, 201), (3, 422), (4, 400), (5, 409), (6, 201)]
+    assert list(verdicts[0]) == ["line", "status", "job_id", "next_run_at", "version"]
+    assert verdicts[1]["problem"]["errors"] == [
+        {"path": "max_retires", "message": 'unknown field; did you mean "max_retries"?'}
+    ]
+    assert verdicts[3]["problem"]["outcome"] == "definite"
+    names = [job["name"] for job in (await (await api.get("/v1/jobs")).json())["items"]]
+    assert sorted(names) == ["a", "c"]
+
+
+async def test_the_example_works_and_may_be_repeated(api: TestClient) -> None:
+    first = await send(api, examples.BATCH)
+    again = await send(api, examples.BATCH)
+    assert [one["status"] for one in first] == [201, 201]
+    assert [one["status"] for one in again] == [200, 200]
+    assert [one["job_id"] for one in first] == [one["job_id"] for one in again]
+
+
+async def test_the_requests_key_counts_for_lines_without_one(api: TestClient) -> None:
+    body = "\n".join([line("a"), line("b", idempotency_key="mine")])
+    first = await send(api, body, **{"Idempotency-Key": "whole"})
+    again = await send(api, body, **{"Idempotency-Key": "whole"})
+    assert [one["status"] for one in first + again] == [201, 201, 200, 200]
+    alone = await api.post("/v1/jobs", json=json.loads(line("b")), headers={"Idempotency-Key": "mine"})
+    assert alone.status == 200
+
+
+async def test_a_bad_key_is_refused_alone(api: TestClient) -> None:
+    verdicts = await send(api, "\n".join([line("a", idempotency_key=" "), line("b")]))
+    assert [one["status"] for one in verdicts] == [422, 201]
+
+
+async def test_verdicts_leave_while_lines_are_still_coming(twin_api: TestClient) -> None:
+    seen = asyncio.Event()
+
+    async def lines() -> AsyncIterator[bytes]:
+        yield line("a").encode() + b"\n"
+        await seen.wait()
+        yield line("b").encode()
+
+    async with twin_api.post("/v1/jobs:batch", data=lines(), headers=NDJSON) as answer:
+        first = json.loads(await answer.content.readline())
+        seen.set()
+        second = json.loads(await answer.content.readline())
+    assert [(one["line"], one["status"]) for one in (first, second)] == [(1, 201), (2, 201)]
+
+
+async def test_who_reads_no_verdicts_any_more_ends_the_batch_in_order(
+    twin: Twin, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """What escaped here once was no Exception, and ended the node."""
+    begun, cancelled = asyncio.Event(), asyncio.Event()
+
+    async def slow(draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated:
+        begun.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            cancelled.set()
+        raise AssertionError("nothing sets it")
+
+    async def lines() -> AsyncIterator[bytes]:
+        yield b"{"  # not JSON
+        yield line("a").encode()
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(twin, "create_job", slow)
+    before = asyncio.all_tasks()
+    verdicts = Batch(twin, TimeSlices(), key=None).verdicts(lines())
+    assert (await anext(verdicts))["status"] == 400
+    await begun.wait()
+    await verdicts.aclose()
+    assert cancelled.is_set()
+    assert asyncio.all_tasks() == before
+
+
+async def test_a_client_that_takes_no_verdicts_is_cut_off_and_sees_that_some_are_missing(
+    twin_api: TestClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(httpapi.web.respond, "WRITE_S", 0.1)
+    closed = asyncio.Event()
+
+    async def endless(*_: Any) -> AsyncIterator[dict[str, Any]]:
+        try:
+            while True:
+                yield {"line": 1, "detail": "x" * 65_536}
+        finally:
+            closed.set()
+
+    monkeypatch.setattr(Batch, "verdicts", endless)
+    async with twin_api.post("/v1/jobs:batch", data=line("a"), headers=NDJSON) as answer:
+        await closed.wait()
+        with pytest.raises(ClientPayloadError):
+            await answer.read()
+
+
+async def test_reading_does_not_wait_for_whoever_takes_the_verdicts(twin_api: TestClient) -> None:
+    """A client that sends all before it reads must not wait for ever."""
+    body = "\n".join(line(f"job-{number}") for number in range(2_000))
+    verdicts = await send(twin_api, body)
+    assert [one["line"] for one in verdicts] == list(range(1, 2_001))
+
+
+async def test_too_many_lines_end_it(twin_api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(httpapi.web.batch, "BATCH_LINES_MAX", 2)
+    verdicts = await send(twin_api, "\n".join(line(name) for name in "abcd"))
+    assert [(one["line"], one["status"]) for one in verdicts] == [(1, 201), (2, 201), (3, 413)]
+
+
+@pytest.mark.parametrize("limit", ["BATCH_BYTES_MAX", "LINE_BYTES_MAX"])
+async def test_too_many_bytes_end_it(twin_api: TestClient, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+    monkeypatch.setattr(httpapi.web.batch, limit, 200)
+
+    async def body() -> AsyncIterator[bytes]:
+        yield line("a").encode() + b"\n"
+        yield b" " * 300
+
+    verdicts = await send(twin_api, body())
+    assert [one["status"] for one in verdicts][-1] == 413
+
+
+async def test_a_body_that_says_it_is_too_large_is_refused_at_once(
+    twin_api: TestClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("httpapi.routes.routes_batch.BATCH_BYTES_MAX", 10)
+    answer = await twin_api.post("/v1/jobs:batch", data=line("a"), headers=NDJSON)
+    assert answer.status == 413
+
+
+async def test_other_types_are_refused(twin_api: TestClient) -> None:
+    answer = await twin_api.post("/v1/jobs:batch", data=line("a"), headers={"Content-Type": "application/json"})
+    assert answer.status == 415
+
+
+async def test_a_busy_log_is_waited_for(twin: Twin, twin_api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(httpapi.web.batch, "OVERLOADED_WAIT_S", 0)
+    create, refusals = twin.create_job, 3
+
+    async def sometimes(draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated:
+        nonlocal refusals
+        refusals -= 1
+        if refusals >= 0:
+            raise Overloaded
+        return await create(draft, idempotency_key=idempotency_key)
+
+    monkeypatch.setattr(twin, "create_job", sometimes)
+    assert [one["status"] for one in await send(twin_api, line("a"))] == [201]
+
+
+async def test_a_fault_of_ours_is_one_lines_verdict(
+    twin: Twin, twin_api: TestClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def broken(draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated:
+        raise RuntimeError("a secret of the code")
+
+    monkeypatch.setattr(twin, "create_job", broken)
+    [verdict] = await send(twin_api, line("a"))
+    assert verdict["status"] == 500
+    assert verdict["problem"]["outcome"] == "indefinite"
+    assert "secret" not in json.dumps(verdict)
+
+
+async def lines_read(readany: Callable[[], Awaitable[bytes]]) -> tuple[list[bytes], HoraeError | None]:
+    """The lines of a body whose pieces come from there, and what ended it early."""
+    request: Any = SimpleNamespace(content=SimpleNamespace(readany=readany))
+    lines: list[bytes] = []
+    try:
+        async for one in lines_of(request):
+            lines.append(one)  # noqa: PERF401 - those before a fault are kept
+    except HoraeError as error:
+        return lines, error
+    return lines, None
+
+
+async def pieces_read(*pieces: bytes) -> tuple[list[bytes], HoraeError | None]:
+    left = [*pieces, b""]
+
+    async def readany() -> bytes:
+        return left.pop(0)
+
+    return await lines_read(readany)
+
+
+async def test_lines_may_come_in_any_pieces() -> None:
+    assert await pieces_read(b"a", b"b\nc", b"\n", b"\nd\ne\nf", b"g") == (
+        [b"ab", b"c", b"", b"d", b"e", b"fg"],
+        None,
+    )
+
+
+async def test_a_long_line_is_refused_also_when_it_comes_whole() -> None:
+    lines, error = await pieces_read(b"a\n" + b"x" * (LINE_BYTES_MAX + 1) + b"\nb\n")
+    assert lines == [b"a"]
+    assert isinstance(error, TooLarge)
+
+
+async def test_a_line_in_many_pieces_does_not_stop_the_node() -> None:
+    """The cost of a piece must not depend on the length of the line so far, as it does if the line is copied."""
+    pieces = [b"y"] * 2_000
+
+    async def cpu_s(length: int) -> float:
+        began_s = time.thread_time()
+        [line_], error = await pieces_read(b"x" * (length - len(pieces)), *pieces)
+        assert (len(line_), error) == (length, None)
+        return time.thread_time() - began_s
+
+    # Copying happens in C, where lines cannot be counted. The best of several ratios does not depend on machine load.
+    assert min([await cpu_s(LINE_BYTES_MAX) / await cpu_s(len(pieces) + 1) for _ in range(5)]) < 2
+
+
+@pytest.mark.parametrize("fault", [ConnectionResetError(104, "gone"), web.RequestPayloadError("cut")])
+async def test_a_sender_that_goes_is_no_fault_of_ours(fault: Exception) -> None:
+    """And half a line is no line."""
+    coming: list[bytes | Exception] = [b"a\nb", fault]
+
+    async def readany() -> bytes:
+        piece = coming.pop(0)
+        if isinstance(piece, Exception):
+            raise piece
+        return piece
+
+    lines, error = await lines_read(readany)
+    assert lines == [b"a"]
+    assert isinstance(error, Malformed)
+
+
+async def test_a_body_that_trickles_is_not_waited_for_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(httpapi.web.batch, "BATCH_WAIT_S", 0.01)
+
+    pieces = [b"a\n", b"b"]
+
+    async def readany() -> bytes:
+        if not pieces:
+            await asyncio.Event().wait()
+        return pieces.pop(0)
+
+    lines, error = await lines_read(readany)
+    assert lines == [b"a"]
+    assert isinstance(error, TooSlow)

@@ -1,0 +1,122 @@
+"""GET /v1/events: what becomes of runs, as server-sent events."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+from aiohttp.test_utils import TestClient
+
+from httpapi.routes import events
+from httpapi.web import event_stream
+from httpapi.wire.sse import Event, read_events
+from node.interface import ENTRY_END, EventGap, EventPlace, RunChange, RunEvent, RunKind, RunState
+from tests.support.httpapi.twin import Twin
+
+WAIT_S = 10.0
+
+
+@pytest.fixture(autouse=True)
+def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(event_stream, "HEARTBEAT_S", 0.02)
+    monkeypatch.setattr(event_stream, "FIRST_EVENT_S", 0.02)
+
+
+def change(index: int, number: int = 1, **fields: Any) -> RunEvent:
+    usual: dict[str, Any] = {
+        "run_id": f"r{index}",
+        "job_id": "A",
+        "team": "red",
+        "kind": RunKind.SCHEDULED,
+        "state": RunState.CLAIMED,
+        "attempt": 1,
+        "node": "n1",
+        "token": 1,
+        "reason": None,
+    }
+    return RunEvent(place=EventPlace(index, number), change=RunChange(**usual | fields))
+
+
+class Reader:
+    def __init__(self, answer: Any) -> None:
+        assert (answer.status, answer.content_type) == (200, "text/event-stream")
+        self._events = read_events(answer.content.iter_any())
+
+    async def next(self) -> Event:
+        async with asyncio.timeout(WAIT_S):
+            while (event := await anext(self._events)) is None:
+                pass
+        return event
+
+
+async def follow(api: TestClient, query: str = "", **headers: str) -> Reader:
+    return Reader(await api.get(f"/v1/events{query}", headers=headers))
+
+
+async def test_changes_are_told_as_they_come(twin: Twin, twin_api: TestClient) -> None:
+    twin.told.put_nowait(EventGap(after=None, place=EventPlace(7, ENTRY_END)))
+    reader = await follow(twin_api)
+    start = await reader.next()
+    assert (start.name, start.id, start.data) == ("start", "7", {"applied_index": 7})
+    twin.told.put_nowait(change(8, 2))
+    event = await reader.next()
+    assert (event.name, event.id) == ("run", "8.2")
+    assert event.data == {
+        "run_id": "r8",
+        "job_id": "A",
+        "team": "red",
+        "kind": "scheduled",
+        "state": "claimed",
+        "attempt": 1,
+        "node": "n1",
+        "fence_token": 1,
+        "reason": None,
+    }
+    assert twin.watched_after is None
+
+
+@pytest.mark.parametrize(("text", "place"), [("8.2", EventPlace(8, 2)), ("7", EventPlace(7, ENTRY_END))])
+async def test_a_reader_comes_back_with_the_last_id(
+    twin: Twin, twin_api: TestClient, text: str, place: EventPlace
+) -> None:
+    twin.told.put_nowait(EventGap(after=place, place=EventPlace(90, ENTRY_END)))
+    reader = await follow(twin_api, **{"Last-Event-ID": text})
+    gap = await reader.next()
+    assert twin.watched_after == place
+    assert (gap.name, gap.id, gap.data) == ("gap", "90", {"after": text, "applied_index": 90})
+
+
+async def test_only_what_is_asked_for(twin: Twin, twin_api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(events, "PASSED_OVER_MAX", 3)
+    for event in (
+        change(1, team="blue"),
+        change(2, job_id="B"),
+        change(3, state=RunState.SUCCEEDED),
+        change(4, team="blue"),
+        change(5, state=RunState.DEAD),
+    ):
+        twin.told.put_nowait(event)
+    reader = await follow(twin_api, "?team=red&job_id=A&state=succeeded,dead")
+    told = [await reader.next() for _ in range(2)]
+    assert [(event.name, event.data["run_id"]) for event in told] == [("run", "r3"), ("run", "r5")]
+    for index in range(6, 9):
+        twin.told.put_nowait(change(index, team="blue"))
+    place = await reader.next()
+    assert (place.name, place.id) == ("place", "8.1")
+
+
+async def test_what_is_no_id_is_refused(twin_api: TestClient) -> None:
+    answer = await twin_api.get("/v1/events", headers={"Last-Event-ID": "x"})
+    assert answer.status == 400
+
+
+async def test_the_real_scheduler_tells(api_of: Any) -> None:
+    api = await api_of("service")
+    made = await api.post("/v1/jobs", json={"name": "a", "schedule": "@every 1h", "target": {"type": "noop"}})
+    job_id = (await made.json())["job_id"]
+    reader = await follow(api)
+    assert (await reader.next()).name == "start"
+    run = await (await api.post(f"/v1/jobs/{job_id}:run")).json()
+    event = await reader.next()
+    assert (event.name, event.data["run_id"], event.data["kind"]) == ("run", run["run_id"], "manual")

@@ -1,0 +1,110 @@
+"""/ui: one page at each of its addresses, with all that it asks for, and nothing from elsewhere. (What it does is
+tested in a browser: tests/browser.)"""
+
+from __future__ import annotations
+
+import html.parser
+import re
+import tomllib
+
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+
+from httpapi.app import build_app
+from httpapi.middleware.authorization import Access
+from httpapi.routes.ui import CONTENT_TYPES, PAGE_PATHS
+from tests.support.httpapi.twin import Twin
+from tests.support.paths import ROOT
+
+FOLDER = ROOT / "httpapi" / "ui"
+MARKUP_SINKS = re.compile(r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|\beval\(|new Function")
+ELSEWHERE = re.compile(r"""(?:https?:)?//[a-z0-9]""")
+NOT_ASKED_FOR = ("http://www.w3.org/2000/svg",)
+
+
+class Page(html.parser.HTMLParser):
+    """What the page asks for."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.sources: list[str] = []
+
+    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
+        values = dict(attrs)
+        assert not any(name.startswith("on") or name == "style" for name in values), "no script, no style of its own"
+        assert tag != "style"
+        if tag == "script":
+            assert values["src"] and values["type"] == "module"
+        if tag in ("script", "img", "link"):
+            self.sources.append(values.get("src") or values.get("href") or "")
+
+
+@pytest.mark.parametrize("path", PAGE_PATHS)
+async def test_each_address_is_the_page(twin_api: TestClient, path: str) -> None:
+    answer = await twin_api.get(path.format(job_id="01JD", run_id="0193f2-01JD"))
+    assert (answer.status, answer.content_type) == (200, "text/html")
+    policy = answer.headers["Content-Security-Policy"]
+    assert "default-src 'none'" in policy
+    assert "script-src 'self'" in policy
+    assert "require-trusted-types-for 'script'" in policy
+    assert "unsafe" not in policy
+    page = Page()
+    page.feed(await answer.text())
+    for source in page.sources:
+        assert (await twin_api.get(source)).status == 200, source
+
+
+async def test_the_addresses_are_those_that_the_scripts_know() -> None:
+    patterns = re.findall(r"\[/\^(.*?)\$/, ", (FOLDER / "routes.js").read_text())
+    known = [re.compile(pattern.replace("\\/", "/") + r"\Z") for pattern in patterns]
+    examples = [path.format(job_id="01JD", run_id="0193f2-01JD") for path in PAGE_PATHS]
+    assert [path for path in examples if not any(pattern.match(path) for pattern in known)] == []
+    assert [pattern.pattern for pattern in known if not any(pattern.match(path) for path in examples)] == []
+
+
+async def test_what_a_script_imports_is_there_and_is_no_more_than_needed(twin_api: TestClient) -> None:
+    imported = {"main.js"}
+    for script in FOLDER.glob("*.js"):
+        for name in re.findall(r'from "\./([a-z_]+\.js)"', script.read_text()):
+            assert (FOLDER / name).exists(), f"{script.name} imports {name}"
+            imported.add(name)
+    assert imported == {script.name for script in FOLDER.glob("*.js")}
+    answer = await twin_api.get("/ui/assets/main.js")
+    assert answer.content_type == "text/javascript"
+
+
+async def test_a_browser_that_has_a_file_is_told_so(twin_api: TestClient) -> None:
+    first = await twin_api.get("/ui/assets/theme.css")
+    assert first.headers["Cache-Control"] == "no-cache"
+    again = await twin_api.get("/ui/assets/theme.css", headers={"If-None-Match": first.headers["ETag"]})
+    assert (again.status, await again.read()) == (304, b"")
+
+
+@pytest.mark.parametrize(
+    "path", ["/ui/nothing", "/ui/assets/nothing.js", "/ui/assets/index.html", "/ui/assets/..%2fapp.py"]
+)
+async def test_what_is_not_there_is_404(twin_api: TestClient, path: str) -> None:
+    answer = await twin_api.get(path)
+    assert (answer.status, answer.content_type) == (404, "application/problem+json")
+
+
+def test_no_text_becomes_markup_and_nothing_is_asked_of_another_origin() -> None:
+    for file in FOLDER.iterdir():
+        text = file.read_text()
+        for harmless in NOT_ASKED_FOR:
+            text = text.replace(harmless, "")
+        assert not MARKUP_SINKS.search(text), file.name
+        assert not ELSEWHERE.search(text), file.name
+
+
+def test_the_files_go_with_the_package() -> None:
+    settings = tomllib.loads((FOLDER.parent.parent / "pyproject.toml").read_text())
+    patterns = settings["tool"]["setuptools"]["package-data"]["httpapi"]
+    found = {path for pattern in patterns for path in FOLDER.parent.glob(pattern)}
+    assert {path for path in FOLDER.iterdir() if path.suffix[1:] in CONTENT_TYPES} <= found
+
+
+async def test_the_address_of_a_node_leads_to_the_page_without_a_token(twin: Twin) -> None:
+    async with TestClient(TestServer(build_app(twin, access=Access(asks_tokens=True)))) as api:
+        answer = await api.get("/")
+        assert (answer.status, answer.url.path) == (200, "/ui")

@@ -1,0 +1,127 @@
+"""Bodies that are refused: no JSON, too long, too deep, too slow, said twice."""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import io
+import json
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+from aiohttp.test_utils import TestClient
+
+from httpapi.web.parsing import BODY_BYTES_MAX, NESTING_MAX
+from tests.support.httpapi.refused import GOOD, JSON, problem_of
+
+
+@pytest.mark.parametrize("text", [b"", b"{", b"nope", b'{"name": "\xff"}', b"[" * 200_000, b'"\\ud800"', b"NaN"])
+async def test_a_body_that_is_no_json_is_malformed(api: TestClient, text: bytes) -> None:
+    await problem_of(await api.post("/v1/jobs", data=text, headers=JSON), 400)
+
+
+@pytest.mark.parametrize("text", [b"[]", b"3", b"null", b'"x"'])
+async def test_a_body_that_is_no_object_is_refused(api: TestClient, text: bytes) -> None:
+    await problem_of(await api.post("/v1/jobs", data=text, headers=JSON), 422)
+
+
+async def test_a_body_that_one_request_could_read_and_another_not_show_is_refused(api: TestClient) -> None:
+    deep: Any = 0
+    for _ in range(NESTING_MAX - 1):
+        deep = [deep]
+    assert (await api.post("/v1/jobs", json=GOOD | {"args": deep})).status == 201
+    body = await problem_of(await api.post("/v1/jobs", json=GOOD | {"name": "b", "args": [deep]}), 400)
+    assert str(NESTING_MAX) in body["detail"]
+    wide = [[] for _ in range(NESTING_MAX * 2)]
+    assert (await api.post("/v1/jobs", json=GOOD | {"name": "c", "args": wide})).status == 201
+
+
+@pytest.mark.parametrize(
+    "more", ['"timeout_s": 60, "timeout_s": 600', '"args": [{"a": 1, "a": 2}]', '"labels": {"a": "x", "\\u0061": "y"}']
+)
+async def test_a_name_that_is_there_twice_is_refused(api: TestClient, more: str) -> None:
+    text = json.dumps(GOOD).replace("{", "{" + more + ", ", 1)
+    body = await problem_of(await api.post("/v1/jobs", data=text, headers=JSON), 400)
+    assert "twice" in body["detail"]
+
+
+async def test_a_number_that_no_float_holds_is_refused(api: TestClient) -> None:
+    text = json.dumps(GOOD).replace("}", ', "x": 1e999}', 1).encode()
+    assert (await api.post("/v1/jobs", data=text, headers=JSON)).status in (400, 422)
+
+
+@pytest.mark.parametrize("field", ["timeout_s", "max_retries", "priority", "jitter_s"])
+@pytest.mark.parametrize("digits", [400, 5000])
+async def test_an_integer_of_any_size_is_refused(api: TestClient, field: str, digits: int) -> None:
+    text = json.dumps(GOOD).replace("{", f'{{"{field}": 1{"0" * digits}, ', 1)
+    assert (await api.post("/v1/jobs", data=text, headers=JSON)).status in (400, 422)
+
+
+@pytest.mark.parametrize("kind", ["text/plain", "application/x-www-form-urlencoded", "application/xml", "*/*"])
+async def test_another_content_type_is_refused(api: TestClient, kind: str) -> None:
+    answer = await api.post("/v1/jobs", data=json.dumps(GOOD), headers={"Content-Type": kind})
+    assert "application/json" in (await problem_of(answer, 415))["detail"]
+
+
+async def test_a_missing_content_type_is_refused(api: TestClient) -> None:
+    answer = await api.post("/v1/jobs", data=b"{}", skip_auto_headers=["Content-Type"])
+    await problem_of(answer, 415)
+
+
+@pytest.mark.parametrize("kind", ["application/json; charset=utf-8", "application/merge-patch+json"])
+async def test_json_content_types_are_accepted(api: TestClient, kind: str) -> None:
+    assert (await api.post("/v1/jobs", data=json.dumps(GOOD), headers={"Content-Type": kind})).status == 201
+
+
+async def chunks(size: int) -> AsyncIterator[bytes]:
+    for _ in range(size // 1024):
+        yield b" " * 1024
+
+
+async def test_a_body_over_the_limit_is_refused(api: TestClient) -> None:
+    declared = await api.post("/v1/jobs", data=io.BytesIO(b" " * (BODY_BYTES_MAX + 1)), headers=JSON)
+    await problem_of(declared, 413)
+    undeclared = await api.post("/v1/jobs", data=chunks(BODY_BYTES_MAX + 4096), headers=JSON)
+    await problem_of(undeclared, 413)
+
+
+async def test_a_small_body_that_unpacks_over_the_limit_is_refused(api: TestClient) -> None:
+    packed = gzip.compress(b" " * (BODY_BYTES_MAX * 8))
+    answer = await api.post("/v1/jobs", data=packed, headers=JSON | {"Content-Encoding": "gzip"})
+    await problem_of(answer, 413)
+
+
+async def test_a_body_that_does_not_unpack_is_malformed(api: TestClient) -> None:
+    answer = await api.post("/v1/jobs", data=b"no gzip", headers=JSON | {"Content-Encoding": "gzip"})
+    await problem_of(answer, 400)
+
+
+async def test_a_body_that_does_not_arrive_is_given_up(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("httpapi.web.parsing.BODY_TIMEOUT_S", 0.02)
+    never = asyncio.Event()
+
+    async def slow() -> AsyncIterator[bytes]:
+        yield b"{"
+        await never.wait()
+
+    await problem_of(await api.post("/v1/jobs", data=slow(), headers=JSON), 408)
+
+
+async def test_a_client_that_leaves_is_no_error_of_ours(twin_api: TestClient, caplog: pytest.LogCaptureFixture) -> None:
+    _, writer = await asyncio.open_connection(twin_api.host, twin_api.port)
+    writer.write(b"POST /v1/jobs HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n")
+    writer.write(b"Content-Length: 100\r\n\r\n{")
+    await writer.drain()
+    await twin_api.get("/healthz")
+    writer.close()
+    await writer.wait_closed()
+    await twin_api.get("/healthz")
+    assert caplog.records == []
+
+
+async def test_a_body_at_the_limit_is_read(api: TestClient) -> None:
+    text = json.dumps(GOOD).encode()
+    padded = io.BytesIO(text + b" " * (BODY_BYTES_MAX - len(text)))
+    answer = await api.post("/v1/jobs", data=padded, headers=JSON)
+    assert answer.status == 201

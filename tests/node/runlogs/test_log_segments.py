@@ -1,0 +1,159 @@
+"""The segments of a node: which one has a log, when the next begins, and what that takes of the memory (M20)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from hypothesis import settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
+
+from node.runlogs.log_segments import OPEN_MAX, LogSegments
+from node.runlogs.segments import BLOCK_BYTES, Segment
+
+FOLDER = "0193f2"
+
+
+def name(number: int, attempt: int = 1) -> str:
+    return f"{FOLDER}{number:06x}-j.{attempt}"
+
+
+@pytest.fixture
+def segments(tmp_path: Path) -> LogSegments:
+    return LogSegments(tmp_path, segment_bytes_max=1000)
+
+
+def files_in(tmp_path: Path) -> list[str]:
+    return sorted(path.name for path in tmp_path.rglob("*") if path.is_file())
+
+
+def test_a_full_segment_is_followed_by_another_that_says_from_when_it_is(segments: LogSegments, tmp_path: Path) -> None:
+    taken = [segments.append(FOLDER, [(name(number), b"x" * 600)]) for number in range(5)]
+    assert files_in(tmp_path) == [f"{FOLDER}{2 * number:06x}.{number + 1:06d}.segment" for number in range(3)]
+    assert taken == [BLOCK_BYTES, 0, BLOCK_BYTES, 0, BLOCK_BYTES]
+    again = LogSegments(tmp_path, segment_bytes_max=1000)
+    for number in range(5):
+        assert segments.read(FOLDER, name(number)) == again.read(FOLDER, name(number)) == b"x" * 600
+    assert segments.read(FOLDER, name(5)) is again.read(FOLDER, name(5)) is again.read("000000", name(0)) is None
+
+
+def test_after_a_restart_the_last_segment_is_filled_up(segments: LogSegments, tmp_path: Path) -> None:
+    segments.append(FOLDER, [(name(1), b"one")])
+    LogSegments(tmp_path, segment_bytes_max=1000).append(FOLDER, [(name(2), b"two")])
+    assert len(files_in(tmp_path)) == 1
+    assert LogSegments(tmp_path).read(FOLDER, name(1)) == b"one"
+
+
+def test_after_a_crash_in_the_middle_of_a_log_the_next_goes_to_a_new_segment(
+    segments: LogSegments, tmp_path: Path
+) -> None:
+    segments.append(FOLDER, [(name(1), b"one"), (name(2), b"two")])
+    (path,) = (tmp_path / FOLDER).iterdir()
+    path.write_bytes(path.read_bytes()[:-1])
+    again = LogSegments(tmp_path)
+    again.append(FOLDER, [(name(3), b"three")])
+    assert [again.read(FOLDER, name(number)) for number in (1, 2, 3)] == [b"one", None, b"three"]
+    assert len(files_in(tmp_path)) == 2
+
+
+def test_of_two_logs_of_a_name_the_later_counts_and_removing_takes_both(segments: LogSegments, tmp_path: Path) -> None:
+    segments.append(FOLDER, [(name(1), b"first")])
+    segments.append(FOLDER, [(name(2), b"x" * 1000)])
+    segments.append(FOLDER, [(name(1), b"second")])
+    assert segments.read(FOLDER, name(1)) == LogSegments(tmp_path).read(FOLDER, name(1)) == b"second"
+    assert segments.remove(FOLDER, [name(1)]) == BLOCK_BYTES
+    assert segments.read(FOLDER, name(1)) is LogSegments(tmp_path).read(FOLDER, name(1)) is None
+
+
+def test_only_a_few_lists_are_in_memory_and_only_likely_segments_are_looked_at(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    looked: list[str] = []
+    look = Segment._look
+    monkeypatch.setattr(Segment, "_look", lambda segment: looked.append(segment.path.name) or look(segment))
+    segments = LogSegments(tmp_path, segment_bytes_max=1)
+    for number in range(3 * OPEN_MAX):
+        segments.append(FOLDER, [(name(2 * number), b"x")])
+    assert sum(segment._places is not None for segment in segments._folders[FOLDER]) == OPEN_MAX
+    looked.clear()
+    assert segments.read(FOLDER, name(2)) == b"x"
+    assert segments.read(FOLDER, name(3)) is None
+    assert looked == [f"{FOLDER}{2:06x}.{2:06d}.segment"]
+
+
+def test_files_that_somebody_took_away_are_not_missed(segments: LogSegments, tmp_path: Path) -> None:
+    segments.append(FOLDER, [(name(1), b"one")])
+    (path,) = (tmp_path / FOLDER).iterdir()
+    path.unlink()
+    segments.append(FOLDER, [(name(2), b"two")])
+    assert segments.read(FOLDER, name(2)) == LogSegments(tmp_path).read(FOLDER, name(2)) == b"two"
+
+
+def test_folders_and_segments_go_as_a_whole(segments: LogSegments, tmp_path: Path) -> None:
+    for number in range(3):
+        segments.append(FOLDER, [(name(number), b"x" * 1000)])
+    segments.remove_segment(min((tmp_path / FOLDER).iterdir()))
+    assert [segments.read(FOLDER, name(number)) is None for number in range(3)] == [True, False, False]
+    segments.remove_folder(FOLDER)
+    assert segments.read(FOLDER, name(2)) is None and not (tmp_path / FOLDER).exists()
+    segments.append(FOLDER, [(name(4), b"four")])
+    assert segments.read(FOLDER, name(4)) == b"four"
+
+
+def test_a_disk_that_refuses_the_first_log_of_a_folder_leaves_it_as_if_never_asked(tmp_path: Path) -> None:
+    (tmp_path / FOLDER).write_bytes(b"in the way")
+    segments = LogSegments(tmp_path)
+    for _ in range(2):
+        with pytest.raises(OSError, match="exists"):
+            segments.append(FOLDER, [(name(1), b"one")])
+    (tmp_path / FOLDER).unlink()
+    segments.append(FOLDER, [(name(1), b"one")])
+    assert segments.read(FOLDER, name(1)) == b"one"
+
+
+class SegmentsAgainstADict(RuleBasedStateMachine):
+    """Any order of appending, removing, restarting and shrinking, with segments so small that all happens."""
+
+    directory: Path
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._path = self.directory / str(len(list(self.directory.iterdir())))
+        self._segments = LogSegments(self._path, segment_bytes_max=200)
+        self._expected: dict[str, bytes] = {}
+
+    @rule(logs=st.dictionaries(st.integers(0, 12), st.binary(max_size=60), min_size=1, max_size=4))
+    def append(self, logs: dict[int, bytes]) -> None:
+        named = {name(number): data for number, data in logs.items()}
+        self._segments.append(FOLDER, list(named.items()))
+        self._expected |= named
+
+    @rule(numbers=st.sets(st.integers(0, 12), min_size=1, max_size=4))
+    def remove(self, numbers: set[int]) -> None:
+        self._segments.remove(FOLDER, list(map(name, numbers)))
+        for number in numbers:
+            self._expected.pop(name(number), None)
+
+    @rule()
+    def restart(self) -> None:
+        self._segments = LogSegments(self._path, segment_bytes_max=200)
+
+    @rule()
+    def remove_the_folder(self) -> None:
+        self._segments.remove_folder(FOLDER)
+        self._expected.clear()
+
+    @invariant()
+    def holds_what_was_appended_and_not_removed(self) -> None:
+        found = {name(number): self._segments.read(FOLDER, name(number)) for number in range(13)}
+        assert {key: data for key, data in found.items() if data is not None} == self._expected
+
+
+def test_segments_are_a_dict(tmp_path: Path) -> None:
+    class Machine(SegmentsAgainstADict):
+        directory = tmp_path
+
+    case = Machine.TestCase
+    case.settings = settings(max_examples=40, stateful_step_count=20, deadline=None)
+    case("runTest").runTest()

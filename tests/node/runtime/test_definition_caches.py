@@ -1,0 +1,39 @@
+"""Large job definitions must not accumulate in a node's memory."""
+
+from __future__ import annotations
+
+import tracemalloc
+
+import pytest
+from msgspec.structs import replace
+
+from node.policy.plans import PlanCache
+from node.policy.validation import make_plan
+from node.state_view import SnapshotView
+from node.worker import assignment
+from statemachine.dispatch.dispatcher import claim_event
+from tests.node.service.test_service import draft
+from tests.support.node.fixtures import LiveNode
+
+ARGS_BYTES = 60_000
+
+
+async def test_cache_memory_is_bounded(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(assignment, "DEFINITION_BYTES_MAX", 3 * ARGS_BYTES)
+    drafts = [draft(name=f"job-{number}", schedule="@every 1h", args="x" * ARGS_BYTES) for number in range(20)]
+    job_ids = [(await idle.service.create_job(one)).job_id for one in drafts]
+    for job_id in job_ids:
+        await idle.service.run_now(job_id)
+    works, plans = assignment.WorkSource(""), PlanCache(make_plan)
+    tracemalloc.start()
+    try:
+        with idle.snapshot() as snapshot:
+            view = SnapshotView(snapshot)
+            for job_id in job_ids:
+                run = snapshot.runs_of_job(job_id).items[0]
+                assert works.work_of(view, claim_event(replace(run, session=1))) is not None
+                assert plans.plan(view, job_id, 1) is not None
+        retained_bytes, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert retained_bytes < 10 * ARGS_BYTES

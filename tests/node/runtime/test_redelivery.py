@@ -1,0 +1,171 @@
+"""Delivery guarantees and `max_runs` on whole nodes in virtual time, judged by the calls that the target saw."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import closing
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from chaos.fuzz.cluster import MemoryNode
+from executor.base.interface import Outcome, OutcomeKind
+from node.interface import HttpTarget, JobDraft, Run
+from node.session.lease import Rest
+from node.worker.attempts import ISOLATE_AFTER_LOSSES
+from raftlog.base.errors import OutcomeUnknown
+from statemachine.model.limits import LOSSES_MAX
+from statemachine.protocol.codec import decode_command
+from statemachine.protocol.commands import RenewSession, Start
+from tests.support.node.memory_cluster import NAMES, MemoryCluster, Target
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[MemoryCluster]:
+    with closing(MemoryCluster(tmp_path)) as started:
+        started.run(3)
+        yield started
+
+
+def draft(takes_ms: int = 10, **fields: Any) -> JobDraft:
+    defaults = {"name": "job", "schedule": "@every 2s", "max_retries": 0, "timeout_s": 3600}
+    return JobDraft(target=HttpTarget(url=f"http://target/{takes_ms}"), **(defaults | fields))
+
+
+def create(cluster: MemoryCluster, takes_ms: int = 10, **fields: Any) -> str:
+    created = cluster.call(lambda service: service.create_job(draft(takes_ms, **fields)))
+    assert created is not None
+    return created.job_id
+
+
+def runs(cluster: MemoryCluster, job_id: str) -> list[Run]:
+    return cluster.look(lambda snapshot: snapshot.runs_of_job(job_id).items)[::-1]
+
+
+def test_max_runs_ignores_ticks_skipped_for_overlap(cluster: MemoryCluster) -> None:
+    job_id = create(cluster, 7000, max_runs=3, overlap_policy="skip", after_completion="delete")
+    cluster.run(40)
+    assert [round(one.begun_s - cluster.attempts[0].begun_s, 1) for one in cluster.attempts] == [0, 8, 16]
+    job = cluster.look(lambda snapshot: snapshot.job(job_id))
+    assert job is not None and job.deleted_ms is not None
+
+
+@pytest.mark.parametrize("policy", ["allow", "skip"])
+@pytest.mark.parametrize("event", ["pause", "reschedule", "crash"])
+def test_max_runs_is_exact_when_reserved_ticks_do_not_execute(cluster: MemoryCluster, policy: str, event: str) -> None:
+    fields: dict[str, Any] = {"max_runs": 3, "overlap_policy": policy, "start_deadline_s": 1}
+    job_id = create(cluster, after_completion="delete", **fields)
+    cluster.run(1.5)
+    if event == "pause":
+        assert cluster.call(lambda service: service.pause_job(job_id))
+        cluster.run(10)
+        assert cluster.call(lambda service: service.resume_job(job_id))
+    elif event == "reschedule":
+        assert cluster.call(lambda service: service.update_job(job_id, draft(schedule="@every 3s", **fields)))
+    else:
+        cluster.crash(cluster.attempts[0].node, away_s=60)
+    cluster.run(25)
+    assert len(cluster.attempts) == 3
+
+
+def test_a_run_that_kills_its_nodes_dies_alone(cluster: MemoryCluster) -> None:
+    """Only one node takes work, so the innocent runs are redelivered to the culprit's node every time."""
+    for name in NAMES[1:]:
+        node = cluster.nodes[name].node
+        assert node is not None
+        node.runtime.worker.on_session_event(Rest(on=True))
+    cluster.run(2)
+    innocent = [create(cluster, 20_000, name=f"innocent-{number}", max_runs=1) for number in range(3)]
+    culprit = create(cluster, 20_000, name="culprit", max_runs=1)
+    for _ in range(200):
+        cluster.run(1)
+        for one in cluster.attempts:
+            if one.job_id == culprit and one.ended_s == float("inf"):
+                cluster.crash(one.node, away_s=1)
+    [run] = runs(cluster, culprit)
+    assert (run.state, run.reason, len(run.attempts)) == ("dead", "lost", LOSSES_MAX)
+    for job_id in innocent:
+        [run] = runs(cluster, job_id)
+        assert (run.state, run.losses) == ("succeeded", ISOLATE_AFTER_LOSSES)
+
+
+class FirstStart:
+    """Commits the first start intent, then delays or loses the reply. May block the node's renewals meanwhile."""
+
+    def __init__(
+        self, monkeypatch: pytest.MonkeyPatch, *, delay_s: float, lose_reply: bool = False, renews: bool = True
+    ) -> None:
+        self.run_id: str | None = None
+        blocked: set[str] = set()
+        original = MemoryNode.propose
+
+        async def propose(node: MemoryNode, data: bytes, **options: Any) -> bytes:
+            command = decode_command(data)
+            if node.name in blocked and isinstance(command, RenewSession):
+                raise OutcomeUnknown
+            reply = await original(node, data, **options)
+            if isinstance(command, Start) and command.intent and self.run_id is None:
+                self.run_id = command.run_id
+                blocked.update(() if renews else [node.name])
+                delivered = asyncio.Event()
+                asyncio.get_running_loop().call_later(delay_s, delivered.set)  # virtual time
+                await delivered.wait()
+                blocked.clear()
+                if lose_reply:
+                    raise OutcomeUnknown
+            return reply
+
+        monkeypatch.setattr(MemoryNode, "propose", propose)
+
+
+def test_an_indefinite_start_is_repeated_and_runs_once(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    first = FirstStart(monkeypatch, delay_s=3, lose_reply=True)
+    create(cluster, delivery="at_most_once", max_runs=1)
+    cluster.run(3)
+    assert first.run_id is not None and not cluster.attempts
+    cluster.run(5)
+    assert [one.token for one in cluster.attempts] == [1]
+
+
+def test_a_start_granted_after_the_lease_lapsed_is_redelivered(
+    cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    FirstStart(monkeypatch, delay_s=8, renews=False)
+    create(cluster, delivery="at_most_once", max_runs=1)
+    cluster.run(20)
+    [call] = cluster.attempts
+    assert call.token > 1
+
+
+@pytest.mark.parametrize("state", ["skipped", "cancelled"])
+def test_a_pause_or_cancel_overtakes_a_committed_start(
+    cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch, state: str
+) -> None:
+    first = FirstStart(monkeypatch, delay_s=4)
+    job_id = create(cluster, delivery="at_most_once", max_runs=1)
+    cluster.run(2)
+    run_id = first.run_id
+    assert run_id is not None
+    reply = cluster.call(lambda api: api.pause_job(job_id) if state == "skipped" else api.cancel_run(run_id))
+    assert reply is not None and reply.effective
+    cluster.run(6)
+    assert run_id not in {one.run_id for one in cluster.attempts}
+    assert runs(cluster, job_id)[0].state == state
+
+
+def test_a_loss_does_not_grow_the_backoff(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    original = Target.run
+
+    async def fail(*arguments: Any) -> Outcome:
+        await original(*arguments)
+        return Outcome(kind=OutcomeKind.FAILED)
+
+    monkeypatch.setattr(Target, "run", fail)
+    create(cluster, 3000, max_runs=1, max_retries=2, backoff_base_s=2, backoff_jitter=0)
+    cluster.run(2)
+    cluster.crash(cluster.attempts[0].node, away_s=1)
+    cluster.run(30)
+    assert [round(after.begun_s - before.ended_s) for before, after in pairwise(cluster.attempts[1:])] == [2, 4]

@@ -1,0 +1,43 @@
+"""The ticker keeps the runs of a job in order where something holds one of them up."""
+
+from __future__ import annotations
+
+import msgspec
+
+from node.scheduling.ticker import RETRY_MS, Released, TickerStep, TimerDue
+from statemachine.store.keys import run_id_of
+from tests.node.scheduling.test_ticker import BEGIN_MS, OWNED, State, answered, job_of, ticker
+
+A, B = "01JDAAAAAAAAAAAAAAAAAAAAAA", "01JDBBBBBBBBBBBBBBBBBBBBBB"
+
+
+def test_a_refused_release_holds_back_the_later_runs_of_its_job_and_no_others() -> None:
+    """(M3)"""
+    first, second, other = (run_id_of(job_id, BEGIN_MS + at) for job_id, at in ((A, 0), (A, 10), (B, 10)))
+    state = State()
+    state.timers = [TimerDue(BEGIN_MS, 0, first, 0)]
+    one = ticker()
+    assert released(one.step(BEGIN_MS, state, OWNED)) == [first]
+    state.timers += [TimerDue(BEGIN_MS + 10, 0, second, 0), TimerDue(BEGIN_MS + 10, 0, other, 0)]
+    refused = [Released(run_id=first, token=0, answered=False)]
+    assert released(one.step(BEGIN_MS + 10, state, OWNED, refused)) == [other]
+    assert released(one.step(BEGIN_MS + 10 + RETRY_MS, state, OWNED)) == [first]
+    accepted = [Released(run_id=first, token=0, answered=True)]
+    assert released(one.step(BEGIN_MS + 10 + RETRY_MS, state, OWNED, accepted)) == [second]
+
+
+def test_missed_ticks_that_are_made_runs_of_hold_back_what_was_made_before() -> None:
+    """A resume came to ticks whose runs had been made ahead, and nobody had released them yet. (M3)"""
+    made, other = run_id_of(A, BEGIN_MS + 1000), run_id_of(B, BEGIN_MS + 1000)
+    state = State()
+    state.add(msgspec.structs.replace(job_of(A, "@every 1s", grace_s=1.0), misfire_policy="catch_up"), BEGIN_MS)
+    state.timers = [TimerDue(BEGIN_MS + 1000, 0, made, 0), TimerDue(BEGIN_MS + 1000, 0, other, 0)]
+    one = ticker()
+    step = one.step(BEGIN_MS + 5000, state, OWNED)
+    assert step.fires[0].items[0].runs[0].catch_up
+    assert released(step) == [other]
+    assert released(one.step(BEGIN_MS + 5001, state, OWNED, answered(state, step))) == [made]
+
+
+def released(step: TickerStep) -> list[str]:
+    return [release.run_id for release in step.releases]

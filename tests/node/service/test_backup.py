@@ -1,0 +1,129 @@
+"""A backup, and the data directory that is made of it: the same state, or nothing at all."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from pathlib import Path
+
+import pytest
+
+import node.service.backup
+from node.interface import JobDraft, NoopTarget, Overloaded, Unavailable
+from node.service.backup import BadBackup, read_backup
+from node.service.restore import NotEmpty, check, restore
+from raftlog.base.errors import NoQuorum
+from raftlog.process import database_path
+from raftlog.storage.disk import LmdbDisk
+from raftlog.storage.journal import LmdbJournal
+from raftlog.storage.meta import MetaStore
+from statemachine.reader import StateReader
+from tests.support.node.fixtures import LiveNode
+
+
+async def backed_up(idle: LiveNode, file: Path, *, jobs: int = 3) -> Path:
+    for number in range(jobs):
+        job = await idle.service.create_job(JobDraft(name=f"job {number}", schedule="@every 1h", target=NoopTarget()))
+        await idle.service.run_now(job.job_id)
+    return written(file, b"".join([part async for part in idle.service.backup()]))
+
+
+def written(file: Path, data: bytes) -> Path:
+    file.write_bytes(data)
+    return file
+
+
+def names_in(directory: Path) -> list[str]:
+    return sorted(path.name for path in directory.iterdir())
+
+
+async def test_what_is_restored_is_the_same_state(
+    idle: LiveNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(node.service.backup, "CHUNK_BYTES", 500)
+    file = await backed_up(idle, tmp_path / "backup")
+    header = restore(file, tmp_path / "made" / "n1")
+    assert header.applied_index == idle.log.index
+    reader = StateReader(str(database_path(tmp_path / "made" / "n1")))
+    with reader.snapshot() as restored, idle.snapshot() as snapshot:
+        assert restored.applied_index() == header.applied_index
+        assert restored.digest() == snapshot.digest()
+    reader.close()
+
+
+async def test_the_log_begins_behind_the_state_under_names_that_nobody_used(idle: LiveNode, tmp_path: Path) -> None:
+    file = await backed_up(idle, tmp_path / "backup")
+    header = restore(file, tmp_path / "n1")
+    disk = LmdbDisk(database_path(tmp_path / "n1"))
+    meta = MetaStore(disk)
+    journal = LmdbJournal(disk, meta, cache_bytes=1000)
+    assert journal.checked(header.applied_index) == header.applied_index == journal.last_index
+    assert journal.getCurrentTerm() == header.term
+    assert meta.joined(), "a cluster of restored members must be able to elect"
+    assert meta.next_incarnation() > idle.log.incarnation + 1000
+    disk.close()
+
+
+async def test_a_directory_with_something_in_it_is_refused(idle: LiveNode, tmp_path: Path) -> None:
+    file = await backed_up(idle, tmp_path / "backup")
+    (tmp_path / "n1").mkdir()
+    (tmp_path / "n1" / "db").mkdir()
+    with pytest.raises(NotEmpty):
+        restore(file, tmp_path / "n1")
+    (tmp_path / "empty").mkdir()
+    restore(file, tmp_path / "empty")
+    with pytest.raises(NotEmpty):
+        restore(file, tmp_path / "empty")
+
+
+@pytest.mark.parametrize("damage", ["cut", "changed", "longer", "other"])
+async def test_what_is_not_whole_leaves_nothing(idle: LiveNode, tmp_path: Path, damage: str) -> None:
+    file = await backed_up(idle, tmp_path / "backup")
+    data = file.read_bytes()
+    middle = len(data) // 2
+    file.write_bytes(
+        {
+            "cut": data[:-1],
+            "changed": data[:middle] + bytes([data[middle] ^ 1]) + data[middle + 1 :],
+            "longer": data + b"\0",
+            "other": b"SQLite format 3\0" * 8,
+        }[damage]
+    )
+    with pytest.raises(BadBackup):
+        restore(file, tmp_path / "n1")
+    assert not [name for name in names_in(tmp_path) if "n1" in name]
+
+
+async def test_a_later_format_is_refused(idle: LiveNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(node.service.backup, "FORMAT_VERSION", 99)
+    file = await backed_up(idle, tmp_path / "backup")
+    monkeypatch.undo()
+    with pytest.raises(BadBackup, match="format 99"):
+        check(file)
+
+
+async def test_a_part_without_end_is_not_read(tmp_path: Path) -> None:
+    file = tmp_path / "backup"
+    file.write_bytes(node.service.backup.MAGIC + b"\xff\xff\xff\xff")
+    with file.open("rb") as opened, pytest.raises(BadBackup, match="longer"):
+        read_backup(opened)
+
+
+async def test_one_at_a_time(idle: LiveNode, tmp_path: Path) -> None:
+    async with aclosing(idle.service.backup()) as parts:
+        await anext(parts)
+        with pytest.raises(Overloaded):
+            await anext(idle.service.backup())
+    await backed_up(idle, tmp_path / "backup")
+
+
+async def test_a_slow_reader_is_cut_off(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(node.service.backup, "BACKUP_S_MAX", -1.0)
+    with pytest.raises(TimeoutError):
+        async for _ in idle.service.backup():
+            pass
+
+
+async def test_without_a_quorum_there_is_none(idle: LiveNode) -> None:
+    idle.log.cut = NoQuorum()
+    with pytest.raises(Unavailable):
+        await anext(idle.service.backup())

@@ -1,0 +1,98 @@
+"""What a process says on standard error."""
+
+from __future__ import annotations
+
+import ast
+import json
+import logging
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from node.interface import HttpTarget, JobDraft, NoopTarget, RunState
+from node.telemetry.log_format import set_up_logging
+from tests.support.node.fixtures import LiveNode
+from tests.support.paths import ROOT
+
+LEVELS = frozenset({"debug", "info", "warning", "error", "exception", "critical"})
+
+
+@pytest.fixture(autouse=True)
+def as_before() -> Iterator[None]:
+    root = logging.getLogger()
+    handlers, level = root.handlers[:], root.level
+    yield
+    root.handlers[:] = handlers
+    root.setLevel(level)
+
+
+def test_text_names_the_node(capsys: pytest.CaptureFixture[str]) -> None:
+    set_up_logging(node="n7", level="info", log_format="text")
+    logging.getLogger("a.b").info("hello %s", "you")
+    logging.getLogger("a.b").debug("not this")
+    (line,) = capsys.readouterr().err.splitlines()
+    assert line.endswith("INFO    n7 a.b: hello you")
+
+
+def test_json_is_one_object_a_line_with_the_exception_in_it(capsys: pytest.CaptureFixture[str]) -> None:
+    set_up_logging(node="n7", level="warning", log_format="json")
+    try:
+        raise ValueError("why")
+    except ValueError:
+        logging.getLogger("a").exception("two\nlines")
+    (line,) = capsys.readouterr().err.splitlines()
+    record = json.loads(line)
+    assert (record["node"], record["level"], record["message"]) == ("n7", "error", "two\nlines")
+    assert "ValueError: why" in record["exception"]
+
+
+def test_what_a_line_is_about_is_a_field_of_its_own(capsys: pytest.CaptureFixture[str]) -> None:
+    set_up_logging(node="n7", level="info", log_format="json")
+    fields = {"run_id": "r", "attempt": 2, "path": Path("/p"), "time": "never"}
+    logging.getLogger("a").info("run %s", "r", extra=fields)
+    record = json.loads(capsys.readouterr().err)
+    assert {"run_id": "r", "attempt": 2, "path": "/p"}.items() <= record.items()
+    assert set(record) == {"time", "level", "node", "logger", "message", "run_id", "attempt", "path"}
+    assert record["time"] != "never"
+
+
+def test_every_line_about_a_run_has_its_id_as_a_field() -> None:
+    """Whoever logs a run's id gives it as a field, too."""
+    found, forgotten = 0, []
+    for file in sorted(
+        path for part in ("node", "httpapi", "executor", "horae") for path in (ROOT / part).rglob("*.py")
+    ):
+        for call in filter(_logs_a_run, ast.walk(ast.parse(file.read_text()))):
+            assert isinstance(call, ast.Call)
+            found += 1
+            if all(keyword.arg != "extra" for keyword in call.keywords):
+                forgotten.append(f"{file.relative_to(ROOT)}:{call.lineno}")
+    assert forgotten == [], 'say extra={"run_id": …}'
+    assert found > 8
+
+
+def _logs_a_run(node: ast.AST) -> bool:
+    if not (isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr in LEVELS):
+        return False
+    if not isinstance(node.func.value, ast.Name) or not node.func.value.id.endswith("logger"):
+        return False
+    inside = [one for argument in node.args for one in ast.walk(argument)]
+    names = {one.attr for one in inside if isinstance(one, ast.Attribute)}
+    return bool((names | {one.id for one in inside if isinstance(one, ast.Name)}) & {"run_id", "run_ids"})
+
+
+@pytest.mark.slow
+async def test_attempts_are_logged_as_they_begin_and_end(live: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.DEBUG, logger="node.worker.worker")
+    run_ids = []
+    for name, target in (("a", NoopTarget()), ("b", HttpTarget(url="http://127.0.0.1:1/"))):
+        job = await live.service.create_job(JobDraft(name=name, schedule="@every 1h", target=target, max_retries=0))
+        run = await live.service.run_now(job.job_id)
+        run_ids.append(run.run_id)
+        await live.wait_for_run(run, RunState.SUCCEEDED if name == "a" else RunState.DEAD)
+    lines = [vars(one) for one in caplog.records if one.name == "node.worker.worker" and hasattr(one, "run_id")]
+    told = [(one["run_id"], one["attempt"], one.get("outcome")) for one in lines]
+    succeeded, dead = run_ids
+    expected = [(succeeded, 1, None), (succeeded, 1, "succeeded"), (dead, 1, None), (dead, 1, "failed")]
+    assert [one for one in told if one[0] in run_ids] == expected

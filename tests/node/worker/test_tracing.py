@@ -1,0 +1,271 @@
+"""Traces of attempts: what a collector is sent, what a target is told, and that neither can hold a run up."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import subprocess
+import sys
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
+from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
+
+import node
+from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from executor.noop import NoopExecutor
+from horae.server.settings import ServeSettings
+from node.base.config import ConfigError
+from node.interface import HttpTarget, JobDraft, NoopTarget, Run, RunState
+from node.worker import otel_traces
+from node.worker.assignment import Work
+from node.worker.attempts import Attempts
+from node.worker.otel_traces import EXPORTER_LOGGER, HEADERS_LOGGER, SAY_AGAIN_S, trace_id_of
+from node.worker.tracing import AttemptSpan, open_tracer
+from statemachine.model.records import NoopTarget as KeptNoopTarget
+from tests.node.worker.test_attempts import NO_SECRETS, Clock, Gate, Told, settle, work
+from tests.support.node.fixtures import LiveNode, made_node
+
+NOBODY_LISTENS = "http://127.0.0.1:1"
+
+
+@dataclass
+class Collector:
+    """An OTLP receiver, and a target beside it."""
+
+    requests: list[ExportTraceServiceRequest] = field(default_factory=list)
+    keys: list[str | None] = field(default_factory=list)
+    called: list[dict[str, str]] = field(default_factory=list)
+    url: str = ""
+    prefix: str = ""
+
+    async def take(self, request: web.Request) -> web.Response:
+        self.requests.append(ExportTraceServiceRequest.FromString(await request.read()))
+        self.keys.append(request.headers.get("api-key"))
+        return web.Response()
+
+    async def work(self, request: web.Request) -> web.Response:
+        self.called.append({name.lower(): value for name, value in request.headers.items()})
+        return web.Response(status=int(request.query.get("status", "200")), text="s3cret")
+
+    def spans(self) -> list[Span]:
+        return [
+            span
+            for request in self.requests
+            for resource in request.resource_spans
+            for scope in resource.scope_spans
+            for span in scope.spans
+        ]
+
+
+@pytest.fixture
+async def collector() -> AsyncIterator[Collector]:
+    made = Collector()
+    app = web.Application()
+    app.router.add_post("/v1/traces", made.take)
+    app.router.add_post("/work", made.work)
+    async with TestServer(app) as server:
+        made.url = str(server.make_url("/"))
+        yield made
+
+
+async def ran(live: LiveNode, name: str, state: RunState, **fields: Any) -> Run:
+    job = await live.service.create_job(JobDraft(name=name, schedule="@every 1h", max_retries=0, **fields))
+    return await live.wait_for_run(await live.service.run_now(job.job_id), state)
+
+
+def values_of(attributes: Any) -> dict[str, Any]:
+    kinds = {one.key: one.value.WhichOneof("value") for one in attributes}
+    return {one.key: getattr(one.value, kinds[one.key]) for one in attributes}
+
+
+@pytest.mark.slow
+async def test_a_collector_is_sent_a_span_an_attempt_and_the_target_is_told_of_it(
+    collector: Collector, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_HEADERS", "api-key=abc")
+    tracer = open_tracer(collector.url, node="n1", version="9.9")
+    async with made_node(tmp_path, tracer=tracer) as live:
+        task = asyncio.create_task(live.node.runtime.run())
+        good = await ran(live, "good", RunState.SUCCEEDED, target=HttpTarget(url=f"{collector.url}work"))
+        bad = await ran(live, "bad", RunState.DEAD, target=HttpTarget(url=f"{collector.url}work?status=500"))
+        noop = await ran(live, "noop", RunState.SUCCEEDED, target=NoopTarget())
+        live.node.runtime.stop()
+        await task
+    await asyncio.to_thread(tracer.close)
+
+    assert collector.keys == ["abc"]
+    resource = values_of(collector.requests[0].resource_spans[0].resource.attributes)
+    named = {"service.name": "horae", "service.version": "9.9", "service.instance.id": "n1"}
+    assert named.items() <= resource.items()
+    spans = {values_of(span.attributes)["horae.run.id"]: span for span in collector.spans()}
+    assert set(spans) == {good.run_id, bad.run_id, noop.run_id}
+    for run, outcome, status in ((good, "succeeded", 200), (bad, "failed", 500), (noop, "succeeded", None)):
+        span, told = spans[run.run_id], values_of(spans[run.run_id].attributes)
+        [attempt] = run.attempts
+        assert attempt.started_ms is not None
+        assert told.pop("horae.queue_delay_ms") == max(attempt.started_ms - run.release_ms, 0)
+        assert told.pop("http.response.status_code", None) == status
+        assert told == {
+            "horae.job.id": run.job_id,
+            "horae.job.name": {good.run_id: "good", bad.run_id: "bad", noop.run_id: "noop"}[run.run_id],
+            "horae.team": "default",
+            "horae.run.id": run.run_id,
+            "horae.attempt": 1,
+            "horae.node": "n1",
+            "horae.target.type": "noop" if run is noop else "http",
+            "horae.outcome": outcome,
+        }
+        times_ms = (span.start_time_unix_nano // 10**6, span.end_time_unix_nano // 10**6)
+        assert times_ms == (attempt.started_ms, attempt.finished_ms)
+        assert int.from_bytes(span.trace_id) == trace_id_of(run.run_id), "all attempts of a run are one trace"
+        failed = span.status.code == Status.STATUS_CODE_ERROR
+        assert (failed, "500" in span.status.message) == (run is bad, run is bad)
+    ids = [(span.trace_id.hex(), span.span_id.hex()) for span in (spans[good.run_id], spans[bad.run_id])]
+    assert [headers["traceparent"] for headers in collector.called] == [f"00-{one[0]}-{one[1]}-01" for one in ids]
+
+
+@pytest.mark.slow
+async def test_without_a_collector_a_target_is_told_of_none(collector: Collector, live: LiveNode) -> None:
+    await ran(live, "a", RunState.SUCCEEDED, target=HttpTarget(url=f"{collector.url}work"))
+    assert "traceparent" not in collector.called[0]
+
+
+@pytest.mark.slow
+async def test_a_collector_that_is_away_costs_no_run_and_holds_no_node_up(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(otel_traces, "SEND_EVERY_S", 0.01)
+    monkeypatch.setattr(otel_traces, "CLOSE_S", 0.2)
+    tracer = open_tracer(NOBODY_LISTENS, node="n1", version="0")
+    async with made_node(tmp_path, tracer=tracer) as live:
+        task = asyncio.create_task(live.node.runtime.run())
+        for number in range(5):
+            await ran(live, f"a{number}", RunState.SUCCEEDED, target=NoopTarget())
+        live.node.runtime.stop()
+        await task
+    began_s = asyncio.get_running_loop().time()
+    await asyncio.to_thread(tracer.close)
+    assert asyncio.get_running_loop().time() - began_s < 2
+    said = [record for record in caplog.records if record.name == EXPORTER_LOGGER]
+    assert len(said) == 1, "once a minute"
+
+
+@pytest.mark.slow
+def test_a_node_that_does_not_trace_does_not_even_load_the_library() -> None:
+    program = (
+        "import sys, horae.server.serve; print([name for name in sys.modules if name.startswith('opentelemetry')])"
+    )
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
+    assert done.stdout == "[]\n"
+
+
+def test_the_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(sys.modules, "node.worker.otel_traces")
+    monkeypatch.delattr(node, "otel_traces")
+    monkeypatch.setitem(sys.modules, "opentelemetry.context", None)  # type: ignore[arg-type]
+    with pytest.raises(ConfigError, match=r"otel-endpoint: needs the extra 'otel'.*pip install '.\[otel\]'"):
+        open_tracer(NOBODY_LISTENS, node="n1", version="0")
+
+
+@pytest.mark.parametrize(
+    "endpoint", ["collector:4318", "http://me:s3cret@collector", "grpc://a", "http://a/?key=s3cret"]
+)
+def test_what_is_no_endpoint_is_refused_and_not_repeated(endpoint: str) -> None:
+    settings = ServeSettings(
+        data_dir=Path("d"),
+        node_id="n1",
+        http="127.0.0.1:8101",
+        raft="127.0.0.1:7101",
+        peers={"n1": "127.0.0.1:7101"},
+        cluster_secret_file=Path("s"),
+        otel_endpoint=endpoint,
+    )
+    with pytest.raises(ConfigError, match="otel-endpoint: must be like http://collector:4318") as refused:
+        settings.validate()
+    assert "s3cret" not in str(refused.value)
+
+
+def test_neither_a_key_nor_a_line_a_second_reaches_the_log(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_HEADERS", "s3cret")
+    open_tracer(NOBODY_LISTENS, node="n1", version="0").close()
+    assert "s3cret" not in caplog.text
+    assert "OTEL_EXPORTER_OTLP_HEADERS: must be NAME=VALUE" in caplog.text
+    assert HEADERS_LOGGER in {record.name for record in caplog.records}
+    passes = otel_traces._NowAndThen().filter
+    records = [logging.makeLogRecord({"created": 1e9 + after_s}) for after_s in (0, 1, SAY_AGAIN_S - 1, SAY_AGAIN_S)]
+    assert [passes(record) for record in records] == [True, False, False, True]
+
+
+@dataclass
+class Notes:
+    """A tracer that remembers."""
+
+    ends: list[tuple[str, OutcomeKind | None, int]] = field(default_factory=list)
+
+    def begin(self, work: Work, started_ms: int) -> AttemptSpan:
+        return NotedSpan(self, work.claim.run_id)
+
+    def close(self) -> None:
+        return None
+
+
+@dataclass
+class NotedSpan:
+    notes: Notes
+    run_id: str
+
+    @property
+    def traceparent(self) -> str:
+        return f"of {self.run_id}"
+
+    def end(self, outcome: Outcome | None, finished_ms: int) -> None:
+        self.notes.ends.append((self.run_id, None if outcome is None else outcome.kind, finished_ms))
+
+
+@dataclass
+class ToldOfTraces(Gate):
+    parents: list[str | None] = field(default_factory=list)
+
+    async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
+        self.parents.append(assignment.traceparent)
+        return await super().run(assignment, output)
+
+
+async def test_every_span_ends_however_its_attempt_does() -> None:
+    notes, gate, clock = Notes(), ToldOfTraces(), Clock()
+    attempts = Attempts(
+        slots=9,
+        start_report_after_s=1.0,
+        clock=clock,
+        executors={"http": gate, "noop": NoopExecutor()},
+        sink=Told(),
+        may_start=lambda: True,
+        secrets=NO_SECRETS,
+        tracer=notes,
+    )
+    attempts.take([work("a"), work("killed", session=2), work("stopped"), work("broken"), work("n", KeptNoopTarget())])
+    attempts.step()
+    await settle()
+    assert set(gate.parents) == {"of a", "of killed", "of stopped", "of broken"}
+    clock.now_s += 1
+    await gate.let("a")
+    await gate.let("broken")
+    attempts.kill(2)
+    attempts.stop({work("stopped").key})
+    await settle()
+    assert sorted(notes.ends) == [
+        ("a", OutcomeKind.SUCCEEDED, 101_000),
+        ("broken", OutcomeKind.FAILED, 101_000),
+        ("killed", None, 101_000),
+        ("n", OutcomeKind.SUCCEEDED, 100_000),
+        ("stopped", OutcomeKind.CANCELLED, 101_000),
+    ]

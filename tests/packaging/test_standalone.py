@@ -1,0 +1,252 @@
+"""dist/horae alone in an empty folder, with no Python on the PATH: three nodes, a job, and a leader that is killed."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import random
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from bench.harness.ports import PortBlock
+from bench.harness.stats import unix_s
+from tests.support.paths import ROOT
+
+FILE = ROOT / "dist" / "horae"
+NODES = ("n1", "n2", "n3")
+WAIT_S = 40.0
+TICKS = 6
+RUN = "run"
+LASTS = f"/bin/sleep {random.randint(300, 900)}.{os.getpid()}"
+LATE_MAX_S = 12.0
+"""Of a tick that the killed leader had claimed: another node must first know that it is gone."""
+
+pytestmark = pytest.mark.dist
+
+
+class OneFile:
+    """A copy of the file in `folder`, and the cluster that it makes there. Use `start` and `kill`."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.program = folder / "horae"
+        shutil.copy(FILE, self.program)
+        (folder / "temporary").mkdir()
+        (folder / "secret").write_text("0123456789abcdef0123456789abcdef")
+        self.ports = PortBlock(2 * len(NODES))
+        self.urls = {node: f"http://127.0.0.1:{port}" for node, port in zip(NODES, self.ports.ports, strict=False)}
+        raft = zip(NODES, self.ports.ports[len(NODES) :], strict=True)
+        self.raft = {node: f"127.0.0.1:{port}" for node, port in raft}
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+
+    @property
+    def environment(self) -> dict[str, str]:
+        return {
+            "PATH": str(self.folder / "nothing"),
+            "HOME": str(self.folder),
+            "TMPDIR": str(self.folder / "temporary"),
+            "HORAE_URL": ",".join(self.urls.values()),
+        }
+
+    def start(self, node: str, *more: str) -> None:
+        command = [
+            *(str(self.program), "serve", "--node-id", node, "--data-dir", str(self.folder / node), *more),
+            *("--http", self.urls[node].removeprefix("http://"), "--raft", self.raft[node], "--allow-commands"),
+            *("--tag", f"is={node}"),
+            *("--peers", ",".join(f"{name}={address}" for name, address in self.raft.items())),
+            *("--cluster-secret-file", str(self.folder / "secret")),
+        ]
+        self._start(node, command)
+
+    def run(self, script: str) -> None:
+        """A process named RUN, by a shell; `$0` is the program."""
+        self._start(RUN, ["/bin/sh", "-c", script, str(self.program)])
+
+    def _start(self, name: str, command: list[str]) -> None:
+        with (self.folder / f"{name}.log").open("ab") as log:
+            self.processes[name] = subprocess.Popen(
+                command, env=self.environment, cwd=self.folder, stdout=log, stderr=log, start_new_session=True
+            )
+
+    def kill(self, node: str) -> None:
+        """The process that was started, and no other."""
+        process = self.processes.pop(node)
+        process.send_signal(signal.SIGKILL)
+        process.wait()
+
+    def horae(self, *arguments: str) -> Any:
+        """What a command prints."""
+        done = subprocess.run(
+            [str(self.program), *arguments],
+            env=self.environment,
+            cwd=self.folder,
+            capture_output=True,
+            text=True,
+            timeout=WAIT_S,
+            check=False,
+        )
+        assert done.returncode == 0, done.stderr + self.logs()
+        return done.stdout
+
+    def wait_until(self, what: str, holds: Callable[[], bool]) -> None:
+        """There is no signal to wait for in another process: look again and again."""
+        deadline = time.monotonic() + WAIT_S
+        while not holds():
+            assert time.monotonic() < deadline, f"not within {WAIT_S} s: {what}\n{self.processes_left()}\n{self.logs()}"
+            time.sleep(0.1)
+
+    def is_ready(self, node: str) -> bool:
+        with contextlib.suppress(OSError), urllib.request.urlopen(f"{self.urls[node]}/readyz", timeout=2) as answer:
+            return bool(answer.status == 200)
+        return False
+
+    def processes_left(self) -> list[str]:
+        """Command lines of this file's processes, whoever started them, that are no zombies."""
+        return [line for program, line in processes() if program == self.program]
+
+    def logs(self) -> str:
+        return "".join(f"--- {file.name}\n{file.read_text()[-2000:]}" for file in sorted(self.folder.glob("*.log")))
+
+    def stop(self) -> None:
+        for process in self.processes.values():
+            process.terminate()
+        for process in self.processes.values():
+            assert process.wait(WAIT_S) == 0, self.logs()
+        self.processes.clear()
+
+
+@pytest.fixture
+def one_file(tmp_path: Path) -> Iterator[OneFile]:
+    assert FILE.exists(), "make dist"
+    cluster = OneFile(tmp_path)
+    yield cluster
+    for process in cluster.processes.values():
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+    cluster.ports.release()
+
+
+def test_three_nodes_lose_no_tick_when_the_leader_is_killed(one_file: OneFile) -> None:
+    for node in NODES:
+        one_file.start(node, "--bootstrap")
+    for node in NODES:
+        one_file.wait_until(f"{node} is ready", lambda node=node: one_file.is_ready(node))
+    assert "Europe/Berlin" in one_file.horae("schedule", "preview", "0 2 * * *", "--tz", "Europe/Berlin")
+    for page in ("/ui", "/ui/assets/main.js", "/openapi.json"):
+        with urllib.request.urlopen(one_file.urls["n1"] + page, timeout=10) as answer:
+            assert answer.status == 200
+    one_file.horae("job", "create", "--name", "beat", "--schedule", "@every 1s", "--noop")
+    one_file.wait_until("it ticks", lambda: len(succeeded(one_file)) >= TICKS)
+
+    status = json.loads(one_file.horae("cluster", "status"))
+    leader = status["leader"]
+    one_file.horae(
+        "job", "create", "--name", "lasting", "--schedule", "@every 1d", "--run-on", f"is={leader}", "--command", LASTS
+    )
+    run_id = json.loads(one_file.horae("job", "run", "lasting"))["run_id"]
+    one_file.wait_until("it runs", lambda: state_of(one_file, run_id) == "running")
+    assert any(LASTS in line for _, line in processes())
+    one_file.kill(leader)
+    killed_at_s = time.time()
+    one_file.wait_until(f"nothing of {leader} is left", lambda: not of_node(one_file, leader))
+    one_file.wait_until("nor of what it ran", lambda: not any(LASTS in line for _, line in processes()))
+    one_file.wait_until("it goes on", lambda: time.time() > killed_at_s + LATE_MAX_S)
+
+    due_s = sorted(succeeded(one_file))
+    assert due_s[-1] > killed_at_s
+    assert due_s == [due_s[0] + number for number in range(len(due_s))], "a tick is missing, or is there twice"
+    assert json.loads(one_file.horae("cluster", "status"))["leader"] not in (None, leader)
+
+    one_file.start(leader)
+    one_file.wait_until("it is back", lambda: one_file.is_ready(leader))
+    unpacked = len(list((one_file.folder / "temporary").glob("_MEI*")))
+    assert unpacked == len(NODES), "what the killed one had unpacked is still there"
+    one_file.horae("run", "cancel", run_id)
+    one_file.stop()
+    one_file.wait_until("all is gone", lambda: one_file.processes_left() == [])
+    assert list((one_file.folder / "temporary").glob("_MEI*")) == []
+
+
+def test_the_demo_needs_nothing_else(one_file: OneFile) -> None:
+    shown = one_file.horae("demo", "--duration", "4")
+    assert re.search(r"hello +succeeded  on n[123]", shown)
+    assert one_file.processes_left() == []
+
+
+def test_what_it_is_made_of_is_in_it(one_file: OneFile) -> None:
+    """Parts that are loaded only when they are asked for."""
+    one_file.horae(
+        "-c", "import obstore.store, node.worker.otel_traces as traces; traces.sender_to('http://127.0.0.1:1')"
+    )
+    assert re.match(r"horae, version \d", one_file.horae("--version"))
+    assert "1 of 1 seeds kept" in one_file.horae("chaos", "sim", "--seeds", "1", "--steps", "0", "--jobs", "2")
+
+
+def test_a_supervisor_hears_the_node_and_so_does_its_watchdog(one_file: OneFile) -> None:
+    """systemd's watchdog means the process that it started, which only waits for the node."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
+        receiver.bind(str(one_file.folder / "notify"))
+        receiver.settimeout(WAIT_S)
+        watched = f"NOTIFY_SOCKET={one_file.folder}/notify WATCHDOG_USEC=400000 WATCHDOG_PID=$$"
+        one_file.run(f'{watched} exec "$0" dev --data-dir data --http {one_file.urls["n1"].removeprefix("http://")}')
+        told = ""
+        while "WATCHDOG=1" not in told:
+            told += receiver.recv(4096).decode() + "\n"
+        assert "READY=1" in told
+        one_file.stop()
+        while "STOPPING=1" not in told:
+            told += receiver.recv(4096).decode() + "\n"
+
+
+@pytest.mark.parametrize("after_s", [0.05, 0.2, 0.3, 0.4, 0.5, 0.7, 1.0])
+def test_nothing_outlives_the_process_that_was_started_whenever_that_is_killed(
+    one_file: OneFile, after_s: float
+) -> None:
+    one_file.run(f'exec "$0" dev --data-dir data --http {one_file.urls["n1"].removeprefix("http://")}')
+    time.sleep(after_s)
+    one_file.kill(RUN)
+    one_file.wait_until("nothing is left", lambda: one_file.processes_left() == [])
+
+
+@pytest.mark.parametrize("begun", [2, 3], ids=["the node", "its log process"])
+def test_nor_does_a_process_that_has_begun_and_is_not_yet_bound_to_its_parent(one_file: OneFile, begun: int) -> None:
+    """It comes to itself as a child of the system's first process, whose program it may not be allowed to see."""
+    one_file.run(f'exec "$0" dev --data-dir data --http {one_file.urls["n1"].removeprefix("http://")}')
+    one_file.wait_until("it has begun", lambda: len(one_file.processes_left()) >= begun)
+    one_file.kill(RUN)
+    one_file.wait_until("nothing is left", lambda: one_file.processes_left() == [])
+
+
+def processes() -> Iterator[tuple[Path, str]]:
+    """Program and command line of every process that is no zombie."""
+    for entry in Path("/proc").iterdir():
+        with contextlib.suppress(OSError):
+            if entry.name.isdigit():
+                yield (entry / "exe").readlink(), (entry / "cmdline").read_bytes().replace(b"\0", b" ").decode()
+
+
+def succeeded(one_file: OneFile) -> list[int]:
+    """Due times of the runs of `beat` that are over, in seconds."""
+    runs = json.loads(one_file.horae("run", "list", "beat", "--state", "succeeded", "--limit", "200"))["items"]
+    return [int(unix_s(run["due_at"])) for run in runs]
+
+
+def state_of(one_file: OneFile, run_id: str) -> str:
+    return str(json.loads(one_file.horae("run", "show", run_id))["state"])
+
+
+def of_node(one_file: OneFile, node: str) -> list[str]:
+    """What serves it, and its log process."""
+    return [line for line in one_file.processes_left() if str(one_file.folder / node) in line]

@@ -1,0 +1,245 @@
+"""Learners: nodes that follow the log and propose, and are counted nowhere. Whether they come or go, nobody cares."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftlog.base.config import Identity, RaftConfig
+from raftlog.base.errors import LogRefused, NoQuorum
+from raftlog.base.interface import Role
+from raftlog.consensus.core import Core
+from raftlog.consensus.elections import Elections
+from tests.support.raftlog.bench import Bench
+from tests.support.raftlog.log_cluster import LogCluster
+
+
+def with_learner(bench: Bench, *more: str) -> Bench:
+    bench.elect("n1")
+    for name in ("w1", *more):
+        bench.start(name, bootstrap=False)
+    bench.connect_all()
+    bench.run(0.5)
+    return bench
+
+
+# What it does.
+
+
+def test_a_learner_follows_proposes_and_asks(bench: Bench) -> None:
+    with_learner(bench)
+    bench.propose("n2", 1)
+    bench.propose("w1", 1)
+    bench.nodes["w1"].barrier(7)
+    bench.run(0.5)
+    assert [result.seq for result in bench.results["w1"]] == [1]
+    assert [barrier.barrier_id for barrier in bench.barriers["w1"]] == [7]
+    assert len(set(bench.digests().values())) == 1
+    status = bench.nodes["w1"].status
+    assert (status.role, status.leader, status.quorum, status.members) == (Role.FOLLOWER, "n1", True, bench.members)
+
+
+def test_a_learner_gets_a_copy_of_the_state_when_the_log_is_trimmed(tmp_path: Path) -> None:
+    bench = Bench(tmp_path, config=RaftConfig(log_keep_entries=5))
+    bench.connect_all()
+    bench.elect("n1")
+    for seq in range(1, 40):
+        bench.propose("n1", seq)
+        bench.settle()
+    assert bench.nodes["n1"].status.first_index > 1
+    bench.start("w1", bootstrap=False)
+    bench.connect_all()
+    bench.run(2.0)
+    assert bench.nodes["w1"].status.snapshots_received == 1
+    assert len(set(bench.digests().values())) == 1
+    bench.close()
+
+
+def test_a_learner_follows_the_next_leader(bench: Bench) -> None:
+    with_learner(bench)
+    bench.crash("n1")
+    bench.run(5.0)
+    bench.propose("w1", 1)
+    bench.run(1.0)
+    assert bench.nodes["w1"].status.leader in ("n2", "n3")
+    assert [result.seq for result in bench.results["w1"]] == [1]
+    assert len(set(bench.digests().values())) == 1
+
+
+def test_a_learner_comes_back_under_its_name(bench: Bench) -> None:
+    with_learner(bench)
+    bench.crash("w1")
+    bench.propose("n1", 1)
+    bench.run(0.5)
+    bench.start("w1", bootstrap=False)
+    bench.connect_all()
+    bench.propose("w1", 1)
+    bench.run(0.5)
+    assert [result.seq for result in bench.results["w1"]] == [1]
+    assert len(set(bench.digests().values())) == 1
+
+
+# What it does not do.
+
+
+def test_a_learner_counts_for_no_majority(bench: Bench, guard: Any) -> None:
+    """Two of three members are gone: what the learners have is on the disk of one member."""
+    guard.remove(Core, "_learner_connected", _as_a_member)
+    with_learner(bench, "w2")
+    commit_index = bench.nodes["n1"].status.commit_index
+    bench.crash("n2")
+    bench.crash("n3")
+    bench.propose("n1", 1)
+    with guard.verdict():
+        bench.run(1.0)
+        assert bench.nodes["n1"].status.commit_index == commit_index
+        bench.nodes["n1"].barrier(1)
+        bench.run(5.0)
+        assert bench.barriers["n1"] == []
+        assert not bench.nodes["n1"].status.quorum
+        assert bench.nodes["n1"].status.role is not Role.LEADER
+
+
+def _as_a_member(core: Core, peer: str) -> None:
+    _learner_connected(core, peer)
+    core._SyncObj__otherNodes.add(core._known[peer])
+    core._SyncObj__lastResponseTime[core._known[peer]] = core._clock()
+    core._peers.append(core._known[peer])
+
+
+_learner_connected = Core._learner_connected
+
+
+def test_a_learner_never_stands(bench: Bench, guard: Any) -> None:
+    """Without a leader it would have the newest log and the votes of all."""
+    guard.remove(Elections, "_may_stand", lambda self: True)
+    with_learner(bench)
+    bench.lose_patience("w1")
+    with guard.verdict():
+        bench.crash("n1")
+        bench.nodes["w1"]._core._SyncObj__raftElectionDeadline = bench.now - 1
+        bench.now += 1.0
+        ready = bench.step("w1")
+        assert [message["type"] for _, message in (*ready.immediate, *ready.held)] == []
+        assert ready.status.role is Role.FOLLOWER
+
+
+def test_a_learners_vote_elects_nobody(bench: Bench, guard: Any) -> None:
+    guard.remove(Elections, "_counts", lambda self, voter: True)
+    with_learner(bench)
+    bench.stand("n2")
+    vote = {"type": "response_vote", "term": bench.step("n2").status.term}
+    bench.nodes["n2"].receive("w1", vote, connection=bench.connections["w1", "n2"])
+    with guard.verdict():
+        assert bench.step("n2").status.role is Role.CANDIDATE
+
+
+def test_a_learners_grant_makes_nobody_stand(bench: Bench, guard: Any) -> None:
+    guard.remove(Elections, "_counts", lambda self, voter: True)
+    with_learner(bench)
+    bench.lose_patience("n2")
+    asked = bench.step("n2").immediate[0].message
+    grant = {"type": "pre_vote_answer", "term": asked["term"], "round": asked["round"], "granted": True}
+    bench.nodes["n2"].receive("w1", grant, connection=bench.connections["w1", "n2"])
+    with guard.verdict():
+        assert bench.step("n2").status.role is Role.FOLLOWER
+
+
+def test_the_leadership_is_not_handed_to_a_learner(bench: Bench) -> None:
+    with_learner(bench)
+    bench.nodes["n1"].transfer("w1")
+    bench.run(2.0)
+    assert bench.nodes["n1"].status.role is Role.LEADER
+
+
+def test_learners_that_come_and_go_leave_nothing_behind(bench: Bench) -> None:
+    with_learner(bench)
+    core = bench.nodes["n1"]._core
+    kept = [core._known, core._followers, core._SyncObj__raftMatchIndex, core._SyncObj__lastResponseTime]
+    sizes = [len(one) for one in kept]
+    for number in range(2, 6):
+        bench.crash(f"w{number - 1}")
+        bench.start(f"w{number}", bootstrap=False)
+        bench.connect_all()
+        bench.run(0.5)
+    assert [len(one) for one in kept] == sizes
+
+
+@pytest.mark.parametrize("name", ["w1", "n2"])
+def test_a_message_that_comes_after_its_connection_has_ended_is_nobodys(bench: Bench, name: str) -> None:
+    """Found by a simulated seed: a worker left, and what it had said last ended a member."""
+    with_learner(bench)
+    core, connection = bench.nodes["n1"]._core, bench.connections[name, "n1"]
+    echoed_seq = core._followers[name].echoed_seq
+    bench.nodes["n1"].peer_disconnected(name, connection=connection)
+    late = {"type": "next_node_idx", "next_node_idx": 2, "reset": False, "success": True, "term": 1}
+    late |= {"seq": echoed_seq + 1, "joined": True}
+    bench.nodes["n1"].receive(name, late, connection=connection)
+    bench.nodes["n1"].peer_disconnected(name, connection=connection)
+    if name in bench.members:
+        assert core._followers[name].echoed_seq == echoed_seq
+    bench.run(0.5)
+    assert bench.nodes["n1"].status.role is Role.LEADER
+
+
+# Who is one.
+
+
+@pytest.mark.parametrize(
+    ("node", "members", "settings", "fault"),
+    [
+        ("w1", ("n1",), {}, "not among the members"),
+        ("n1", ("n1",), {"learner": True}, "is to be a learner"),
+        ("w1", ("n1",), {"learner": True, "bootstrap": True}, "does not bootstrap"),
+        ("w1", (), {"learner": True}, "has members"),
+    ],
+)
+def test_who_cannot_be(node: str, members: tuple[str, ...], settings: Any, fault: str) -> None:
+    with pytest.raises(ValueError, match=fault):
+        Identity(node=node, members=members, cluster_id="c", **settings).validate()
+
+
+def test_the_disk_of_a_member_does_not_become_a_learners(bench: Bench) -> None:
+    """What it promised as a member it would not keep."""
+    bench.crash("n3")
+    bench.members = ("n1", "n2")
+    with pytest.raises(LogRefused, match="n3 is a member"):
+        bench.start("n3", bootstrap=False)
+
+
+# Real processes.
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path) -> AsyncIterator[LogCluster]:
+    cluster = LogCluster(tmp_path, 3)
+    await cluster.start()
+    yield cluster
+    await cluster.close()
+
+
+@pytest.mark.cluster
+@pytest.mark.slow
+async def test_learners_join_propose_and_die_without_an_election(cluster: LogCluster) -> None:
+    leader = await cluster.leader()
+    term = cluster.clients[leader].status.term
+    await cluster.start("w1", "w2")
+    index = await cluster.clients[leader].read_barrier()
+    for node in ("w1", "w2"):
+        await cluster.until(lambda: cluster.clients[node].status.applied_index >= index)  # noqa: B023
+        await cluster.clients[node].propose(b"of %s" % node.encode())
+    await cluster.equal_standing()
+    assert set(cluster.ledger_of("n1")) == set(cluster.ledger_of("w1")) == {b"of w1", b"of w2"}
+    await cluster.kill("w1")
+    await cluster.clients["w2"].propose(b"after w1")
+    assert cluster.clients[leader].status.term == term
+
+    others = [name for name in ("n1", "n2", "n3") if name != leader]
+    await cluster.kill(others[0])
+    await cluster.clients["w2"].propose(b"with two members")
+    await cluster.kill(others[1])
+    with pytest.raises(NoQuorum):
+        await cluster.clients["w2"].read_barrier(timeout_s=2)

@@ -1,0 +1,94 @@
+"""The replicated authentication flag and per-team target type grants."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from statemachine.model.records import (
+    AttemptOutcome,
+    CommandTarget,
+    ContainerTarget,
+    HttpTarget,
+    NoopTarget,
+    TargetType,
+    Team,
+)
+from statemachine.model.token_records import ANONYMOUS
+from statemachine.protocol import commands as c
+from statemachine.protocol.codec import encode_command
+from tests.support.statemachine.driver import NOW_MS, Driver, a_job, open_session, put_job
+
+COMMAND = CommandTarget(argv=("cat", "secret"))
+TARGETS = {
+    "noop": NoopTarget(),
+    "http": HttpTarget(url="http://a.example/"),
+    "container": ContainerTarget(image="busybox"),
+    "command": COMMAND,
+}
+
+
+def require_tokens(driver: Driver) -> None:
+    driver.apply(replace(open_session("n2", 1, slots=0, ahead=0), requires_tokens=True))
+
+
+def grant(driver: Driver, *types: TargetType) -> None:
+    assert driver.apply(c.PutTeam(now_ms=NOW_MS, team=Team(team="t", target_types=types))).reply.code == "ok"
+
+
+def allowed(driver: Driver, team: str = "t") -> set[str]:
+    with driver.snapshot() as snapshot:
+        return {name for name, target in TARGETS.items() if not snapshot.missing_grant(a_job(team=team, target=target))}
+
+
+def test_a_restart_without_the_flag_keeps_authentication_on(driver: Driver) -> None:
+    require_tokens(driver)
+    driver.open("n2", 2)
+    with driver.snapshot() as snapshot:
+        assert snapshot.requires_tokens()
+
+
+def test_an_anonymous_write_from_a_lagging_node_is_rejected(owned: Driver) -> None:
+    def create(job_id: str) -> str:
+        command = encode_command(put_job(job_id))
+        return owned.apply(
+            c.Audited(now_ms=NOW_MS, caller_id=ANONYMOUS, caller="", address="", command=command)
+        ).reply.code
+
+    assert create("A") == "ok"
+    require_tokens(owned)
+    assert create("B") == "token_required"
+    assert len(owned.table("jobs")) == 1
+
+
+def test_defaults_and_grants(driver: Driver) -> None:
+    assert allowed(driver) == set(TARGETS)
+    grant(driver, "container")
+    assert allowed(driver) == {"noop", "container"}
+    require_tokens(driver)
+    assert allowed(driver) == {"noop", "container"}
+    assert allowed(driver, "other") == {"noop", "http"}
+
+
+@pytest.mark.parametrize("operation", ["create", "update", "resume", "run", "backfill", "redrive"])
+def test_every_write_needs_the_grant(owned: Driver, operation: str) -> None:
+    owned.put("A", target=COMMAND, max_retries=0, first_due_ms=None)
+    run_id = owned.apply(c.RunNow(now_ms=NOW_MS, job_id="A", nonce="x")).reply.run_id
+    owned.apply(
+        c.Finish(
+            now_ms=NOW_MS, run_id=run_id, token=1, outcome=AttemptOutcome.FAILED, started_ms=NOW_MS, finished_ms=NOW_MS
+        )
+    )
+    require_tokens(owned)
+    assert owned.apply(c.PauseJob(now_ms=NOW_MS, job_id="A")).reply.code == "ok"
+    command = {
+        "create": put_job("B", target=COMMAND),
+        "update": put_job("A", version=3, target=COMMAND),
+        "resume": c.ResumeJob(now_ms=NOW_MS, job_id="A", expected_version=2, first_due_ms=None),
+        "run": c.RunNow(now_ms=NOW_MS, job_id="A", nonce="y", args=b"1"),
+        "backfill": c.StartBackfill(now_ms=NOW_MS, backfill_id="b", job_id="A", from_ms=0, to_ms=1000),
+        "redrive": c.Redrive(now_ms=NOW_MS, run_id=run_id),
+    }[operation]
+    assert owned.apply(command).reply.code == "target_not_granted"
+    grant(owned, "command")
+    assert owned.apply(command).reply.code == "ok"

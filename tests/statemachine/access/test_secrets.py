@@ -1,0 +1,130 @@
+"""Secrets of teams as the state keeps them: sealed texts, each set by a compare-and-set."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from statemachine.access import secrets
+from statemachine.model import limits
+from statemachine.model.secret_records import Secret
+from statemachine.protocol.commands import DeleteSecret, PutSecret
+from tests.support.statemachine.driver import NOW_MS, Driver
+
+
+def put(driver: Driver, name: str = "key", *, expected: int = 0, now_ms: int = NOW_MS, **fields: Any) -> Any:
+    secret = Secret(**({"team": "red", "sealed": b"sealed"} | fields), name=name)
+    return driver.apply(PutSecret(now_ms=now_ms, secret=secret, expected_version=expected)).reply
+
+
+def delete(driver: Driver, name: str = "key", *, team: str = "red", expected: int | None = None) -> Any:
+    return driver.apply(DeleteSecret(now_ms=NOW_MS, team=team, name=name, expected_version=expected)).reply
+
+
+def test_a_secret_is_kept_with_the_machines_own_version_and_times(driver: Driver) -> None:
+    assert (put(driver, version=7, created_ms=3).code, put(driver, expected=1, sealed=b"new").version) == ("ok", 2)
+    later_ms = NOW_MS + 5
+    assert put(driver, expected=2, sealed=b"newer", now_ms=later_ms).version == 3
+    with driver.snapshot() as snapshot:
+        assert snapshot.secret("red", "key") == Secret(
+            team="red", name="key", sealed=b"newer", version=3, created_ms=NOW_MS, updated_ms=later_ms
+        )
+
+
+def test_it_is_set_from_the_version_that_it_has_or_not_at_all(driver: Driver) -> None:
+    put(driver)
+    for expected in (0, 2):
+        reply = put(driver, expected=expected, sealed=b"x")
+        assert (reply.code, reply.version) == ("version_conflict", 1)
+    assert put(driver, "another", expected=1).code == "version_conflict"
+    with driver.snapshot() as snapshot:
+        kept = snapshot.secret("red", "key")
+        assert kept is not None and kept.sealed == b"sealed"
+
+
+def test_a_deleted_secret_is_gone(driver: Driver) -> None:
+    put(driver)
+    assert delete(driver, expected=9).code == "version_conflict"
+    assert (delete(driver, expected=1).code, delete(driver).code) == ("ok", "unknown_secret")
+    put(driver)
+    assert delete(driver).code == "ok"
+    with driver.snapshot() as snapshot:
+        assert snapshot.secret("red", "key") is None
+
+
+def test_another_teams_secret_of_the_same_name_is_another_one(driver: Driver) -> None:
+    put(driver)
+    assert put(driver, team="blue", sealed=b"blue").version == 1
+    assert delete(driver, team="green").code == "unknown_secret"
+    delete(driver, team="blue")
+    with driver.snapshot() as snapshot:
+        assert snapshot.secret("blue", "key") is None and snapshot.secret("red", "key") is not None
+
+
+def test_secrets_are_listed_by_team_and_name_after_one(driver: Driver) -> None:
+    for team, name in (("red", "b"), ("red", "a"), ("redder", "a"), ("blue", "z")):
+        put(driver, name, team=team)
+    with driver.snapshot() as snapshot:
+
+        def listed(*place: Any) -> list[tuple[str, str]]:
+            return [(secret.team, secret.name) for secret in snapshot.secrets(*place)]
+
+        assert listed() == [("blue", "z"), ("red", "a"), ("red", "b"), ("redder", "a")]
+        assert listed(None, ("red", "a")) == [("red", "b"), ("redder", "a")]
+        assert listed("red") == [("red", "a"), ("red", "b")]
+        assert listed("red", ("red", "a")) == [("red", "b")]
+        assert listed("green") == listed("red", ("x" * 600, "y" * 600)) == []
+
+
+def test_what_cannot_be_is_not_found(driver: Driver) -> None:
+    with driver.snapshot() as snapshot:
+        for team, name in (("", "key"), ("red", ""), ("x" * 600, "key"), ("red", "x" * 600)):
+            assert snapshot.secret(team, name) is None
+
+
+@pytest.mark.parametrize(
+    ("field", "value"),
+    [
+        ("team", ""),
+        ("team", "a\0b"),
+        ("team", "x" * (limits.TEAM_LENGTH_MAX + 1)),
+        ("name", ""),
+        ("name", "a\0b"),
+        ("name", "x" * (limits.SECRET_NAME_LENGTH_MAX + 1)),
+        ("sealed", b""),
+        ("sealed", b"x" * (limits.SECRET_SEALED_BYTES_MAX + 1)),
+    ],
+)
+def test_each_limit_is_refused_by_name(driver: Driver, field: str, value: Any) -> None:
+    reply = put(driver, **{field: value})
+    assert (reply.code, reply.detail) == ("malformed", f"secret.{field} is out of its limits")
+
+
+def test_the_longest_names_fit_a_key(driver: Driver) -> None:
+    team, name = "\U0001f511" * limits.TEAM_LENGTH_MAX, "\U0001f511" * limits.SECRET_NAME_LENGTH_MAX
+    assert put(driver, name, team=team).code == "ok"
+    with driver.snapshot() as snapshot:
+        assert snapshot.secret(team, name) is not None
+        assert list(snapshot.secrets(team, (team, name))) == []
+
+
+def test_a_team_has_so_many_secrets_and_no_more(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(secrets, "SECRETS_TEAM_MAX", 2)
+    assert [put(driver, name).code for name in ("b", "a")] == ["ok", "ok"]
+    refused = put(driver, "c")
+    assert (refused.code, refused.detail) == ("secrets_limit", "team red has 2 secrets")
+    assert put(driver, "a", expected=1).code == "ok"
+    assert put(driver, "c", team="blue").code == put(driver, "c", team="white").code == "ok"
+    delete(driver, "a")
+    assert put(driver, "c").code == "ok"
+
+
+def test_all_teams_have_so_many_secrets_and_no_more(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(secrets, "SECRETS_MAX", 1)
+    assert put(driver).code == "ok"
+    refused = put(driver, team="blue")
+    assert (refused.code, refused.detail) == (
+        "secrets_limit",
+        "team blue has used its share of the cluster's 1 secrets",
+    )

@@ -1,0 +1,108 @@
+"""Who may call the API: tokens as the state keeps them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from statemachine.access import tokens
+from statemachine.model import limits
+from statemachine.model.token_records import Token
+from statemachine.protocol.commands import CreateToken, RevokeToken
+from tests.support.statemachine.driver import NOW_MS, Driver
+
+DIGEST = b"d" * limits.TOKEN_DIGEST_BYTES
+
+
+def create(driver: Driver, token_id: str = "T1", **fields: Any) -> Any:
+    usual = {"name": f"token {token_id}", "role": "viewer", "digest": DIGEST}
+    return driver.apply(CreateToken(now_ms=NOW_MS, token=Token(token_id=token_id, **(usual | fields)))).reply
+
+
+def revoke(driver: Driver, token_id: str = "T1", team: str | None = None) -> str:
+    return str(driver.apply(RevokeToken(now_ms=NOW_MS, token_id=token_id, team=team)).reply.code)
+
+
+def test_a_token_is_kept_with_the_machines_own_time(driver: Driver) -> None:
+    assert create(driver, role="editor", team="red", expires_ms=NOW_MS + 5, created_ms=3).code == "ok"
+    with driver.snapshot() as snapshot:
+        assert snapshot.token("T1") == Token(
+            token_id="T1",
+            name="token T1",
+            role="editor",
+            team="red",
+            digest=DIGEST,
+            created_ms=NOW_MS,
+            expires_ms=NOW_MS + 5,
+        )
+
+
+def test_a_revoked_token_is_gone_and_its_name_is_free(driver: Driver) -> None:
+    create(driver, name="ci")
+    assert create(driver, "T2", name="ci").code == "token_name_taken"
+    assert revoke(driver) == "ok"
+    assert revoke(driver) == "unknown_token"
+    with driver.snapshot() as snapshot:
+        assert snapshot.token("T1") is None
+    assert create(driver, "T2", name="ci").code == "ok"
+
+
+def test_an_id_is_used_once(driver: Driver) -> None:
+    create(driver)
+    assert create(driver, name="another").code == "token_name_taken"
+
+
+def test_whoever_speaks_for_a_team_revokes_only_tokens_of_it(driver: Driver) -> None:
+    create(driver, team="red")
+    create(driver, "T2")
+    assert revoke(driver, team="blue") == revoke(driver, "T2", team="red") == "unknown_token"
+    assert revoke(driver, team="red") == "ok"
+
+
+def test_tokens_are_listed_in_order_of_id_after_one(driver: Driver) -> None:
+    for token_id in ("T2", "T1", "T3"):
+        create(driver, token_id)
+    with driver.snapshot() as snapshot:
+        assert [token.token_id for token in snapshot.tokens()] == ["T1", "T2", "T3"]
+        assert [token.token_id for token in snapshot.tokens("T1")] == ["T2", "T3"]
+
+
+def test_an_id_that_cannot_be_is_not_found(driver: Driver) -> None:
+    with driver.snapshot() as snapshot:
+        assert snapshot.token("") is None
+        assert snapshot.token("x" * 600) is None
+
+
+@pytest.mark.parametrize(
+    ("field", "value"),
+    [
+        ("token_id", ""),
+        ("token_id", "a\0b"),
+        ("token_id", "x" * (limits.TOKEN_ID_LENGTH_MAX + 1)),
+        ("name", ""),
+        ("name", "x" * (limits.NAME_LENGTH_MAX + 1)),
+        ("team", ""),
+        ("team", "x" * (limits.TEAM_LENGTH_MAX + 1)),
+        ("digest", b"short"),
+        ("expires_ms", -1),
+        ("expires_ms", limits.TIME_MS_MAX + 1),
+    ],
+)
+def test_each_limit_is_refused_by_name(driver: Driver, field: str, value: Any) -> None:
+    reply = create(driver, **{field: value})
+    assert (reply.code, reply.detail) == ("malformed", f"token.{field} is out of its limits")
+
+
+def test_there_is_a_limit_on_tokens(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tokens, "TOKENS_MAX", 1)
+    assert [create(driver, token_id).code for token_id in ("T1", "T2")] == ["ok", "tokens_limit"]
+    assert revoke(driver) == "ok"
+    assert create(driver, "T2").code == "ok"
+
+
+def test_teams_leave_tokens_for_each_other_and_for_admins(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tokens, "TOKENS_MAX", 16)
+    created = [sum(create(driver, f"{team}{n}", team=team).code == "ok" for n in range(16)) for team in "abcde"]
+    assert created == [7, 4, 2, 1, 0]
+    assert create(driver, "root").code == "ok"

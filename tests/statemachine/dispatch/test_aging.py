@@ -1,0 +1,58 @@
+"""Ageing: what has waited long enough counts one class higher."""
+
+from __future__ import annotations
+
+from statemachine.model.limits import AGED_AFTER_MS
+from statemachine.protocol.commands import RenewSession
+from tests.statemachine.dispatch.test_dispatcher import claims, finish, manual, run_now
+from tests.support.statemachine.driver import NOW_MS, Driver, Outcome
+
+LATER_MS = NOW_MS + AGED_AFTER_MS
+
+
+def begun(driver: Driver) -> Driver:
+    """One slot, which a run of the highest priority has; the clock goes on with renewals."""
+    driver.open("n1", slots=1, ahead=0)
+    driver.put("Z", priority=9, name="z")
+    driver.apply(run_now("Z", "z"))
+    return driver
+
+
+def renew(driver: Driver, now_ms: int, renewal: int) -> Outcome:
+    return driver.apply(RenewSession(now_ms=now_ms, node="n1", incarnation=1, renewal=renewal))
+
+
+def order(driver: Driver, first: str) -> list[str]:
+    """The runs in the order in which one slot gets them."""
+    served, run_id = [], first
+    while found := claims(driver.apply(finish(run_id))):
+        [(_, run_id)] = found
+        served.append(run_id)
+    return served
+
+
+def test_a_run_that_waited_five_minutes_counts_one_class_higher(driver: Driver) -> None:
+    """(M9) There it takes its turn by time; and not two classes, however long it waits."""
+    begun(driver)
+    driver.put("A", priority=4)
+    driver.put("B", priority=5)
+    driver.put("C", priority=6)
+    driver.apply(run_now("A", "old"))
+    driver.apply(run_now("B", "new", LATER_MS - 1), run_now("C", "new", LATER_MS - 1))
+    renew(driver, LATER_MS - 1, 1)
+    renew(driver, LATER_MS, 2)
+    renew(driver, LATER_MS, 3)
+    expected = [("C", "new", LATER_MS - 1), ("A", "old", NOW_MS), ("B", "new", LATER_MS - 1)]
+    assert order(driver, manual("Z", "z")) == [manual(*one) for one in expected]
+
+
+def test_not_a_moment_earlier_and_not_beyond_the_highest(driver: Driver) -> None:
+    begun(driver)
+    driver.put("A", priority=4)
+    driver.put("B", priority=5)
+    driver.put("C", priority=9)
+    driver.apply(run_now("A", "old"), run_now("C", "old"))
+    renew(driver, LATER_MS - 1, 1)
+    driver.apply(run_now("B", "new", LATER_MS - 1))
+    expected = [("C", "old", NOW_MS), ("B", "new", LATER_MS - 1), ("A", "old", NOW_MS)]
+    assert order(driver, manual("Z", "z")) == [manual(*one) for one in expected]

@@ -1,0 +1,134 @@
+"""Late runs that wait: told once, while they wait, a bounded number at a time."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from chaos.fuzz import invariants
+from statemachine.history import lateness
+from statemachine.model.history_records import Notification
+from statemachine.model.records import AttemptOutcome, Notify, RunState, Team
+from statemachine.protocol import commands as c
+from statemachine.store.tables import LATE_KEY
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, put_job, tick
+
+NOTIFY = Notify(on=("late",), url="http://u", late_s=60)
+MINUTE_LATER_MS = NOW_MS + 60_000
+
+
+@pytest.fixture
+def full(driver: Driver) -> Driver:
+    """A machine whose only session has no room."""
+    driver.open(slots=0, ahead=0)
+    driver.own_all()
+    return driver
+
+
+def waiting(driver: Driver, job_id: str = "A", **fields: Any) -> str:
+    """A run of a new job that waits since NOW_MS."""
+    driver.put(job_id, first_due_ms=NOW_MS, **({"notify": NOTIFY} | fields))
+    driver.apply(fire(tick(NOW_MS, job_id=job_id)))
+    return f"{NOW_MS:012x}-{job_id}"
+
+
+def renew(driver: Driver, renewal: int, now_ms: int = MINUTE_LATER_MS) -> None:
+    driver.renew(renewal=renewal, now_ms=now_ms)
+    invariants.check(driver)
+
+
+def told(driver: Driver) -> list[Notification]:
+    with driver.snapshot() as snapshot:
+        return list(snapshot.notifications_until(2**47 - 1))
+
+
+def test_it_is_told_while_the_run_waits_and_not_again_when_it_starts(full: Driver) -> None:
+    run_id = waiting(full)
+    renew(full, 1, MINUTE_LATER_MS - 1)
+    renew(full, 2, MINUTE_LATER_MS - 1)
+    assert told(full) == []
+    renew(full, 3)
+    renew(full, 4)
+    [late] = told(full)
+    assert (late.event, late.run_id, late.late_ms, late.reason) == ("late", run_id, 60_000, "waiting")
+    full.open_more("n2", slots=1, now_ms=MINUTE_LATER_MS)
+    assert full.run(run_id).state is RunState.CLAIMED
+    fields = {"token": 1, "outcome": AttemptOutcome.SUCCEEDED, "finished_ms": MINUTE_LATER_MS + 5}
+    full.apply(c.Finish(now_ms=MINUTE_LATER_MS, run_id=run_id, started_ms=MINUTE_LATER_MS, **fields))
+    for renewal in range(5, 8):
+        renew(full, renewal)
+    assert len(told(full)) == 1
+
+
+def test_who_did_not_ask_is_not_told_and_neither_is_it_of_a_job_that_is_gone(full: Driver) -> None:
+    waiting(full, "A", notify=Notify(on=("dead",), url="http://u", late_s=0))
+    waiting(full, "B", notify=None)
+    waiting(full, "C")
+    full.apply(c.DeleteJob(now_ms=NOW_MS, job_id="C"))
+    waiting(full, "D")
+    full.apply(put_job("D", version=2, notify=NOTIFY, first_due_ms=None))
+    for renewal in range(1, 4):
+        renew(full, renewal)
+    assert told(full) == []
+
+
+def test_the_word_of_the_team_counts_if_the_job_has_none(full: Driver) -> None:
+    full.apply(c.PutTeam(now_ms=NOW_MS, team=Team(team="t", notify=NOTIFY)))
+    run_id = waiting(full, notify=None)
+    renew(full, 1)
+    renew(full, 2)
+    assert [one.run_id for one in told(full)] == [run_id]
+
+
+@pytest.mark.parametrize("started", [True, False])
+def test_a_waiting_redelivery_is_late_only_if_it_never_started(full: Driver, started: bool) -> None:
+    run_id = waiting(full)
+    full.open("n2", slots=1)
+    if started:
+        full.apply(c.Start(now_ms=NOW_MS, run_id=run_id, token=1, started_ms=NOW_MS))
+    full.apply(c.ExpireSession(now_ms=NOW_MS, node="n2", incarnation=1, renewal=0))
+    assert (full.run(run_id).state, full.run(run_id).attempt) == (RunState.QUEUED, 2)
+    for renewal in range(1, 4):
+        renew(full, renewal)
+    assert [one.event for one in told(full)] == ([] if started else ["late"])
+
+
+def test_so_many_are_looked_at_in_a_renewal_and_the_next_one_goes_on(
+    full: Driver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lateness, "LATE_ROWS_MAX", 2)
+    run_ids = [waiting(full, job_id) for job_id in "ABCDE"]
+    noted = []
+    for renewal in range(1, 4):
+        renew(full, renewal)
+        noted.append([full.run(run_id).late_noted for run_id in run_ids].count(True))
+    assert noted == [2, 4, 5]
+    assert LATE_KEY not in full.table("meta"), "the next look begins at the first row"
+
+
+def test_of_a_team_whose_first_run_is_young_no_further_ones_are_looked_at(
+    full: Driver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lateness, "LATE_ROWS_MAX", 3)
+    for job_id in "ABCD":
+        full.put(job_id, first_due_ms=MINUTE_LATER_MS, notify=NOTIFY)
+        full.apply(fire(tick(MINUTE_LATER_MS, job_id=job_id)))
+    late = waiting(full, "Z", team="z")
+    renew(full, 1)
+    assert full.run(late).late_noted
+
+
+def test_a_retry_that_no_node_can_run_follows_a_change_of_run_on(driver: Driver) -> None:
+    driver.apply(replace(open_session("n1", 1, slots=9, ahead=9), tags={"host": "old"}))
+    driver.own_all()
+    run_id = waiting(driver, run_on={"host": "old"})
+    times = {"now_ms": NOW_MS, "started_ms": NOW_MS, "finished_ms": NOW_MS, "retry_at_ms": NOW_MS}
+    driver.apply(c.Finish(run_id=run_id, token=1, outcome=AttemptOutcome.FAILED, **times))
+    driver.apply(replace(open_session("n1", 2, slots=9, ahead=9), tags={"host": "new"}))
+    driver.apply(c.Release(now_ms=NOW_MS, run_id=run_id, token=1))
+    driver.put("A", version=2, run_on={"host": "new"}, priority=9)
+    driver.apply(c.RenewSession(now_ms=NOW_MS + 2000, node="n1", incarnation=2, renewal=1))
+    invariants.check(driver)
+    assert (driver.run(run_id).state, driver.run(run_id).job_version) == (RunState.CLAIMED, 2)

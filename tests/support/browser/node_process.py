@@ -1,0 +1,105 @@
+"""One real node, `horae dev`, for a browser to look at; it can be killed and started again."""
+
+from __future__ import annotations
+
+import json
+import signal
+import socket
+import subprocess
+import sys
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from bench.harness.local_cluster import ENTRY, death_signal
+
+START_TIMEOUT_S = 30.0
+POLL_EVERY_S = 0.05
+
+
+class NodeProcess:
+    """A node below `root` that may run commands. Use `start` and `kill`."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self._process: subprocess.Popen[bytes] | None = None
+        self.url = f"http://127.0.0.1:{_free_port()}"
+
+    def start(self) -> None:
+        """Returns when it is ready."""
+        address = self.url.removeprefix("http://")
+        flags = ["dev", "--data-dir", str(self._root / "data"), "--http", address, "--allow-commands"]
+        with (self._root / "log").open("ab") as log:
+            self._process = subprocess.Popen(
+                [sys.executable, "-c", ENTRY, *flags],
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                preexec_fn=death_signal(),
+            )
+        self.wait_until("the node is ready", lambda: self._answers("/readyz"), START_TIMEOUT_S)
+
+    def kill(self) -> None:
+        """As by kill -9: nothing is cleaned up."""
+        if self._process is not None:
+            self._process.send_signal(signal.SIGKILL)
+            self._process.wait()
+            self._process = None
+
+    def stop(self) -> None:
+        if self._process is not None:
+            self._process.terminate()
+            self._process.wait(timeout=START_TIMEOUT_S)
+            self._process = None
+
+    def call(self, method: str, path: str, body: Any = None) -> Any:
+        """One call of the API; its JSON."""
+        data = None if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(self.url + path, data, {"Content-Type": "application/json"}, method=method)
+        with urllib.request.urlopen(request, timeout=30) as answer:
+            return json.load(answer)
+
+    def create(self, name: str, **fields: Any) -> str:
+        """A job that by itself does nothing for a long time, unless `fields` say otherwise; its id."""
+        draft = {"name": name, "schedule": "0 0 1 1 *", "tz": "UTC", "target": {"type": "noop"}} | fields
+        return str(self.call("POST", "/v1/jobs", draft)["job_id"])
+
+    def run(self, job_id: str) -> str:
+        return str(self.call("POST", f"/v1/jobs/{job_id}:run", {})["run_id"])
+
+    def wait_for_state(self, run_id: str, state: str) -> None:
+        def reached() -> bool:
+            return bool(self.call("GET", f"/v1/runs/{run_id}")["state"] == state)
+
+        self.wait_until(f"run {run_id} is {state}", reached, 20)
+
+    def wait_until(self, what: str, look: Any, timeout_s: float) -> None:
+        wait_until(what, look, timeout_s, self._log_tail)
+
+    def _answers(self, path: str) -> bool:
+        try:
+            self.call("GET", path)
+        except (urllib.error.URLError, OSError):
+            return False
+        return True
+
+    def _log_tail(self) -> str:
+        return (self._root / "log").read_text(errors="replace")[-3000:]
+
+
+def wait_until(what: str, look: Callable[[], Any], timeout_s: float, explain: Callable[[], str]) -> None:
+    """There is no signal to wait for in another process: look again and again. `explain`: what is told of a failure."""
+    deadline = time.monotonic() + timeout_s
+    while not look():
+        if time.monotonic() > deadline:
+            raise AssertionError(f"not within {timeout_s} s: {what}\n{explain()}")
+        time.sleep(POLL_EVERY_S)
+
+
+def _free_port() -> int:
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return int(probe.getsockname()[1])

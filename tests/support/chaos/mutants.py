@@ -1,0 +1,138 @@
+"""Realistic product bugs, each a small edit to one function. `make mutants` (run_mutants.py) plants them one by one.
+
+When the product changes so that an edit no longer applies, update the edit: test_mutants.py fails until then.
+"""
+
+from __future__ import annotations
+
+import inspect
+import pkgutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from types import CodeType, FunctionType
+
+from chaos.sim.campaign import STEPS, Campaign
+
+# Campaigns of `make chaos`; test_mutants.py checks that the Makefile runs them.
+ORDINARY = Campaign(first_seed=0, seeds=110, nodes=3, steps=STEPS)
+HOSTILE = replace(ORDINARY, seeds=6, hostile=True)
+LEASES = replace(ORDINARY, seeds=8, leases=True, faults=("isolate", "one-way"))
+KILL_CHAINS = replace(ORDINARY, seeds=8, faults=("kill-chain",))
+
+
+class StaleMutant(Exception):
+    """The code that a mutant edits has changed."""
+
+
+@dataclass(frozen=True, slots=True)
+class Mutant:
+    """Replace `old`, which must occur exactly once in `function` ("module:qualified.name"), with `new`."""
+
+    function: str
+    old: str
+    new: str
+    campaign: Campaign = ORDINARY
+    """The part of `make chaos` that must catch the bug."""
+
+    def compile(self) -> tuple[FunctionType, CodeType]:
+        """Return the function and its mutated code. Raises StaleMutant."""
+        try:
+            found = pkgutil.resolve_name(self.function)
+        except (ImportError, AttributeError) as error:
+            raise StaleMutant(f"{self.function} no longer exists") from error
+        function = found.fget if isinstance(found, property) else found
+        source = inspect.getsource(function)
+        if source.count(self.old) != 1:
+            raise StaleMutant(f"{self.function} contains {self.old!r} {source.count(self.old)} times; expected once")
+        mutated = "".join(inspect.findsource(function)[0]).replace(source, source.replace(self.old, self.new))
+        code = compile(mutated, inspect.getfile(function), "exec")
+        for name in function.__qualname__.split("."):
+            code = next(one for one in code.co_consts if isinstance(one, CodeType) and one.co_name == name)
+        return function, code
+
+    @contextmanager
+    def planted(self) -> Iterator[None]:
+        """Swap the function's code in this process, so that every existing reference to it has the bug."""
+        function, code = self.compile()
+        original, function.__code__ = function.__code__, code
+        try:
+            yield
+        finally:
+            function.__code__ = original
+
+
+MUTANTS: dict[str, Mutant] = {
+    # Fencing and leases
+    "fencing-check-removed": Mutant("statemachine.runs.attempts:held_run", "run.token != command.token or ", ""),
+    "completion-not-fenced": Mutant(
+        "statemachine.runs.async_completion:_attempted_run", "run.token != command.token or ", ""
+    ),
+    "token-reused": Mutant("statemachine.dispatch.dispatcher:claim", "run.token + 1", "max(run.token, 1)"),
+    "lease-never-lapses": Mutant("node.base.config:ClusterSettings.kill_s", "self.session_ttl_s *", "1e6 *", LEASES),
+    # Delivery
+    "loss-consumes-retry": Mutant("statemachine.runs.losses:_lose_attempt", "run.attempts_max + 1", "run.attempts_max"),
+    "lost-last-attempt-is-dead": Mutant(
+        "statemachine.runs.losses:_lose_attempt", "losses >= LOSSES_MAX", "run.attempt >= run.attempts_max"
+    ),
+    "at-most-once-redelivered": Mutant(
+        "statemachine.runs.losses:_lose_attempt", 'run.delivery == "at_most_once" or ', ""
+    ),
+    "at-most-once-start-not-committed": Mutant(
+        "statemachine.runs.lifecycle:attempt_policy", 'job.delivery == "at_most_once" or ', ""
+    ),
+    "one-retry-too-many": Mutant(
+        "statemachine.runs.lifecycle:attempt_policy", "job.max_retries", "job.max_retries + 1"
+    ),
+    "one-retry-too-few": Mutant(
+        "statemachine.runs.lifecycle:attempt_policy", "job.max_retries", "max(job.max_retries - 1, 0)"
+    ),
+    "timeout-counts-as-success": Mutant(
+        "statemachine.runs.attempts:end_attempt",
+        "is AttemptOutcome.SUCCEEDED",
+        "in (AttemptOutcome.SUCCEEDED, AttemptOutcome.TIMED_OUT)",
+    ),
+    "async-attempt-never-times-out": Mutant(
+        "statemachine.runs.async_completion:lapse", "clock_ms < lease.until_ms", "True"
+    ),
+    # Changes and cancellation
+    "redelivery-ignores-pause": Mutant(
+        "statemachine.runs.losses:_lose_attempt", "redelivered=True", "retries=run.retries + 1"
+    ),
+    "change-effective-too-early": Mutant(
+        "node.service.effective:_is_unstarted", "run.state is RunState.CLAIMED", "False", LEASES
+    ),
+    "cancel-lost-on-finish": Mutant("statemachine.runs.cancel:stop", "msgspec.structs.replace(run, stop=why))", "run)"),
+    "backfill-cancel-ignored": Mutant(
+        "statemachine.jobs.backfills:cancel_backfill", 'backfill.state == "running"', "False"
+    ),
+    # Scheduling policies
+    "max-runs-counts-skips": Mutant("statemachine.runs.lifecycle:change", "refund(work, new)", "pass"),
+    "max-runs-ignored": Mutant("statemachine.jobs.fire:_move_on", "job.max_runs is not None", "False"),
+    "misfire-not-recorded": Mutant("statemachine.jobs.fire:_move_on", "record_skip(work, job, ticks, row)", "pass"),
+    "calendar-ignored": Mutant("node.policy.plans:closed_days_of", "not job.exclude_calendars", "True"),
+    "overlap-off-by-one": Mutant("statemachine.runs.overlap:_may_go", "< limit", "<= limit"),
+    "catch-up-runs-in-parallel": Mutant("statemachine.runs.overlap:_may_go", "not standing.active", "True"),
+    "pause-on-failure-ignored": Mutant("statemachine.jobs.post_run:follow", "job.pause_on_failure is None", "True"),
+    "backfill-drops-args": Mutant("statemachine.jobs.backfills:_begin", "args=command.args", "args=None"),
+    "dead-run-not-notified": Mutant(
+        "statemachine.model.notification_rules:_end_events", "consecutive_failures >=", "consecutive_failures >"
+    ),
+    # Dispatch
+    "quota-off-by-one": Mutant(
+        "statemachine.dispatch.dispatcher:_Team.is_full", "held >= self.quota or", "held > self.quota or"
+    ),
+    "run-on-ignored": Mutant("statemachine.dispatch.dispatcher:_Dispatcher._rooms_for", "len(need) > 1", "False"),
+    "no-headroom": Mutant("statemachine.model.headroom:admits", "headroom(capacity)", "0", HOSTILE),
+    # Requests and replication
+    "max-retries-zero-means-default": Mutant(
+        "node.policy.validation:admit", "draft.max_retries is None", "not draft.max_retries"
+    ),
+    "idempotency-key-forgotten": Mutant("statemachine.store.idempotency:entry_of", "IDEMPOTENCY_KEPT_MS", "7"),
+    "read-without-barrier": Mutant(
+        "node.service.core.reads:Reads.stand_at", "await self._probe.barrier(BARRIER_TIMEOUT_S)", "1"
+    ),
+    "ack-before-fsync": Mutant(
+        "raftlog.consensus.outbox:Outbox.put", "self.held.append", "self.immediate.append", KILL_CHAINS
+    ),
+}

@@ -1,0 +1,81 @@
+"""`make mutants`: plant each bug of mutants.py, run the seeds of `make chaos` against it, and report the outcome."""
+
+from __future__ import annotations
+
+import logging
+import os
+from concurrent.futures import ProcessPoolExecutor
+from dataclasses import replace
+from functools import cache, partial
+from typing import NamedTuple
+
+import click
+
+from chaos.checkers.verdict import CHECKS
+from chaos.sim.campaign import Campaign, run_seed
+from node.base.clock import SystemClock
+from tests.support.chaos.mutants import MUTANTS, Mutant, StaleMutant
+
+PROGRAMMING_ERRORS = ("NameError", "AttributeError", "TypeError")
+"""An edit that raises one of these no longer fits the code around it; that is not a catch."""
+
+
+class Result(NamedTuple):
+    """How many seeds were run, and the checkers that failed on the last one (none: the mutant survived)."""
+
+    seeds: int
+    checkers: list[str]
+
+
+def hunt(mutant: Mutant, seeds: int) -> Result:
+    """Run seeds 0, 1, ... until one fails. Raises StaleMutant, or AssertionError if it fails without the mutant too."""
+    for seed in range(min(seeds, mutant.campaign.seeds)):
+        with mutant.planted():
+            checkers = _failed_checkers(seed, mutant.campaign)
+        if checkers:
+            assert not _baseline(seed, mutant.campaign), f"seed {seed} fails without a mutant; fix that first"
+            return Result(seed + 1, checkers)
+    return Result(seed + 1, [])
+
+
+def _failed_checkers(seed: int, campaign: Campaign) -> list[str]:
+    verdict = run_seed(seed, replace(campaign, keep_history=True), SystemClock().monotonic)
+    history = verdict.history
+    assert history is not None
+    for error in history.broken:
+        if any(name in error for name in PROGRAMMING_ERRORS):
+            raise StaleMutant(error)
+    return [check.checker.__name__ for check in CHECKS if verdict.violations and any(check.checker(history))]
+
+
+_baseline = cache(_failed_checkers)
+
+
+@click.command()
+@click.argument("names", nargs=-1, type=click.Choice(list(MUTANTS)), metavar="[MUTANT]...")
+@click.option("--seeds", type=click.IntRange(1), default=40, show_default=True, help="Seed limit per mutant.")
+@click.option("--jobs", type=click.IntRange(1), default=os.cpu_count(), help="Processes.  [default: one per CPU]")
+def main(names: tuple[str, ...], seeds: int, jobs: int) -> None:
+    """Report which planted bugs the chaos suite catches. Exits with 1 if one survives or no longer applies."""
+    mutants = {name: MUTANTS[name] for name in names or MUTANTS}
+    caught = 0
+    try:
+        for mutant in mutants.values():
+            mutant.compile()
+        with ProcessPoolExecutor(jobs, initializer=logging.disable) as pool:
+            for name, result in zip(mutants, pool.map(partial(hunt, seeds=seeds), mutants.values()), strict=True):
+                caught += bool(result.checkers)
+                outcome = "caught" if result.checkers else "SURVIVED"
+                options = mutants[name].campaign.options
+                note = f" ({options.strip()})" if options else ""
+                click.echo(f"{name:34} {outcome:8} after {result.seeds:2} seeds  {', '.join(result.checkers)}{note}")
+    except StaleMutant as error:
+        raise click.ClickException(
+            f"a mutant no longer applies: {error}. Update tests/support/chaos/mutants.py."
+        ) from error
+    click.echo(f"{caught} of {len(mutants)} mutants caught")
+    raise SystemExit(0 if caught == len(mutants) else 1)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,22 @@
+"""Secrets as a state would have them, without one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from statemachine.model.secret_records import Secret
+
+
+class KeptSecrets:
+    """A source of views of the secrets that a test keeps."""
+
+    def __init__(self, *secrets: Secret) -> None:
+        self.kept = {(secret.team, secret.name): secret for secret in secrets}
+
+    @contextmanager
+    def view(self) -> Iterator[KeptSecrets]:
+        yield self
+
+    def secret(self, team: str, name: str) -> Secret | None:
+        return self.kept.get((team, name))

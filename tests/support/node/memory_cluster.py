@@ -1,0 +1,91 @@
+"""The fuzzer's in-memory cluster, with direct calls to the service and a target that records its attempts."""
+
+from __future__ import annotations
+
+import asyncio
+import zlib
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, TypeVar
+
+from chaos.fuzz import cluster as in_memory
+from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from node.interface import HoraeError, Scheduler
+from statemachine.queries.read_view import Snapshot
+
+NAMES = in_memory.NAMES
+EPOCH_MS = 1_796_004_000_000
+
+T = TypeVar("T")
+
+
+@dataclass(kw_only=True)
+class Attempt:
+    """As its target saw it."""
+
+    job_id: str
+    run_id: str
+    due_at: str
+    number: int
+    token: int
+    node: str
+    begun_s: float
+    ended_s: float = float("inf")
+
+
+class MemoryCluster(in_memory.MemoryCluster):
+    def __init__(self, root: Path) -> None:
+        self.attempts: list[Attempt] = []
+        super().__init__(root, lambda node: {"http": Target(node, self)}, epoch_ms=EPOCH_MS)
+
+    def crash(self, name: str, away_s: float) -> None:
+        super().crash(name, away_s)
+        for attempt in self.attempts:
+            if attempt.node == name:
+                attempt.ended_s = min(attempt.ended_s, self.now_s)
+
+    def call(self, act: Callable[[Scheduler], Awaitable[T]]) -> T | None:
+        """What a node answers; None when it refuses, or nobody is there to ask, or nobody knows. Time passes."""
+        with suppress(HoraeError):
+            return self.wait_for(act(self.serving[0].node.service)) if self.serving else None
+        return None
+
+    def look(self, ask: Callable[[Snapshot], T]) -> T:
+        with self.snapshot() as snapshot:
+            return ask(snapshot)
+
+
+class Target:
+    """Takes as many milliseconds as the path of its url says, and fails the first attempt of some runs."""
+
+    def __init__(self, node: str, cluster: MemoryCluster) -> None:
+        self._node = node
+        self._cluster = cluster
+
+    async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
+        attempt = Attempt(
+            job_id=assignment.job_id,
+            run_id=assignment.run_id,
+            due_at=assignment.due_at,
+            number=assignment.attempt,
+            token=assignment.fence_token,
+            node=self._node,
+            begun_s=self._cluster.now_s,
+        )
+        self._cluster.attempts.append(attempt)
+        output.write(b"here")
+        try:
+            await asyncio.sleep(self._takes_ms(assignment.target) / 1000)
+        finally:
+            attempt.ended_s = min(attempt.ended_s, self._cluster.now_s)
+        if assignment.attempt == 1 and zlib.crc32(assignment.run_id.encode()) % 4 == 0:
+            return Outcome(kind=OutcomeKind.FAILED, status=500)
+        return Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
+
+    def _takes_ms(self, target: Mapping[str, Any]) -> int:
+        return int(str(target["url"]).rpartition("/")[2])
+
+    async def close(self) -> None:
+        """There is nothing to release."""

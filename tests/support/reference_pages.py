@@ -1,0 +1,189 @@
+"""docs/jobs.md and docs/metrics.md, made of what validates jobs and exports metrics."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from executor import validation
+from executor.base import environment
+from executor.process import validation as admission_processes
+from httpapi.app import build_app
+from httpapi.openapi.document import described_routes, document
+from node.interface import ARGS_BYTES_MAX, LABELS_MAX
+from node.runlogs.archiver import ArchiveFigures
+from node.runlogs.store import LogFigures
+from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
+from node.telemetry.metrics import Metrics, StateFigures
+from raftlog.base.interface import LogStatus, Role
+from statemachine.model.counter_records import Counters
+from statemachine.model.limits import JOB_CALENDARS_MAX, RUN_ON_MAX
+from tests.support.httpapi.twin import Twin
+
+MADE = "Made of {source} by `HORAE_REWRITE=1 pytest tests/test_reference_pages.py`.\n"
+TARGETS = ("HttpTarget", "ContainerTarget", "CommandTarget")
+CHECKED_ELSEWHERE: Mapping[str, str] = {
+    "JobDraft.args": f"{ARGS_BYTES_MAX // 1024} KiB as JSON",
+    "JobDraft.priority": "0 to 9",
+    "JobDraft.exclude_calendars": f"{JOB_CALENDARS_MAX} names",
+    "JobDraft.run_on": f"{RUN_ON_MAX} tags",
+    "JobDraft.labels": f"{LABELS_MAX} labels",
+    "HttpTarget.url": f"{validation.URL_CHARS_MAX} characters",
+    "HttpTarget.headers": f"{validation.HEADERS_MAX}, of {validation.HEADER_VALUE_CHARS_MAX} characters",
+    "HttpTarget.body": f"{validation.BODY_BYTES_MAX // 1024} KiB",
+    "HttpTarget.heartbeat_s": f"{validation.HEARTBEAT_S_MIN:g} to {validation.HEARTBEAT_S_MAX:g}",
+    "HttpTarget.signing_secret": f"{signing.PLAIN_CHARS_MIN} to {signing.PLAIN_CHARS_MAX} characters, "
+    f"or whsec_ and {signing.KEY_BYTES_MIN} to {signing.KEY_BYTES_MAX} bytes as base64",
+    "ContainerTarget.image": f"{admission_processes.IMAGE_CHARS_MAX} characters",
+    "ContainerTarget.cpu": f"{admission_processes.CPU_MIN:g} to {admission_processes.CPU_MAX:,}",
+    "ContainerTarget.memory_mb": f"{admission_processes.CONTAINER_MEMORY_MB_MIN} to "
+    f"{admission_processes.MEMORY_MB_MAX:,}",
+    "ContainerTarget.command": f"{admission_processes.ARGUMENTS_MAX} words with `entrypoint`",
+    "ContainerTarget.env": f"{environment.VARIABLES_MAX} variables",
+    "CommandTarget.argv": f"1 to {admission_processes.ARGUMENTS_MAX} words",
+    "CommandTarget.env": f"{environment.VARIABLES_MAX} variables",
+    "CommandTarget.cwd": f"{admission_processes.PATH_CHARS_MAX} characters",
+    "CommandTarget.memory_mb": f"{admission_processes.COMMAND_MEMORY_MB_MIN} to {admission_processes.MEMORY_MB_MAX:,}",
+    "CommandTarget.cpu_s": f"1 to {admission_processes.CPU_S_MAX:,}",
+    "CommandTarget.open_files": f"{admission_processes.OPEN_FILES_MIN} to {admission_processes.OPEN_FILES_MAX:,}",
+}
+"""Limits that stand in no schema, from the constants of whoever checks them."""
+
+
+# --- jobs
+
+
+def jobs_page() -> str:
+    schemas = document(described_routes(build_app(Twin())), version="")["components"]["schemas"]
+    parts = [
+        "# The fields of a job\n",
+        MADE.format(source="the types that validate a job"),
+        "What `POST /v1/jobs` takes, the lines of a batch, files for `horae job apply`, and `horae job create -f`. "
+        "Unknown fields are refused. Exactly one of\n`schedule` and `run_at` is given. The options of "
+        "`horae job create` are in [cli.md](cli.md).\n",
+        *_fields("JobDraft", schemas),
+        "\n## target\n",
+        'An object with a `type`; [targets.md](targets.md) says what each does. `{"type": "noop"}` is whole.',
+    ]
+    for name in TARGETS:
+        [tag] = schemas[name]["properties"]["type"]["enum"]
+        parts += [f"\n### {tag}\n", *_fields(name, schemas, without=("type",))]
+    parts += ["\n## notify\n", "Whom to tell what becomes of runs ([notifications.md](notifications.md)).\n"]
+    parts += _fields("Notify", schemas)
+    return "\n".join(parts) + "\n"
+
+
+def _fields(name: str, schemas: Mapping[str, Any], *, without: tuple[str, ...] = ()) -> Iterator[str]:
+    schema = schemas[name]
+    yield "| field | type | default | limits | |"
+    yield "|---|---|---|---|---|"
+    for field, member in schema["properties"].items():
+        if field in without:
+            continue
+        default = "required" if field in schema.get("required", ()) else f"`{json.dumps(member.get('default'))}`"
+        limits = CHECKED_ELSEWHERE.get(f"{name}.{field}") or _limits(member)
+        yield row(f"`{field}`", _kind(member), default, limits, member["description"])
+
+
+def _kind(schema: Mapping[str, Any]) -> str:
+    """What a value may be. That null is allowed shows in the default."""
+    if "anyOf" in schema:
+        kinds = [_kind(one) for one in schema["anyOf"]]
+        return " or ".join(dict.fromkeys(kind for kind in kinds if kind != "null")).replace("target or ", "")
+    if "$ref" in schema:
+        name = schema["$ref"].rpartition("/")[2]
+        return f"[{'target' if name.endswith('Target') else 'notify'}](#{'notify' if name == 'Notify' else 'target'})"
+    if "enum" in schema:
+        return ", ".join(f"`{value}`" for value in schema["enum"] if value is not None)
+    if schema.get("type") == "array":
+        items = schema.get("items", {})
+        return f"list of {_kind(items)}" if items else "list"
+    if schema.get("type") == "object":
+        return "object of strings" if schema.get("additionalProperties", {}) == {"type": "string"} else "object"
+    return str(schema.get("type", "any JSON"))
+
+
+def _limits(schema: Mapping[str, Any]) -> str:
+    if "exclusiveMinimum" in schema:
+        return f"above {schema['exclusiveMinimum']:g}, at most {schema['maximum']:,g}"
+    if "minimum" in schema:
+        return f"{schema['minimum']:g} to {schema['maximum']:,.12g}"
+    if "maxLength" in schema:
+        return f"{schema.get('minLength', 0)} to {schema['maxLength']} characters"
+    return f"{schema['maxItems']} in a list" if "maxItems" in schema else ""
+
+
+# --- metrics
+
+
+def sample_exposition() -> str:
+    """Every metric that there is, also those that need a log store, a disk that was looked at, or certificates."""
+    status = LogStatus(
+        node="n1",
+        role=Role.LEADER,
+        leader="n1",
+        term=1,
+        commit_index=1,
+        applied_index=1,
+        last_index=1,
+        quorum=True,
+        members=("n1",),
+        disk_free_bytes=1,
+    )
+    metrics = Metrics(
+        figures=lambda: StateFigures(counters=Counters()),
+        log_status=lambda: status,
+        running=lambda: {"http": 0},
+        waiting=lambda: 0,
+        executors_up=lambda: {"http": True},
+        skew_s=lambda nodes: 0.0,
+        loop_lag_s=lambda: 0.0,
+        log_figures=lambda: LogFigures(disk_bytes=0, archive=ArchiveFigures()),
+    )
+    metrics.observe_start(5, 0.0)
+    expiry = CertificateExpiry(lambda: 0)
+    expiry.use(CertificateFile(setting="tls-cert", path=Path("node.pem"), expires_s=1.0))
+    return (metrics.text()[0] + expiry.metrics_text()).decode()
+
+
+def metrics_page() -> str:
+    lines = sample_exposition().splitlines()
+    words = dict(line.removeprefix("# HELP ").split(" ", 1) for line in lines if line.startswith("# HELP "))
+    kinds = dict(line.removeprefix("# TYPE ").split(" ", 1) for line in lines if line.startswith("# TYPE "))
+    parts = [
+        "# Metrics\n",
+        MADE.format(source="what a node exports"),
+        "`/metrics` of each node, in the text format of Prometheus. What the cluster counts (runs, ticks, dead runs) "
+        "is replicated: it is the same on every node and no\nfailover resets it, so take `max`, not `sum`. The rest is "
+        "of the node that answers. Jobs are never labels. What to do about them: [alerting.md](alerting.md).\n",
+        "| metric | kind | |",
+        "|---|---|---|",
+        *(
+            row(f"`{name}{_labels(name, lines)}`", kinds[name], words[name])
+            for name in sorted(words)
+            if name.startswith("horae_") and not name.endswith("_created")
+        ),
+        "\nHistograms have `_bucket`, `_sum` and `_count`.",
+    ]
+    return "\n".join(parts) + "\n"
+
+
+LABELS = {"horae_ticks_skipped_total": "reason", "horae_dead_runs_total": "team", "horae_team_claims": "team"}
+"""Of metrics that show nothing before something has happened."""
+
+
+def _labels(name: str, lines: list[str]) -> str:
+    if name in LABELS:
+        return f"{{{LABELS[name]}}}"
+    shown = next((line for line in lines if line.startswith((f"{name}{{", f"{name}_count{{"))), "")
+    names = [one.partition("=")[0] for one in shown.partition("{")[2].partition("}")[0].split(",") if one]
+    return f"{{{','.join(names)}}}" if names else ""
+
+
+def row(*cells: str) -> str:
+    return "| " + " | ".join(cell.replace("|", "\\|").replace("<", "&lt;") for cell in cells) + " |"
+
+
+PAGES = {"jobs.md": jobs_page, "metrics.md": metrics_page}

@@ -1,0 +1,75 @@
+"""Damage that no command can do: rows of the tables taken away or made up. And a Heal of everything there is."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from statemachine.cluster.stuck import subject_of
+from statemachine.model.limits import HEALED_MAX
+from statemachine.model.records import DueEntry, TimerEntry
+from statemachine.protocol.codec import encode
+from statemachine.protocol.healing_commands import Heal, HealItem, Place
+from statemachine.queries.read_view import Snapshot
+from statemachine.store.keys import U64, bucket_of, due_key, parked_key, parked_prefix, parse_run_id, session_prefix
+from tests.support.statemachine.driver import Driver
+
+PLACES: tuple[Place, ...] = Place.__args__
+
+
+def heal_everything(driver: Driver, now_ms: int) -> list[Heal]:
+    """What a proposer would send that suspects every row of every table."""
+    rows = [HealItem(place=place, key=key) for place in PLACES for key in sorted(driver.table(place))]
+    starts = range(0, len(rows), HEALED_MAX)
+    return [Heal(now_ms=now_ms, items=tuple(rows[start : start + HEALED_MAX])) for start in starts]
+
+
+def resting(snapshot: Snapshot) -> Iterator[tuple[Place, str]]:
+    """What a proposer that looks finds: the table, and the run, job or session."""
+    for place in PLACES:
+        for key in snapshot.resting(place, None, rows_max=10_000, keys_max=10_000).keys:
+            yield place, subject_of(place, key)
+
+
+def drop(driver: Driver, table: str, name: str) -> None:
+    """Take away the rows of a table whose keys name this run, job or node."""
+    keys = [key for key in driver.table(table) if name.encode() in key]
+    assert keys, f"{table} has no row of {name}"
+    with driver.environment.begin(write=True) as transaction:
+        for key in keys:
+            transaction.delete(key, db=getattr(driver.machine.tables(transaction), table))
+
+
+def add(driver: Driver, table: str, name: str, at: str = "0") -> None:
+    """Make a row up. `at` is a time, or a session as n1/1, or what else comes first in the key."""
+    value, key = _row(table, name, at)
+    put(driver, table, key, value)
+
+
+def put(driver: Driver, table: str, key: bytes, value: Any) -> None:
+    with driver.environment.begin(write=True) as transaction:
+        transaction.put(key, value, db=getattr(driver.machine.tables(transaction), table))
+
+
+def _row(table: str, name: str, at: str) -> tuple[bytes, bytes]:
+    parsed = parse_run_id(name)
+    job_id = name if parsed is None else parsed.job_id
+    match table:
+        case "due":
+            return encode(DueEntry(version=1)), due_key(int(at), bucket_of(job_id), job_id)
+        case "timers":
+            return encode(TimerEntry(token=0, kind="retry")), due_key(int(at), bucket_of(job_id), name)
+        case "deadlines":
+            return b"", due_key(int(at), bucket_of(job_id), name)
+        case "claims" | "stops":
+            node, _, incarnation = at.partition("/")
+            return U64.pack(1), session_prefix(node, int(incarnation)) + name.encode()
+        case "parked":
+            return b"", parked_key(job_id, int(at), name)
+        case "active_by_job":
+            return b"", parked_prefix(job_id) + name.encode()
+        case "backfill_runs":
+            return b"", at.encode() + b"\0" + name.encode()
+        case _:
+            assert table == "ended_sessions"
+            return b"", session_prefix(name, int(at))
