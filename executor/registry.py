@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from executor.base.interface import Executor
 from executor.base.owner import Owner
-from executor.http.egress_rules import EgressRules
+from executor.http.egress import EgressRules
 from executor.http.executor import HttpExecutor
 from executor.noop import NoopExecutor
 from executor.process.command import CommandExecutor

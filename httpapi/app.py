@@ -18,18 +18,12 @@ from httpapi.middleware.time_slices import TimeSlices
 from httpapi.routes.audit import AuditRoutes
 from httpapi.routes.backfills import BackfillRoutes
 from httpapi.routes.calendars import CalendarRoutes
-from httpapi.routes.cluster import ClusterRoutes
+from httpapi.routes.cluster import BackupRoutes, ClusterRoutes, MemberRoutes
 from httpapi.routes.docs import DocsRoutes
 from httpapi.routes.events import EventRoutes
-from httpapi.routes.jobs import JobRoutes
+from httpapi.routes.jobs import BatchRoutes, JobChangeRoutes, JobRoutes, UpcomingRoutes
 from httpapi.routes.logs import LogRoutes
-from httpapi.routes.routes_backup import BackupRoutes
-from httpapi.routes.routes_batch import BatchRoutes
-from httpapi.routes.routes_completion import CompletionRoutes
-from httpapi.routes.routes_job_changes import JobChangeRoutes
-from httpapi.routes.routes_members import MemberRoutes
-from httpapi.routes.routes_upcoming import UpcomingRoutes
-from httpapi.routes.runs import RunRoutes
+from httpapi.routes.runs import CompletionRoutes, RunRoutes
 from httpapi.routes.secrets import SecretRoutes
 from httpapi.routes.teams import TeamRoutes
 from httpapi.routes.tokens import TokenRoutes

@@ -10,9 +10,10 @@ from executor.base.interface import Executor
 from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import supervise
+from node.base.views import StateSource
 from node.leader.loop import DutyLoop
 from node.leader.notifier import DeliveryLoop, Sender
-from node.leader.retention_loop import RetentionLoop
+from node.leader.retention import RetentionLoop
 from node.policy.plans import Plan, PlanCache
 from node.runlogs.store import RunLogs
 from node.scheduling.backfill_steps import BackfillSteps
@@ -26,7 +27,6 @@ from node.session.lease_client import SessionCalls
 from node.session.quorum_probe import QuorumProbe
 from node.telemetry.loop_lag import LoopLag
 from node.telemetry.metrics import Metrics
-from node.views import StateSource
 from node.worker.orphans import Reaper
 from node.worker.timers import ClaimKey
 from node.worker.tracing import AttemptTracer
@@ -36,8 +36,8 @@ from raftlog.base.interface import EVERY_NODE, Log, LogStatus
 from statemachine.model.limits import INT_MAX
 from statemachine.model.records import Job, Session
 from statemachine.protocol.codec import Undecodable, decode_event
-from statemachine.protocol.commands import (
-    AnyEvent,
+from statemachine.protocol.commands import AnyEvent
+from statemachine.protocol.events import (
     BucketsMoved,
     DueChanged,
     JobDeleted,

@@ -5,14 +5,22 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
-from node.scheduling.tick_queue import DueTick
-from node.scheduling.ticker import BUCKET_AFTER_ALL, TimerDue
+from node.base.views import DueTick, TimerDue
+from node.scheduling.ticker import BUCKET_AFTER_ALL
 from statemachine.history.retention import Forgettable, Keep
-from statemachine.model.history_records import Notification
-from statemachine.model.policy_records import Backfill, Calendar
-from statemachine.model.records import BUCKETS, BucketOwner, Job, Run, Session, Team
-from statemachine.model.secret_records import Secret
-from statemachine.protocol.healing_commands import Place
+from statemachine.model.records import (
+    BUCKETS,
+    Backfill,
+    BucketOwner,
+    Calendar,
+    Job,
+    Notification,
+    Run,
+    Secret,
+    Session,
+    Team,
+)
+from statemachine.protocol.commands import Place
 from statemachine.queries.read_view import Snapshot
 from statemachine.queries.repair import Looked
 from statemachine.reader import StateReader

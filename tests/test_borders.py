@@ -15,7 +15,7 @@ import httpapi.wire.render
 import node.base.config
 import node.service.core.proposer
 import node.service.core.reads
-import node.service.effective
+import node.service.jobs
 import node.worker.assignment
 import raftlog.storage.disk
 import statemachine.store.tables
@@ -25,7 +25,7 @@ def test_a_client_waits_longer_than_a_node_takes() -> None:
     delete_s = (
         node.service.core.proposer.WRITE_TIMEOUT_S
         + node.service.core.reads.BARRIER_TIMEOUT_S
-        + node.service.effective.EFFECTIVE_TIMEOUT_S
+        + node.service.jobs.EFFECTIVE_TIMEOUT_S
     )
     assert delete_s < httpapi.client.client.TIMEOUT_S
 

@@ -1,6 +1,7 @@
 """The API for load and for tests: spread over all nodes, or to one of them, with the bare status when that matters.
 
-Not httpapi.client.client, on purpose: that one stays with the node that answers and turns every failure into an exception.
+Not httpapi.client.client, on purpose: that one stays with the node that answers and turns every failure into
+an exception.
 """
 
 from __future__ import annotations

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
-from chaos.checkers.check_sessions import KILLED_S
+from chaos.checkers.cluster import KILLED_S
 from chaos.history.events import (
     TEAR_S,
     Claimed,
@@ -15,14 +15,16 @@ from chaos.history.events import (
     Effect,
     Finished,
     History,
+    QuotaSet,
     Redriven,
     SessionOpened,
     SessionOver,
+    Truth,
     Violation,
     Withdrawn,
 )
-from chaos.history.queries import jobs_with_constant, redriven_runs
-from node.interface import Run, RunKind, RunState, SkipReason
+from chaos.history.queries import jobs_with_constant, latest_state, redriven_runs
+from node.interface import Job, Run, RunKind, RunState, SkipReason
 
 REASONS = frozenset(reason.value for reason in SkipReason)
 
@@ -167,3 +169,122 @@ def held_within_room(history: History) -> Iterator[Violation]:
                 entry.run_id in holder
             ):
                 held[holder[entry.run_id]].discard(entry.run_id)
+
+
+HELD = (RunState.CLAIMED, RunState.RUNNING)
+
+
+def quotas_hold(history: History) -> Iterator[Violation]:
+    """I7: no claim is made beyond its team's quota, at any index; a quota that is lowered drains. What a session held
+    is counted until it has ended."""
+    teams = {job.job_id: job.team for state in history.states for job in state.jobs.values()}
+    quotas: dict[str, int | None] = {}
+    held: defaultdict[str, dict[str, tuple[str, int]]] = defaultdict(dict)
+    """Team -> run -> the session that holds it."""
+    for entry in history.truth:
+        match entry:
+            case QuotaSet(team=team, max_concurrent=quota):
+                quotas[team] = quota
+            case Claimed(run_id=run_id, job_id=job_id, node=node, session=session) if job_id in teams:
+                team = teams[job_id]
+                held[team][run_id] = (node, session)
+                most = quotas.get(team)
+                if most is not None and len(held[team]) > most:
+                    what = f"team {team} held {len(held[team])} claims at index {entry.index}, its quota is {most}"
+                    yield Violation(promise="I7", what=what)
+            case _:
+                _release(entry, held)
+
+
+def jobs_hold_no_more(history: History) -> Iterator[Violation]:
+    """I7: no more claims of a job's runs are held than its `max_concurrent`, at any index."""
+    most = {
+        job.job_id: job.max_concurrent
+        for job in jobs_with_constant(history, "max_concurrent")
+        if job.max_concurrent is not None
+    }
+    held: defaultdict[str, dict[str, tuple[str, int]]] = defaultdict(dict)
+    for entry in history.truth:
+        if isinstance(entry, Claimed) and entry.job_id in most:
+            held[entry.job_id][entry.run_id] = (entry.node, entry.session)
+            count = len(held[entry.job_id])
+            if count > most[entry.job_id]:
+                what = f"job {entry.job_id} held {count} claims at index {entry.index}, of {most[entry.job_id]} at most"
+                yield Violation(promise="I7", what=what)
+        else:
+            _release(entry, held)
+
+
+def _release(entry: Truth, held: Mapping[str, dict[str, tuple[str, int]]]) -> None:
+    """Take away what is held no more; of an ended session that is all of it."""
+    for runs in held.values():
+        match entry:
+            case Finished() | Withdrawn() | Detached() | Completed() if entry.code == "ok":
+                runs.pop(entry.run_id, None)
+            case SessionOver(node=node, incarnation=incarnation):
+                for run_id in [run_id for run_id, holder in runs.items() if holder == (node, incarnation)]:
+                    del runs[run_id]
+
+
+def charged_is_held(history: History) -> Iterator[Violation]:
+    """I7: what a team is charged with is what nodes, and targets that took attempts over, hold of its runs: each claim
+    was counted and released once."""
+    for state in history.states:
+        held = Counter(run.team for run in state.runs.values() if run.state in HELD)
+        for team, charged in state.held.items():
+            if charged != held[team]:
+                what = f"{state.node}: team {team} is charged with {charged} claims, {held[team]} are held"
+                yield Violation(promise="I7", what=what)
+
+
+def missed_ticks_are_made_good(history: History) -> Iterator[Violation]:
+    """I2: of a job that catches up, however far back, no tick is given up as missed."""
+    for state in history.states:
+        jobs = _catching_up(state.jobs)
+        for run in state.runs.values():
+            word = (run.reason or "").partition(":")[0]
+            if run.job_id in jobs and run.state is RunState.SKIPPED and word == SkipReason.MISFIRE:
+                what = f"{state.node}: job {run.job_id} catches up, and {run.due_ms} is skipped ({run.reason})"
+                yield Violation(promise="I2", what=what)
+
+
+def missed_ticks_run_in_order(history: History) -> Iterator[Violation]:
+    """I7: while a missed tick is made good no other run of its job is under way, but by the word of whoever asked for
+    it (`allow`); and none of a later tick begins before it is over. What was redriven has lost its place."""
+    latest = latest_state(history)
+    redriven = redriven_runs(history)
+    by_job: defaultdict[str, list[Span]] = defaultdict(list)
+    for span in spans_of(history, _catching_up(latest.jobs)):
+        run = latest.runs.get(span.run_id)
+        if run is not None and run.overlap_policy != "allow" and span.run_id not in redriven:
+            by_job[span.job_id].append(span)
+    for spans in by_job.values():
+        for missed in spans:
+            if latest.runs[missed.run_id].catch_up:
+                yield from _flaws_beside(missed, spans, latest.runs)
+
+
+def _flaws_beside(missed: Span, spans: list[Span], runs: Mapping[str, Run]) -> Iterator[Violation]:
+    due_ms = runs[missed.run_id].due_ms
+    for other in spans:
+        run = runs[other.run_id]
+        if other is missed:
+            continue
+        if missed.first <= other.first < missed.last:
+            what = f"run {other.run_id} was handed out while {missed.run_id} was made good"
+            yield Violation(promise="I7", what=what)
+        elif other.first < missed.first < other.last:
+            what = f"run {missed.run_id} was made good while {other.run_id} was under way"
+            yield Violation(promise="I7", what=what)
+        elif run.kind is RunKind.SCHEDULED and run.due_ms > due_ms and other.first < missed.first:
+            what = f"run {other.run_id} was handed out before {missed.run_id}, which was missed"
+            yield Violation(promise="I7", what=what)
+
+
+def _catching_up(jobs: Mapping[str, Job]) -> set[str]:
+    """Of the jobs that catch up, however far back, those that were never changed."""
+    return {
+        job.job_id
+        for job in jobs.values()
+        if job.misfire_policy == "catch_up" and job.misfire_window_s is None and job.version == 1
+    }

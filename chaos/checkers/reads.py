@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from http import HTTPStatus
 from typing import Literal
 
 from chaos.checkers.linearizability import CONFIGURATIONS_MAX, Call, linearize
@@ -299,3 +300,39 @@ def runs_stay_known(history: History) -> Iterator[Violation]:
             what = f"run {run_id} is {state}, token {token}, and was {state_before}, token {token_before}, before"
             yield Violation(promise="I10", what=what)
         last[run_id] = (operation.ended_s, state, token)
+
+
+REFUSED = range(400, 500)
+
+
+def keys_answer_once(history: History) -> Iterator[Violation]:
+    """I5: an idempotency key that was acknowledged answers the same again, and nothing else is made under it."""
+    for operation in history.operations:
+        if operation.answer != "ok":
+            continue
+        if operation.kind == "misuse":
+            what = f"a key that made {operation.earlier} was taken for another job and answered {operation.subject}"
+            yield Violation(promise="I5", what=what)
+        elif operation.kind == "repeat" and operation.subject != operation.earlier:
+            what = f"the key of {operation.earlier} answered {operation.subject} when it was used again"
+            yield Violation(promise="I5", what=what)
+
+
+def repeats_are_not_refused(history: History) -> Iterator[Violation]:
+    """I5: nor is such a repeat refused, however late it comes and whatever became of the job. A node whose disk is full
+    refuses every create, without a look at its key."""
+    for operation in history.operations:
+        if operation.kind == "repeat" and operation.refusal not in (None, HTTPStatus.INSUFFICIENT_STORAGE):
+            what = f"a repeat of the create of {operation.earlier} was refused: {operation.refusal} {operation.detail}"
+            yield Violation(promise="I5", what=what)
+
+
+def excess_is_refused(history: History) -> Iterator[Violation]:
+    """What is beyond a limit is refused, by a status that says that it is the client's fault, and makes nothing."""
+    for operation in history.operations:
+        if operation.kind != "excess":
+            continue
+        refused = operation.refusal is not None and operation.refusal in REFUSED
+        if operation.answer == "ok" or (operation.refusal is not None and not refused):
+            what = f"what is beyond a limit was answered {operation.answer}, {operation.refusal} {operation.detail}"
+            yield Violation(promise="broken", what=what)

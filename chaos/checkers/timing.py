@@ -4,10 +4,12 @@ are judged on the right clock, which the history has and no node does."""
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 
-from chaos.history.events import Claimed, Defined, Fired, History, SessionOpened, SessionOver, Violation
-from node.interface import SkipReason
+from chaos.history.events import Claimed, Defined, Finished, Fired, History, SessionOpened, SessionOver, Violation
+from chaos.history.queries import first_deliveries, jobs_with_constant, latest_state
+from node.interface import FINAL_STATES, SkipReason
 
 BOUND_MS = 6_000
 """Clocks that count as right are up to 3 s off, and a node follows its own up to 2 s from theirs; and room."""
@@ -94,3 +96,110 @@ def outvoted(history: History) -> list[tuple[float, float]]:
 
 def _within(at_s: float, times: list[tuple[float, float]]) -> bool:
     return any(from_s <= at_s <= until_s for from_s, until_s in times)
+
+
+RECOVERED_S = 10.0
+"""So long after the healing, what faults had held up has been worked off."""
+LATE_P99_S = 2.0
+
+
+def rarely_late(history: History) -> Iterator[Violation]:
+    """I11: of the runs released after the recovery, 99 in 100 start within two seconds."""
+    late = lateness_of(history, history.healed_s + RECOVERED_S)
+    if late.p99_s > LATE_P99_S:
+        yield Violation(
+            promise="I11", what=f"p99 of {late.count} starts is {late.p99_s:.3f} s, the last {late.max_s:.3f}"
+        )
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Lateness:
+    """Seconds from the release to the call of the target, first deliveries only; of nothing: zeros."""
+
+    count: int
+    p50_s: float
+    p99_s: float
+    max_s: float
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class LatenessParts:
+    """By when the runs were released."""
+
+    overall: Lateness
+    in_faults: Lateness
+    """From the first fault until the healing."""
+    recovered: Lateness
+    """From the recovery on."""
+
+
+def lateness_parts(history: History) -> LatenessParts:
+    first_fault_s = min((fault.at_s for fault in history.faults), default=history.healed_s)
+    return LatenessParts(
+        overall=lateness_of(history),
+        in_faults=lateness_of(history, first_fault_s, history.healed_s),
+        recovered=lateness_of(history, history.healed_s + RECOVERED_S),
+    )
+
+
+def lateness_of(history: History, from_s: float = 0.0, until_s: float = float("inf")) -> Lateness:
+    """Of what was released from `from_s` on and before `until_s`, on a right clock."""
+    delays = sorted(late_s for release_s, late_s in delays_of(history) if from_s <= release_s < until_s)
+    return Lateness(count=len(delays), p50_s=_at(delays, 0.5), p99_s=_at(delays, 0.99), max_s=_at(delays, 1.0))
+
+
+def delays_of(history: History) -> Iterator[tuple[float, float]]:
+    """Of each first delivery: when it was released, and how much later its target was called. In seconds."""
+    claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
+    hostile = set(latest_state(history).hostile_jobs)
+    for effect in first_deliveries(history):
+        claim = claims.get((effect.run_id, effect.token))
+        if claim is not None and effect.job_id not in hostile:
+            release_s = (claim.release_ms - history.epoch_ms) / 1000
+            yield release_s, (history.wall_ms(effect.at_s) - claim.release_ms) / 1000
+
+
+def _at(delays: Sequence[float], part: float) -> float:
+    return delays[min(int(len(delays) * part), len(delays) - 1)] if delays else 0.0
+
+
+ENFORCED_S = 15.0
+"""So long after a deadline, or after the healing, somebody has enforced it: the cluster's clock lags a little, and the
+attempt that is under way must be killed."""
+CLOCKS_S = 12.0
+"""What it is judged by may be behind a right clock by so much: the cluster's clock, and that of a node which is no more
+than 10 s off and comes back after an outage before it has heard the others."""
+
+
+def deadlines_are_enforced(history: History) -> Iterator[Violation]:
+    """I4: no run that has not begun by its deadline, or takes longer than it may, is left as it is."""
+    called = {call.run_id for call in history.effects}
+    for state in history.states:
+        for run in state.runs.values():
+            begun = run.end_by_ms is not None or run.run_id in called or run.node is not None
+            deadline_ms = run.end_by_ms if begun else run.start_by_ms
+            if run.state in FINAL_STATES or deadline_ms is None:
+                continue
+            since_ms = max(deadline_ms, history.wall_ms(history.healed_s))
+            rests_s = (history.wall_ms(history.end_s) - since_ms) / 1000
+            if rests_s > ENFORCED_S:
+                what = f"{state.node}: run {run.run_id} is {run.state.value} {rests_s:.0f} s after its deadline"
+                yield Violation(promise="I4", what=what)
+
+
+def nothing_begins_too_late(history: History) -> Iterator[Violation]:
+    """I4: no run reaches its target for the first time after its job's `start_deadline_s`, under whatever token. Where
+    no call was recorded, a first claim that led to a result stands in for it."""
+    allowed_s = {job.job_id: job.start_deadline_s for job in jobs_with_constant(history, "start_deadline_s")}
+    finished = {(one.run_id, one.token) for one in history.truth if isinstance(one, Finished) and one.code == "ok"}
+    delivered_s = {(call.run_id, call.token): call.at_s for call in first_deliveries(history)}
+    for entry in history.truth:
+        if isinstance(entry, Claimed) and (deadline_s := allowed_s.get(entry.job_id)) is not None:
+            key = entry.run_id, entry.token
+            begun_s = delivered_s.get(key, entry.at_s if entry.token == 1 and key in finished else None)
+            if begun_s is None:
+                continue
+            late_s = (history.wall_ms(begun_s) - entry.release_ms) / 1000 - deadline_s
+            if late_s > CLOCKS_S:
+                what = f"run {entry.run_id} began {late_s:.1f} s after it had to have begun"
+                yield Violation(promise="I4", what=what)

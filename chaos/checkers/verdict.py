@@ -7,63 +7,65 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from chaos.checkers.attempts import attempts_are_numbered, late_comers_are_excused, successes_were_seen
+from chaos.checkers.attempts import (
+    acknowledged_completions_count,
+    attempts_are_numbered,
+    effects_have_claims,
+    heartbeats_extend,
+    late_comers_are_excused,
+    old_completions_are_fenced,
+    successes_were_seen,
+    tokens_rise,
+    unheard_targets_time_out,
+)
 from chaos.checkers.backfills import (
+    allowed_is_not_dropped,
     backfills_are_as_asked,
     backfills_come_to_an_end,
     backfills_run_their_ticks,
     cancelled_backfills_make_nothing,
     dry_runs_say_right,
+    overrides_are_kept,
+    targets_are_handed_the_args,
+    targets_are_told_when_it_was_due,
 )
-from chaos.checkers.check_calendars import calendars_are_kept, days_off_are_kept
-from chaos.checkers.check_catch_up import missed_ticks_are_made_good, missed_ticks_run_in_order
-from chaos.checkers.check_changes import CHANGES, old_definitions_start_nothing, paused_starts_nothing
-from chaos.checkers.check_claims import effects_have_claims, tokens_rise
-from chaos.checkers.check_completions import (
-    acknowledged_completions_count,
-    heartbeats_extend,
-    old_completions_are_fenced,
-    unheard_targets_time_out,
-)
-from chaos.checkers.check_deadlines import deadlines_are_enforced, nothing_begins_too_late
-from chaos.checkers.check_definitions import dropped_runs_have_a_cause, stored_jobs_match_requests
-from chaos.checkers.check_ends import every_call_ends, every_request_ends, every_session_ends
-from chaos.checkers.check_healing import all_caught_up, backlog_drained, leader_soon, leader_stays
-from chaos.checkers.check_isolation import (
+from chaos.checkers.cluster import (
     attacks_harm_no_node,
     bystander_requests,
     bystander_requests_succeed,
     bystander_ticks,
     bystander_ticks_are_on_time,
+    compared,
+    deleted_starts_nothing,
+    lapsed_has_killed,
+    lapsed_starts_nothing,
+    nothing_leaks,
+    tags_are_kept,
+    the_gone_hold_nothing,
     valid_floods_are_accepted,
+    workers_only_run,
 )
-from chaos.checkers.check_lateness import RECOVERED_S, lateness_of, rarely_late
-from chaos.checkers.check_overrides import (
-    allowed_is_not_dropped,
-    overrides_are_kept,
-    targets_are_handed_the_args,
-    targets_are_told_when_it_was_due,
-)
-from chaos.checkers.check_quotas import charged_is_held, jobs_hold_no_more, quotas_hold
-from chaos.checkers.check_redrives import (
-    nothing_is_redriven_unasked,
-    redriven_is_attempted,
-    redriven_is_over,
-    redrives_are_kept,
-)
-from chaos.checkers.check_requests import excess_is_refused, keys_answer_once, repeats_are_not_refused
-from chaos.checkers.check_resources import compared, nothing_leaks
-from chaos.checkers.check_sessions import deleted_starts_nothing, lapsed_has_killed, lapsed_starts_nothing
-from chaos.checkers.cluster import tags_are_kept, the_gone_hold_nothing, workers_only_run
 from chaos.checkers.concurrency import (
     calls_do_not_overlap,
+    charged_is_held,
     exclusive_jobs,
     held_within_room,
+    jobs_hold_no_more,
+    missed_ticks_are_made_good,
+    missed_ticks_run_in_order,
     no_two_at_once,
+    quotas_hold,
     skips_say_why,
 )
 from chaos.checkers.convergence import (
     WRITES,
+    all_caught_up,
+    backlog_drained,
+    every_call_ends,
+    every_request_ends,
+    every_session_ends,
+    leader_soon,
+    leader_stays,
     nothing_acknowledged_lost,
     nothing_broke,
     nothing_rests,
@@ -82,17 +84,45 @@ from chaos.checkers.job_end import (
     max_runs_counts_executions,
 )
 from chaos.checkers.notifications import every_notification_arrives, nothing_else_is_told, recoveries_are_told
-from chaos.checkers.operations import cancelled_is_over, cancels_are_kept
+from chaos.checkers.operations import (
+    CHANGES,
+    cancelled_is_over,
+    cancels_are_kept,
+    nothing_is_redriven_unasked,
+    old_definitions_start_nothing,
+    paused_starts_nothing,
+    redriven_is_attempted,
+    redriven_is_over,
+    redrives_are_kept,
+)
 from chaos.checkers.reads import (
+    excess_is_refused,
     indexes_rise,
+    keys_answer_once,
     names_are_registers,
     one_holder_a_list,
+    repeats_are_not_refused,
     runs_stay_known,
     same_index_same_answer,
 )
 from chaos.checkers.retention import nothing_comes_back, nothing_goes_too_soon, what_should_go_goes
-from chaos.checkers.ticks import every_tick_accounted, one_run_a_tick
-from chaos.checkers.timing import nothing_given_up_early, nothing_starts_early
+from chaos.checkers.ticks import (
+    calendars_are_kept,
+    days_off_are_kept,
+    dropped_runs_have_a_cause,
+    every_tick_accounted,
+    one_run_a_tick,
+    stored_jobs_match_requests,
+)
+from chaos.checkers.timing import (
+    RECOVERED_S,
+    deadlines_are_enforced,
+    lateness_of,
+    nothing_begins_too_late,
+    nothing_given_up_early,
+    nothing_starts_early,
+    rarely_late,
+)
 from chaos.history.events import (
     BackfillCancelled,
     CalendarSet,

@@ -15,7 +15,7 @@ from typing import Any, NoReturn, TypeVar
 
 from chaos.fuzz.target import Receiver
 from chaos.sim.network import WORLD
-from chaos.sim.simulated_node import SimulatedClock
+from chaos.sim.node import SimulatedClock
 from chaos.sim.virtual_loop import Process, VirtualLoop
 from executor.base.interface import Executor
 from node.base.config import NodeConfig

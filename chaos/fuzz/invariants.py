@@ -6,8 +6,7 @@ from collections import Counter
 from contextlib import AbstractContextManager
 from typing import Protocol
 
-from statemachine.model.history_records import JobStats
-from statemachine.model.records import FINAL_STATES, Run, RunState
+from statemachine.model.records import FINAL_STATES, JobStats, Run, RunState
 from statemachine.model.stats import with_ending
 from statemachine.protocol.codec import (
     decode_backfill,

@@ -25,7 +25,7 @@ from chaos.sim.campaign import MEMORY_DISK
 from chaos.sim.seed_workers import worker_pool
 from chaos.sim.shrinking import shrink
 from node.base.isolation import error_counts
-from statemachine.protocol.healing_commands import Place
+from statemachine.protocol.commands import Place
 
 CHECK_EVERY_STEPS = 4
 SHRINK_TRIES_MAX = 150

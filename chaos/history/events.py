@@ -10,24 +10,197 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
-from chaos.history.history_fleet import Absence as Absence
-from chaos.history.history_fleet import BucketsGiven as BucketsGiven
-from chaos.history.history_fleet import LeaderSeen as LeaderSeen
-from chaos.history.history_fleet import Sample as Sample
-from chaos.history.history_fleet import VoteSent as VoteSent
-from chaos.history.history_policies import BackfillAsked as BackfillAsked
-from chaos.history.history_policies import BackfillCancelled as BackfillCancelled
-from chaos.history.history_policies import BackfillPlanned as BackfillPlanned
-from chaos.history.history_policies import BackfillStepped as BackfillStepped
-from chaos.history.history_policies import CalendarSet as CalendarSet
-from chaos.history.history_policies import ChangedItself as ChangedItself
-from chaos.history.history_policies import PolicyTruth
-from chaos.history.history_policies import Redriven as Redriven
-from chaos.history.history_targets import Completed as Completed
-from chaos.history.history_targets import Detached as Detached
-from chaos.history.history_targets import Pruned as Pruned
-from chaos.history.history_targets import Told as Told
 from node.interface import Backfill, Job, JobDraft, Run
+
+# What there is to know of nodes as such, as values of a history: when they were away, who led, owned and voted, and
+# what they held.
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BucketsGiven:
+    """Buckets became a node's own: how many at once."""
+
+    index: int
+    node: str
+    count: int
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class VoteSent:
+    """A node asked for votes, or answered such a request: seen on the network."""
+
+    at_s: float
+    node: str
+    what: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Absence:
+    """A node was really not there: from when it was killed, ended or stopped (SIGSTOP) until it was started or went on;
+    `until_s` is infinite if that never came."""
+
+    node: str
+    from_s: float
+    until_s: float
+    how: Literal["down", "paused"]
+    process: Literal["both", "node", "log"] = "both"
+    """paused: one of its two processes, or both."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class LeaderSeen:
+    """From `at_s` on this was the leader that a majority knew; None: there was none."""
+
+    at_s: float
+    node: str | None
+    term: int
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Sample:
+    """What one process of a node held: read from outside, now and then."""
+
+    at_s: float
+    node: str
+    process: Literal["node", "log"]
+    descriptors: int
+    threads: int
+    rss_bytes: int
+    disk_bytes: int
+    """Of the node's data directory: the same for both of its processes."""
+
+
+# What is recorded about backfills, redrives, calendars and jobs that change by themselves: the parts of a history
+# that are taken from history.py.
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BackfillAsked:
+    """What a client wanted to be filled: a job's ticks from `from_ms` to before `to_ms`."""
+
+    job_id: str
+    from_ms: int
+    to_ms: int
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BackfillPlanned:
+    """What a dry run was answered."""
+
+    count: int
+    first_ms: int | None
+    last_ms: int | None
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BackfillStepped:
+    """Runs were made of some of its ticks."""
+
+    index: int
+    backfill_id: str
+    ticks_ms: Sequence[int]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BackfillCancelled:
+    """It makes no run any more."""
+
+    index: int
+    backfill_id: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Redriven:
+    """A dead run began anew."""
+
+    index: int
+    at_s: float
+    run_id: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class CalendarSet:
+    """`spans`: first and last of the days on which nothing runs, each counted from 1 January of the year 1; `tz`: whose
+    days they are (None: those of each job's own zone)."""
+
+    index: int
+    at_s: float
+    name: str
+    version: int
+    tz: str | None
+    spans: Sequence[tuple[int, int]]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ChangedItself:
+    """A job was paused or deleted by nobody's wish, but as its definition says. `version`: what its definition came to
+    by the pause; None: it was deleted."""
+
+    index: int
+    at_s: float
+    job_id: str
+    version: int | None
+
+
+PolicyTruth = BackfillStepped | BackfillCancelled | Redriven | CalendarSet | ChangedItself
+
+
+# What becomes of an attempt after its target's first answer, as values of a history: targets that take attempts over
+# and complete them later.
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Detached:
+    """The holder of a claim let go of it, since the target took the attempt over, and what the state machine said."""
+
+    index: int
+    run_id: str
+    token: int
+    code: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Completed:
+    """A target's own report of an attempt's end, and what the state machine said to it: ok to a repeat, too."""
+
+    index: int
+    run_id: str
+    token: int
+    outcome: str
+    code: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Told:
+    """A try to tell a receiver what became of a run: written by the receiver."""
+
+    at_s: float
+    node: str
+    """Who told it."""
+    message_id: str
+    number: int
+    """Of all notifications of the cluster, in the order in which they were owed."""
+    event: str
+    url: str
+    job_id: str
+    run_id: str
+    attempt: int
+    failures: int
+    """Dead runs in a row."""
+    late_s: float | None
+    taken: bool
+    """Whether the receiver took it; its answer may have been lost all the same."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Pruned:
+    """A run was forgotten. What it was then stands in the final states."""
+
+    index: int
+    at_s: float
+    run_id: str
+    job_id: str
+
 
 HOSTILE_TEAM, BYSTANDER_TEAM = "hostile", "bystander"
 """The teams of the hostile-tenant workload, and the names of their clients."""

@@ -6,7 +6,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from xml.etree.ElementTree import Element
 
-from chaos.checkers.check_lateness import LATE_P99_S, delays_of
+from chaos.checkers.timing import LATE_P99_S, delays_of
 from chaos.history.events import History, Sample
 from chaos.report.elements import element
 from chaos.report.scale import Scale, clock, duration, size, time_ticks

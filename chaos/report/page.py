@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from xml.etree.ElementTree import Element
 
-from chaos.checkers.check_healing import leader_changes
-from chaos.checkers.check_lateness import LATE_P99_S, Lateness, lateness_parts
+from chaos.checkers.convergence import leader_changes
+from chaos.checkers.timing import LATE_P99_S, Lateness, lateness_parts
 from chaos.checkers.verdict import CheckVerdict, PromiseVerdict, Word, has_passed, judge, one_line
 from chaos.history.events import About, History
 from chaos.report.charts import lateness_histogram, resource_charts

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from xml.etree.ElementTree import Element
 
-from chaos.checkers.check_lateness import LATE_P99_S, delays_of
+from chaos.checkers.timing import LATE_P99_S, delays_of
 from chaos.history.events import Absence, Fault, History
 from chaos.report.elements import element
 from chaos.report.scale import LogScale, Scale, clock, duration, time_ticks

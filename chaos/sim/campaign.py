@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from chaos.checkers.check_lateness import RECOVERED_S, Lateness, lateness_of
+from chaos.checkers.timing import RECOVERED_S, Lateness, lateness_of
 from chaos.checkers.verdict import violations_of
 from chaos.history.events import About, History, Violation
 from chaos.sim.cluster import SimulatedCluster

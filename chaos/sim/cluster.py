@@ -13,16 +13,15 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import Any
 
-from chaos.checkers.check_lateness import RECOVERED_S
+from chaos.checkers.timing import RECOVERED_S
 from chaos.history.events import History, LeaderSeen, Pruned
 from chaos.sim.downtime import Absences
 from chaos.sim.executor import Witness
-from chaos.sim.faults import Faults
+from chaos.sim.faults import WORKER, Faults, tags_of
 from chaos.sim.network import WORLD, Network
+from chaos.sim.node import SimulatedNode
 from chaos.sim.plan import HEAL_S, Plan
 from chaos.sim.receiver import ReceiverWitness
-from chaos.sim.simulated_fleet import WORKER, tags_of
-from chaos.sim.simulated_node import SimulatedNode
 from chaos.sim.virtual_loop import Process, VirtualLoop
 from chaos.sim.zombies import race_with_zombie
 from chaos.truth.recorder import TruthLog
@@ -265,7 +264,8 @@ class SimulatedCluster:
             self._caught_up_s = self.loop.time()
 
     def _on_unhandled(self, process: Process, error: BaseException) -> None:
-        """The node ends then, as horae/server/serve.py and raftlog/process.py have it; and it is what was looked for."""
+        """The node ends then, as horae/server/serve.py and raftlog/process.py have it; and it is what was
+        looked for."""
         self._broken.append(f"{process.name}: {type(error).__name__}: {error}")
         self.note("broken", process.name, type(error).__name__)
         for node in self.nodes.values():

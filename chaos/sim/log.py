@@ -26,7 +26,7 @@ from raftlog.ipc.protocol import socket_path
 from raftlog.ipc.service import LogService
 from raftlog.replica.node import Message, RaftNode, Ready
 from statemachine.protocol.codec import decode_event
-from statemachine.protocol.commands import RunClaimed, SessionRenewed
+from statemachine.protocol.events import RunClaimed, SessionRenewed
 from statemachine.reader import StateReader
 
 LOCAL_S = 0.00005

@@ -6,7 +6,7 @@ import random
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from chaos.checkers.check_lateness import RECOVERED_S
+from chaos.checkers.timing import RECOVERED_S
 
 HEAL_S = 45.0
 """From the healing to the end if it does not settle before: longer than all attempts of a run can take (SETTLED_S)."""

@@ -12,6 +12,7 @@ from node.interface import Job, Run
 from raftlog.base.interface import Applied, Proposal
 from statemachine.machine import Machine
 from statemachine.protocol import commands as c
+from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_command, decode_event
 from statemachine.queries.read_view import Snapshot
 
@@ -47,7 +48,7 @@ class Forgotten:
     def of(self, index: int, at_s: float, applied: Applied) -> Sequence[Truth]:
         """What the apply has really forgotten."""
         events = [decode_event(body) for _, body in applied.events]
-        pruned = {run_id: None for event in events if isinstance(event, c.RunsPruned) for run_id, _ in event.runs}
+        pruned = {run_id: None for event in events if isinstance(event, ev.RunsPruned) for run_id, _ in event.runs}
         return [Pruned(index=index, at_s=at_s, run_id=one, job_id=self._runs[one].job_id) for one in pruned]
 
     def with_all(self, state: FinalState, pruned: Sequence[str]) -> FinalState:

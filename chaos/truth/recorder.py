@@ -9,28 +9,63 @@ from hashlib import blake2b
 from typing import Any, cast
 
 from chaos.history.events import (
+    BackfillCancelled,
+    BackfillStepped,
+    BucketsGiven,
+    CalendarSet,
     ChangedItself,
     Claimed,
+    Completed,
     Defined,
+    Detached,
     Finished,
     Fired,
     QuotaSet,
+    Redriven,
     SessionOpened,
     SessionOver,
     Started,
     Truth,
     Withdrawn,
 )
-from chaos.history.history_fleet import BucketsGiven
-from chaos.history.history_targets import Completed, Detached
 from chaos.truth.pruned import Forgotten
-from chaos.truth.simulated_policy_truth import of_policy
 from raftlog.base.interface import Applied, Applier, Event, Proposal, StateCopy
 from statemachine.machine import Machine
 from statemachine.model.records import Job
 from statemachine.protocol import commands as c
+from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_command, decode_event, decode_reply
 from statemachine.recovery.rollback import ApplyFailure
+
+
+def of_policy(index: int, at_s: float, command: c.Command, reply: c.AnyReply) -> Sequence[Truth]:
+    """Of a command that was accepted."""
+    if reply.code != "ok":
+        return ()
+    match command:
+        case c.StepBackfill():
+            assert isinstance(reply, c.BackfillReply)
+            # That of a deleted job ends, and names no backfill: no runs were made.
+            made = () if reply.backfill_id is None else command.due_ms
+            return [BackfillStepped(index=index, backfill_id=command.backfill_id, ticks_ms=made)]
+        case c.CancelBackfill():
+            return [BackfillCancelled(index=index, backfill_id=command.backfill_id)]
+        case c.Redrive():
+            return [Redriven(index=index, at_s=at_s, run_id=command.run_id)]
+        case c.PutCalendar(calendar=calendar):
+            assert isinstance(reply, c.CalendarReply) and reply.version is not None
+            return [
+                CalendarSet(
+                    index=index,
+                    at_s=at_s,
+                    name=calendar.name,
+                    version=reply.version,
+                    tz=calendar.tz,
+                    spans=calendar.spans,
+                )
+            ]
+    return ()
+
 
 REPORTS_KEPT = 200
 
@@ -188,11 +223,11 @@ def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Seq
     """`commanded`: the jobs that the same entry had commands to change. (One that changes by itself in that very entry
     goes unseen.)"""
     match decode_event(event.body):
-        case c.JobUpdated(job_id=job_id, version=version) if job_id not in commanded:
+        case ev.JobUpdated(job_id=job_id, version=version) if job_id not in commanded:
             return [ChangedItself(index=index, at_s=at_s, job_id=job_id, version=version)]
-        case c.JobDeleted(job_id=job_id) if job_id not in commanded:
+        case ev.JobDeleted(job_id=job_id) if job_id not in commanded:
             return [ChangedItself(index=index, at_s=at_s, job_id=job_id, version=None)]
-        case c.RunClaimed() as claim:
+        case ev.RunClaimed() as claim:
             return [
                 Claimed(
                     index=index,
@@ -206,7 +241,7 @@ def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Seq
                     release_ms=claim.release_ms,
                 )
             ]
-        case c.SessionEnded(node=node, incarnation=incarnation):
+        case ev.SessionEnded(node=node, incarnation=incarnation):
             return [SessionOver(index=index, at_s=at_s, node=node, incarnation=incarnation)]
     return ()
 

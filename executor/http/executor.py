@@ -17,7 +17,7 @@ from aiohttp.abc import AbstractResolver
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.pacing import write_paced
 from executor.base.text import one_line
-from executor.http.egress_rules import EgressRules
+from executor.http.egress import EgressRules
 from executor.http.errors import describe_error, describe_status, retry_after_s
 from executor.http.redirects import REDIRECTS_MAX, STATUSES, RedirectRefused, redirected
 from executor.http.request import HttpCall, build_call, is_accepted

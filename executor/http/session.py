@@ -1,7 +1,8 @@
 """The HTTP client for untrusted servers, used for targets and webhooks.
 
 aiohttp parses everything a socket delivers and queues every response it finds, without limit. It has no public hook
-below the response, so this module replaces the connector's protocol; tests/executor/http/test_executor_floods.py fails if an
+below the response, so this module replaces the connector's protocol;
+tests/executor/http/test_executor_floods.py fails if an
 upgrade breaks that.
 """
 
@@ -18,7 +19,7 @@ from aiohttp.client_reqrep import ConnectionKey
 from aiohttp.http import RawResponseMessage
 
 from executor.base.pacing import CURRENT_TEAM, PacedStream
-from executor.http.egress_rules import EgressRules
+from executor.http.egress import EgressRules
 from executor.http.resolver import SystemResolver
 
 HEAD_BYTES_MAX = 128 * 1024

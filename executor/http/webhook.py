@@ -8,7 +8,7 @@ from collections.abc import Mapping
 import aiohttp
 from aiohttp.abc import AbstractResolver
 
-from executor.http.egress_rules import EgressRules
+from executor.http.egress import EgressRules
 from executor.http.errors import describe_error, describe_status
 from executor.http.session import open_session
 from executor.http.urls import parse_url, split_credentials

@@ -56,7 +56,8 @@ class Guard:
 
 
 def _program() -> list[str]:
-    """The guard is a file of its own for an interpreter, and a module for the one-file program (horae/standalone.py)."""
+    """The guard is a file of its own for an interpreter, and a module for the one-file program
+    (horae/standalone.py)."""
     if getattr(sys, "frozen", False):
         return [sys.executable, "-m", process_marks.__name__]
     return [sys.executable, "-I", "-S", process_marks.__file__]

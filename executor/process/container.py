@@ -18,8 +18,7 @@ from executor.base.pacing import write_paced
 from executor.base.text import one_line
 from executor.process.container_errors import failure, outcome_of
 from executor.process.container_plan import ContainerPlan, plan_container
-from executor.process.docker import Engine, EngineAway, EngineError
-from executor.process.engine_frames import Frames, NotFrames
+from executor.process.docker import Engine, EngineAway, EngineError, Frames, NotFrames
 
 CONTAINERS_MAX = 128
 """At once on this node: two connections to the engine each, below the usual 1,024 file descriptors. The others wait,

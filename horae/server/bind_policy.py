@@ -6,7 +6,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Sequence
 
-from executor.http.egress_rules import EgressRules, parse_networks
+from executor.http.egress import EgressRules, parse_networks
 
 AUTH_MODES = ("tokens", "none")
 PROBES = ("healthz", "readyz", "metrics")

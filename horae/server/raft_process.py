@@ -1,4 +1,5 @@
-"""The log process of a node: `python -m horae.server.raft_process <settings as JSON>`, started by serve.py and by nobody else.
+"""The log process of a node: `python -m horae.server.raft_process <settings as JSON>`, started by serve.py
+and by nobody else.
 
 Here the replicated log meets the state machine; they know nothing of each other.
 """

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from executor.http.egress_rules import EgressRules
+from executor.http.egress import EgressRules
 from horae.server.bind_policy import (
     PROBES_OPEN_DEFAULT,
     ListeningRefused,
@@ -97,7 +97,7 @@ class ServeSettings:
     """Let jobs call link-local addresses, those of the cloud's metadata among them."""
     allow_egress: str = ""
     deny_egress: str = ""
-    """Networks that jobs may or must not call, separated by commas (executor/http/egress_rules.py)."""
+    """Networks that jobs may or must not call, separated by commas (executor/http/egress.py)."""
     allow_commands: bool = False
     """Run programs of this machine for jobs, as this node's user: whoever may create a job can then do what it can."""
     docker_socket: str | None = None

@@ -1,4 +1,5 @@
-"""Certificates of a node: read when it starts, and again when their files have changed (raftlog/transport/tls_files.py)."""
+"""Certificates of a node: read when it starts, and again when their files have changed
+(raftlog/transport/tls_files.py)."""
 
 from __future__ import annotations
 

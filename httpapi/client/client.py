@@ -15,24 +15,257 @@ from __future__ import annotations
 import asyncio
 import secrets
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import Any
+from urllib.parse import quote
 
 import msgspec
 
-from httpapi.client.client_audit import AuditCalls
-from httpapi.client.client_backfills import BackfillCalls
-from httpapi.client.client_batch import BatchCalls
-from httpapi.client.client_calendars import CalendarCalls
-from httpapi.client.client_cluster import ClusterCalls
-from httpapi.client.client_listing import ListingCalls
-from httpapi.client.client_requests import Json, if_match, items_of, path_of, query_of
-from httpapi.client.client_secrets import SecretCalls
-from httpapi.client.client_tokens import TokenCalls
 from httpapi.client.errors import BadAddress, BadHeader, ClientError, NoQuorum, Refused, Unreachable
 from httpapi.client.transport import Transport, parse_addresses
+from httpapi.wire.operations import NDJSON
 from httpapi.wire.sse import Event, piece_of, read_events
 from node.interface import LIST_LIMIT_MAX, Consistency, LogPiece, ResumeFrom
+
+Json = dict[str, Any]
+
+
+class Calls:
+    """Base of the parts of Client; each call may raise a ClientError."""
+
+    _transport: Transport
+
+    async def _json(self, method: str, path: str, **request: Any) -> Json:
+        answer = await self._transport.send(method, path, **request)
+        try:
+            body = msgspec.json.decode(answer.body)
+        except msgspec.DecodeError:
+            body = None
+        if not isinstance(body, dict):
+            raise Unreachable([f"{self._transport.address}: what answers there is not Horae"], definite=method == "GET")
+        return body
+
+
+def path_of(kind: str, name: str, rest: str = "") -> str:
+    """/v1/KIND/NAME and what follows; a name may have any characters."""
+    return f"/v1/{kind}/{quote(name, safe='')}{rest}"
+
+
+def query_of(**parameters: str | int | None) -> list[tuple[str, str]]:
+    """Those that are not None."""
+    return [(name, str(value)) for name, value in parameters.items() if value is not None]
+
+
+def if_match(version: int | None) -> dict[str, str]:
+    """The header for a change of what still has this version; None: whatever it has."""
+    return {} if version is None else {"If-Match": f'"{version}"'}
+
+
+async def items_of(page_at: Callable[[str | None], Awaitable[Json]]) -> AsyncIterator[Json]:
+    """The items of a list, page after page. `page_at` asks for the one at a cursor; None: the first."""
+    cursor: str | None = None
+    while True:
+        page = await page_at(cursor)
+        for item in page["items"]:
+            yield item
+        cursor = page["next_cursor"]
+        if cursor is None:
+            return
+
+
+class AuditCalls(Calls):
+    """A part of Client; each may raise a ClientError. `since` and `until` are RFC 3339 times with an offset."""
+
+    async def audit(
+        self,
+        *,
+        team: str | None = None,
+        caller: str | None = None,
+        verb: str | None = None,
+        about: str | None = None,
+        since: str | None = None,
+        until: str | None = None,
+        limit: int | None = None,
+        cursor: str | None = None,
+    ) -> Json:
+        """One page of changes, newest first: items and next_cursor. `caller` is an id, `about` an id or a name."""
+        query = query_of(team=team, caller=caller, verb=verb, about=about, to=until, limit=limit, cursor=cursor)
+        query += [("from", since)] if since is not None else []
+        return await self._json("GET", "/v1/audit", query=query)
+
+    def all_audit(self, **filters: str | None) -> AsyncIterator[Json]:
+        """Every change that `audit` finds, page after page."""
+        return items_of(lambda cursor: self.audit(limit=LIST_LIMIT_MAX, cursor=cursor, **filters))
+
+
+class BackfillCalls(Calls):
+    """A part of Client; each may raise a ClientError. Times are RFC 3339 with an offset."""
+
+    async def plan_backfill(self, job_id: str, *, from_: str, to: str) -> Json:
+        """What a backfill would run: count, first_at, last_at."""
+        body = {"from": from_, "to": to, "dry_run": True}
+        return await self._json("POST", path_of("jobs", job_id, ":backfill"), body=body)
+
+    async def backfill_job(
+        self,
+        job_id: str,
+        *,
+        from_: str,
+        to: str,
+        args: Any = None,
+        overlap_policy: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Json:
+        """Run a job for its ticks from `from_` to before `to`; answers the backfill, which goes on by itself."""
+        headers = {"Idempotency-Key": idempotency_key or secrets.token_hex(16)}
+        body = {"from": from_, "to": to, "args": args, "overlap_policy": overlap_policy}
+        return await self._json("POST", path_of("jobs", job_id, ":backfill"), headers=headers, body=body)
+
+    async def backfills(self, job_id: str, *, limit: int | None = None, cursor: str | None = None) -> Json:
+        """One page of a job's backfills, oldest first: items and next_cursor."""
+        path = path_of("jobs", job_id, "/backfills")
+        return await self._json("GET", path, query=query_of(limit=limit, cursor=cursor))
+
+    async def cancel_backfill(self, backfill_id: str, *, reason: str | None = None) -> Json:
+        """Make no further runs of a backfill, and end those that are not over."""
+        path = path_of("backfills", backfill_id, ":cancel")
+        return await self._json("POST", path, body={"reason": reason})
+
+
+class BatchCalls(Calls):
+    """A part of Client; each may raise a ClientError."""
+
+    async def create_jobs(
+        self, drafts: Sequence[Mapping[str, Any] | bytes], *, idempotency_key: str | None = None
+    ) -> list[Json]:
+        """Create many jobs in one request, 10,000 and 32 MiB at most; answers a verdict for each, in order: `line`
+        (from 1), `status`, and what `create_job` answers, or the `problem` of one that was refused. Drafts that are
+        bytes are sent as they are, a line each; blank ones have no verdict. The same key and drafts again make no
+        second ones."""
+        lines = [draft if isinstance(draft, bytes) else msgspec.json.encode(draft) for draft in drafts]
+        headers = {"Content-Type": NDJSON, "Idempotency-Key": idempotency_key or secrets.token_hex(16)}
+        answer = await self._transport.send("POST", "/v1/jobs:batch", headers=headers, content=b"\n".join(lines))
+        try:
+            return [dict(msgspec.json.decode(line)) for line in answer.body.splitlines() if line]
+        except (msgspec.DecodeError, TypeError, ValueError):
+            raise Unreachable(["what answers there is not Horae, or it broke off"], definite=False) from None
+
+
+class CalendarCalls(Calls):
+    """A part of Client; each may raise a ClientError."""
+
+    async def calendar(self, name: str) -> Json:
+        return await self._json("GET", path_of("calendars", name))
+
+    async def calendars(self, *, limit: int | None = None, cursor: str | None = None) -> Json:
+        """One page, in order of name: items and next_cursor."""
+        return await self._json("GET", "/v1/calendars", query=query_of(limit=limit, cursor=cursor))
+
+    def all_calendars(self) -> AsyncIterator[Json]:
+        """Every calendar, page after page."""
+        return items_of(lambda cursor: self.calendars(limit=LIST_LIMIT_MAX, cursor=cursor))
+
+    async def put_calendar(
+        self, name: str, days: Sequence[str], *, tz: str | None = None, version: int | None = None
+    ) -> Json:
+        """Set the days of a calendar; with `version`, only if it still has that one (0: there is none yet)."""
+        body = {"days": list(days), "tz": tz}
+        return await self._json("PUT", path_of("calendars", name), headers=if_match(version), body=body)
+
+    async def delete_calendar(self, name: str, *, version: int | None = None) -> None:
+        await self._transport.send("DELETE", path_of("calendars", name), headers=if_match(version))
+
+
+class ClusterCalls(Calls):
+    """A part of Client; each may raise a ClientError."""
+
+    async def cluster(self, *, consistency: str | None = None) -> Json:
+        return await self._json("GET", "/v1/cluster", query=query_of(consistency=consistency))
+
+    async def transfer_leadership(self, *, to: str | None = None) -> Json:
+        """Hand the leadership to that node, or to the one that has most of the log; answers the leader after it."""
+        return await self._json("POST", "/v1/cluster:transfer", body={} if to is None else {"to": to})
+
+    async def drain(self, *, node: str | None = None, undo: bool = False) -> Json:
+        """Let a node (the one that answers, if none is named) take no more claims and buckets, or again; answers it."""
+        return await self._json("POST", "/v1/cluster:drain", body={"node": node, "undo": undo})
+
+    async def add_member(self, node: str, *, raft: str) -> Json:
+        """Give a vote to a node that runs, listens on `raft` and has caught up; answers the `members` then."""
+        return await self._json("POST", "/v1/cluster/members", body={"node": node, "raft": raft})
+
+    async def remove_member(self, node: str) -> Json:
+        """Take the vote from a node, dead or alive; answers the `members` then."""
+        return await self._json("DELETE", "/v1/cluster/members", query=query_of(node=node))
+
+    def backup(self) -> AsyncIterator[bytes]:
+        """The bytes of a backup (`horae cluster backup`)."""
+        return self._transport.stream("/v1/cluster/snapshot")
+
+
+class ListingCalls(Calls):
+    """A part of Client; each may raise a ClientError. `filters`: team, name, q, label, state, target, sort,
+    consistency; those that are None count for nothing."""
+
+    async def jobs(self, *, limit: int | None = None, cursor: str | None = None, **filters: str | None) -> Json:
+        """One page: items and next_cursor."""
+        return await self._json("GET", "/v1/jobs", query=query_of(limit=limit, cursor=cursor, **filters))
+
+    def all_jobs(self, **filters: str | None) -> AsyncIterator[Json]:
+        """Every job, page after page."""
+        return items_of(lambda cursor: self.jobs(limit=LIST_LIMIT_MAX, cursor=cursor, **filters))
+
+
+class SecretCalls(Calls):
+    """A part of Client; each may raise a ClientError."""
+
+    async def put_secret(self, name: str, value: str, *, team: str | None = None, version: int | None = None) -> Json:
+        """Set a secret of a team (None: the token's, or 'default'); with `version`, only if it still has that one (0:
+        there is none yet). Answers all but the value."""
+        body = {"value": value, "team": team}
+        return await self._json("PUT", path_of("secrets", name), headers=if_match(version), body=body)
+
+    async def secret(self, name: str, *, team: str | None = None) -> Json:
+        """All but its value, which nobody is told."""
+        return await self._json("GET", path_of("secrets", name), query=query_of(team=team))
+
+    async def secrets(self, *, team: str | None = None, limit: int | None = None, cursor: str | None = None) -> Json:
+        """One page, in order of team and name: items and next_cursor."""
+        return await self._json("GET", "/v1/secrets", query=query_of(team=team, limit=limit, cursor=cursor))
+
+    def all_secrets(self, *, team: str | None = None) -> AsyncIterator[Json]:
+        """Every secret, page after page."""
+        return items_of(lambda cursor: self.secrets(team=team, limit=LIST_LIMIT_MAX, cursor=cursor))
+
+    async def delete_secret(self, name: str, *, team: str | None = None, version: int | None = None) -> None:
+        """Attempts that refer to it fail from then on."""
+        await self._transport.send(
+            "DELETE", path_of("secrets", name), query=query_of(team=team), headers=if_match(version)
+        )
+
+
+class TokenCalls(Calls):
+    """A part of Client; each may raise a ClientError."""
+
+    async def create_token(
+        self, name: str, *, role: str, team: str | None = None, expires_at: str | None = None
+    ) -> Json:
+        """Let somebody in; answers the token, with its text as `token`: shown this once."""
+        body = {"name": name, "role": role, "team": team, "expires_at": expires_at}
+        return await self._json("POST", "/v1/tokens", body=body)
+
+    async def tokens(self, *, team: str | None = None, limit: int | None = None, cursor: str | None = None) -> Json:
+        """One page, in order of their making: items and next_cursor."""
+        return await self._json("GET", "/v1/tokens", query=query_of(team=team, limit=limit, cursor=cursor))
+
+    def all_tokens(self, *, team: str | None = None) -> AsyncIterator[Json]:
+        """Every token, page after page."""
+        return items_of(lambda cursor: self.tokens(team=team, limit=LIST_LIMIT_MAX, cursor=cursor))
+
+    async def revoke_token(self, token_id: str) -> None:
+        """Let them in no more."""
+        await self._transport.send("DELETE", path_of("tokens", token_id))
+
 
 __all__ = ["BadAddress", "BadHeader", "Client", "ClientError", "LogEvent", "NoQuorum", "Refused", "Unreachable"]
 

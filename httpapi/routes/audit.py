@@ -13,8 +13,8 @@ from httpapi.web.parsing import IDENTIFIER_LENGTH_MAX
 from httpapi.web.query import Query
 from httpapi.web.respond import READ_HEADERS, page_response
 from httpapi.wire import render
-from httpapi.wire.access_answers import AuditPageAnswer
 from httpapi.wire.operations import Answer, Operation, Parameter, describes
+from httpapi.wire.responses import AuditPageAnswer
 from node.interface import AuditFilter, AuditVerb, Scheduler
 
 _WORD = {"type": "string", "minLength": 1, "maxLength": IDENTIFIER_LENGTH_MAX}

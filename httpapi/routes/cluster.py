@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
+from typing import Annotated
 
 import msgspec
 from aiohttp import web
@@ -10,6 +12,7 @@ from aiohttp import web
 from httpapi.web.forwarding import FORWARDED_HEADER, Peers
 from httpapi.web.parameters import (
     CONSISTENCY,
+    NODE,
     PREVIEW_COUNT,
     PREVIEW_FROM,
     PREVIEW_JOB,
@@ -18,13 +21,13 @@ from httpapi.web.parameters import (
     ZONE,
     ZONE_LENGTH_MAX,
 )
-from httpapi.web.parsing import IDENTIFIER_LENGTH_MAX, read_json_or_empty
+from httpapi.web.parsing import IDENTIFIER_LENGTH_MAX, read_json, read_json_or_empty
 from httpapi.web.query import Query
-from httpapi.web.respond import APPLIED_INDEX_HEADER, json_response
+from httpapi.web.respond import APPLIED_INDEX_HEADER, json_response, write_piece
 from httpapi.wire import render
 from httpapi.wire.decode import shorten
-from httpapi.wire.operations import TEXT, Answer, Operation, describes
-from httpapi.wire.responses import ClusterAnswer, LeaderAnswer, NodeAnswer, PreviewAnswer, StatusAnswer
+from httpapi.wire.operations import BINARY, TEXT, Answer, Operation, describes
+from httpapi.wire.responses import ClusterAnswer, LeaderAnswer, MembersAnswer, NodeAnswer, PreviewAnswer, StatusAnswer
 from node.interface import PREVIEW_TICKS_MAX, SCHEDULES_MAX, NotFound, Scheduler, Unavailable
 
 
@@ -196,3 +199,119 @@ class ClusterRoutes:
     async def metrics(self, request: web.Request) -> web.Response:
         body, content_type = self._scheduler.metrics_text()
         return web.Response(body=body + self._more_metrics(), headers={"Content-Type": content_type})
+
+
+PATH = "/v1/cluster/members"
+ADDRESS_LENGTH_MAX = 259
+"""The longest name of a host, a colon and a port."""
+MEMBERS = {200: Answer(description="The members now.", content=MembersAnswer)}
+
+
+class MemberBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The body of POST /v1/cluster/members."""
+
+    node: Annotated[str, msgspec.Meta(max_length=IDENTIFIER_LENGTH_MAX)]
+    raft: Annotated[str, msgspec.Meta(min_length=1, max_length=ADDRESS_LENGTH_MAX)]
+
+
+class MemberRoutes:
+    def __init__(self, scheduler: Scheduler, *, peers: Peers) -> None:
+        self._scheduler = scheduler
+        self._peers = peers
+
+    def table(self) -> list[web.RouteDef]:
+        return [web.post(PATH, self.add_member), web.delete(PATH, self.remove_member)]
+
+    @describes(
+        Operation(
+            summary="Add a member",
+            description="Gives a vote to a node that runs and has caught up: one that was started with the members and "
+            "itself as --peers, without --bootstrap. Asking again is safe.",
+            tag="cluster",
+            body=MemberBody,
+            answers=MEMBERS,
+            errors=(409, 502),
+            example={"node": "n4", "raft": "10.0.0.4:7101"},
+        )
+    )
+    async def add_member(self, request: web.Request) -> web.Response:
+        Query(request).done()
+        body = await read_json(request, MemberBody)
+        leader = await self._leader(request)
+        if leader != self._peers.node:
+            return await self._ask(leader, request, msgspec.json.encode(body))
+        return json_response({"members": await self._scheduler.add_member(body.node, raft=body.raft)})
+
+    @describes(
+        Operation(
+            summary="Remove a member",
+            description="Takes the vote from a node, dead or alive; one that leads hands over first. Refused if those "
+            "that answer would be no majority then. The node works on until it is stopped. Asking again is safe.",
+            tag="cluster",
+            parameters=(NODE,),
+            answers=MEMBERS,
+            errors=(404, 409, 502),
+        )
+    )
+    async def remove_member(self, request: web.Request) -> web.Response:
+        query = Query(request)
+        node = query.text("node", length_max=IDENTIFIER_LENGTH_MAX) or ""
+        if not node:
+            query.refuse("node", "is required: the member's id")
+        query.done()
+        leader = await self._leader(request)
+        if leader == node == self._peers.node:
+            leader = await self._scheduler.transfer_leadership()
+        if leader != self._peers.node:
+            return await self._ask(leader, request)
+        return json_response({"members": await self._scheduler.remove_member(node)})
+
+    async def _leader(self, request: web.Request) -> str | None:
+        """Who is asked by another node is taken for it, so no request goes round."""
+        if FORWARDED_HEADER in request.headers:
+            return self._peers.node
+        return (await self._scheduler.cluster()).leader
+
+    async def _ask(self, leader: str | None, request: web.Request, body: bytes | None = None) -> web.Response:
+        address = self._scheduler.node_addresses().get(leader or "")
+        if address is None:
+            raise Unavailable("No leader is known here right now; the members were not changed.")
+        unreachable = f"Node {leader} leads and does not answer."
+        return await self._peers.ask(
+            request.method, address, PATH, params=request.query, body=body, unreachable=unreachable
+        )
+
+
+class BackupRoutes:
+    def __init__(self, scheduler: Scheduler) -> None:
+        self._scheduler = scheduler
+
+    def table(self) -> list[web.RouteDef]:
+        return [web.get("/v1/cluster/snapshot", self.snapshot)]
+
+    @describes(
+        Operation(
+            summary="Take a backup of the cluster",
+            description="All jobs, runs, teams and calendars as of one moment: whatever was acknowledged before is in "
+            "it, secrets, too. `horae cluster restore` makes the data directories of a new cluster of it. What runs "
+            "put out is not in it.",
+            tag="cluster",
+            answers={200: Answer(description="The backup, with a check at its end.", media=(BINARY,))},
+        )
+    )
+    async def snapshot(self, request: web.Request) -> web.StreamResponse:
+        """A stream. Its first part is there before the answer begins: what cannot be done at all is a proper error."""
+        Query(request).done()
+        parts = self._scheduler.backup()
+        async with contextlib.aclosing(parts):
+            first = await anext(parts)
+            response = web.StreamResponse(headers={"Content-Type": BINARY})
+            await response.prepare(request)
+            try:
+                await write_piece(request, response, first)
+                async for part in parts:
+                    await write_piece(request, response, part)
+            except (ConnectionError, TimeoutError):
+                if request.transport is not None:
+                    request.transport.abort()
+        return response

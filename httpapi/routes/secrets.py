@@ -9,8 +9,8 @@ from httpapi.web.parsing import entity_tag, expected_version, known_name, read_j
 from httpapi.web.query import Query
 from httpapi.web.respond import READ_HEADERS, json_response, page_response, read_headers
 from httpapi.wire import render
-from httpapi.wire.access_answers import SecretAnswer, SecretPageAnswer
 from httpapi.wire.operations import Answer, Operation, describes
+from httpapi.wire.responses import SecretAnswer, SecretPageAnswer
 from node.interface import Scheduler, SecretDraft
 
 

@@ -9,8 +9,8 @@ from httpapi.web.parsing import idempotency_key, identifier, read_json
 from httpapi.web.query import Query
 from httpapi.web.respond import READ_HEADERS, json_response, page_response
 from httpapi.wire import render
-from httpapi.wire.access_answers import TokenCreatedAnswer, TokenPageAnswer
 from httpapi.wire.operations import Answer, Operation, describes
+from httpapi.wire.responses import TokenCreatedAnswer, TokenPageAnswer
 from node.interface import Scheduler, TokenDraft
 
 

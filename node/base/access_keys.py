@@ -54,7 +54,7 @@ def parse_token(text: str) -> ShownToken | None:
 
 
 def digest_of_token(text: str) -> bytes:
-    """What the state keeps (statemachine/model/token_records.py says why no slow hash)."""
+    """What the state keeps (statemachine/model/records.py says why no slow hash)."""
     return sha256(text.encode()).digest()
 
 

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from statemachine.model.secret_records import Secret
+from statemachine.model.records import Secret
 
 _PURPOSE = b"horae secrets of teams"
 _WAY = b"\x01"

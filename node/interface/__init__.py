@@ -12,18 +12,17 @@ from node.base.shared_limit import TENANT as TENANT
 from node.base.shared_limit import UNAUTHENTICATED as UNAUTHENTICATED
 from node.base.shared_limit import SharedLimit as SharedLimit
 from node.base.shared_limit import Tenant as Tenant
-from node.interface.access import ANONYMOUS as ANONYMOUS
+from node.interface.access import ANY_CHANGE as ANY_CHANGE
 from node.interface.access import CALLER as CALLER
 from node.interface.access import CLUSTER_KEY as CLUSTER_KEY
+from node.interface.access import AccessScheduler
+from node.interface.access import AuditFilter as AuditFilter
+from node.interface.access import AuditPage as AuditPage
+from node.interface.access import AuditVerb as AuditVerb
 from node.interface.access import Caller as Caller
-from node.interface.access_interface import ANY_CHANGE as ANY_CHANGE
-from node.interface.access_interface import AccessScheduler
-from node.interface.access_interface import AuditFilter as AuditFilter
-from node.interface.access_interface import AuditPage as AuditPage
-from node.interface.access_interface import AuditVerb as AuditVerb
-from node.interface.access_interface import TokenCreated as TokenCreated
-from node.interface.access_interface import TokenDraft as TokenDraft
-from node.interface.access_interface import TokenPage as TokenPage
+from node.interface.access import TokenCreated as TokenCreated
+from node.interface.access import TokenDraft as TokenDraft
+from node.interface.access import TokenPage as TokenPage
 from node.interface.backfills import BackfillPage as BackfillPage
 from node.interface.backfills import BackfillPlan as BackfillPlan
 from node.interface.backfills import BackfillScheduler
@@ -34,9 +33,6 @@ from node.interface.calendars import CalendarScheduler
 from node.interface.cluster import ClusterScheduler
 from node.interface.cluster import ClusterView as ClusterView
 from node.interface.cluster import NodeView as NodeView
-from node.interface.completion_values import Completion as Completion
-from node.interface.completion_values import CompletionOutcome as CompletionOutcome
-from node.interface.completion_values import Heartbeat as Heartbeat
 from node.interface.errors import Conflict as Conflict
 from node.interface.errors import DiskFull as DiskFull
 from node.interface.errors import Fenced as Fenced
@@ -53,34 +49,36 @@ from node.interface.errors import Quarantined as Quarantined
 from node.interface.errors import TooLarge as TooLarge
 from node.interface.errors import Unauthorized as Unauthorized
 from node.interface.errors import Unavailable as Unavailable
-from node.interface.job_limits import JOB_RANGES as JOB_RANGES
-from node.interface.job_limits import KEEP_DAYS_MAX as KEEP_DAYS_MAX
-from node.interface.job_limits import NOTIFY_RANGES as NOTIFY_RANGES
+from node.interface.jobs import ANY_JOB as ANY_JOB
+from node.interface.jobs import JOB_RANGES as JOB_RANGES
+from node.interface.jobs import KEEP_DAYS_MAX as KEEP_DAYS_MAX
+from node.interface.jobs import LABEL_FILTERS_MAX as LABEL_FILTERS_MAX
+from node.interface.jobs import NOTIFY_RANGES as NOTIFY_RANGES
 from node.interface.jobs import JobDraft as JobDraft
-from node.interface.listing_interface import ANY_JOB as ANY_JOB
-from node.interface.listing_interface import LABEL_FILTERS_MAX as LABEL_FILTERS_MAX
-from node.interface.listing_interface import JobFilter as JobFilter
-from node.interface.listing_interface import JobPage as JobPage
-from node.interface.listing_interface import JobSort as JobSort
-from node.interface.listing_interface import JobState as JobState
-from node.interface.listing_interface import JobView as JobView
-from node.interface.listing_interface import ListingScheduler
-from node.interface.listing_interface import TargetKind as TargetKind
-from node.interface.listing_interface import Upcoming as Upcoming
-from node.interface.listing_interface import UpcomingPage as UpcomingPage
-from node.interface.listing_interface import job_state as job_state
-from node.interface.log_values import LogPiece as LogPiece
-from node.interface.log_values import RunLog as RunLog
+from node.interface.jobs import JobFilter as JobFilter
+from node.interface.jobs import JobPage as JobPage
+from node.interface.jobs import JobSort as JobSort
+from node.interface.jobs import JobState as JobState
+from node.interface.jobs import JobView as JobView
+from node.interface.jobs import ListingScheduler
+from node.interface.jobs import TargetKind as TargetKind
+from node.interface.jobs import Upcoming as Upcoming
+from node.interface.jobs import UpcomingPage as UpcomingPage
+from node.interface.jobs import job_state as job_state
 from node.interface.paging import LIST_LIMIT_DEFAULT as LIST_LIMIT_DEFAULT
 from node.interface.paging import Consistency as Consistency
 from node.interface.paging import Page as Page
 from node.interface.paging import Read as Read
 from node.interface.runs import ENTRY_END as ENTRY_END
+from node.interface.runs import Completion as Completion
+from node.interface.runs import CompletionOutcome as CompletionOutcome
 from node.interface.runs import EventGap as EventGap
 from node.interface.runs import EventPlace as EventPlace
 from node.interface.runs import EventScheduler
-from node.interface.runs import RunChange as RunChange
+from node.interface.runs import Heartbeat as Heartbeat
+from node.interface.runs import LogPiece as LogPiece
 from node.interface.runs import RunEvent as RunEvent
+from node.interface.runs import RunLog as RunLog
 from node.interface.secrets import SECRET_VALUE_BYTES_MAX as SECRET_VALUE_BYTES_MAX
 from node.interface.secrets import SECRET_VALUE_CHARS_MIN as SECRET_VALUE_CHARS_MIN
 from node.interface.secrets import SecretDraft as SecretDraft
@@ -89,19 +87,20 @@ from node.interface.secrets import SecretScheduler
 from node.interface.secrets import SecretView as SecretView
 from node.interface.teams import TeamDraft as TeamDraft
 from node.interface.teams import TeamView as TeamView
-from statemachine.model.audit_records import AuditEntry as AuditEntry
-from statemachine.model.history_records import JobStats
-from statemachine.model.policy_records import Backfill, Calendar
+from statemachine.model.records import ANONYMOUS as ANONYMOUS
 from statemachine.model.records import (
     FINAL_STATES,
     AfterCompletion,
     Attempt,
     AttemptOutcome,
+    Backfill,
+    Calendar,
     CommandTarget,
     ContainerTarget,
     DeliveryMode,
     HttpTarget,
     Job,
+    JobStats,
     Lease,
     MisfirePolicy,
     NoopTarget,
@@ -114,9 +113,11 @@ from statemachine.model.records import (
     Target,
     Team,
 )
-from statemachine.model.token_records import ROLES as ROLES
-from statemachine.model.token_records import Role as Role
-from statemachine.model.token_records import Token as Token
+from statemachine.model.records import ROLES as ROLES
+from statemachine.model.records import AuditEntry as AuditEntry
+from statemachine.model.records import Role as Role
+from statemachine.model.records import Token as Token
+from statemachine.protocol.events import RunChange as RunChange
 
 __all__ = [
     "FINAL_STATES",

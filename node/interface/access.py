@@ -7,9 +7,12 @@ from __future__ import annotations
 
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from typing import Literal, Protocol
 
-from statemachine.model.token_records import ANONYMOUS as ANONYMOUS
-from statemachine.model.token_records import ROLES, Role
+import msgspec
+
+from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page
+from statemachine.model.records import ROLES, AuditEntry, Role, Token
 
 CLUSTER_KEY = "cluster-key"
 """The id of those who have proven that they hold the cluster's secret."""
@@ -36,3 +39,129 @@ class Caller:
 
 
 CALLER: ContextVar[Caller | None] = ContextVar("caller", default=None)
+
+
+class TokenDraft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The body of POST /v1/tokens."""
+
+    name: str
+    role: Role
+    team: str | None = None
+    """Absent: all teams."""
+    expires_at: str | None = None
+    """Absent: never."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TokenCreated:
+    """A token, and its text: shown this once, and kept nowhere."""
+
+    token: Token
+    text: str = field(repr=False)
+
+
+TokenPage = Page[Token]
+
+AuditVerb = Literal[
+    "put_job",
+    "delete_job",
+    "pause_job",
+    "resume_job",
+    "release_quarantine",
+    "run_now",
+    "start_backfill",
+    "cancel_backfill",
+    "cancel_run",
+    "redrive",
+    "put_team",
+    "delete_team",
+    "put_calendar",
+    "delete_calendar",
+    "create_token",
+    "revoke_token",
+    "put_secret",
+    "delete_secret",
+    "backup",
+    "drain",
+    "undrain",
+    "transfer_leadership",
+    "add_member",
+    "remove_member",
+]
+"""What callers ask for: the tags of their commands, then what is done beside the log."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class AuditFilter:
+    """Which changes: all that is given must fit. from inclusive, to exclusive."""
+
+    team: str | None = None
+    caller_id: str | None = None
+    verb: str | None = None
+    about: str | None = None
+    from_ms: int | None = None
+    to_ms: int | None = None
+
+    def fits(self, entry: AuditEntry) -> bool:
+        return (
+            self.team in (None, entry.team)
+            and self.caller_id in (None, entry.caller_id)
+            and self.verb in (None, entry.verb)
+            and self.about in (None, entry.about)
+            and (self.from_ms is None or entry.at_ms >= self.from_ms)
+            and (self.to_ms is None or entry.at_ms < self.to_ms)
+        )
+
+
+ANY_CHANGE = AuditFilter()
+
+
+AuditPage = Page[AuditEntry]
+
+
+class AccessScheduler(Protocol):
+    """The part of a scheduler that knows who may call."""
+
+    async def create_token(self, draft: TokenDraft) -> TokenCreated:
+        """Conflict if another token has the name."""
+        ...
+
+    async def tokens(
+        self,
+        *,
+        team: str | None = None,
+        limit: int = LIST_LIMIT_DEFAULT,
+        cursor: str | None = None,
+        consistency: Consistency = "linearizable",
+    ) -> TokenPage:
+        """In order of their making; expired ones, too. `team`: only that team's."""
+        ...
+
+    async def revoke_token(self, token_id: str, *, team: str | None = None) -> None:
+        """From now on nobody gets in with it: at once on this node, on the others as soon as they have heard of it,
+        which takes milliseconds. `team`: only if it is that team's. NotFound if there is none."""
+        ...
+
+    async def audit(
+        self,
+        *,
+        where: AuditFilter = ANY_CHANGE,
+        limit: int = LIST_LIMIT_DEFAULT,
+        cursor: str | None = None,
+        consistency: Consistency = "linearizable",
+    ) -> AuditPage:
+        """Who changed what, newest first. A page may be short, or empty, and still have a next."""
+        ...
+
+    async def requires_tokens(self) -> bool:
+        """Return whether the cluster requires tokens. Raises Unavailable if this node cannot know, because it has not
+        caught up with the cluster since it started."""
+        ...
+
+    async def caller_of(self, text: str) -> Caller:
+        """Whose token this is. Raises Unauthorized; Unavailable if this node does not know it and cannot ask."""
+        ...
+
+    def fence_of(self, run_id: str, text: str) -> int | None:
+        """The fencing token of the attempt of that run whose target was handed this to report with; None: of none."""
+        ...

@@ -6,8 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page
-from statemachine.model.policy_records import Backfill
-from statemachine.model.records import OverlapPolicy
+from statemachine.model.records import Backfill, OverlapPolicy
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -8,7 +8,7 @@ from typing import Protocol
 import msgspec
 
 from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page, Read
-from statemachine.model.policy_records import Calendar
+from statemachine.model.records import Calendar
 
 
 class CalendarDraft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

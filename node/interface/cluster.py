@@ -49,7 +49,8 @@ class ClusterScheduler(Protocol):
 
     def backup(self) -> AsyncGenerator[bytes]:
         """The whole state of the cluster as of one moment: everything that was acknowledged before the call is in it.
-        See node/service/backup.py for what the bytes are. Raises Overloaded while another one is read from this node."""
+        See node/service/backup.py for what the bytes are. Raises Overloaded while another one is read from
+        this node."""
         ...
 
     async def cluster(self, *, consistency: Consistency = "linearizable") -> ClusterView: ...

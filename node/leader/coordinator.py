@@ -12,12 +12,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Protocol
 
 from node.base.config import ClusterSettings
+from node.base.views import DutiesView
 from node.leader.rebalance import plan_moves
 from statemachine.model.clock import is_off
-from statemachine.model.records import BucketOwner, Session
+from statemachine.model.records import Session
 from statemachine.protocol.commands import AssignBuckets, ExpireSession, SuspectSession
 
 DutyName = tuple[str, str, int]
@@ -27,26 +27,6 @@ DUTY_AGAIN_AFTER_S = 2.0
 BALANCED_AGAIN_AFTER_S = 2.0
 """Buckets that are well distributed are looked at again after so long, should the word of a move be lost: to read all
 of them a few times a second was most of what an idle leader did."""
-
-
-class DutiesView(Protocol):
-    """What the duties look at: a snapshot of the state."""
-
-    def sessions(self) -> Sequence[Session]:
-        """The last session of every node, live or not."""
-        ...
-
-    def bucket_owners(self) -> Sequence[BucketOwner]:
-        """The owner of bucket 0, 1, … up to the last."""
-        ...
-
-    def clock_ms(self) -> int | None:
-        """The cluster's clock, which those of the sessions are compared with."""
-        ...
-
-    def ended_sessions(self) -> Sequence[tuple[str, int]]:
-        """(node, incarnation) of the ended sessions that still have claims to be given back."""
-        ...
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

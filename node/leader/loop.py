@@ -9,16 +9,15 @@ from typing import Any
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
+from node.base.views import StateSource
 from node.base.wakeup import Wakeup
 from node.leader.coordinator import Duty, DutyDone, LeaderDuties
 from node.leader.repair import HealAnswered, Healer
-from node.views import StateSource
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, LogStatus, Role
 from statemachine.cluster.stuck import subject_of
 from statemachine.protocol.codec import decode_reply, encode_command
-from statemachine.protocol.commands import AnyReply, Command, Heal, HealReply, SessionReply
-from statemachine.protocol.healing_commands import HEALTHY
+from statemachine.protocol.commands import HEALTHY, AnyReply, Command, Heal, HealReply, SessionReply
 from statemachine.runs.indexes import RUN_ID_AT
 
 logger = logging.getLogger(__name__)

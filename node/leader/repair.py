@@ -13,12 +13,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Protocol
 
+from node.base.views import HealingView
 from statemachine.model.limits import HEAL_AFTER_MS, HEALED_MAX
-from statemachine.protocol.commands import Heal, HealItem
-from statemachine.protocol.healing_commands import Place
-from statemachine.queries.repair import Looked
+from statemachine.protocol.commands import Heal, HealItem, Place
 
 STEP_EVERY_S = 1.0
 GRANT_S = 600.0
@@ -33,18 +31,6 @@ AGAIN_AFTER_S = 600.0
 """How long what was suggested is not suggested again, whatever became of it."""
 SUGGESTED_MAX = 4_096
 """Suggestions that are remembered; while there are so many, there are no more."""
-
-
-class HealingView(Protocol):
-    """What is read of the state."""
-
-    def clock_ms(self) -> int | None: ...
-
-    def resting(
-        self, place: Place, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
-    ) -> Looked:
-        """What is to be healed among the next rows of a table."""
-        ...
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

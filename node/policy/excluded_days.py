@@ -9,7 +9,7 @@ from functools import lru_cache
 from zoneinfo import ZoneInfo
 
 from statemachine.model.limits import DAY_MAX
-from statemachine.model.policy_records import Calendar
+from statemachine.model.records import Calendar
 
 COMPILED_KEPT_MAX = 1024
 FOREVER_MS = 253_402_300_800_000

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Protocol
 
 from msgspec import structs
 
+from node.base.views import CalendarSource, JobSource
 from node.policy.excluded_days import ClosedDays, closed_days
 from node.policy.misfire import Ticks
-from statemachine.model.policy_records import Calendar
 from statemachine.model.records import Job, NoopTarget
 
 PLANS_KEPT_MAX = 50_000
@@ -25,18 +24,6 @@ class Plan:
     jitter_ms: int
     closed: ClosedDays | None = None
     """Days on which its ticks are skipped, as its calendars said when the plan was made."""
-
-
-class CalendarSource(Protocol):
-    def calendar(self, name: str) -> Calendar | None:
-        """The calendar as it is now."""
-        ...
-
-
-class JobSource(CalendarSource, Protocol):
-    def job(self, job_id: str) -> Job | None:
-        """The job's current definition."""
-        ...
 
 
 def closed_days_of(calendars: CalendarSource, job: Job) -> ClosedDays | None:

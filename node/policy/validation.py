@@ -5,6 +5,7 @@ write instead. Pure but for the time and the identifier that it is given.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
@@ -29,13 +30,55 @@ from node.interface import (
     FieldError,
     Invalid,
     JobDraft,
+    Notify,
 )
-from node.interface.job_limits import NUMBER_RANGES, UNLIMITED_RANGES
-from node.interface.jobs import DEFAULT_RETRIES
-from node.policy.aftermath_rules import keep_faults, notify_faults, pause_faults
+from node.interface.jobs import (
+    AFTERMATH_RANGES,
+    DEFAULT_RETRIES,
+    KEEP_DAYS_MAX,
+    NOTIFY_RANGES,
+    NUMBER_RANGES,
+    UNLIMITED_RANGES,
+)
 from node.policy.plans import Plan
 from statemachine.model.limits import CALENDAR_NAME_LENGTH_MAX, JOB_CALENDARS_MAX, RUN_ON_MAX, TIME_MS_MAX
 from statemachine.model.records import Job, MisfirePolicy
+
+
+def notify_faults(notify: Notify | None, *, allow_link_local: bool) -> Iterator[FieldError]:
+    """An error for each field that cannot be accepted."""
+    if notify is None:
+        return
+    if notify.url:
+        receiver = {"type": "http", "url": notify.url, "signing_secret": notify.signing_secret}
+        for path, message in check_target(receiver, allow_link_local=allow_link_local):
+            yield FieldError(path=path.replace("target", "notify", 1), message=message)
+    elif notify.on:
+        yield FieldError(path="notify.url", message="is required, for example https://alerts.example/horae")
+    for name, (least, most) in NOTIFY_RANGES.items():
+        if not least <= getattr(notify, name) <= most:  # NaN is within no range
+            yield FieldError(path=f"notify.{name}", message=f"must be from {least:g} to {most:g}")
+    if len(set(notify.on)) != len(notify.on):
+        yield FieldError(path="notify.on", message="names an event twice")
+
+
+def keep_faults(runs: int | None, days: float | None) -> Iterator[FieldError]:
+    """An error for each field that cannot be accepted."""
+    yield from _outside("keep_runs", runs)
+    if days is not None and not 0 < days <= KEEP_DAYS_MAX:
+        yield FieldError(path="keep_days", message=f"must be above 0 and at most {KEEP_DAYS_MAX}, or null")
+
+
+def pause_faults(failures: int | None) -> Iterator[FieldError]:
+    """An error if so many failures cannot be waited for."""
+    yield from _outside("pause_on_failure", failures)
+
+
+def _outside(path: str, value: int | None) -> Iterator[FieldError]:
+    least, most = AFTERMATH_RANGES[path]
+    if value is not None and not least <= value <= most:
+        yield FieldError(path=path, message=f"must be from {least} to {most}, or null")
+
 
 PRIORITIES = {"low": 2, "normal": 5, "high": 8}
 TZ_WITHOUT_WALL_TIMES = "UTC"

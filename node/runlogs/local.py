@@ -18,9 +18,8 @@ from pathlib import Path
 from threading import Lock
 
 from node.runlogs.live_files import LiveFiles
-from node.runlogs.log_segments import SEGMENT_BYTES_MAX, LogSegments
-from node.runlogs.log_segments import SUFFIX as SEGMENT_SUFFIX
-from node.runlogs.segments import BLOCK_BYTES, disk_bytes_of
+from node.runlogs.segments import BLOCK_BYTES, SEGMENT_BYTES_MAX, LogSegments, disk_bytes_of
+from node.runlogs.segments import SUFFIX as SEGMENT_SUFFIX
 from node.runlogs.truncated import KeptLog, packed, unpacked
 
 FOLDERS_PRUNED_MAX = 16

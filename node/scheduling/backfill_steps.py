@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import zip_longest
-from typing import Protocol
 
 from node.base.isolation import contain
+from node.base.views import BackfillView
 from node.policy.misfire import next_open
-from node.policy.plans import JobSource, Plan, PlanCache
+from node.policy.plans import Plan, PlanCache
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX, BACKFILL_SLICE_MAX
-from statemachine.model.policy_records import Backfill
+from statemachine.model.records import Backfill
 from statemachine.protocol.commands import StepBackfill
 from statemachine.store.keys import bucket_of
 
@@ -28,18 +28,6 @@ BACKLOG_MS = 1_000
 """How long one whose step was refused, or not answered, is left alone."""
 POISON_MS = 60_000
 """How long one whose ticks cannot be computed is left alone."""
-
-
-class BackfillView(JobSource, Protocol):
-    """What is read of the state."""
-
-    def active_backfills(self) -> Iterable[Backfill]:
-        """Those that are running, of all jobs."""
-        ...
-
-    def backfill_outstanding(self, backfill_id: str) -> int:
-        """How many of its runs are not over."""
-        ...
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

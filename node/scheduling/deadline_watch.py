@@ -6,29 +6,14 @@ that tells the holder once more.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
-from typing import Protocol
+from collections.abc import Collection
 
+from node.base.views import DeadlinesView
 from statemachine.protocol.commands import Deadline
 
 AGAIN_AFTER_S = 2.0
 IN_FLIGHT_MAX = 256
 """Deadlines proposed at once: thousands of runs may have the same."""
-
-DeadlineDue = tuple[int, int, str]
-"""(at_ms, bucket, run id)"""
-
-
-class DeadlinesView(Protocol):
-    """What is read of the state."""
-
-    def clock_ms(self) -> int | None:
-        """The cluster's clock, which judges deadlines."""
-        ...
-
-    def deadlines_until(self, until_ms: int) -> Iterable[DeadlineDue]:
-        """In order of time."""
-        ...
 
 
 class DeadlineWatch:

@@ -5,22 +5,14 @@ than the log takes in the usual look-ahead, work must begin earlier. The index s
 
 from __future__ import annotations
 
-from typing import Protocol
-
 from node.base.config import ClusterSettings
+from node.base.views import DueCount
 
 PROBE_EVERY_MS = 2_000
 PROBE_INSTANTS_MAX = 2_000
 """Different instants that one probe looks at; bursts are many ticks at few instants."""
 WINDOW_MS = 1_000
 MARGIN = 1.5
-
-
-class DueCount(Protocol):
-    def due_counts(self, from_ms: int, until_ms: int, *, window_ms: int, instants_max: int) -> dict[int, int]:
-        """About how many ticks stand in each window of the span (by the window's start). Cheap: an estimate, and of
-        the first `instants_max` different instants only."""
-        ...
 
 
 class LookAhead:

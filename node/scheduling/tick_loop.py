@@ -9,11 +9,11 @@ from typing import Any
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
+from node.base.views import StateSource, StateView
 from node.base.wakeup import Wakeup
 from node.scheduling.backfill_steps import BackfillSteps, Stepped
 from node.scheduling.deadline_watch import DeadlineWatch
 from node.scheduling.ticker import Appeared, Fired, Moved, Released, Ticker, TickerEvent, TickerStep
-from node.views import StateSource, StateView
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log
 from statemachine.protocol.codec import decode_reply, encode_command

@@ -4,22 +4,13 @@ from __future__ import annotations
 
 import heapq
 from collections import OrderedDict
-from typing import NamedTuple
+
+from node.base.views import DueTick
 
 TEAM_TICKS_MAX = 50_000
 """Ticks queued per team. The rest stay in the `due` index until a later scan."""
 TURN_COST = 64
 """The work that a team may cause before the next team's turn, in runs."""
-
-
-class DueTick(NamedTuple):
-    """An entry of the `due` index: the tick that a job stands at. Sorts as its key does."""
-
-    due_ms: int
-    bucket: int
-    job_id: str
-    version: int
-    team: str = ""
 
 
 class TickQueue:

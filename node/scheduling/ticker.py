@@ -13,14 +13,15 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from typing import NamedTuple, Protocol, TypeVar
+from typing import TypeVar
 
 from node.base.config import COVER_MS
 from node.base.isolation import contain
+from node.base.views import DueTick, TickerView, TimerDue
 from node.policy.misfire import Account, Closed, Ticks, account_ticks, without_recorded
-from node.policy.plans import JobSource, Plan, PlanCache
-from node.scheduling.look_ahead import DueCount, LookAhead
-from node.scheduling.tick_queue import DueTick, TickQueue
+from node.policy.plans import Plan, PlanCache
+from node.scheduling.look_ahead import LookAhead
+from node.scheduling.tick_queue import TickQueue
 from statemachine.model.clock import is_off
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, FireItem, Release
 from statemachine.store.keys import parse_run_id
@@ -58,36 +59,6 @@ TIMER_AHEAD_MS = 200
 logger = logging.getLogger(__name__)
 
 Key = TypeVar("Key")
-
-
-class TimerDue(NamedTuple):
-    """An entry of the timers: a run that its bucket's owner releases then."""
-
-    at_ms: int
-    bucket: int
-    run_id: str
-    token: int
-    team: str = ""
-
-
-class TickerView(DueCount, JobSource, Protocol):
-    """What the ticker reads, from one snapshot of the state."""
-
-    def due_ticks(self, after: DueTick | None, until_ms: int) -> Iterable[DueTick]:
-        """In order, from just behind `after` (None: from the beginning), up to and including `until_ms`."""
-        ...
-
-    def timers_until(self, until_ms: int, after: TimerDue | None = None) -> Iterable[TimerDue]:
-        """In order, from just behind `after` (None: from the beginning), up to and including `until_ms`."""
-        ...
-
-    def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
-        """Due times of the job's scheduled records from `from_ms` on."""
-        ...
-
-    def clock_ms(self) -> int | None:
-        """The cluster's clock: what it was at the newest command."""
-        ...
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -22,10 +22,9 @@ from node.interface import (
 from node.policy.excluded_days import ClosedDays
 from node.policy.plans import closed_days_of
 from node.policy.validation import make_plan, parse_args
-from node.service.core.afterwards import seen_afterwards
 from node.service.core.cursors import backfills_of
 from node.service.core.pages import page_of
-from node.service.core.proposer import Proposing, expect_ok, other_body
+from node.service.core.proposer import Proposing, expect_ok, other_body, seen_afterwards
 from node.service.core.reads import Reads, live_job
 from node.service.core.scans import in_turns
 from statemachine.model.limits import BACKFILLS_ACTIVE_MAX

@@ -20,13 +20,12 @@ from node.interface import (
     PreconditionFailed,
     Read,
 )
-from node.service.core.afterwards import seen_afterwards
 from node.service.core.cursors import CALENDARS
 from node.service.core.pages import page_of
-from node.service.core.proposer import Proposing, expect_ok
+from node.service.core.proposer import Proposing, expect_ok, seen_afterwards
 from node.service.core.reads import Reads
 from statemachine.model.limits import CALENDAR_NAME_LENGTH_MAX, CALENDAR_SPANS_MAX, CALENDARS_MAX
-from statemachine.model.policy_records import Calendar
+from statemachine.model.records import Calendar
 from statemachine.protocol.commands import DeleteCalendar, PutCalendar
 from statemachine.queries.read_view import Snapshot
 

@@ -25,12 +25,11 @@ from node.interface import (
     Unavailable,
 )
 from node.interface.secrets import SECRET_VALUE_BYTES_MAX, SECRET_VALUE_CHARS_MIN
-from node.service.core.afterwards import seen_afterwards
 from node.service.core.cursors import SECRETS, secrets_of
 from node.service.core.pages import page_of
-from node.service.core.proposer import Proposing, expect_ok
+from node.service.core.proposer import Proposing, expect_ok, seen_afterwards
 from node.service.core.reads import Reads
-from statemachine.model.secret_records import Secret
+from statemachine.model.records import Secret
 from statemachine.protocol.commands import DeleteSecret, PutSecret
 
 DEFAULT_TEAM = "default"

@@ -20,11 +20,10 @@ from node.interface import (
     TeamPage,
     TeamView,
 )
-from node.policy.aftermath_rules import keep_faults, notify_faults
-from node.service.core.afterwards import seen_afterwards
+from node.policy.validation import keep_faults, notify_faults
 from node.service.core.cursors import TEAMS
 from node.service.core.pages import page_of
-from node.service.core.proposer import expect_ok
+from node.service.core.proposer import expect_ok, seen_afterwards
 from node.service.core.reads import Reads
 from node.service.jobs import Writes
 from statemachine.model.limits import INT_MAX, TEAMS_MAX, WEIGHT_MAX

@@ -18,15 +18,14 @@ from node.base.names import identifier_fault, name_fault
 from node.cron.rfc3339 import parse_run_at
 from node.cron.schedule import InvalidSchedule
 from node.interface import TEAM_LENGTH_MAX, Conflict, Consistency, FieldError, Invalid, NotFound, Unauthorized
-from node.interface.access import CLUSTER_KEY, Caller
-from node.interface.access_interface import AuditFilter, AuditPage, TokenCreated, TokenDraft, TokenPage
+from node.interface.access import CLUSTER_KEY, AuditFilter, AuditPage, Caller, TokenCreated, TokenDraft, TokenPage
 from node.service.core.audit import audit_page
 from node.service.core.cursors import TOKENS
 from node.service.core.pages import page_of
 from node.service.core.proposer import Proposing, expect_ok
 from node.service.core.reads import Reads
 from statemachine.model.limits import TIME_MS_MAX, TOKENS_MAX
-from statemachine.model.token_records import Token
+from statemachine.model.records import Token
 from statemachine.protocol.commands import CreateToken, RevokeToken
 
 TOKEN_NAME_LENGTH_MAX = 100

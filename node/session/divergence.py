@@ -6,7 +6,7 @@ damage on one, so each session renewal reports the sender's failure count, and e
 
 from __future__ import annotations
 
-from node.views import StateView
+from node.base.views import StateView
 
 
 class ReplicaDiverged(Exception):

@@ -9,9 +9,9 @@ from typing import Any
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
+from node.base.views import StateSource
 from node.session.clock_skew import ClockSkews
 from node.session.lease import Open, Opened, OpenFailed, Renew, Renewed, RenewFailed, SessionEvent
-from node.views import StateSource
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log
 from statemachine.protocol.codec import decode_reply, encode_command

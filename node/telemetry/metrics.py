@@ -17,7 +17,7 @@ from node.base.isolation import error_counts
 from node.runlogs.store import LogFigures
 from raftlog.base.interface import LogStatus, Role
 from statemachine.cluster.stuck import Fault
-from statemachine.model.counter_records import Counters
+from statemachine.model.records import Counters
 
 START_DELAY_BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 300.0)
 """Dense below the promise (p99 of 2 s), and far enough beyond it to show how bad an outage was."""

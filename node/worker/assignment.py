@@ -13,11 +13,11 @@ import msgspec
 
 from executor.base.interface import Assignment
 from node.base.access_keys import completion_token
-from node.views import DefinitionView
+from node.base.views import DefinitionView
 from node.worker.timers import ClaimKey
 from statemachine.model.records import Job, RunKind
 from statemachine.protocol.codec import encode
-from statemachine.protocol.commands import RunClaimed
+from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import parse_run_id, run_id_of
 
 TIMEOUT_S_MIN = 0.001

@@ -33,7 +33,8 @@ from node.worker.timers import ClaimKey
 from node.worker.tracing import AttemptSpan, AttemptTracer
 from statemachine.model.limits import LOSSES_MAX
 from statemachine.model.records import Job
-from statemachine.protocol.commands import RunClaimed, Start
+from statemachine.protocol.commands import Start
+from statemachine.protocol.events import RunClaimed
 
 INSTANT_SLICE_MAX = 256
 """Attempts settled between two looks at whether the session still holds."""

@@ -9,7 +9,8 @@ from node.policy.retry import backoff_s, retry_at_ms
 from node.worker.assignment import Work
 from statemachine.model.limits import DETAIL_LENGTH_MAX
 from statemachine.model.records import AttemptOutcome
-from statemachine.protocol.commands import Detach, Finish, RunClaimed
+from statemachine.protocol.commands import Detach, Finish
+from statemachine.protocol.events import RunClaimed
 
 INTERNAL_ERROR = Outcome(kind=OutcomeKind.FAILED, detail="internal error; see the node's log")
 INTERNAL_ERROR_RETRY_MS = 10_000

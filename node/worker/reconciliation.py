@@ -11,11 +11,11 @@ from collections.abc import Callable, Iterable
 
 from node.base.clock import Clock
 from node.base.config import NodeConfig
+from node.base.views import ClaimsView, StateSource
 from node.base.wakeup import Wakeup
-from node.views import ClaimsView, StateSource
 from node.worker.timers import ClaimKey, Reconciled, ReleaseTimers
 from statemachine.dispatch.dispatcher import claim_event
-from statemachine.protocol.commands import RunClaimed
+from statemachine.protocol.events import RunClaimed
 
 SLICE_MAX = 2_000
 """Claims read from the state between two turns of the loop."""

@@ -14,15 +14,8 @@ from executor.base.interface import Outcome, OutputSink
 from executor.base.masking import MaskedOutput, masked_paced
 from executor.base.secret_refs import filled, needs_filling
 from node.base.encryption import CannotOpen, NoClusterSecret, Sealer
-from statemachine.model.secret_records import Secret
-
-
-class SecretsView(Protocol):
-    """The secrets of one moment."""
-
-    def secret(self, team: str, name: str) -> Secret | None:
-        """Sealed, as the state has it."""
-        ...
+from node.base.views import SecretsView
+from statemachine.model.records import Secret
 
 
 class SecretsSource(Protocol):

@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence, Set
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from statemachine.protocol.commands import RunClaimed
+from statemachine.protocol.events import RunClaimed
 
 DUE_MAX = 512
 """Claims that one step hands out; in a burst the results of some travel while others start."""

@@ -16,13 +16,13 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.encryption import Sealer
 from node.base.isolation import contain
+from node.base.views import StateSource
 from node.base.wakeup import Wakeup
 from node.runlogs.live_log import LiveLog
 from node.runlogs.store import RunLogs
 from node.session.lease import Drain, Ended, KillAll, Open, Renew, SessionEvent, SessionKeeper
 from node.session.lease_client import SessionCalls
 from node.telemetry.metrics import Metrics
-from node.views import StateSource
 from node.worker.assignment import Work, WorkSource
 from node.worker.attempts import Attempts
 from node.worker.outcomes import internal_error_report, report_of
@@ -44,7 +44,8 @@ from node.worker.timers import (
 from node.worker.tracing import AttemptTracer
 from raftlog.base.interface import Log
 from statemachine.model.records import Job, Session, SkipReason
-from statemachine.protocol.commands import AnyReply, Detach, Finish, RunClaimed, Start, Withdraw
+from statemachine.protocol.commands import AnyReply, Detach, Finish, Start, Withdraw
+from statemachine.protocol.events import RunClaimed
 
 DRAINING_TOLD_S = 1.0
 HANDED_OVER_S = 1.0

@@ -21,17 +21,16 @@ import logging
 import random as random_module
 from collections.abc import Callable, Sequence
 from math import inf
+from types import TracebackType
 
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.errors import LogBroken, LogOverloaded
+from raftlog.base.errors import CommandTooLarge, LogBroken, LogOverloaded, MembersBusy, MembersRefused, MessageRefused
 from raftlog.base.interface import Applied, Applier, LogStatus, Proposal
 from raftlog.base.members import Members
 from raftlog.consensus import guards
 from raftlog.consensus.core import Core, Hooks
 from raftlog.consensus.outbox import Message, Outbox, Outgoing
 from raftlog.consensus.pysyncobj_bindings import Seams, verify_library
-from raftlog.replica.at_work import AtWork
-from raftlog.replica.connection_numbers import ConnectionNumbers
 from raftlog.replica.proposals import LeaderProposals, LocalProposals, Result, Route, name_of
 from raftlog.replica.read_index import BarrierPassed, LeaderBarriers, LocalBarriers
 from raftlog.replica.ready import AppliedEvents, Ready, grouped
@@ -39,6 +38,61 @@ from raftlog.storage.disk import Disk
 from raftlog.storage.envelope import proposal_in
 from raftlog.storage.journal import Entry, LmdbJournal
 from raftlog.storage.meta import MetaStore
+
+REFUSALS = (CommandTooLarge, LogOverloaded, MembersBusy, MembersRefused, MessageRefused)
+"""Errors that leave the node as it was."""
+
+
+class AtWork:
+    """An exception in the middle leaves half a tick behind: `close` is called, and the node refuses to go on (trap 8).
+    Made once a node and entered some hundred times a second, so it is no generator."""
+
+    def __init__(self, seams: Seams, close: Callable[[], None]) -> None:
+        self._seams = seams
+        self._close = close
+        self.is_over = False
+        """The node is closed."""
+
+    def __enter__(self) -> None:
+        if self.is_over:
+            raise LogBroken("the log is closed, or an earlier error has broken it")
+        self._seams.__enter__()
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._seams.__exit__(kind, error, trace)
+        if error is not None and not isinstance(error, REFUSALS):
+            self._close()
+
+
+class ConnectionNumbers:
+    """A peer's connections are numbered from 1. The numbers go on when it comes back."""
+
+    def __init__(self) -> None:
+        self._last: dict[str, int] = {}
+        self._open: set[str] = set()
+
+    def open(self, peer: str) -> int:
+        """A connection in the place of any other."""
+        self._open.add(peer)
+        number = self._last[peer] = self.last(peer) + 1
+        return number
+
+    def close(self, peer: str, number: int) -> bool:
+        """Whether that was the open one."""
+        was_open = self.is_open(peer, number)
+        if was_open:
+            self._open.discard(peer)
+        return was_open
+
+    def is_open(self, peer: str, number: int) -> bool:
+        return peer in self._open and number == self._last[peer]
+
+    def last(self, peer: str) -> int:
+        """The number of the last one; 0: there was none."""
+        return self._last.get(peer, 0)
+
 
 __all__ = ["AppliedEvents", "BarrierPassed", "Message", "Outgoing", "RaftNode", "Ready", "Result"]
 

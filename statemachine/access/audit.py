@@ -9,7 +9,6 @@ from typing import NamedTuple
 
 from statemachine.access.grants import requires_tokens
 from statemachine.access.secrets import secret_of
-from statemachine.model.audit_records import AuditEntry
 from statemachine.model.limits import (
     AUDIT_ENTRIES_MAX,
     AUDIT_KEPT_MS,
@@ -21,8 +20,8 @@ from statemachine.model.limits import (
     SECRET_NAME_LENGTH_MAX,
     TEAM_LENGTH_MAX,
 )
+from statemachine.model.records import ANONYMOUS, AuditEntry
 from statemachine.model.shared_limits import within_share
-from statemachine.model.token_records import ANONYMOUS
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import (
     Undecodable,

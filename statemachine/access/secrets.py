@@ -14,7 +14,7 @@ from statemachine.model.limits import (
     SECRETS_TEAM_MAX,
     TEAM_LENGTH_MAX,
 )
-from statemachine.model.secret_records import Secret
+from statemachine.model.records import Secret
 from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_secret, encode
 from statemachine.protocol.commands import DeleteSecret, PutSecret, SecretReply

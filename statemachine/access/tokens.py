@@ -14,8 +14,8 @@ from statemachine.model.limits import (
     TOKEN_ID_LENGTH_MAX,
     TOKENS_MAX,
 )
+from statemachine.model.records import Token
 from statemachine.model.shared_limits import within_share
-from statemachine.model.token_records import Token
 from statemachine.protocol.codec import decode_token, encode
 from statemachine.protocol.commands import CreateToken, RevokeToken, TokenReply
 from statemachine.store.apply_context import Work

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from statemachine.model.records import BUCKETS, BucketOwner
-from statemachine.protocol.commands import AssignBuckets, AssignReply, BucketMove, BucketsMoved
+from statemachine.protocol.commands import AssignBuckets, AssignReply, BucketMove
+from statemachine.protocol.events import BucketsMoved
 from statemachine.store.apply_context import EVERY_NODE, Work
 
 

@@ -1,6 +1,7 @@
 """Heal: what rests past its deadline is moved on by the state itself.
 
-The leader's node suggests (node/leader/repair.py); here each suggestion is judged again (resting.py), and what is fine stays
+The leader's node suggests (node/leader/repair.py); here each suggestion is judged again (resting.py), and
+what is fine stays
 as it is. Healing takes the move that whoever was late should have asked for, so tokens, counts and indices come out as
 always. It is for faults: a bug, an operator's mistake, damage.
 """
@@ -12,8 +13,8 @@ from collections.abc import Callable
 from statemachine.cluster.sessions import reap
 from statemachine.cluster.stuck import Fault, Sight, fault_at, subject_of
 from statemachine.model.records import BucketOwner, Job, Run, Session
-from statemachine.protocol.commands import BucketsMoved, Heal, HealItem, HealReply, StopRequested
-from statemachine.protocol.healing_commands import HEALTHY
+from statemachine.protocol.commands import HEALTHY, Heal, HealItem, HealReply
+from statemachine.protocol.events import BucketsMoved, StopRequested
 from statemachine.runs.async_completion import lapse
 from statemachine.runs.deadlines import enforce
 from statemachine.runs.indexes import RUN_ID_AT, rows_of

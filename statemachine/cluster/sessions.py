@@ -23,11 +23,10 @@ from statemachine.protocol.commands import (
     PlainReply,
     RenewSession,
     Reply,
-    SessionEnded,
-    SessionRenewed,
     SessionReply,
     SuspectSession,
 )
+from statemachine.protocol.events import SessionEnded, SessionRenewed
 from statemachine.recovery.quarantine import abort_run
 from statemachine.runs.losses import lose
 from statemachine.store.apply_context import EVERY_NODE, Seat, Work

@@ -17,7 +17,7 @@ from statemachine.dispatch.queue_scan import QueueScan
 from statemachine.model.limits import AGED_AFTER_MS, HANDOUT_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
 from statemachine.model.records import Run, RunState, SkipReason
 from statemachine.model.transitions import Move
-from statemachine.protocol.commands import RunClaimed
+from statemachine.protocol.events import RunClaimed
 from statemachine.recovery.quarantine import abort_run
 from statemachine.runs.deadlines import end_by_fields, is_late_to_begin
 from statemachine.runs.lanes import waiting_fields

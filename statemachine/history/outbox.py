@@ -11,7 +11,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from statemachine.model.history_records import Notification
 from statemachine.model.limits import (
     NOTIFICATION_BACK_OFF_MAX_MS,
     NOTIFICATION_BACK_OFF_MS,
@@ -19,6 +18,7 @@ from statemachine.model.limits import (
     OUTBOX_MAX,
     OUTBOX_TEAM_MAX,
 )
+from statemachine.model.records import Notification
 from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_notification, encode
 from statemachine.protocol.commands import PlainReply, ReportNotification

@@ -24,10 +24,10 @@ from statemachine.model.limits import (
     PRUNED_BACKFILLS_MAX,
     PRUNED_RUNS_MAX,
 )
-from statemachine.model.policy_records import Backfill
-from statemachine.model.records import FINAL_STATES, Job, Run, RunKind, RunState
+from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind, RunState
 from statemachine.protocol.codec import decode_backfill, decode_job, decode_run
-from statemachine.protocol.commands import PlainReply, PruneItem, PruneRuns, RunsPruned
+from statemachine.protocol.commands import PlainReply, PruneItem, PruneRuns
+from statemachine.protocol.events import RunsPruned
 from statemachine.store.apply_context import EVERY_NODE, Work
 from statemachine.store.keys import (
     AFTER_SEPARATOR,

@@ -16,9 +16,8 @@ from msgspec.structs import replace
 
 from statemachine.history.outbox import owe
 from statemachine.jobs.post_run import follow
-from statemachine.model.history_records import Ending, JobStats, Notification
 from statemachine.model.notification_rules import events_of, with_told
-from statemachine.model.records import Job, Notify, NotifyEvent, RunState
+from statemachine.model.records import Ending, Job, JobStats, Notification, Notify, NotifyEvent, RunState
 from statemachine.model.stats import with_ending
 from statemachine.protocol.codec import decode_ending, decode_stats, encode
 from statemachine.recovery.errors import best_effort

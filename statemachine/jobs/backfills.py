@@ -15,9 +15,7 @@ import msgspec
 from statemachine.access.grants import missing_grant
 from statemachine.jobs.post_run import maybe_remove
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX, BACKFILLS_ACTIVE_MAX
-from statemachine.model.policy_records import Backfill, BackfillState
-from statemachine.model.records import Job, Run, RunKind, RunState
-from statemachine.model.repeat_records import IdempotencyEntry
+from statemachine.model.records import Backfill, BackfillState, IdempotencyEntry, Job, Run, RunKind, RunState
 from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_backfill, encode
 from statemachine.protocol.commands import BackfillReply, CancelBackfill, StartBackfill, StepBackfill

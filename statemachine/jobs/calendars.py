@@ -14,8 +14,7 @@ from statemachine.model.limits import (
     DAY_MAX,
     WORD_LENGTH_MAX,
 )
-from statemachine.model.policy_records import Calendar
-from statemachine.model.records import Job
+from statemachine.model.records import Calendar, Job
 from statemachine.protocol.codec import decode_calendar, encode
 from statemachine.protocol.commands import CalendarReply, DeleteCalendar, PutCalendar
 from statemachine.store.apply_context import Work

@@ -10,7 +10,8 @@ from statemachine.jobs.versions import archive, remember_job, repeated
 from statemachine.model.concurrency import is_judged
 from statemachine.model.records import Job
 from statemachine.model.validation import flaw_of
-from statemachine.protocol.commands import DeleteJob, JobDeleted, JobReply, JobUpdated, PutJob
+from statemachine.protocol.commands import DeleteJob, JobReply, PutJob
+from statemachine.protocol.events import JobDeleted, JobUpdated
 from statemachine.recovery.quarantine import clear_quarantine
 from statemachine.runs.finished_queue import maybe_note_spent
 from statemachine.runs.max_runs import forget_runs_made

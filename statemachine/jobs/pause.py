@@ -11,7 +11,8 @@ import msgspec
 from statemachine.access.grants import missing_grant
 from statemachine.jobs.versions import archive, remember_job, repeated
 from statemachine.model.records import Job
-from statemachine.protocol.commands import JobReply, JobUpdated, PauseJob, ResumeJob
+from statemachine.protocol.commands import JobReply, PauseJob, ResumeJob
+from statemachine.protocol.events import JobUpdated
 from statemachine.runs.finished_queue import maybe_note_spent
 from statemachine.runs.skips import collides, is_settled, is_whole_skip, record_skip
 from statemachine.store.apply_context import EVERY_NODE, Work

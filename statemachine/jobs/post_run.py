@@ -10,9 +10,8 @@ from msgspec.structs import replace
 
 from statemachine.jobs.crud import remove_job
 from statemachine.jobs.pause import pause
-from statemachine.model.history_records import JobStats
 from statemachine.model.limits import COMPLETED_SCAN_MAX
-from statemachine.model.records import FINAL_STATES, Job
+from statemachine.model.records import FINAL_STATES, Job, JobStats
 from statemachine.runs.finished_queue import request_completion_check
 from statemachine.store.apply_context import Work
 from statemachine.store.keys import pair_of_backfill

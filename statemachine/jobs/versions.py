@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from statemachine.model.limits import JOB_VERSIONS_KEPT_MAX
-from statemachine.model.records import Job
-from statemachine.model.repeat_records import IdempotencyEntry
+from statemachine.model.records import IdempotencyEntry, Job
 from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import JobReply
 from statemachine.store.apply_context import Work

@@ -11,8 +11,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from statemachine.model.history_records import Ending, JobStats
-from statemachine.model.records import Notify, NotifyEvent, RunState, SkipReason
+from statemachine.model.records import Ending, JobStats, Notify, NotifyEvent, RunState, SkipReason
 
 SKIPS_TOLD = frozenset(reason.value for reason in (SkipReason.OVERLAP, SkipReason.MISFIRE, SkipReason.DEADLINE))
 """Skips that nobody asked for. A pause, an update and a calendar are somebody's wish."""

@@ -7,12 +7,32 @@ end, with a default). Times are unix milliseconds (UTC) unless a name says other
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Literal
+from typing import Literal, get_args
 
 import msgspec
 
-from statemachine.model.notify import Notify as Notify
-from statemachine.model.notify import NotifyEvent as NotifyEvent
+NotifyEvent = Literal["dead", "failed", "recovered", "late", "skipped"]
+"""dead: a run used up its attempts. failed: an attempt failed. recovered: a run succeeded after a failure that was
+told. late: an attempt started long after its time. skipped: a tick was not run, and nobody asked for that."""
+
+
+class Notify(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Who is told what of a job's runs."""
+
+    on: tuple[NotifyEvent, ...] = ("dead", "recovered")
+    url: str = ""
+    threshold: int = 1
+    """Failures in a row before one is told: dead runs for `dead`, failed attempts for `failed`."""
+    silence_s: float = 0.0
+    """An event that was told is not told again within this time."""
+    late_s: float = 60.0
+    signing_secret: str | None = None
+    """What messages are signed with."""
+
+    def __repr__(self) -> str:
+        """For logs and assertions: no secret, and of the url only where it leads."""
+        return f"Notify({', '.join(self.on)} to {self.url.partition('?')[0].rpartition('@')[2]})"
+
 
 FORMAT_VERSION = 2
 BUCKETS = 1024
@@ -426,3 +446,229 @@ class TargetScore(Record, frozen=True, kw_only=True):
     target: str
     score: int = 0
     slow: bool = False
+
+
+class AuditEntry(Record, frozen=True, kw_only=True):
+    """Who changed what, when, and what came of it. What the change consisted of is not here: it may hold secrets."""
+
+    number: int
+    """Rises by one with each."""
+    at_ms: int
+    caller_id: str
+    caller: str
+    """The name of the token then; the token may be gone."""
+    address: str
+    verb: str
+    """The command."""
+    about: str = ""
+    """The id or the name of what was to change."""
+    name: str | None = None
+    """What people call it, if that is not the same."""
+    team: str | None = None
+    version_before: int | None = None
+    version_after: int | None = None
+    """None: it has no versions, or is not there."""
+    code: str = "ok"
+    """'ok', or why it was refused."""
+    caller_team: str | None = None
+    """The team whose share of the audit log this entry uses; None for cluster-wide callers."""
+
+
+Role = Literal["viewer", "operator", "editor", "admin"]
+ROLES: tuple[Role, ...] = get_args(Role)
+"""From the least to the most; each may do what those before it may."""
+ANONYMOUS = "anonymous"
+"""The caller id of requests to a cluster that requires no tokens."""
+
+
+class Token(Record, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Somebody who may call the API.
+
+    `digest` is the SHA-256 of the whole token. A slow, salted hash is for what people think up; the secret of a token
+    is 256 random bits, so there is nothing to guess, and each request would have to pay for it."""
+
+    token_id: str
+    name: str
+    role: Role
+    team: str | None = None
+    """The one team that it sees and touches; None: all of them, and what belongs to none."""
+    digest: bytes
+    created_ms: int = 0
+    expires_ms: int | None = None
+
+
+class Secret(Record, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A team's secret, as its proposer sealed it: nothing here can open it, so neither log nor state nor copies of them
+    hold its value."""
+
+    team: str
+    name: str
+    sealed: bytes
+    """For this team, name and version alone."""
+    version: int = 1
+    created_ms: int = 0
+    updated_ms: int = 0
+
+
+class Counters(Record, frozen=True, kw_only=True):
+    """What the cluster counted, replicated so that no failover resets it."""
+
+    fenced_writes: int = 0
+    sessions_expired: int = 0
+    runs_succeeded: int = 0
+    runs_dead: int = 0
+    runs_skipped: int = 0
+    runs_cancelled: int = 0
+    attempts_retried: int = 0
+    jobs: int = 0
+    jobs_quarantined: int = 0
+    commands_failed: int = 0
+    """Unexpected exceptions that were rolled back (recovery.py)."""
+    ticks_skipped: dict[str, int] = msgspec.field(default_factory=dict)
+    """By SkipReason; a skipped range counts each of its ticks."""
+    dead_by_team: dict[str, int] = msgspec.field(default_factory=dict)
+    runs_pruned: int = 0
+    notifications_sent: int = 0
+    notifications_failed: int = 0
+    """Given up after the last try, or not even kept for want of room."""
+    healed: dict[str, int] = msgspec.field(default_factory=dict)
+    """What rested past its deadline and was healed (healing.py), by Fault."""
+
+
+class IdempotencyEntry(Record, frozen=True, kw_only=True):
+    """What an idempotency key of a team made."""
+
+    digest: bytes
+    job_id: str
+    created_ms: int
+    run_id: str | None = None
+    """The key was that of a run-now: the run it made."""
+
+
+class Proposer(Record, frozen=True, kw_only=True):
+    """How far a proposer has come: it will never ask again for a result at or below `acknowledged`."""
+
+    incarnation: int
+    acknowledged: int
+
+
+EndingKind = Literal["ended", "reopened", "retried", "started", "waiting", "spent"]
+
+
+class Ending(Record, frozen=True, kw_only=True):
+    """One entry of `ended`: what happened to a run, with all that settling it needs. The run itself may be changed
+    or pruned by then."""
+
+    run_id: str
+    kind: EndingKind
+    """ended: it became final. reopened: it was final, in `state`, and is not any more. retried: an attempt failed and
+    there are more. started: late, and lasting. waiting: late, and not begun. spent: a change left the job no tick;
+    this is of no run, and `run_id` only names the job."""
+    state: RunState
+    at_ms: int
+    reason: str | None = None
+    detail: str | None = None
+    """The last attempt's."""
+    attempt: int = 1
+    count: int = 1
+    """Ticks of a skip."""
+    late_ms: int | None = None
+    """How long after its release the first attempt started; None: it was told before, or nothing started."""
+
+
+class JobStats(Record, frozen=True, kw_only=True):
+    """The value of `job_stats`: a job's history added up, a second or two behind it. Pruned runs count on."""
+
+    succeeded: int = 0
+    dead: int = 0
+    cancelled: int = 0
+    skipped: int = 0
+    """Records of skips: each of them is a range of ticks."""
+    ticks_skipped: int = 0
+    retried: int = 0
+    """Attempts that failed and were tried again."""
+    consecutive_failures: int = 0
+    """Dead runs since the last one that succeeded."""
+    last_outcome: RunState | None = None
+    """Of the last run that ended and was not skipped."""
+    last_run_id: str | None = None
+    last_ms: int | None = None
+    last_success_run_id: str | None = None
+    last_success_ms: int | None = None
+    last_failure_run_id: str | None = None
+    last_failure_ms: int | None = None
+    failed_attempts: int = 0
+    """Attempts that failed since the last run that succeeded, the last ones of dead runs too."""
+    told_failing: bool = False
+    """A failure was told, and no recovery since."""
+    told_ms: dict[str, int] = msgspec.field(default_factory=dict)
+    """When each NotifyEvent was told last."""
+    failures_answered: int = 0
+    """Of `consecutive_failures`: for so many the job was paused already."""
+
+
+class Notification(Record, frozen=True, kw_only=True):
+    """An entry of `outbox`: what is owed to a receiver. It outlives its job and its run."""
+
+    number: int = 0
+    """Of all notifications of this cluster, in order."""
+    next_ms: int = 0
+    """When it is to be sent (again)."""
+    event: NotifyEvent
+    url: str
+    team: str
+    job_id: str
+    job_name: str
+    run_id: str
+    attempt: int
+    at_ms: int
+    """When it happened."""
+    reason: str | None = None
+    detail: str | None = None
+    failures: int = 0
+    """Dead runs in a row."""
+    late_ms: int | None = None
+    tries: int = 0
+    error: str | None = None
+    """Why the last try failed."""
+    signing_secret: str | None = None
+
+    def __repr__(self) -> str:
+        """For logs and assertions: no secret."""
+        return f"Notification({self.number}, {self.event} of {self.run_id}, {self.tries} tries)"
+
+
+BackfillState = Literal["running", "completed", "cancelled"]
+
+
+class Backfill(Record, frozen=True, kw_only=True):
+    """A job is run for its ticks of a range that is past."""
+
+    backfill_id: str
+    job_id: str
+    team: str
+    from_ms: int
+    to_ms: int
+    """Its ticks are from `from_ms` to before `to_ms`."""
+    args: bytes | None = None
+    """None: the job's."""
+    overlap_policy: OverlapPolicy | None = None
+    next_ms: int | None
+    """Where it goes on; None: all runs are made."""
+    made: int = 0
+    state: BackfillState = "running"
+    reason: str | None = None
+    created_ms: int
+    finished_ms: int | None = None
+
+
+class Calendar(Record, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Days on which the jobs that name it do not run."""
+
+    name: str
+    tz: str | None = None
+    """Whose days they are; None: those of each job's own zone."""
+    spans: tuple[tuple[int, int], ...] = ()
+    """First and last day of each (1 is 1 January of the year 1), in order, without overlap."""
+    version: int = 0
+    updated_ms: int = 0

@@ -6,8 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from statemachine.model.history_records import Ending, JobStats
-from statemachine.model.records import RunState
+from statemachine.model.records import Ending, JobStats, RunState
 
 
 def with_ending(stats: JobStats, ending: Ending) -> JobStats:

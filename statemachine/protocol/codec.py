@@ -7,24 +7,28 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from statemachine.model.audit_records import AuditEntry
-from statemachine.model.counter_records import Counters
-from statemachine.model.history_records import Ending, JobStats, Notification
-from statemachine.model.policy_records import Backfill, Calendar
 from statemachine.model.records import (
     FORMAT_VERSION,
+    AuditEntry,
+    Backfill,
     BucketOwner,
+    Calendar,
+    Counters,
     DueEntry,
+    Ending,
+    IdempotencyEntry,
     Job,
+    JobStats,
+    Notification,
+    Proposer,
     Run,
+    Secret,
     Session,
     TargetScore,
     Team,
     TimerEntry,
+    Token,
 )
-from statemachine.model.repeat_records import IdempotencyEntry, Proposer
-from statemachine.model.secret_records import Secret
-from statemachine.model.token_records import Token
 from statemachine.protocol.commands import AnyCommand, AnyEvent, AnyReply, Command, Reply
 
 T = TypeVar("T")

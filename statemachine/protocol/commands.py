@@ -7,79 +7,442 @@ believed as far as the cluster's allows (clock.py). A bad command is a value in 
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import Meta
 
 from statemachine.model.limits import (
+    ADDRESS_LENGTH_MAX,
+    ARGS_BYTES_MAX,
+    BACKFILL_SLICE_MAX,
+    CALENDAR_NAME_LENGTH_MAX,
+    DETAIL_LENGTH_MAX,
+    DIGEST_BYTES_MAX,
+    HEAL_KEY_BYTES_MAX,
+    HEALED_MAX,
+    IDEMPOTENCY_KEY_LENGTH_MAX,
     INT_MAX,
+    JOB_ID_LENGTH_MAX,
     KIND_SLOTS_MAX,
+    LABEL_LENGTH_MAX,
     MOVES_MAX,
+    NAME_LENGTH_MAX,
+    NODE_LENGTH_MAX,
+    NONCE_LENGTH_MAX,
+    PRUNED_BACKFILLS_MAX,
+    PRUNED_RUNS_MAX,
+    RUN_ID_LENGTH_MAX,
+    SECRET_NAME_LENGTH_MAX,
+    SLOTS_MAX,
     TAGS_MAX,
+    TEAM_LENGTH_MAX,
+    TIME_MS_MAX,
+    TOKEN_ID_LENGTH_MAX,
+    WORD_LENGTH_MAX,
 )
-from statemachine.model.records import AttemptOutcome
-from statemachine.protocol.audit_commands import Audited as Audited
-from statemachine.protocol.audit_commands import NoteAction as NoteAction
-from statemachine.protocol.backfill_commands import BackfillReply as BackfillReply
-from statemachine.protocol.backfill_commands import CancelBackfill as CancelBackfill
-from statemachine.protocol.backfill_commands import StartBackfill as StartBackfill
-from statemachine.protocol.backfill_commands import StepBackfill as StepBackfill
-from statemachine.protocol.calendar_commands import CalendarReply as CalendarReply
-from statemachine.protocol.calendar_commands import DeleteCalendar as DeleteCalendar
-from statemachine.protocol.calendar_commands import PutCalendar as PutCalendar
-from statemachine.protocol.command_types import (
-    Address,
-    Count,
-    NodeId,
-    Reason,
-    RunId,
-    Slots,
-    Tag,
-    TimeMs,
-    Word,
+from statemachine.model.records import AttemptOutcome, Calendar, Job, OverlapPolicy, Secret, Team, Token
+from statemachine.protocol.events import (
+    BucketsMoved,
+    DueChanged,
+    JobDeleted,
+    JobUpdated,
+    RunClaimed,
+    RunsChanged,
+    RunsPruned,
+    SessionEnded,
+    SessionRenewed,
+    StopRequested,
 )
-from statemachine.protocol.command_types import Command as Command  # it is one of these, wherever it is defined
-from statemachine.protocol.command_types import Reply as Reply
-from statemachine.protocol.completion_commands import Complete as Complete
-from statemachine.protocol.completion_commands import Detach as Detach
-from statemachine.protocol.completion_commands import Heartbeat as Heartbeat
-from statemachine.protocol.definition_commands import DeleteJob as DeleteJob
-from statemachine.protocol.definition_commands import FireSkip as FireSkip
-from statemachine.protocol.definition_commands import PauseJob as PauseJob
-from statemachine.protocol.definition_commands import PutJob as PutJob
-from statemachine.protocol.definition_commands import ReleaseQuarantine as ReleaseQuarantine
-from statemachine.protocol.definition_commands import ResumeJob as ResumeJob
-from statemachine.protocol.events import BucketsMoved as BucketsMoved
-from statemachine.protocol.events import DueChanged as DueChanged
-from statemachine.protocol.events import JobDeleted as JobDeleted
-from statemachine.protocol.events import JobUpdated as JobUpdated
-from statemachine.protocol.events import RunChange as RunChange
-from statemachine.protocol.events import RunClaimed as RunClaimed
-from statemachine.protocol.events import RunsChanged as RunsChanged
-from statemachine.protocol.events import RunsPruned as RunsPruned
-from statemachine.protocol.events import SessionEnded as SessionEnded
-from statemachine.protocol.events import SessionRenewed as SessionRenewed
-from statemachine.protocol.events import StopRequested as StopRequested
-from statemachine.protocol.healing_commands import Heal as Heal
-from statemachine.protocol.healing_commands import HealItem as HealItem
-from statemachine.protocol.healing_commands import HealReply as HealReply
-from statemachine.protocol.history_commands import PruneItem as PruneItem
-from statemachine.protocol.history_commands import PruneRuns as PruneRuns
-from statemachine.protocol.history_commands import ReportNotification as ReportNotification
-from statemachine.protocol.run_commands import CancelRun as CancelRun
-from statemachine.protocol.run_commands import Deadline as Deadline
-from statemachine.protocol.run_commands import Redrive as Redrive
-from statemachine.protocol.run_commands import Release as Release
-from statemachine.protocol.run_commands import RunNow as RunNow
-from statemachine.protocol.secret_commands import DeleteSecret as DeleteSecret
-from statemachine.protocol.secret_commands import PutSecret as PutSecret
-from statemachine.protocol.secret_commands import SecretReply as SecretReply
-from statemachine.protocol.team_commands import DeleteTeam as DeleteTeam
-from statemachine.protocol.team_commands import PutTeam as PutTeam
-from statemachine.protocol.token_commands import CreateToken as CreateToken
-from statemachine.protocol.token_commands import RevokeToken as RevokeToken
-from statemachine.protocol.token_commands import TokenReply as TokenReply
+
+TimeMs = Annotated[int, Meta(ge=0, le=TIME_MS_MAX)]
+Count = Annotated[int, Meta(ge=0, le=INT_MAX)]
+Slots = Annotated[int, Meta(ge=0, le=SLOTS_MAX)]
+JobId = Annotated[str, Meta(min_length=1, max_length=JOB_ID_LENGTH_MAX)]
+RunId = Annotated[str, Meta(min_length=1, max_length=RUN_ID_LENGTH_MAX)]
+NodeId = Annotated[str, Meta(min_length=1, max_length=NODE_LENGTH_MAX, pattern=r"\A[0-9A-Za-z._-]+\Z")]
+Address = Annotated[str, Meta(max_length=ADDRESS_LENGTH_MAX)]
+Tag = Annotated[str, Meta(max_length=LABEL_LENGTH_MAX)]
+Word = Annotated[str, Meta(max_length=WORD_LENGTH_MAX)]
+Reason = Annotated[str, Meta(max_length=DETAIL_LENGTH_MAX)]
+
+
+class Command(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag=True, forbid_unknown_fields=True):
+    """Base of the commands: `now_ms` is the proposer's wall clock.
+
+    Unknown fields are refused, at every depth: an older replica must not apply half of what a newer one meant."""
+
+    now_ms: TimeMs
+
+
+class Reply(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag=True):
+    """`code` is 'ok' or the name of a refusal (see REFUSALS); `detail` says it for a person."""
+
+    code: str = "ok"
+    detail: str | None = None
+
+
+IdempotencyKey = Annotated[str, Meta(min_length=1, max_length=IDEMPOTENCY_KEY_LENGTH_MAX)]
+Digest = Annotated[bytes, Meta(max_length=DIGEST_BYTES_MAX)]
+
+
+class FireSkip(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+    """A range of ticks that are not run: one record, one decision. `reason` is a SkipReason, maybe with ': detail'."""
+
+    from_ms: int
+    until_ms: int
+    count: int
+    reason: str
+    recorded: int = 0
+    """How many of the `count` ticks already have a record from an earlier definition. Only the proposer can tell: the
+    state machine does not evaluate schedules, and other records in the range may belong to another schedule."""
+    offset_ms: int = 0
+    """Distance from `from_ms` to the first tick without a record. The range is stored under that tick."""
+
+
+class PutJob(Command, frozen=True, kw_only=True, tag="put_job"):
+    """Create (expected_version 0) or replace (expected_version = the current one) a job.
+
+    `job.version` must be expected_version + 1. An idempotency key (scoped to the team) with the same body digest
+    answers the first job again (`existing`); with another digest it is refused (`idempotency_conflict`)."""
+
+    job: Job
+    expected_version: Count = 0
+    idempotency_key: IdempotencyKey | None = None
+    body_digest: Digest = b""
+    skip: FireSkip | None = None
+    """Of an update: the ticks of the definition before that are due and were not fired. An update that passes over
+    one without a word is refused (`not_due`): it would never have a record."""
+
+
+class DeleteJob(Command, frozen=True, kw_only=True, tag="delete_job"):
+    """Delete a job (a tombstone stays, for its history). Its runs that nobody holds end skipped(superseded) when they
+    would be handed out; sessions that hold unstarted ones are told by JobDeleted and answer Withdraw. expected_version
+    None = any."""
+
+    job_id: JobId
+    expected_version: Count | None = None
+
+
+class PauseJob(Command, frozen=True, kw_only=True, tag="pause_job"):
+    """Stop a job's schedule: the next version of its definition stands at no tick. Runs of ticks that were not
+    attempted end skipped(paused), as `DeleteJob` tells; what was asked for by hand goes on. A paused job stays as it
+    is. expected_version None = any."""
+
+    job_id: JobId
+    reason: Reason | None = None
+    expected_version: Count | None = None
+    idempotency_key: IdempotencyKey | None = None
+    body_digest: Digest = b""
+
+
+class ResumeJob(Command, frozen=True, kw_only=True, tag="resume_job"):
+    """Let a paused job stand at a tick again, under the next version of its definition. The ticks from the one that it
+    stood at (`first_due_ms` of the paused job) to the new one are one recorded `skip`, or there are none: else
+    `malformed`. A job that is not paused stays as it is."""
+
+    job_id: JobId
+    expected_version: Count
+    first_due_ms: TimeMs | None
+    skip: FireSkip | None = None
+    idempotency_key: IdempotencyKey | None = None
+    body_digest: Digest = b""
+
+
+class ReleaseQuarantine(Command, frozen=True, kw_only=True, tag="release_quarantine"):
+    """Return a quarantined job to service. Any other job is left unchanged."""
+
+    job_id: JobId
+
+
+BackfillId = Annotated[str, Meta(min_length=1, max_length=NONCE_LENGTH_MAX)]
+
+
+class StartBackfill(Command, frozen=True, kw_only=True, tag="start_backfill"):
+    """Run a job for each of its ticks from `from_ms` to before `to_ms`, which is past. The id is made of letters,
+    digits, '_' and '-'; with an idempotency key, as of RunNow."""
+
+    backfill_id: BackfillId
+    job_id: JobId
+    from_ms: TimeMs
+    to_ms: TimeMs
+    args: Annotated[bytes, Meta(max_length=ARGS_BYTES_MAX)] | None = None
+    overlap_policy: OverlapPolicy | None = None
+    """Of its runs. None: `allow` if that is the job's, else `queue_all`."""
+    idempotency_key: IdempotencyKey | None = None
+    body_digest: Digest = b""
+
+
+class StepBackfill(Command, frozen=True, kw_only=True, tag="step_backfill"):
+    """Make the next runs of a backfill: a compare-and-set on where it stands, by the owner of the job's bucket.
+    `due_ms` are the ticks from there on, in order, and `next_ms` is where to go on (None: there are no more)."""
+
+    node: NodeId
+    epoch: Count
+    backfill_id: BackfillId
+    job_version: Count
+    expected_ms: TimeMs | None
+    due_ms: Annotated[tuple[TimeMs, ...], Meta(max_length=BACKFILL_SLICE_MAX)] = ()
+    next_ms: TimeMs | None = None
+
+
+class CancelBackfill(Command, frozen=True, kw_only=True, tag="cancel_backfill"):
+    """Make no further runs of a backfill, and end those that are not over."""
+
+    backfill_id: BackfillId
+    reason: Reason | None = None
+
+
+class BackfillReply(Reply, frozen=True, kw_only=True, tag="backfill"):
+    """code: ok | existing | idempotency_conflict | unknown_job | unknown_backfill | backfills_limit | not_due |
+    stale_epoch | stale_version | backlog | illegal_state | clock_off."""
+
+    backfill_id: str | None = None
+
+
+class PutCalendar(Command, frozen=True, kw_only=True, tag="put_calendar"):
+    """Set the days of a calendar. `expected_version` None: whatever it was; 0: there is none yet; else a
+    compare-and-set. The machine itself counts the version on and stamps it."""
+
+    calendar: Calendar
+    expected_version: Count | None = None
+
+
+class DeleteCalendar(Command, frozen=True, kw_only=True, tag="delete_calendar"):
+    """Take a calendar away. Refused (`calendar_in_use`) while a job names it."""
+
+    name: Annotated[str, Meta(min_length=1, max_length=CALENDAR_NAME_LENGTH_MAX)]
+    expected_version: Count | None = None
+
+
+class CalendarReply(Reply, frozen=True, kw_only=True, tag="calendar"):
+    """code: ok | version_conflict | unknown_calendar | calendar_in_use (detail: the id of a job) | calendars_limit."""
+
+    version: int | None = None
+
+
+class RunNow(Command, frozen=True, kw_only=True, tag="run_now"):
+    """Make a manual run, due now. Repeating (job, now_ms, nonce) answers the same run. `nonce` is made of letters,
+    digits, '_' and '-'. Overlap is judged at once, by `overlap_policy` if that is set: the run may be made as
+    skipped(overlap). An idempotency key
+    (scoped to the job's team) with the same body digest answers the first run again (`existing`); with another digest
+    it is refused (`idempotency_conflict`)."""
+
+    job_id: JobId
+    nonce: str
+    args: Annotated[bytes, Meta(max_length=ARGS_BYTES_MAX)] | None = None
+    idempotency_key: Annotated[str, Meta(min_length=1, max_length=IDEMPOTENCY_KEY_LENGTH_MAX)] | None = None
+    body_digest: Annotated[bytes, Meta(max_length=DIGEST_BYTES_MAX)] = b""
+    overlap_policy: OverlapPolicy | None = None
+
+
+class Release(Command, frozen=True, kw_only=True, tag="release"):
+    """A scheduled run's time has come (overlap is judged now), or a retry fell due. Refused unless `token` is the
+    run's; `clock_off` if its time is too far ahead of the cluster's clock."""
+
+    run_id: RunId
+    token: Count
+
+
+class Deadline(Command, frozen=True, kw_only=True, tag="deadline"):
+    """A run's deadline has passed: it is skipped(deadline) if it has not begun, else it ends dead. `no_deadline` if it
+    has another or none, `clock_off` if it is still to come by the cluster's clock."""
+
+    run_id: RunId
+    at_ms: TimeMs
+
+
+class Redrive(Command, frozen=True, kw_only=True, tag="redrive"):
+    """Try a dead run anew, by the job's current definition and with its number of attempts; they are counted on, and
+    the token rises. Refused: `unknown_job` (it was deleted), `illegal_state` (not dead), `backlog` (too many of the
+    job's runs are held back already)."""
+
+    run_id: RunId
+
+
+class CancelRun(Command, frozen=True, kw_only=True, tag="cancel_run"):
+    """End a run for good, in whatever state it is: at once if nobody holds it; else its holder is told, and whatever
+    it reports ends the run `cancelled`. Refused (`illegal_state`) if it has ended otherwise."""
+
+    run_id: RunId
+    reason: Reason | None = None
+
+
+class Detach(Command, frozen=True, kw_only=True, tag="detach"):
+    """The target took the attempt over and will complete it (HTTP 202): the holder lets go of it. `left_ms` is left of
+    the attempt's timeout, `heartbeat_ms` how long it may go unheard, `backoff_ms` the wait before the next attempt,
+    should it go unheard for longer."""
+
+    run_id: RunId
+    token: Count
+    started_ms: TimeMs
+    left_ms: TimeMs
+    heartbeat_ms: TimeMs
+    backoff_ms: TimeMs
+    log_bytes: Count | None = None
+
+
+class Heartbeat(Command, frozen=True, kw_only=True, tag="heartbeat"):
+    """The target is still at it: extends the lease of a detached attempt, at most to the end of its timeout."""
+
+    run_id: RunId
+    token: Count
+    progress: str | None = None
+
+
+class Complete(Command, frozen=True, kw_only=True, tag="complete"):
+    """The target's own report of the end (succeeded or failed), by any node; it may overtake the holder's Detach. A
+    repeat with the same token and outcome is answered ok. `retry_at_ms` as in Finish. `log_bytes`: the target's output,
+    which `log_node` keeps in the place of what it answered at first."""
+
+    run_id: RunId
+    token: Count
+    outcome: AttemptOutcome
+    detail: str | None = None
+    retry_at_ms: TimeMs | None = None
+    log_node: NodeId | None = None
+    log_bytes: Count | None = None
+
+
+class Audited(Command, frozen=True, kw_only=True, tag="audited"):
+    """A command that somebody asked for: it is applied, and its outcome recorded, or neither. The reply is its own.
+
+    `command` is encoded as it would be alone. One that is itself Audited is refused as malformed."""
+
+    caller_id: Word
+    caller: Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
+    address: Word
+    command: bytes
+    caller_team: Word | None = None
+
+
+class NoteAction(Command, frozen=True, kw_only=True, tag="note_action"):
+    """Changes nothing: in an Audited it records what is done beside the log."""
+
+    verb: Word
+    about: Word = ""
+
+
+class PutSecret(Command, frozen=True, kw_only=True, tag="put_secret"):
+    """Set a secret. Always a compare-and-set, from `expected_version` (0: there is none yet) to the next one: that is
+    the version that the value was sealed for. The machine itself stamps the times."""
+
+    secret: Secret
+    expected_version: Count
+
+
+class DeleteSecret(Command, frozen=True, kw_only=True, tag="delete_secret"):
+    """Take a secret away. `expected_version` None: whatever it was."""
+
+    team: Annotated[str, Meta(min_length=1, max_length=TEAM_LENGTH_MAX)]
+    name: Annotated[str, Meta(min_length=1, max_length=SECRET_NAME_LENGTH_MAX)]
+    expected_version: Count | None = None
+
+
+class SecretReply(Reply, frozen=True, kw_only=True, tag="secret"):
+    """code: ok | version_conflict | unknown_secret | secrets_limit (detail: how many there may be, and of whom)."""
+
+    version: int | None = None
+
+
+class PutTeam(Command, frozen=True, kw_only=True, tag="put_team"):
+    """Set what a team may use. `expected_version` None: whatever it was; 0: it has no settings yet; else a
+    compare-and-set. The machine itself counts the version on and stamps it."""
+
+    team: Team
+    expected_version: Count | None = None
+
+
+class DeleteTeam(Command, frozen=True, kw_only=True, tag="delete_team"):
+    """Take a team's settings away: it has the defaults again. Its jobs stay."""
+
+    team: Annotated[str, Meta(min_length=1, max_length=TEAM_LENGTH_MAX)]
+    expected_version: Count | None = None
+
+
+class CreateToken(Command, frozen=True, kw_only=True, tag="create_token"):
+    """Let somebody in. The proposer made the secret and hands over its digest; the machine itself stamps the time."""
+
+    token: Token
+
+
+class RevokeToken(Command, frozen=True, kw_only=True, tag="revoke_token"):
+    """Let them in no more. `team`: only if the token is that team's (any other is `unknown_token`)."""
+
+    token_id: Annotated[str, Meta(min_length=1, max_length=TOKEN_ID_LENGTH_MAX)]
+    team: str | None = None
+
+
+class TokenReply(Reply, frozen=True, kw_only=True, tag="token"):
+    """code: ok | unknown_token | token_name_taken | tokens_limit."""
+
+
+HEALTHY = "healthy"
+
+Place = Literal[
+    "timers",
+    "deadlines",
+    "stops",
+    "claims",
+    "parked",
+    "active_by_job",
+    "backfill_runs",
+    "ended_sessions",
+    "due",
+    "jobs",
+    "runs",
+]
+"""The tables that are gone through."""
+
+
+class HealItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+    """A row, of whatever should have been moved on from there long ago."""
+
+    place: Place
+    key: Annotated[bytes, Meta(min_length=1, max_length=HEAL_KEY_BYTES_MAX)]
+
+
+class Heal(Command, frozen=True, kw_only=True, tag="heal"):
+    """Heal what rests at these places; each is judged again. Verdict an item in HealReply.codes."""
+
+    items: Annotated[tuple[HealItem, ...], Meta(max_length=HEALED_MAX)]
+
+
+class HealReply(Reply, frozen=True, kw_only=True, tag="heal"):
+    """codes: one an item: a Fault that was healed (resting.py), or `healthy`: nothing was changed."""
+
+    codes: tuple[str, ...] = ()
+
+
+class ReportNotification(Command, frozen=True, kw_only=True, tag="report_notification"):
+    """A try to deliver the notification at this place of the outbox has ended. error None: the receiver took it, and
+    it leaves. Else it is tried again after a while, or leaves undelivered after the last try. A repeat finds it gone
+    from there (`unknown_notification`)."""
+
+    at_ms: TimeMs
+    number: Count
+    error: Reason | None = None
+
+
+class PruneItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+    """What of a job, as it is in this version (of a deleted one: was last), may be forgotten."""
+
+    job_id: JobId
+    version: Count
+    run_ids: Annotated[tuple[RunId, ...], Meta(max_length=PRUNED_RUNS_MAX)] = ()
+    versions: bool = False
+    """Its earlier definitions of which no run is left."""
+    job: bool = False
+    """All that is left of it: it was deleted, and has neither runs nor backfills any more."""
+    backfills: Annotated[tuple[BackfillId, ...], Meta(max_length=PRUNED_BACKFILLS_MAX)] = ()
+    """Backfills that are over."""
+
+
+class PruneRuns(Command, frozen=True, kw_only=True, tag="prune_runs"):
+    """Forget runs that are over, PRUNED_RUNS_MAX in all. What must stay, does."""
+
+    items: Annotated[tuple[PruneItem, ...], Meta(max_length=PRUNED_RUNS_MAX)]
+
 
 FIRE_ITEMS_MAX = 512
 FIRE_RUNS_MAX = 64

@@ -5,11 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from statemachine.access.grants import missing_grant, requires_tokens
-from statemachine.model.audit_records import AuditEntry
 from statemachine.model.limits import INT_MAX, SECRET_NAME_LENGTH_MAX, TEAM_LENGTH_MAX, TOKEN_ID_LENGTH_MAX
-from statemachine.model.records import Job
-from statemachine.model.secret_records import Secret
-from statemachine.model.token_records import Token
+from statemachine.model.records import AuditEntry, Job, Secret, Token
 from statemachine.protocol.codec import decode_audit_entry, decode_secret, decode_token
 from statemachine.queries.teams import TeamQueries
 from statemachine.store.keys import SEPARATOR, U64, secret_key, team_prefix

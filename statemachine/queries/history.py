@@ -9,9 +9,8 @@ from typing import Any
 from statemachine.history.outbox import read_outbox
 from statemachine.history.retention import Forgettable, Keep, deleted_jobs, forgettable
 from statemachine.history.rollup import read_stats
-from statemachine.model.history_records import JobStats, Notification
 from statemachine.model.limits import PRUNED_RUNS_MAX
-from statemachine.model.records import Job
+from statemachine.model.records import Job, JobStats, Notification
 from statemachine.protocol.codec import decode_notification
 from statemachine.store.keys import outbox_key
 from statemachine.store.tables import Tables

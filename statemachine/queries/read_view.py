@@ -9,7 +9,6 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from statemachine.model.counter_records import Counters
 from statemachine.model.limits import (
     CALENDAR_NAME_LENGTH_MAX,
     JOB_ID_LENGTH_MAX,
@@ -18,18 +17,20 @@ from statemachine.model.limits import (
     RUNS_SCAN_MAX,
     TIME_MS_MAX,
 )
-from statemachine.model.policy_records import Backfill, Calendar
 from statemachine.model.records import (
     BUCKETS,
+    Backfill,
     BucketOwner,
+    Calendar,
+    Counters,
     DueEntry,
+    IdempotencyEntry,
     Job,
     Run,
     RunState,
     Session,
     TimerEntry,
 )
-from statemachine.model.repeat_records import IdempotencyEntry
 from statemachine.protocol.codec import (
     decode_backfill,
     decode_bucket,

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from statemachine.cluster.stuck import Sight, fault_at
 from statemachine.model.records import FINAL_STATES, BucketOwner, Job, Record, Run, RunKind, RunState, Session
 from statemachine.protocol.codec import decode_bucket, decode_job, decode_run, decode_session, decoder_of
-from statemachine.protocol.healing_commands import Place
+from statemachine.protocol.commands import Place
 from statemachine.recovery.errors import is_local_fault
 from statemachine.store.apply_context import NOBODY, read_clock_ms
 from statemachine.store.keys import U16, U64

@@ -10,10 +10,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from statemachine.model.history_records import Ending
-from statemachine.model.records import FINAL_STATES, Job, Quarantine, Run, RunState
-from statemachine.protocol.commands import JobReply, ReleaseQuarantine, StopRequested
-from statemachine.protocol.events import RunsChanged, change_of
+from statemachine.model.records import FINAL_STATES, Ending, Job, Quarantine, Run, RunState
+from statemachine.protocol.commands import JobReply, ReleaseQuarantine
+from statemachine.protocol.events import RunsChanged, StopRequested, change_of
 from statemachine.recovery.errors import best_effort
 from statemachine.runs.indexes import rows_of
 from statemachine.runs.lifecycle import hold, is_held, occupy

@@ -13,7 +13,8 @@ import msgspec
 
 from statemachine.model.records import FINAL_STATES, Attempt, AttemptOutcome, Run, RunState
 from statemachine.model.transitions import Move
-from statemachine.protocol.commands import CancelRun, PlainReply, Reply, StopRequested
+from statemachine.protocol.commands import CancelRun, PlainReply, Reply
+from statemachine.protocol.events import StopRequested
 from statemachine.runs.lifecycle import change, claim_key, is_held, with_attempt
 from statemachine.store.apply_context import Work
 from statemachine.store.keys import U64

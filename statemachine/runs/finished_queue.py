@@ -8,9 +8,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from statemachine.model.history_records import Ending, EndingKind
 from statemachine.model.limits import LATE_NOTED_MS
-from statemachine.model.records import FINAL_STATES, Job, Run, RunState
+from statemachine.model.records import FINAL_STATES, Ending, EndingKind, Job, Run, RunState
 from statemachine.store.apply_context import Work
 from statemachine.store.keys import run_id_of
 

@@ -6,8 +6,7 @@ import re
 
 from statemachine.access.grants import missing_grant
 from statemachine.model.limits import CLOCK_OFF_MS
-from statemachine.model.records import Job, Run, RunKind, RunState
-from statemachine.model.repeat_records import IdempotencyEntry
+from statemachine.model.records import IdempotencyEntry, Job, Run, RunKind, RunState
 from statemachine.model.transitions import Move
 from statemachine.protocol.commands import PlainReply, Release, Reply, RunNow, RunReply
 from statemachine.runs.async_completion import lapse

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from statemachine.model.limits import DETAIL_LENGTH_MAX, INT_MAX, TIME_MS_MAX
 from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
-from statemachine.protocol.definition_commands import FireSkip
+from statemachine.protocol.commands import FireSkip
 from statemachine.runs.lifecycle import create, reason_word
 from statemachine.store.apply_context import Work
 from statemachine.store.keys import run_id_of, tick_row_key

@@ -14,9 +14,7 @@ import msgspec
 
 from statemachine.dispatch.selectors import Topology
 from statemachine.model.clock import cluster_clock_ms, is_off
-from statemachine.model.counter_records import Counters
-from statemachine.model.history_records import Ending
-from statemachine.model.records import BucketOwner, Job, Run, Session, Team
+from statemachine.model.records import BucketOwner, Counters, Ending, Job, Run, Session, Team
 from statemachine.protocol.codec import (
     decode_bucket,
     decode_counters,
@@ -27,8 +25,8 @@ from statemachine.protocol.codec import (
     encode,
     encode_event,
 )
-from statemachine.protocol.commands import AnyEvent, RunsChanged
-from statemachine.protocol.events import change_of
+from statemachine.protocol.commands import AnyEvent
+from statemachine.protocol.events import RunsChanged, change_of
 from statemachine.store.keys import U16, U64, bucket_of, job_id_of, kind_of_lane
 from statemachine.store.ready_queue import WaitingQueue
 from statemachine.store.slow_targets import Targets

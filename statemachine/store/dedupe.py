@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Any, Protocol
 
 from statemachine.model.limits import INT_MAX, NODE_LENGTH_MAX, PROPOSAL_COMMANDS_MAX, RESULTS_KEPT_MAX
-from statemachine.model.repeat_records import Proposer
+from statemachine.model.records import Proposer
 from statemachine.protocol.codec import decode_proposer, decode_replies, encode
 from statemachine.store.keys import SEPARATOR, U64, session_prefix
 from statemachine.store.tables import Tables

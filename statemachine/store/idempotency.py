@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, IDEMPOTENCY_PRUNE_MAX
-from statemachine.model.repeat_records import IdempotencyEntry
+from statemachine.model.records import IdempotencyEntry
 from statemachine.protocol.codec import decode_idempotency, encode
 from statemachine.store.apply_context import Work
 from statemachine.store.keys import U64, pair_key

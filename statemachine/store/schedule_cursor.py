@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from statemachine.model.limits import FIRE_AHEAD_MAX_MS
 from statemachine.model.records import DueEntry, Job, Run, SkipReason
 from statemachine.protocol.codec import decode_job, encode
-from statemachine.protocol.commands import DueChanged
+from statemachine.protocol.events import DueChanged
 from statemachine.store.apply_context import Work
 from statemachine.store.keys import (
     SEPARATOR,

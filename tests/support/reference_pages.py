@@ -9,6 +9,7 @@ from typing import Any
 
 from executor import validation
 from executor.base import environment
+from executor.http import signing
 from executor.process import validation as admission_processes
 from httpapi.app import build_app
 from httpapi.openapi.document import described_routes, document
@@ -18,8 +19,8 @@ from node.runlogs.store import LogFigures
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
 from node.telemetry.metrics import Metrics, StateFigures
 from raftlog.base.interface import LogStatus, Role
-from statemachine.model.counter_records import Counters
 from statemachine.model.limits import JOB_CALENDARS_MAX, RUN_ON_MAX
+from statemachine.model.records import Counters
 from tests.support.httpapi.twin import Twin
 
 MADE = "Made of {source} by `HORAE_REWRITE=1 pytest tests/test_reference_pages.py`.\n"

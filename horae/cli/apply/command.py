@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from horae.cli.support.api import CallRefused, call, server_option
-from horae.cli.support.cli_tags import parse_tags
+from horae.cli.support.options import parse_tags
 from horae.cli.support.output import Json, clean, output_option, show, wants_table
 from horae.cli.support.progress import progress
 

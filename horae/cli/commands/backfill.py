@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.commands.cli_job_turns import team_option
 from horae.cli.support.api import CallRefused, call, find_job, server_option
 from horae.cli.support.completers import complete_jobs
 from horae.cli.support.job_options import parse_json
+from horae.cli.support.options import team_option
 from horae.cli.support.output import Json, cell, output_option, show, table
 from horae.cli.support.paging import page_options, with_more
 from horae.cli.support.progress import progress

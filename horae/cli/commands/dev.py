@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from horae.cli.support.cli_targets import target_options
+from horae.cli.support.options import target_options
 from horae.server.settings import LOG_LEVELS
 
 SECRET_BYTES = 32

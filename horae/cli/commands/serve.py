@@ -7,10 +7,8 @@ from typing import Any
 
 import click
 
-from horae.cli.support.cli_tags import parse_tags
-from horae.cli.support.cli_targets import target_options
 from horae.cli.support.config_file import load_settings, print_settings
-from horae.cli.support.options import setting
+from horae.cli.support.options import parse_tags, setting, target_options
 from horae.server.bind_policy import AUTH_MODES, PROBES, PROBES_OPEN_DEFAULT
 from horae.server.settings import (
     CONTAINER_SLOTS_DEFAULT,

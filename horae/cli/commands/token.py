@@ -11,7 +11,7 @@ from horae.cli.support.api import call, server_option
 from horae.cli.support.options import setting
 from horae.cli.support.output import Json, cell, fields, output_option, show, table
 from horae.cli.support.paging import page_options, page_work, with_more
-from statemachine.model.token_records import ROLES
+from statemachine.model.records import ROLES
 
 
 @click.group()

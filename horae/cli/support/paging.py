@@ -41,7 +41,7 @@ def page_work(
     async def work(client: Client) -> Json:
         if not every:
             return await page_at(client, limit=limit, cursor=cursor)
-        from httpapi.client.client_requests import items_of
+        from httpapi.client.client import items_of
 
         items = items_of(lambda after: page_at(client, limit=LIMIT_MAX, cursor=after))
         return {"items": [one async for one in items], "next_cursor": None}

@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 
 from bench.harness.machine import commit_of_build
-from chaos.checkers.check_lateness import RECOVERED_S, lateness_of
+from chaos.checkers.timing import RECOVERED_S, lateness_of
 from chaos.checkers.verdict import judge, one_line
 from chaos.live.clock import libfaketime
 from chaos.live.network import NetworkFailed, missing_tools

@@ -5,12 +5,11 @@ from __future__ import annotations
 from itertools import islice
 
 from node.interface import Consistency, Malformed
-from node.interface.access import CALLER, Caller
-from node.interface.access_interface import AuditFilter, AuditPage
+from node.interface.access import CALLER, AuditFilter, AuditPage, Caller
 from node.service.core.cursors import AUDIT, decode_cursor, encode_cursor
 from node.service.core.reads import Reads
-from statemachine.model.audit_records import AuditEntry
 from statemachine.model.limits import INT_MAX, NAME_LENGTH_MAX, WORD_LENGTH_MAX
+from statemachine.model.records import AuditEntry
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import Audited, Command, Complete, Heartbeat
 

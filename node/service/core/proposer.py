@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from dataclasses import dataclass, field
+from typing import TypeVar
 
 from node.base.clock import Clock
 from node.base.shared_limit import SharedLimit
@@ -119,3 +120,17 @@ def _translated(error: log_errors.LogError) -> HoraeError:
             return DiskFull(f"Nothing was done: {error}. Deleting still works, and so does a node that has room.")
         case _:
             return Unavailable()
+
+
+Seen = TypeVar("Seen")
+
+
+async def seen_afterwards(done: str, look: Awaitable[Seen]) -> Seen:
+    """Look at what a change has come to. It stands in the log, so a look that fails must not say that nothing was
+    done."""
+    try:
+        return await look
+    except HoraeError as error:
+        if not error.definite:
+            raise
+        raise OutcomeUnknown(f"{done}, but this node cannot see now what came of it: {error}") from error

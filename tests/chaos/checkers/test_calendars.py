@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.check_calendars import calendars_are_kept, days_off_are_kept
+from chaos.checkers.ticks import calendars_are_kept, days_off_are_kept
 from chaos.checkers.verdict import Checker
 from chaos.history.calendar_oracle import is_closed
 from chaos.history.events import CalendarSet, Fired, History, Operation

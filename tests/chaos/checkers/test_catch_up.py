@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.check_catch_up import missed_ticks_are_made_good, missed_ticks_run_in_order
+from chaos.checkers.concurrency import missed_ticks_are_made_good, missed_ticks_run_in_order
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Redriven
 from node.interface import Run, RunKind

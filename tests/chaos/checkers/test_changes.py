@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.check_changes import old_definitions_start_nothing, paused_starts_nothing
+from chaos.checkers.operations import old_definitions_start_nothing, paused_starts_nothing
 from chaos.checkers.reads import names_are_registers
 from chaos.checkers.ticks import every_tick_accounted, one_run_a_tick
 from chaos.checkers.verdict import Checker

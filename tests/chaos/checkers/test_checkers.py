@@ -6,8 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.checkers.check_claims import effects_have_claims, tokens_rise
-from chaos.checkers.check_lateness import lateness_of, lateness_parts, rarely_late
+from chaos.checkers.attempts import effects_have_claims, tokens_rise
 from chaos.checkers.convergence import (
     nothing_acknowledged_lost,
     nothing_broke,
@@ -15,7 +14,7 @@ from chaos.checkers.convergence import (
     replicas_agree,
 )
 from chaos.checkers.ticks import every_tick_accounted, one_run_a_tick
-from chaos.checkers.timing import nothing_given_up_early, nothing_starts_early
+from chaos.checkers.timing import lateness_of, lateness_parts, nothing_given_up_early, nothing_starts_early, rarely_late
 from chaos.checkers.verdict import Checker, violations_of
 from chaos.history.events import Fault, Fired, History, SessionOpened, SessionOver
 from node.interface import RunState

@@ -8,11 +8,11 @@ from typing import Any
 import msgspec
 import pytest
 
-from chaos.checkers.attempts import successes_were_seen
-from chaos.checkers.check_completions import (
+from chaos.checkers.attempts import (
     acknowledged_completions_count,
     heartbeats_extend,
     old_completions_are_fenced,
+    successes_were_seen,
     unheard_targets_time_out,
 )
 from chaos.checkers.concurrency import no_two_at_once

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.checkers.check_deadlines import deadlines_are_enforced, nothing_begins_too_late
+from chaos.checkers.timing import deadlines_are_enforced, nothing_begins_too_late
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History
 from node.interface import Run, RunState

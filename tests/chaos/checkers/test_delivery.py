@@ -7,9 +7,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.check_changes import paused_starts_nothing
-from chaos.checkers.check_definitions import dropped_runs_have_a_cause, stored_jobs_match_requests
-from chaos.checkers.check_sessions import deleted_starts_nothing
+from chaos.checkers.cluster import deleted_starts_nothing
 from chaos.checkers.concurrency import calls_do_not_overlap
 from chaos.checkers.delivery import (
     at_most_once_is_not_repeated,
@@ -17,6 +15,8 @@ from chaos.checkers.delivery import (
     retries_stay_within_budget,
 )
 from chaos.checkers.job_end import max_runs_counts_executions
+from chaos.checkers.operations import paused_starts_nothing
+from chaos.checkers.ticks import dropped_runs_have_a_cause, stored_jobs_match_requests
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Redriven, Started, Truth
 from node.interface import RunState

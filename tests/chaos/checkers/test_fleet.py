@@ -10,8 +10,8 @@ import pytest
 from chaos.checkers.cluster import tags_are_kept, the_gone_hold_nothing, workers_only_run
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Absence, BucketsGiven, History, VoteSent
+from chaos.sim.faults import WORKER, tags_of
 from chaos.sim.plan import Plan
-from chaos.sim.simulated_fleet import WORKER, tags_of
 from node.interface import Lease, Run, RunState
 from tests.support.chaos.histories import EPOCH_MS, GOOD, claimed, effect, run, state
 

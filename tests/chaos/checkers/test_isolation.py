@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.check_isolation import (
+from chaos.checkers.cluster import (
     attacks_harm_no_node,
     bystander_requests_succeed,
     bystander_ticks_are_on_time,

@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.check_ends import REQUEST_S_MAX
-from chaos.checkers.check_lateness import RECOVERED_S
 from chaos.checkers.concurrency import exclusive_jobs
+from chaos.checkers.convergence import REQUEST_S_MAX
+from chaos.checkers.timing import RECOVERED_S
 from chaos.checkers.verdict import has_passed, judge, violations_of
 from chaos.history.events import (
     Claimed,

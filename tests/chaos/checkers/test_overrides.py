@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.check_overrides import (
+from chaos.checkers.backfills import (
     allowed_is_not_dropped,
     overrides_are_kept,
     targets_are_handed_the_args,

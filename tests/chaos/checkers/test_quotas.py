@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.check_quotas import charged_is_held, jobs_hold_no_more, quotas_hold
+from chaos.checkers.concurrency import charged_is_held, jobs_hold_no_more, quotas_hold
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Claimed, History, QuotaSet, SessionOver, Withdrawn
 from node.interface import RunState

@@ -7,9 +7,16 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.check_ends import every_call_ends, every_request_ends, every_session_ends
-from chaos.checkers.check_healing import all_caught_up, backlog_drained, leader_soon, leader_stays
-from chaos.checkers.check_resources import compared, nothing_leaks
+from chaos.checkers.cluster import compared, nothing_leaks
+from chaos.checkers.convergence import (
+    all_caught_up,
+    backlog_drained,
+    every_call_ends,
+    every_request_ends,
+    every_session_ends,
+    leader_soon,
+    leader_stays,
+)
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Absence, Fault, History, LeaderSeen, Sample, SessionOpened
 from tests.support.chaos.histories import (

@@ -9,14 +9,14 @@ from typing import Any
 import pytest
 
 from chaos.checkers.attempts import attempts_are_numbered
-from chaos.checkers.check_redrives import (
+from chaos.checkers.concurrency import no_two_at_once
+from chaos.checkers.convergence import nothing_rests
+from chaos.checkers.operations import (
     nothing_is_redriven_unasked,
     redriven_is_attempted,
     redriven_is_over,
     redrives_are_kept,
 )
-from chaos.checkers.concurrency import no_two_at_once
-from chaos.checkers.convergence import nothing_rests
 from chaos.checkers.reads import runs_stay_known
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Operation, Redriven, Seen

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.check_requests import excess_is_refused, keys_answer_once, repeats_are_not_refused
+from chaos.checkers.reads import excess_is_refused, keys_answer_once, repeats_are_not_refused
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Operation
 from tests.support.chaos.histories import GONE, GOOD, JOB

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from chaos.checkers.attempts import attempts_are_numbered, late_comers_are_excused, successes_were_seen
-from chaos.checkers.check_sessions import deleted_starts_nothing, lapsed_has_killed, lapsed_starts_nothing
+from chaos.checkers.cluster import deleted_starts_nothing, lapsed_has_killed, lapsed_starts_nothing
 from chaos.checkers.concurrency import held_within_room, no_two_at_once, skips_say_why
 from chaos.checkers.verdict import Checker
 from chaos.history.events import Absence, History, Withdrawn

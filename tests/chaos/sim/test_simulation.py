@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from chaos.checkers.check_ends import TARGETS_ASK
-from chaos.checkers.check_lateness import RECOVERED_S, lateness_of
+from chaos.checkers.convergence import TARGETS_ASK
+from chaos.checkers.timing import RECOVERED_S, lateness_of
 from chaos.history.events import History
 from chaos.sim.campaign import FAULT_KINDS, Campaign, SeedVerdict, run_seed
 from chaos.sim.cluster import SimulatedCluster

@@ -20,7 +20,7 @@ from tests.support.planted_bugs import SECRET
 pytestmark = pytest.mark.plants_bug
 
 SITECUSTOMIZE = f"""
-from statemachine import fire
+from statemachine.jobs import fire
 SECRET = {SECRET!r}
 original = fire.stand_at
 def broken(work, job, due_ms):

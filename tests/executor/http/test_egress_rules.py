@@ -7,8 +7,7 @@ import socket
 import pytest
 
 from executor.base.interface import OutcomeKind
-from executor.http.egress import AddressRefused
-from executor.http.egress_rules import EgressRules, parse_networks
+from executor.http.egress import AddressRefused, EgressRules, parse_networks
 from executor.http.executor import HttpExecutor
 from executor.http.webhook import WebhookSender
 from tests.support.executor.servers import FakeResolver, Recorder, assignment, run, serving

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from executor.process.engine_frames import Frames, NotFrames
+from executor.process.docker import Frames, NotFrames
 
 written = st.lists(st.tuples(st.sampled_from([1, 2, 3]), st.binary(max_size=40)), max_size=8)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from httpapi.client.client_requests import Json, if_match, items_of, query_of
+from httpapi.client.client import Json, if_match, items_of, query_of
 
 PAGES: dict[str | None, Json] = {
     None: {"items": [{"n": 1}, {"n": 2}], "next_cursor": "a"},

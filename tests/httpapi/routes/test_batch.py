@@ -163,7 +163,7 @@ async def test_too_many_bytes_end_it(twin_api: TestClient, monkeypatch: pytest.M
 async def test_a_body_that_says_it_is_too_large_is_refused_at_once(
     twin_api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("httpapi.routes.routes_batch.BATCH_BYTES_MAX", 10)
+    monkeypatch.setattr("httpapi.routes.jobs.BATCH_BYTES_MAX", 10)
     answer = await twin_api.post("/v1/jobs:batch", data=line("a"), headers=NDJSON)
     assert answer.status == 413
 

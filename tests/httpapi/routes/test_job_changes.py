@@ -8,7 +8,7 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
 from httpapi.app import build_app
-from httpapi.routes.routes_job_changes import PATCH_TRIES_MAX
+from httpapi.routes.jobs import PATCH_TRIES_MAX
 from httpapi.wire.merge_patch import merge
 from node.interface import JobChanged, JobDraft, PreconditionFailed
 from tests.httpapi.routes.test_jobs import EXAMPLE, NOOP, create

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from node.base.encryption import CannotOpen, NoClusterSecret, Sealer
 from statemachine.model.limits import SECRET_SEALED_BYTES_MAX
-from statemachine.model.secret_records import Secret
+from statemachine.model.records import Secret
 
 SEALER = Sealer(b"s" * 32)
 PLACE = Secret(team="red", name="key", version=3, sealed=b"")

@@ -17,8 +17,7 @@ from node.leader.notifier import DELIVERIES_MAX, RECEIVER_MAX, DeliveryLoop
 from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
 from raftlog.base.interface import Role
-from statemachine.model.history_records import Notification
-from statemachine.model.records import AttemptOutcome, Job, NoopTarget, Notify
+from statemachine.model.records import AttemptOutcome, Job, NoopTarget, Notification, Notify
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
 from statemachine.store.keys import bucket_of, run_id_of

@@ -30,11 +30,11 @@ from statemachine.protocol.commands import (
     Finish,
     Heal,
     HealItem,
+    Place,
     PutJob,
     RenewSession,
     RunNow,
 )
-from statemachine.protocol.healing_commands import Place
 from statemachine.queries.repair import Looked
 from statemachine.store.keys import U64
 from tests.node.leader.test_loop import loop_of, open_session, turn

@@ -6,8 +6,7 @@ from dataclasses import dataclass, field, replace
 
 from node.interface import NoopTarget
 from node.leader import retention as sweep
-from node.leader.retention import Sweep
-from node.leader.retention_loop import RetentionLoop
+from node.leader.retention import RetentionLoop, Sweep
 from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import Role

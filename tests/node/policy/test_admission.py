@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from node.interface import ARGS_BYTES_MAX, HttpTarget, Invalid, JobDraft, NoopTarget, Notify
-from node.interface.job_limits import TIMEOUT_S_MAX
+from node.interface.jobs import TIMEOUT_S_MAX
 from node.policy.validation import admit, make_plan, parse_args
 from statemachine.model.validation import flaw_of
 

@@ -15,8 +15,7 @@ from node.cron.schedule import Schedule, ScheduleSpec, compile_schedule
 from node.policy.excluded_days import ClosedDays, closed_days
 from node.policy.misfire import CATCH_UP_SLICE_MAX, Account, account_ticks
 from node.policy.validation import make_plan
-from statemachine.model.policy_records import Calendar
-from statemachine.model.records import Job, MisfirePolicy, NoopTarget, SkipReason
+from statemachine.model.records import Calendar, Job, MisfirePolicy, NoopTarget, SkipReason
 from statemachine.protocol.commands import FIRE_RUNS_MAX, FireRun, FireSkip
 from tests.support.line_count import lines_executed
 

@@ -17,7 +17,7 @@ from node.runlogs.segments import BLOCK_BYTES
 from node.runlogs.store import RunLogs
 from node.runlogs.truncated import KeptLog, packed
 from statemachine.protocol.codec import encode_event
-from statemachine.protocol.commands import RunsPruned
+from statemachine.protocol.events import RunsPruned
 from tests.support.node.fixtures import made_node
 from tests.support.node.object_stores import MemoryStore
 

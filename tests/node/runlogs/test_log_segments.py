@@ -9,8 +9,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from node.runlogs.log_segments import OPEN_MAX, LogSegments
-from node.runlogs.segments import BLOCK_BYTES, Segment
+from node.runlogs.segments import BLOCK_BYTES, OPEN_MAX, LogSegments, Segment
 
 FOLDER = "0193f2"
 

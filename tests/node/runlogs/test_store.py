@@ -19,7 +19,7 @@ from node.runlogs.segments import BLOCK_BYTES
 from node.runlogs.store import RunLogs
 from node.runlogs.truncated import KeptLog
 from statemachine.protocol.codec import encode_event
-from statemachine.protocol.commands import RunsPruned
+from statemachine.protocol.events import RunsPruned
 from tests.support.node.fixtures import LiveNode
 
 RUN_ID = f"{1_796_004_000_000:012x}-01JDAAAAAAAAAAAAAAAAAAAAAA"

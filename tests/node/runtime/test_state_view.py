@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.scheduling.tick_queue import DueTick
+from node.base.views import DueTick
 from node.scheduling.ticker import BUCKET_AFTER_ALL
 from node.state_view import SnapshotView
 from statemachine.model.records import BUCKETS, Job, NoopTarget

@@ -9,8 +9,9 @@ from typing import Any, cast
 
 import pytest
 
+from node.base.views import TimerDue
 from node.scheduling.tick_loop import TickLoop
-from node.scheduling.ticker import RETRY_MS, SETTLE_MS, TimerDue
+from node.scheduling.ticker import RETRY_MS, SETTLE_MS
 from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import Lane
 from statemachine.protocol.codec import decode_command, encode_reply

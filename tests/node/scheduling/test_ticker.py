@@ -11,26 +11,15 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from msgspec.structs import replace
 
 from node.base.config import COVER_MS, ClusterSettings
+from node.base.views import DueTick, TimerDue
 from node.cron.schedule import ScheduleSpec, compile_schedule
 from node.policy.plans import Plan, PlanCache
 from node.policy.validation import make_plan
 from node.scheduling.backfill_steps import STEPS_IN_FLIGHT_MAX, BackfillSteps
 from node.scheduling.look_ahead import LookAhead
-from node.scheduling.tick_queue import DueTick
-from node.scheduling.ticker import (
-    RETRY_MS,
-    SETTLE_MS,
-    Appeared,
-    Fired,
-    Moved,
-    Released,
-    Ticker,
-    TickerStep,
-    TimerDue,
-)
+from node.scheduling.ticker import RETRY_MS, SETTLE_MS, Appeared, Fired, Moved, Released, Ticker, TickerStep
 from statemachine.model.limits import CLOCK_OFF_MS
-from statemachine.model.policy_records import Backfill, Calendar
-from statemachine.model.records import Job, NoopTarget
+from statemachine.model.records import Backfill, Calendar, Job, NoopTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, Fire, FireRun, FireSkip
 from statemachine.store.keys import bucket_of

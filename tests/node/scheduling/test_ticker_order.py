@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from node.scheduling.ticker import RETRY_MS, Released, TickerStep, TimerDue
+from node.base.views import TimerDue
+from node.scheduling.ticker import RETRY_MS, Released, TickerStep
 from statemachine.store.keys import run_id_of
 from tests.node.scheduling.test_ticker import BEGIN_MS, OWNED, State, answered, job_of, ticker
 

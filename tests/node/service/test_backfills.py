@@ -16,8 +16,7 @@ from node.state_view import SnapshotView
 from node.worker.assignment import WorkSource
 from statemachine.dispatch.dispatcher import claim_event
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX
-from statemachine.model.policy_records import Backfill, Calendar
-from statemachine.model.records import Job, NoopTarget
+from statemachine.model.records import Backfill, Calendar, Job, NoopTarget
 from statemachine.store.keys import bucket_of
 from tests.node.service.test_service import draft
 from tests.support.node.fixtures import LiveNode

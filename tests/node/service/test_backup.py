@@ -9,8 +9,7 @@ import pytest
 
 import node.service.backup
 from node.interface import JobDraft, NoopTarget, Overloaded, Unavailable
-from node.service.backup import BadBackup, read_backup
-from node.service.restore import NotEmpty, check, restore
+from node.service.backup import BadBackup, NotEmpty, check, read_backup, restore
 from raftlog.base.errors import NoQuorum
 from raftlog.process import database_path
 from raftlog.storage.disk import LmdbDisk

@@ -16,8 +16,7 @@ from node.policy.misfire import last_open, next_open
 from node.policy.plans import PlanCache
 from node.policy.validation import make_plan
 from node.service.calendars import calendar_of
-from statemachine.model.policy_records import Calendar
-from statemachine.model.records import Job, NoopTarget, SkipReason
+from statemachine.model.records import Calendar, Job, NoopTarget, SkipReason
 from tests.node.service.test_service import draft
 from tests.support.node.fixtures import LiveNode
 

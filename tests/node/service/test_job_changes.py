@@ -119,7 +119,7 @@ async def test_a_change_waits_for_every_claim_however_long_it_has_waited(
     idle: LiveNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Another node holds a run of the job that was due two days ago, and has not said that it will not start it."""
-    monkeypatch.setattr("node.service.effective.SLICE_MAX", 1)
+    monkeypatch.setattr("node.service.jobs.SLICE_MAX", 1)
     held = await held_elsewhere(idle)
     jumped(idle, 2 * 24 * 3600)
     pause = asyncio.create_task(idle.service.pause_job(held.job_id))
@@ -148,7 +148,7 @@ async def test_a_change_is_answered_although_its_job_went_before_it_was_effectiv
 async def test_a_change_that_is_not_effective_in_time_says_so(
     idle: LiveNode, monkeypatch: pytest.MonkeyPatch, change: str
 ) -> None:
-    monkeypatch.setattr("node.service.effective.EFFECTIVE_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("node.service.jobs.EFFECTIVE_TIMEOUT_S", 0.05)
     job_id = (await held_elsewhere(idle)).job_id
     if change == "delete":
         assert await idle.service.delete_job(job_id) is False
@@ -162,7 +162,7 @@ async def test_a_change_that_is_not_effective_in_time_says_so(
 async def test_claims_of_other_jobs_and_of_the_new_version_are_not_waited_for(
     idle: LiveNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.service.effective.EFFECTIVE_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("node.service.jobs.EFFECTIVE_TIMEOUT_S", 0.05)
     await held_elsewhere(idle)
     job_id = (await idle.service.create_job(draft("b"))).job_id
     await idle.service.pause_job(job_id)
@@ -298,7 +298,7 @@ async def test_the_same_key_pauses_once(idle: LiveNode) -> None:
 async def test_a_job_that_moves_under_every_try_is_left_alone(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     job_id = (await idle.service.create_job(draft())).job_id
     await idle.service.create_job(draft("b"))
-    monkeypatch.setattr("node.service.job_changes.MOVED", ("name_taken",))
+    monkeypatch.setattr("node.service.jobs.MOVED", ("name_taken",))
     with pytest.raises(Unavailable):
         await idle.service.update_job(job_id, draft("b"))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.interface import Malformed, Redriven, RunState
-from node.service import redriving
+from node.service import runs
 from tests.node.runtime.test_runtime import Sink, sink
 from tests.support.node.fixtures import LiveNode
 
@@ -15,7 +15,7 @@ __all__ = ["sink"]
 async def test_slices_go_on_behind_what_cannot_be_redriven(
     live: LiveNode, sink: Sink, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(redriving, "REDRIVE_MAX", 2)
+    monkeypatch.setattr(runs, "REDRIVE_MAX", 2)
     sink.status = 500
     kept, gone = [await live.service.create_job(sink.draft(name=name, max_retries=0)) for name in ("kept", "gone")]
     for job_id in [kept.job_id] * 3 + [gone.job_id] * 3:

@@ -10,12 +10,12 @@ import pytest
 
 from node.base.encryption import CannotOpen, Sealer
 from node.interface import Conflict, Invalid, OutcomeUnknown, PreconditionFailed, SecretDraft, Unavailable
-from node.service.restore import restore
+from node.service.backup import restore
 from node.state_view import ReaderSource
 from node.worker.target_secrets import SecretMissing, TargetSecrets
 from raftlog.base import errors as log_errors
 from raftlog.process import database_path
-from statemachine.model.secret_records import Secret
+from statemachine.model.records import Secret
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import PutSecret
 from statemachine.reader import StateReader

@@ -18,7 +18,8 @@ from node.worker.assignment import Definition, Work, rfc3339
 from node.worker.attempts import Attempts
 from node.worker.target_secrets import TargetSecrets
 from statemachine.model.records import ContainerTarget, HttpTarget, Job, NoopTarget, Target
-from statemachine.protocol.commands import RunClaimed, Start
+from statemachine.protocol.commands import Start
+from statemachine.protocol.events import RunClaimed
 from tests.node.worker.test_timers import claim
 from tests.support.node.kept_secrets import KeptSecrets
 

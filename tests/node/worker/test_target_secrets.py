@@ -30,7 +30,7 @@ from node.interface import (
     Target,
 )
 from node.worker.target_secrets import SecretMissing, TargetSecrets
-from statemachine.model.secret_records import Secret
+from statemachine.model.records import Secret
 from tests.support.node.fixtures import CONFIG, LiveNode, made_node
 from tests.support.node.kept_secrets import KeptSecrets
 

@@ -19,7 +19,7 @@ from node.worker.timers import (
     Stopped,
     Superseded,
 )
-from statemachine.protocol.commands import RunClaimed
+from statemachine.protocol.events import RunClaimed
 
 
 def claim(

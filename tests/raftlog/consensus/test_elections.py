@@ -10,8 +10,7 @@ import pytest
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import MessageRefused
 from raftlog.base.interface import Role
-from raftlog.consensus.elections import Elections
-from raftlog.consensus.pre_votes import PreVotes
+from raftlog.consensus.elections import Elections, PreVotes
 from tests.support.raftlog.bench import Bench, must_raise
 
 Link = tuple[str, str]

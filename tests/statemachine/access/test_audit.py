@@ -8,11 +8,7 @@ import pytest
 
 from statemachine.access import audit
 from statemachine.model import limits
-from statemachine.model.audit_records import AuditEntry
-from statemachine.model.policy_records import Calendar
-from statemachine.model.records import Team
-from statemachine.model.secret_records import Secret
-from statemachine.model.token_records import Token
+from statemachine.model.records import AuditEntry, Calendar, Secret, Team, Token
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
 from tests.support.statemachine.driver import NOW_MS, VERSION, Driver, a_job, fire, put_job, tick

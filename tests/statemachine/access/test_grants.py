@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from statemachine.model.records import (
+    ANONYMOUS,
     AttemptOutcome,
     CommandTarget,
     ContainerTarget,
@@ -14,7 +15,6 @@ from statemachine.model.records import (
     TargetType,
     Team,
 )
-from statemachine.model.token_records import ANONYMOUS
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
 from tests.support.statemachine.driver import NOW_MS, Driver, a_job, open_session, put_job

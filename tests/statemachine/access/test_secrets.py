@@ -8,7 +8,7 @@ import pytest
 
 from statemachine.access import secrets
 from statemachine.model import limits
-from statemachine.model.secret_records import Secret
+from statemachine.model.records import Secret
 from statemachine.protocol.commands import DeleteSecret, PutSecret
 from tests.support.statemachine.driver import NOW_MS, Driver
 

@@ -8,7 +8,7 @@ import pytest
 
 from statemachine.access import tokens
 from statemachine.model import limits
-from statemachine.model.token_records import Token
+from statemachine.model.records import Token
 from statemachine.protocol.commands import CreateToken, RevokeToken
 from tests.support.statemachine.driver import NOW_MS, Driver
 

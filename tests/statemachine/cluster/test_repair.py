@@ -13,7 +13,7 @@ from statemachine.model.limits import HEAL_AFTER_MS, HEALED_MAX
 from statemachine.model.records import Run, RunState
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_run, encode, encode_command
-from statemachine.protocol.healing_commands import HEALTHY, HealItem
+from statemachine.protocol.commands import HEALTHY, HealItem
 from statemachine.store.keys import U64, session_prefix, split_session_key
 from statemachine.store.tables import TABLE_NAMES
 from tests.statemachine.machine.test_model import SLOW, random_history, scratch_driver

@@ -15,11 +15,9 @@ from statemachine.protocol.commands import (
     Finish,
     OpenSession,
     RenewSession,
-    RunClaimed,
     RunNow,
-    SessionEnded,
-    SessionRenewed,
 )
+from statemachine.protocol.events import RunClaimed, SessionEnded, SessionRenewed
 from statemachine.queries.read_view import Snapshot
 from statemachine.store.keys import run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, tick

@@ -13,10 +13,10 @@ from statemachine.protocol.commands import (
     Finish,
     Release,
     RenewSession,
-    RunClaimed,
     RunNow,
     Withdraw,
 )
+from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import bucket_of, run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, Proposal, fire, open_session, tick
 

@@ -11,6 +11,7 @@ from statemachine.history import retention
 from statemachine.history.retention import Keep
 from statemachine.model.records import AttemptOutcome
 from statemachine.protocol import commands as c
+from statemachine.protocol import events as ev
 from tests.statemachine.history.test_outbox import die
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, skipped, tick
 
@@ -149,7 +150,7 @@ def test_every_node_hears_whose_logs_are_to_go(owned: Driver) -> None:
     grow(owned, dues=DUES[:2])
     wait(owned)
     outcome = prune(owned, found(owned, EVERYTHING))
-    assert outcome.events == [("*", c.RunsPruned(runs=((run_id(DUES[0]), 1),), by="n1"))]
+    assert outcome.events == [("*", ev.RunsPruned(runs=((run_id(DUES[0]), 1),), by="n1"))]
 
 
 def test_the_history_of_a_deleted_job_goes_and_then_the_job(owned: Driver) -> None:

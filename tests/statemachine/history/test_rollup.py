@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from statemachine.cluster import sessions
-from statemachine.model.history_records import Ending, JobStats
-from statemachine.model.records import AttemptOutcome, RunState
+from statemachine.model.records import AttemptOutcome, Ending, JobStats, RunState
 from statemachine.model.stats import with_ending
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_ending

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from statemachine.model import limits
-from statemachine.model.policy_records import Calendar
+from statemachine.model.records import Calendar
 from statemachine.protocol.commands import PutCalendar
 from tests.support.statemachine.driver import NOW_MS, Driver
 

@@ -8,28 +8,20 @@ from typing import Any
 import pytest
 
 from statemachine.model import limits
-from statemachine.model.history_records import Notification
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS
 from statemachine.model.records import (
     AttemptOutcome,
     CommandTarget,
     ContainerTarget,
     HttpTarget,
+    Notification,
     Notify,
     RunKind,
     RunState,
 )
 from statemachine.model.validation import flaw_of
-from statemachine.protocol.commands import (
-    DeleteJob,
-    DueChanged,
-    Finish,
-    JobUpdated,
-    PutJob,
-    Release,
-    RenewSession,
-    RunNow,
-)
+from statemachine.protocol.commands import DeleteJob, Finish, PutJob, Release, RenewSession, RunNow
+from statemachine.protocol.events import DueChanged, JobUpdated
 from statemachine.store.keys import run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, put_job, skipped, tick
 

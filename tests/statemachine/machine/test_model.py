@@ -14,9 +14,9 @@ from hypothesis import HealthCheck, given, settings
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
-from statemachine.model.history_records import JobStats
-from statemachine.model.records import Run, Session
+from statemachine.model.records import JobStats, Run, Session
 from statemachine.protocol import commands as c
+from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_backfill, decode_run, decode_stats
 from statemachine.store.keys import U64
 from tests.support.statemachine.driver import Driver, Outcome
@@ -41,10 +41,10 @@ class Promises:
         self.tokens: dict[str, int] = defaultdict(int)
 
     def watch(self, driver: Driver, sent: list[c.Command], outcome: Outcome) -> None:
-        for _, claim in outcome.sent(c.RunClaimed):
+        for _, claim in outcome.sent(ev.RunClaimed):
             assert claim.token > self.tokens[claim.run_id], "I3: the token rises with every claim"
             self.tokens[claim.run_id] = claim.token
-        for team in {driver.run(claim.run_id).team for _, claim in outcome.sent(c.RunClaimed)}:
+        for team in {driver.run(claim.run_id).team for _, claim in outcome.sent(ev.RunClaimed)}:
             self.within_quota(driver, team)
         for command, reply in zip(sent, outcome.replies, strict=True):
             if isinstance(command, c.Fire):

@@ -20,11 +20,10 @@ from statemachine.protocol.commands import (
     ExpireSession,
     Finish,
     Release,
-    RunClaimed,
     RunNow,
-    StopRequested,
     Withdraw,
 )
+from statemachine.protocol.events import RunClaimed, StopRequested
 from statemachine.store.keys import bucket_of, run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, skipped, tick
 

@@ -13,7 +13,7 @@ from chaos.fuzz import invariants
 from statemachine.model.records import AttemptOutcome, Job, Team
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_reply, encode_command
-from statemachine.protocol.healing_commands import Place
+from statemachine.protocol.commands import Place
 from statemachine.store.keys import bucket_of, due_key
 from tests.statemachine.machine.test_model import SLOW, scratch_driver
 from tests.statemachine.protocol.test_codec import COMMANDS

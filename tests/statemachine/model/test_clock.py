@@ -9,7 +9,8 @@ import pytest
 
 from statemachine.model import clock
 from statemachine.model.records import AttemptOutcome
-from statemachine.protocol.commands import ExpireSession, Finish, RenewSession, RunClaimed, RunNow, SuspectSession
+from statemachine.protocol.commands import ExpireSession, Finish, RenewSession, RunNow, SuspectSession
+from statemachine.protocol.events import RunClaimed
 from statemachine.store import apply_context
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, put_job, skipped, tick
 

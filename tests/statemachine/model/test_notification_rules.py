@@ -11,9 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from statemachine.model.history_records import Ending, JobStats
 from statemachine.model.notification_rules import events_of, with_told
-from statemachine.model.records import Notify, RunState, SkipReason
+from statemachine.model.records import Ending, JobStats, Notify, RunState, SkipReason
 from statemachine.model.stats import with_ending
 
 ALL = ("dead", "failed", "recovered", "late", "skipped")

@@ -5,11 +5,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from statemachine.model.policy_records import Calendar
-from statemachine.model.records import AttemptOutcome, HttpTarget, Job, Team
-from statemachine.model.secret_records import Secret
-from statemachine.model.token_records import Token
+from statemachine.model.records import AttemptOutcome, Calendar, HttpTarget, Job, Secret, Team, Token
 from statemachine.protocol import commands as c
+from statemachine.protocol import events as ev
 from statemachine.protocol.codec import (
     Undecodable,
     decode_command,
@@ -127,7 +125,7 @@ def test_a_reply_comes_back(reply: c.Reply) -> None:
 @pytest.mark.parametrize(
     "event",
     [
-        c.RunClaimed(
+        ev.RunClaimed(
             run_id="r",
             job_id="A",
             job_version=1,
@@ -139,13 +137,13 @@ def test_a_reply_comes_back(reply: c.Reply) -> None:
             due_ms=1,
             release_ms=2,
         ),
-        c.JobDeleted(job_id="A"),
-        c.JobUpdated(job_id="A", version=2),
-        c.SessionEnded(node="n1", incarnation=1),
-        c.SessionRenewed(node="n1", incarnation=1, renewal=2, wall_ms=3),
-        c.BucketsMoved(),
-        c.DueChanged(at_ms=1),
-        c.RunsPruned(runs=(("r", 1),)),
+        ev.JobDeleted(job_id="A"),
+        ev.JobUpdated(job_id="A", version=2),
+        ev.SessionEnded(node="n1", incarnation=1),
+        ev.SessionRenewed(node="n1", incarnation=1, renewal=2, wall_ms=3),
+        ev.BucketsMoved(),
+        ev.DueChanged(at_ms=1),
+        ev.RunsPruned(runs=(("r", 1),)),
     ],
 )
 def test_an_event_comes_back(event: c.AnyEvent) -> None:

@@ -14,6 +14,7 @@ from statemachine.history.retention import Keep
 from statemachine.model.limits import RECOVERY_ITEMS_MAX, RECOVERY_STEP_ITEMS
 from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol import commands as c
+from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_audit_entry, encode_command
 from statemachine.recovery import rollback
 from statemachine.store.keys import run_id_of
@@ -71,7 +72,7 @@ def test_a_failed_fire_is_rolled_back_and_repeated_after_release(
     plant("ticks.stand_at")  # the last step, after the run and its index row were written
     outcome = machine.apply(FIRE_ALL)
     assert outcome.reply.codes == ("ok", "quarantined", "ok")
-    assert [event.job_id for _, event in outcome.sent(c.RunClaimed)] == ["A", "Z"]
+    assert [event.job_id for _, event in outcome.sent(ev.RunClaimed)] == ["A", "Z"]
     assert not [key for name in ("runs", "job_runs", "due") for key in machine.table(name) if b"BAD" in key]
     with machine.snapshot() as snapshot:
         assert snapshot.job("BAD").quarantine.reason == f"RuntimeError in fire at log index {machine.index}"

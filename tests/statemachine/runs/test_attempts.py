@@ -8,7 +8,8 @@ import pytest
 
 from statemachine.model.limits import ATTEMPTS_KEPT_MAX, DETAIL_LENGTH_MAX
 from statemachine.model.records import AttemptOutcome, RunKind, RunState
-from statemachine.protocol.commands import ExpireSession, Finish, Release, RunClaimed, RunNow, Start, Withdraw
+from statemachine.protocol.commands import ExpireSession, Finish, Release, RunNow, Start, Withdraw
+from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver
 

@@ -100,7 +100,7 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.runs.losses:_lose_attempt", "redelivered=True", "retries=run.retries + 1"
     ),
     "change-effective-too-early": Mutant(
-        "node.service.effective:_is_unstarted", "run.state is RunState.CLAIMED", "False", LEASES
+        "node.service.jobs:_is_unstarted", "run.state is RunState.CLAIMED", "False", LEASES
     ),
     "cancel-lost-on-finish": Mutant("statemachine.runs.cancel:stop", "msgspec.structs.replace(run, stop=why))", "run)"),
     "backfill-cancel-ignored": Mutant(

@@ -29,7 +29,7 @@ from node.interface import (
     RunState,
     TeamDraft,
 )
-from node.policy.aftermath_rules import keep_faults, notify_faults, pause_faults
+from node.policy.validation import keep_faults, notify_faults, pause_faults
 
 Faults = Iterator[tuple[str, str]]
 

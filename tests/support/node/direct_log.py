@@ -13,7 +13,8 @@ from statemachine.machine import Machine
 
 
 class DirectLog:
-    """Implements raftlog.base.interface.Log. `lose_answers`: commands are applied and their answer is lost; `cut`: nothing
+    """Implements raftlog.base.interface.Log. `lose_answers`: commands are applied and their answer is lost;
+    `cut`: nothing
     gets through at all; `disk_low`: clients are refused."""
 
     def __init__(self, environment: Any, *, node: str, role: Role = Role.LEADER) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from statemachine.model.secret_records import Secret
+from statemachine.model.records import Secret
 
 
 class KeptSecrets:

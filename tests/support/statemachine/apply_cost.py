@@ -29,8 +29,8 @@ from statemachine.protocol.commands import (
     OpenSession,
     PutJob,
     RenewSession,
-    RunClaimed,
 )
+from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import bucket_of
 from statemachine.store.tables import open_environment
 

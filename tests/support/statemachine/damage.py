@@ -9,7 +9,7 @@ from statemachine.cluster.stuck import subject_of
 from statemachine.model.limits import HEALED_MAX
 from statemachine.model.records import DueEntry, TimerEntry
 from statemachine.protocol.codec import encode
-from statemachine.protocol.healing_commands import Heal, HealItem, Place
+from statemachine.protocol.commands import Heal, HealItem, Place
 from statemachine.queries.read_view import Snapshot
 from statemachine.store.keys import U64, bucket_of, due_key, parked_key, parked_prefix, parse_run_id, session_prefix
 from tests.support.statemachine.driver import Driver

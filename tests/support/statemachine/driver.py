@@ -26,9 +26,8 @@ from statemachine.protocol.commands import (
     OpenSession,
     PutJob,
     RenewSession,
-    RunChange,
-    RunsChanged,
 )
+from statemachine.protocol.events import RunChange, RunsChanged
 from statemachine.queries.read_view import Snapshot
 from statemachine.reader import StateReader
 from statemachine.store.apply_context import WATCHERS

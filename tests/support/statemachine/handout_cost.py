@@ -1,4 +1,5 @@
-"""What a hand-out costs while tens of thousands of runs wait: `python -m tests.support.statemachine.handout_cost` prints CPU
+"""What a hand-out costs while tens of thousands of runs wait: `python -m
+tests.support.statemachine.handout_cost` prints CPU
 microseconds.
 
 One session has one slot; each apply finishes the run in it, and hands out the next. What is measured is that whole

@@ -18,8 +18,7 @@ from typing import Any
 
 import msgspec
 
-from statemachine.model.policy_records import Calendar
-from statemachine.model.records import AttemptOutcome, Job, NoopTarget, Notify, Team
+from statemachine.model.records import AttemptOutcome, Calendar, Job, NoopTarget, Notify, Team
 from statemachine.protocol import commands as c
 from statemachine.store.keys import parse_run_id
 

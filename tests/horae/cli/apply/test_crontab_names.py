@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from horae.cli.apply.cli_crontab_names import NAME_LENGTH_MAX, name_of, unique_names
+from horae.cli.apply.crontab_parser import NAME_LENGTH_MAX, name_of, unique_names
 
 
 @pytest.mark.parametrize(

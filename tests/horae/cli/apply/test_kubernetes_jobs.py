@@ -6,9 +6,8 @@ from typing import Any
 
 import pytest
 
-from horae.cli.apply.cli_kubernetes_fields import HARMLESS, LOST, PASSED_OVER, is_harmless
 from horae.cli.apply.importer import Imported
-from horae.cli.apply.k8s_convert import job_of
+from horae.cli.apply.k8s_convert import HARMLESS, LOST, PASSED_OVER, is_harmless, job_of
 from horae.cli.support.manifests import Document
 
 POD = "spec.jobTemplate.spec.template.spec"

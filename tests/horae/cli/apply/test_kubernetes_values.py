@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from horae.cli.apply.cli_kubernetes_values import expanded, mebibytes, quantity
+from horae.cli.apply.k8s_convert import expanded, mebibytes, quantity
 
 
 @pytest.mark.parametrize(

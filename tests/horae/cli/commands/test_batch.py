@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from horae.cli.commands.cli_job_batch import BYTES_MAX, LINES_MAX, parts_of
+from horae.cli.commands.job import BYTES_MAX, LINES_MAX, parts_of
 from horae.cli.main import main
 from tests.horae.cli.test_calls import Horae, Server, horae, server
 

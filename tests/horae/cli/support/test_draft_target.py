@@ -7,7 +7,7 @@ from typing import Any
 import click
 import pytest
 
-from horae.cli.support.cli_draft_target import build_target
+from horae.cli.support.job_options import build_target
 
 
 @pytest.mark.parametrize(

@@ -12,9 +12,8 @@ import pytest
 from rich.console import Console
 
 from horae.cli.support import watch
-from horae.cli.support.cli_watch_terminal import Terminal
 from horae.cli.support.output import clean
-from horae.cli.support.watch import keep_asking
+from horae.cli.support.watch import Terminal, keep_asking
 from httpapi.client.client import NoQuorum, Unreachable
 from node.interface import Unavailable
 from tests.horae.cli.test_calls import Horae, Server, create, horae, server

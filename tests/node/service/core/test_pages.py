@@ -6,7 +6,7 @@ import pytest
 
 from node.interface import CalendarDraft, Malformed, Page
 from node.service.core.pages import page_of
-from statemachine.model.policy_records import Calendar
+from statemachine.model.records import Calendar
 from statemachine.queries.read_view import Snapshot
 from tests.support.node.fixtures import LiveNode
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.interface import JobDraft, NoopTarget, OutcomeUnknown, RunState, Unavailable
-from node.service.core.afterwards import seen_afterwards
+from node.service.core.proposer import seen_afterwards
 from tests.support.node.fixtures import LiveNode
 
 

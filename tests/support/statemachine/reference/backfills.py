@@ -6,8 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from statemachine.model.policy_records import Backfill
-from statemachine.model.records import Job, Run, RunKind
+from statemachine.model.records import Backfill, Job, Run, RunKind
 from statemachine.protocol import commands as c
 from tests.support.statemachine.reference.history import FINAL
 from tests.support.statemachine.reference.state import ModelState

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from statemachine.protocol import commands as c
+from statemachine.protocol import events as ev
 from tests.support.statemachine.reference.state import ModelState
 
 
@@ -12,7 +13,7 @@ class ModelBuckets(ModelState):
     def assign_buckets(self, command: c.AssignBuckets) -> c.Reply:
         codes = tuple(self.move(move) for move in command.moves)
         if "ok" in codes:
-            self.events.append(("*", c.BucketsMoved()))
+            self.events.append(("*", ev.BucketsMoved()))
         return c.AssignReply(codes=codes)
 
     def move(self, move: c.BucketMove) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from statemachine.model.policy_records import Calendar
+from statemachine.model.records import Calendar
 from statemachine.protocol import commands as c
 from tests.support.statemachine.reference.state import ModelState
 

@@ -6,6 +6,7 @@ from typing import Any
 
 from statemachine.model.records import Attempt, AttemptOutcome, Run, RunState
 from statemachine.protocol import commands as c
+from statemachine.protocol import events as ev
 from tests.support.statemachine.reference.history import FINAL
 from tests.support.statemachine.reference.state import HELD, ModelState
 
@@ -80,7 +81,7 @@ class StoppingModel(ModelState):
             return
         if run.stop is None or why.startswith("cancelled") > run.stop.startswith("cancelled"):
             self.set(run, stop=why)
-        self.events.append((run.node or "", c.StopRequested(run_id=run.run_id, token=run.token)))
+        self.events.append((run.node or "", ev.StopRequested(run_id=run.run_id, token=run.token)))
 
     def end_stopped(self, run: Run, *, under_way: bool = False, **fields: Any) -> None:
         if under_way:

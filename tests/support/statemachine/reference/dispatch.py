@@ -7,7 +7,7 @@ from typing import Any
 
 from statemachine.model.headroom import headroom
 from statemachine.model.records import Run, RunKind, RunState, Session
-from statemachine.protocol import commands as c
+from statemachine.protocol import events as ev
 from tests.support.statemachine.reference.state import HELD, SECOND, ModelState, Need
 
 
@@ -133,11 +133,11 @@ class ModelHandOut(ModelState):
             claimed_ms=self.now_ms,
         )
         told: dict[str, Any] = {
-            name: getattr(run, name) for name in c.RunClaimed.__struct_fields__ if name != "session"
+            name: getattr(run, name) for name in ev.RunClaimed.__struct_fields__ if name != "session"
         }
         if run.has_started:
             told["start_by_ms"] = None
-        event = c.RunClaimed(session=incarnation, **told)
+        event = ev.RunClaimed(session=incarnation, **told)
         self.events.append((node, event))
 
     def fitting(self, run: Run) -> list[Session]:

@@ -6,8 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from statemachine.model.history_records import JobStats
-from statemachine.model.records import Job, Notify, Run, RunState
+from statemachine.model.records import Job, JobStats, Notify, Run, RunState
 
 FINAL = (RunState.SUCCEEDED, RunState.DEAD, RunState.CANCELLED, RunState.SKIPPED)
 GONE_WELL = RunState.SUCCEEDED

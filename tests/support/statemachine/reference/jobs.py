@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from statemachine.model.records import Job, Run, RunKind, RunState
 from statemachine.protocol import commands as c
+from statemachine.protocol import events as ev
 from tests.support.statemachine.reference.calendars import ModelCalendars
 
 
@@ -93,7 +94,7 @@ class ModelJobs(ModelCalendars):
         for run in sorted(self.runs_of(job.job_id), key=lambda run: -run.due_ms):
             if job.max_runs is not None and run.state is RunState.SCHEDULED and run.budget_id is not None:
                 self.supersede(run)
-        self.events.append(("*", c.JobUpdated(job_id=job.job_id, version=job.version)))
+        self.events.append(("*", ev.JobUpdated(job_id=job.job_id, version=job.version)))
         self.history.job_changed(job)
         if self.is_judged(job) and not self.is_judged(before):
             self.mark_active(job)
@@ -169,7 +170,7 @@ class ModelJobs(ModelCalendars):
 
     def next_version(self, job: Job, fields: dict[str, Any]) -> None:
         self.set_job(replace(job, version=job.version + 1, updated_ms=self.now_ms, **fields))
-        self.events.append(("*", c.JobUpdated(job_id=job.job_id, version=job.version + 1)))
+        self.events.append(("*", ev.JobUpdated(job_id=job.job_id, version=job.version + 1)))
 
     def others(self, job_id: str) -> list[Job]:
         return [job for job in self.jobs.values() if job.job_id != job_id]

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from statemachine.model.records import Attempt, AttemptOutcome, Job, Run, RunKind, RunState, Session
 from statemachine.protocol import commands as c
+from statemachine.protocol import events as ev
 from tests.support.statemachine.reference.backfills import ModelBackfills
 from tests.support.statemachine.reference.buckets import ModelBuckets
 from tests.support.statemachine.reference.completion import CompletionModel
@@ -392,4 +393,4 @@ class Model(
         self.sessions[session.node] = replace(session, live=False)
         if self.claims(session.node, session.incarnation):
             self.ended.add((session.node, session.incarnation))
-        self.events.append(("*", c.SessionEnded(node=session.node, incarnation=session.incarnation)))
+        self.events.append(("*", ev.SessionEnded(node=session.node, incarnation=session.incarnation)))

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from statemachine.model.policy_records import Calendar
-from statemachine.model.records import HttpTarget, Job, NoopTarget, Notify
+from statemachine.model.records import Calendar, HttpTarget, Job, NoopTarget, Notify
 from statemachine.protocol import commands as c
 from tests.support.statemachine.drawn_numbers import JOBS, SECOND, TEAMS, Numbers
 from tests.support.statemachine.reference.model import Model

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from statemachine.model.policy_records import Backfill
-from statemachine.model.records import Job, Run, RunKind
+from statemachine.model.records import Backfill, Job, Run, RunKind
 from statemachine.protocol import commands as c
+from statemachine.protocol import events as ev
 from tests.support.statemachine.reference.history import FINAL
 from tests.support.statemachine.reference.state import ModelState
 
@@ -41,7 +41,7 @@ class RetentionModel(ModelState):
                 self.history.forget(job.job_id)
         self.counts["runs_pruned"] += len(pruned)
         if pruned:
-            self.events.append(("*", c.RunsPruned(runs=tuple(pruned), by=self.proposer)))
+            self.events.append(("*", ev.RunsPruned(runs=tuple(pruned), by=self.proposer)))
         return c.PlainReply()
 
     def is_outdated(self, run: Run) -> bool:

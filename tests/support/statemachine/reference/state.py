@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from statemachine.model.records import HttpTarget, Job, Run, RunKind, RunState, Session, Team
 from statemachine.protocol import commands as c
+from statemachine.protocol import events as ev
 from tests.support.statemachine.reference.history import FINAL, Change, ModelHistory
 
 SECOND = 1000
@@ -210,7 +211,7 @@ class ModelState:
 
     def renewed(self, command: c.OpenSession | c.RenewSession, renewal: int) -> None:
         fields = {"node": command.node, "incarnation": command.incarnation, "renewal": renewal}
-        self.events.append(("*", c.SessionRenewed(wall_ms=command.now_ms, **fields)))
+        self.events.append(("*", ev.SessionRenewed(wall_ms=command.now_ms, **fields)))
 
     def remove(self, job: Job) -> None:
         self.deleted[job.job_id] = replace(self.jobs.pop(job.job_id), deleted_ms=self.now_ms)
@@ -218,7 +219,7 @@ class ModelState:
         self.made.pop(job.job_id, None)
         self.budget_ids.pop(job.job_id, None)
         self.counts["jobs"] -= 1
-        self.events.append(("*", c.JobDeleted(job_id=job.job_id)))
+        self.events.append(("*", ev.JobDeleted(job_id=job.job_id)))
 
     # --- look-ups
 
@@ -286,4 +287,4 @@ class ModelState:
     def tell_owner(self, job_id: str, at_ms: int | None) -> None:
         owner, _ = self.owner_of(job_id)
         if owner is not None and at_ms is not None:
-            self.events.append((owner, c.DueChanged(at_ms=at_ms)))
+            self.events.append((owner, ev.DueChanged(at_ms=at_ms)))
