@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from httpapi.wire.decode import build
-from node.interface import JOB_RANGES, NOTIFY_RANGES, Invalid, JobDraft
+from node.interface import JOB_RANGES, NOTIFY_RANGES, Invalid, JobRequest
 from node.policy.validation import admit
 from tests.support.httpapi.twin import NOW_MS
 from tests.support.reference_pages import PAGES
@@ -27,7 +27,7 @@ def test_the_page_is_as_the_code_is(name: str) -> None:
 
 def faults(body: dict[str, object]) -> list[str]:
     try:
-        admit(build(JobDraft, BODY | body), job_id="01JD0000000000000000000000", now_ms=NOW_MS)
+        admit(build(JobRequest, BODY | body), job_id="01JD0000000000000000000000", now_ms=NOW_MS)
     except Invalid as invalid:
         return [error.path for error in invalid.errors]
     return []

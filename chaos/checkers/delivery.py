@@ -23,7 +23,7 @@ from chaos.history.events import (
     Withdrawn,
 )
 from chaos.history.queries import is_witnessed, latest_state, requested_definitions, requested_retries
-from node.interface import JobDraft, RunState
+from node.interface import JobRequest, RunState
 
 LOSSES_MAX = 10
 """The documented number of lost attempts after which a run ends dead."""
@@ -52,7 +52,7 @@ class _Cycle:
     """The claims that share one retry budget: those of a run until it is redriven."""
 
     run_id: str
-    drafts: Sequence[JobDraft]
+    drafts: Sequence[JobRequest]
     claims: list[_Claim] = field(default_factory=list)
 
     @property

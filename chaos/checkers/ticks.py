@@ -18,7 +18,7 @@ from chaos.history.calendar_oracle import ClosedDays
 from chaos.history.events import CalendarSet, Defined, FinalState, Fired, History, Operation, Violation
 from chaos.history.queries import latest_state, requested_definitions, requested_retries
 from chaos.history.tick_oracle import ticks_of
-from node.interface import Job, JobDraft, Run, RunKind, RunState, SkipReason
+from node.interface import Job, JobRequest, Run, RunKind, RunState, SkipReason
 
 BOUND_MS = 10_000
 """A tick that is due so long before the end must be accounted for."""
@@ -231,7 +231,7 @@ def stored_jobs_match_requests(history: History) -> Iterator[Violation]:
             yield Violation(promise="I5", what=f"job {job_id} differs from its request in {', '.join(fields)}")
 
 
-def _differences(job: Job, draft: JobDraft) -> list[str]:
+def _differences(job: Job, draft: JobRequest) -> list[str]:
     expected: dict[str, Any] = msgspec.structs.asdict(draft) | {
         "max_retries": requested_retries(draft),
         "args": msgspec.json.encode(draft.args),
@@ -261,7 +261,7 @@ def dropped_runs_have_a_cause(history: History) -> Iterator[Violation]:
             yield Violation(promise="I2", what=what)
 
 
-def _has_cause(run: Run, drafts: Sequence[JobDraft], operations: Sequence[Operation]) -> bool:
+def _has_cause(run: Run, drafts: Sequence[JobRequest], operations: Sequence[Operation]) -> bool:
     kinds = {one.kind for one in operations}
     policies = {one.overlap_policy for one in operations} | {draft.overlap_policy for draft in drafts}
     if run.state is RunState.CANCELLED:

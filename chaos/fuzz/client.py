@@ -10,7 +10,7 @@ from chaos.fuzz.api import Api, Response
 from chaos.fuzz.cluster import MemoryCluster
 from chaos.fuzz.model import FINAL, Finding, JobModel, Model, Span
 from chaos.fuzz.scenario import REFERENCE, Json, Step, unix_ms
-from node.interface import JobDraft
+from node.interface import JobRequest
 
 SHUTDOWN_MS = 10_000
 RECOVERY_MS = 10_000
@@ -204,7 +204,7 @@ class Client:
 
 def _verified(shown: Json, requested: Json) -> Json:
     """The definition in a response, which adds the defaults. Raises Failed if it contradicts the request."""
-    definition = {name: shown[name] for name in JobDraft.__struct_fields__ if name != "idempotency_key"}
+    definition = {name: shown[name] for name in JobRequest.__struct_fields__ if name != "idempotency_key"}
     for name, value in definition.items():
         if not _contains(value, requested.get(name)):
             raise Failed("definition", f"{name} is {value!r}, but the client set it to {requested[name]!r}")

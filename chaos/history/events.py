@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
-from node.interface import Backfill, Job, JobDraft, Run
+from node.interface import Backfill, Job, JobRequest, Run
 
 # What there is to know of nodes as such, as values of a history: when they were away, who led, owned and voted, and
 # what they held.
@@ -254,7 +254,7 @@ class Operation:
     subject: str | None = None
     name: str | None = None
     """create: the job's name."""
-    draft: JobDraft | None = None
+    draft: JobRequest | None = None
     """create, update: the definition that the client sent."""
     job_id: str | None = None
     """run_now, backfill: the job to run."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from chaos.history.events import Claimed, Effect, FinalState, History, Redriven
-from node.interface import Job, JobDraft, Run
+from node.interface import Job, JobRequest, Run
 
 _NOTHING = FinalState(node="", applied_index=0, digest="", jobs={}, next_ms={}, runs={})
 
@@ -23,7 +23,7 @@ def runs_of(state: FinalState, job_id: str) -> list[Run]:
     return [run for run in state.runs.values() if run.job_id == job_id]
 
 
-def requested_definitions(history: History, *, current: bool = False) -> dict[str, list[JobDraft]]:
+def requested_definitions(history: History, *, current: bool = False) -> dict[str, list[JobRequest]]:
     """Map job id to the definitions that clients sent and that took effect or may have, oldest first.
 
     With `current`, leave out those that an acknowledged update replaced. A job whose create got no response is absent.
@@ -31,7 +31,7 @@ def requested_definitions(history: History, *, current: bool = False) -> dict[st
     sent = [one for one in history.operations if one.draft is not None and one.answer != "fail"]
     sent.sort(key=lambda one: one.invoked_s)
     last = {one.subject: one for one in sent if one.answer == "ok"}
-    drafts: dict[str, list[JobDraft]] = {}
+    drafts: dict[str, list[JobRequest]] = {}
     for one in sent:
         # An earlier try of a retried request may still take effect late.
         is_replaced = one.answer == "ok" and one.tries == 1 and last[one.subject] is not one
@@ -40,7 +40,7 @@ def requested_definitions(history: History, *, current: bool = False) -> dict[st
     return drafts
 
 
-def requested_retries(draft: JobDraft) -> int:
+def requested_retries(draft: JobRequest) -> int:
     """Return `max_retries`, or its documented default."""
     if draft.max_retries is not None:
         return draft.max_retries
@@ -75,6 +75,6 @@ def first_deliveries(history: History) -> list[Effect]:
     return [call for call in first.values() if (call.run_id, call.token) not in after_redrive]
 
 
-def is_witnessed(history: History, job: Job | JobDraft | None) -> bool:
+def is_witnessed(history: History, job: Job | JobRequest | None) -> bool:
     """Whether calls of the job's target are recorded in `history.effects`."""
     return job is not None and type(job.target).__struct_config__.tag in history.witnessed

@@ -14,14 +14,14 @@ from node.interface import (
     BackfillPlan,
     BackfillView,
     Calendar,
-    CalendarDraft,
+    CalendarRequest,
     Consistency,
     HttpTarget,
     Job,
     JobChanged,
     JobCreated,
-    JobDraft,
     JobPage,
+    JobRequest,
     JobView,
     NoopTarget,
     OverlapPolicy,
@@ -33,7 +33,7 @@ from node.interface import (
     RunKind,
     RunPage,
     RunState,
-    TeamDraft,
+    TeamRequest,
 )
 
 LIMIT = 500
@@ -46,13 +46,13 @@ class LiveClient(Client):
 
     sink_url = ""
 
-    def draft(self) -> JobDraft:
+    def draft(self) -> JobRequest:
         return self._at_the_sink(super().draft())
 
-    def steady_draft(self) -> JobDraft:
+    def steady_draft(self) -> JobRequest:
         return self._at_the_sink(super().steady_draft())
 
-    def _at_the_sink(self, draft: JobDraft) -> JobDraft:
+    def _at_the_sink(self, draft: JobRequest) -> JobRequest:
         # The nodes have no tags here, and checkers see what stands at the end: nothing may have been forgotten.
         draft = msgspec.structs.replace(draft, run_on={}, keep_runs=None, keep_days=None)
         if draft.notify is not None:
@@ -68,7 +68,7 @@ class HttpScheduler(NodeHttp):
     """Has the methods of node.interface.Scheduler that the workload calls; of the records only what it looks at. Each
     may raise NodeGone or a HoraeError."""
 
-    async def create_job(self, draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated:
+    async def create_job(self, draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
         body, _ = await self.ask("POST", "/v1/jobs", key=idempotency_key, body=draft)
         return JobCreated(
             job_id=body["job_id"], version=body["version"], next_run_ms=unix_ms(body["next_run_at"]), created=True
@@ -87,7 +87,7 @@ class HttpScheduler(NodeHttp):
         body, _ = await self.ask("DELETE", f"/v1/jobs/{job_id}")
         return bool(body["effective"])
 
-    async def update_job(self, job_id: str, draft: JobDraft) -> JobChanged:
+    async def update_job(self, job_id: str, draft: JobRequest) -> JobChanged:
         body, _ = await self.ask("PUT", f"/v1/jobs/{job_id}", body=draft)
         return _job_changed(body)
 
@@ -99,7 +99,7 @@ class HttpScheduler(NodeHttp):
         body, _ = await self.ask("POST", f"/v1/jobs/{job_id}:resume", key=idempotency_key, body={"from": since})
         return _job_changed(body)
 
-    async def put_team(self, team: str, draft: TeamDraft) -> None:
+    async def put_team(self, team: str, draft: TeamRequest) -> None:
         await self.ask("PUT", f"/v1/teams/{team}", body=draft)
 
     async def run_now(
@@ -131,7 +131,7 @@ class HttpScheduler(NodeHttp):
         body, _ = await self.ask("POST", "/v1/runs:redrive", body={"job_id": job_id})
         return Redriven(redriven=body["redriven"], refused=body["refused"], remaining=body["remaining"])
 
-    async def put_calendar(self, name: str, draft: CalendarDraft) -> Calendar:
+    async def put_calendar(self, name: str, draft: CalendarRequest) -> Calendar:
         body, _ = await self.ask("PUT", f"/v1/calendars/{name}", body=draft)
         return Calendar(name=body["name"], version=body["version"])
 

@@ -6,7 +6,7 @@ from chaos.history.events import BackfillAsked
 from chaos.history.tick_oracle import period_ms_of
 from chaos.workload.client_state import Known
 from chaos.workload.requests import Requests, as_json
-from node.interface import HttpTarget, JobDraft, OverlapPolicy
+from node.interface import HttpTarget, JobRequest, OverlapPolicy
 
 CANCELLED_AT_ONCE = 0.3
 """Fraction of the backfills that are cancelled right after their start: most are over before a later cancel."""
@@ -80,7 +80,7 @@ class Backfills:
         to_ms = self._epoch_ms + round(1000 * (self._requests.now() - self._dice.uniform(*SINCE_S)))
         return BackfillAsked(job_id=job_id, from_ms=to_ms - self._ticks(draft) * period_ms, to_ms=to_ms)
 
-    def _ticks(self, draft: JobDraft) -> int:
+    def _ticks(self, draft: JobRequest) -> int:
         """What is soon done may be many."""
         if isinstance(draft.target, HttpTarget):
             return self._dice.randint(1, TICKS_MAX if draft.target.url.endswith("/quick") else LASTING_TICKS_MAX)

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 from chaos.workload.requests import Requests
-from node.interface import CalendarDraft
+from node.interface import CalendarRequest
 
 CALENDARS = ("closed-0", "closed-1")
 """All clients set the same."""
@@ -32,10 +32,10 @@ class Calendars:
         draft = self._draft()
         await self._requests.repeat("calendar", lambda scheduler: scheduler.put_calendar(name, draft), subject=name)
 
-    def _draft(self) -> CalendarDraft:
+    def _draft(self) -> CalendarRequest:
         tz = self._dice.choice([None, *ZONES])
         now_s = self._epoch_ms / 1000 + self._requests.now()
         now = datetime.fromtimestamp(now_s, UTC).astimezone(ZoneInfo(tz or "UTC"))
         closed = [number for number in DAYS if self._dice.random() < CLOSED]
         days = [(now + timedelta(days=number)).date().isoformat() for number in closed]
-        return CalendarDraft(days=[*days, "2030-05-01/2030-05-03"], tz=tz)
+        return CalendarRequest(days=[*days, "2030-05-01/2030-05-03"], tz=tz)

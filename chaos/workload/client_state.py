@@ -6,7 +6,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from node.interface import JobDraft
+from node.interface import JobRequest
 
 MADE_KEPT = 20
 """Of so many of its last jobs it still has the key."""
@@ -15,7 +15,7 @@ MADE_KEPT = 20
 class Made(NamedTuple):
     """A job that it was told that it had made."""
 
-    draft: JobDraft
+    draft: JobRequest
     key: str
     job_id: str
 

@@ -15,7 +15,7 @@ from typing import Any
 
 from chaos.history.events import BYSTANDER_TEAM, HOSTILE_TEAM, Operation, OperationKind
 from chaos.workload.requests import Call, Requests
-from node.interface import HttpTarget, JobDraft, Notify, TeamDraft
+from node.interface import HttpTarget, JobRequest, Notify, TeamRequest
 
 ADMIN = "admin"
 STALL, INTERIM = "stall", "interim"
@@ -93,7 +93,7 @@ class HostileWorkload:
             await asyncio.wait_for(self._flooded.wait(), FLOOD_S_MAX)
         await asyncio.sleep(FAULT_FREE_S)
 
-    async def _flood_then_attack(self, flood: Iterator[JobDraft]) -> None:
+    async def _flood_then_attack(self, flood: Iterator[JobRequest]) -> None:
         """The other attacks use up the team's share of requests, which would throttle its own flood."""
         await asyncio.gather(*(self._send("flood", flood) for _ in range(CONNECTIONS)))
         self._flooded.set()
@@ -105,7 +105,7 @@ class HostileWorkload:
 
     async def _create_bystander(self, requests: Requests, name: str, **fields: Any) -> Any:
         target = HttpTarget(url=f"{self._sink_url}/quick")
-        draft = JobDraft(name=name, team=BYSTANDER_TEAM, target=target, schedule="@every 1s", max_retries=0, **fields)
+        draft = JobRequest(name=name, team=BYSTANDER_TEAM, target=target, schedule="@every 1s", max_retries=0, **fields)
         return await requests.repeat("create", _create(draft), name=name, draft=draft)
 
     async def _probe(self, bystander: Requests) -> None:
@@ -117,15 +117,15 @@ class HostileWorkload:
         while job is not None and not self._leaving:
             run = methodcaller("run_now", job.job_id, args=None, overlap_policy=None, idempotency_key=bystander.key())
             await bystander.repeat("run_now", run, job_id=job.job_id)
-            await admin.repeat("quota", methodcaller("put_team", "unused", TeamDraft()), subject="unused")
+            await admin.repeat("quota", methodcaller("put_team", "unused", TeamRequest()), subject="unused")
             await asyncio.sleep(PROBE_EVERY_S)
 
-    def _draft(self, attack: str, number: int, script: str, **fields: Any) -> JobDraft:
+    def _draft(self, attack: str, number: int, script: str, **fields: Any) -> JobRequest:
         fields.setdefault("target", HttpTarget(url=f"{self._sink_url}/{script}"))
         name = f"{attack}-{number}"
-        return JobDraft(name=name, team=HOSTILE_TEAM, priority=9, timeout_s=STALL_TIMEOUT_S, **fields)
+        return JobRequest(name=name, team=HOSTILE_TEAM, priority=9, timeout_s=STALL_TIMEOUT_S, **fields)
 
-    def _flood(self, now: Callable[[], float]) -> Iterator[JobDraft]:
+    def _flood(self, now: Callable[[], float]) -> Iterator[JobRequest]:
         """Yield valid jobs: more hanging ones than there are slots, then many that no node can run."""
 
         def at_once() -> str:
@@ -140,14 +140,14 @@ class HostileWorkload:
         for number in range(self._selectors):
             yield self._draft("distinct-run-on", number, "quick", run_at=at_once(), run_on={"host": f"h{number}"})
 
-    def _malformed(self) -> Iterator[JobDraft]:
+    def _malformed(self) -> Iterator[JobRequest]:
         """Yield jobs that the server may refuse or accept, as long as they do no harm."""
         for number, url in enumerate(MALFORMED_URLS):
             notify = Notify(url=url, on=("late",), late_s=0.0)
             yield self._draft("malformed-notify", number, "quick", schedule="@every 5s", notify=notify)
             yield self._draft("malformed-target", number, "", schedule="@every 5s", target=HttpTarget(url=url))
 
-    async def _send(self, kind: OperationKind, drafts: Iterator[JobDraft]) -> None:
+    async def _send(self, kind: OperationKind, drafts: Iterator[JobRequest]) -> None:
         requests = self._open(HOSTILE_TEAM)
         while not self._leaving and (draft := next(drafts, None)) is not None:
             await requests.repeat(kind, _create(draft), name=draft.name.rpartition("-")[0])
@@ -166,5 +166,5 @@ class HostileWorkload:
             await asyncio.sleep(ATTACK_EVERY_S)
 
 
-def _create(draft: JobDraft) -> Call:
+def _create(draft: JobRequest) -> Call:
     return methodcaller("create_job", draft, idempotency_key=draft.name)

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from chaos.workload.policies import Policies
-from node.interface import HttpTarget, JobDraft, NoopTarget, Notify, TeamDraft
+from node.interface import HttpTarget, JobRequest, NoopTarget, Notify, TeamRequest
 
 PERIODS_S = (1, 2, 3, 5)
 LATER = "later"
@@ -98,9 +98,9 @@ class Drafts:
         self._epoch_ms = epoch_ms
         self._policies = Policies(client, dice, epoch_ms)
 
-    def steady(self, serial: int) -> JobDraft:
+    def steady(self, serial: int) -> JobRequest:
         """Quick, and always there: a run in which nothing happens proves nothing."""
-        return JobDraft(
+        return JobRequest(
             name=f"{self._client}-{serial}",
             target=HttpTarget(url="http://sink.example/quick"),
             timeout_s=ATTEMPT_S,
@@ -110,14 +110,14 @@ class Drafts:
             args={"of": serial},
         )
 
-    def good(self, serial: int, now_s: float) -> JobDraft:
+    def good(self, serial: int, now_s: float) -> JobRequest:
         script = self._dice.choice(SCRIPTS)
         noop = self._dice.random() < 0.4
         if self._dice.random() < LIMITED:
             return self._limited(serial)
         if self._dice.random() < SPECIAL:
             return self._policies.draft(serial, now_s)
-        draft = JobDraft(
+        draft = JobRequest(
             name=self._name(serial),
             target=NoopTarget() if noop else HttpTarget(url=f"http://sink.example/{script}"),
             timeout_s=ATTEMPT_S,
@@ -140,7 +140,7 @@ class Drafts:
         )
         return self._maybe_beating(draft)
 
-    def _maybe_beating(self, draft: JobDraft) -> JobDraft:
+    def _maybe_beating(self, draft: JobRequest) -> JobRequest:
         target = draft.target
         beats = self._dice.random() < BEATING
         if not beats or not isinstance(target, HttpTarget) or not target.url.endswith(LATER):
@@ -148,9 +148,9 @@ class Drafts:
         beating = msgspec.structs.replace(target, heartbeat_s=HEARTBEAT_S)
         return msgspec.structs.replace(draft, target=beating, timeout_s=BEATING_ATTEMPT_S, max_retries=1)
 
-    def _limited(self, serial: int) -> JobDraft:
+    def _limited(self, serial: int) -> JobRequest:
         """Of a team that has a quota, and long runs: it is full now and then, and what it is behind with soon done."""
-        return JobDraft(
+        return JobRequest(
             name=f"{self._client}-{serial}",
             team=LIMITED_TEAM,
             target=HttpTarget(url="http://sink.example/slow"),
@@ -160,21 +160,21 @@ class Drafts:
             schedule=f"@every {self._dice.choice(LIMITED_PERIODS_S)}s",
         )
 
-    def bad(self, serial: int, now_s: float) -> JobDraft:
+    def bad(self, serial: int, now_s: float) -> JobRequest:
         """Too much of something, and nothing else wrong with it."""
         draft = self.good(serial, now_s)
         whenever = msgspec.structs.replace(draft, name=f"{self._client}-too-much-{serial}", schedule="@every 5s")
         once_less = msgspec.structs.replace(whenever, run_at=None, tz=None)
         return msgspec.structs.replace(once_less, **self._dice.choice(TOO_MUCH))
 
-    def other(self, draft: JobDraft) -> JobDraft:
+    def other(self, draft: JobRequest) -> JobRequest:
         """The same but for a detail."""
         return msgspec.structs.replace(draft, timeout_s=draft.timeout_s + 1.0)
 
-    def quota(self) -> TeamDraft:
-        return TeamDraft(max_concurrent=self._dice.choice(QUOTAS), weight=self._dice.choice([1, 5]))
+    def quota(self) -> TeamRequest:
+        return TeamRequest(max_concurrent=self._dice.choice(QUOTAS), weight=self._dice.choice([1, 5]))
 
-    def changed(self, draft: JobDraft) -> JobDraft:
+    def changed(self, draft: JobRequest) -> JobRequest:
         """A new definition with the same ticks."""
         return msgspec.structs.replace(
             draft,

@@ -7,7 +7,7 @@ import asyncio
 
 from chaos.workload.hostile import STALL
 from chaos.workload.workload import Client
-from node.interface import HttpTarget, JobDraft
+from node.interface import HttpTarget, JobRequest
 
 LONG_ATTEMPT_S = 15.0
 """Well above the session TTL plus an election, so that only a kill ends the attempt before its session ends."""
@@ -34,8 +34,8 @@ async def keep_changing(client: Client, name: str) -> None:
             await change()
 
 
-def _draft(name: str, script: str) -> JobDraft:
+def _draft(name: str, script: str) -> JobRequest:
     target = HttpTarget(url=f"http://sink.example/{script}")
-    return JobDraft(
+    return JobRequest(
         name=name, schedule="@every 1s", target=target, timeout_s=LONG_ATTEMPT_S, max_retries=0, backoff_base_s=1.0
     )

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from chaos.workload.calendars import CALENDARS, ZONES
-from node.interface import HttpTarget, JobDraft, NoopTarget, Target
+from node.interface import HttpTarget, JobRequest, NoopTarget, Target
 
 ATTEMPT_S = 4.0
 HOPELESS = "broken"
@@ -31,7 +31,7 @@ class Policies:
         self._dice = dice
         self._epoch_ms = epoch_ms
 
-    def draft(self, serial: int, now_s: float) -> JobDraft:
+    def draft(self, serial: int, now_s: float) -> JobRequest:
         kinds: tuple[Callable[[float], dict[str, Any]], ...] = (
             self._catches_up,
             self._catches_up,
@@ -43,7 +43,7 @@ class Policies:
             self._outlasts_lease,
         )
         usual: dict[str, Any] = {"target": self._target(), "max_retries": 1, "timeout_s": ATTEMPT_S}
-        return JobDraft(
+        return JobRequest(
             name=f"{self._client}-{serial}",
             backoff_base_s=1.0,
             args={"of": serial},

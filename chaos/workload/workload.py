@@ -18,12 +18,12 @@ from node.interface import (
     FINAL_STATES,
     LIST_LIMIT_MAX,
     Consistency,
-    JobDraft,
     JobPage,
+    JobRequest,
     OverlapPolicy,
     ResumeFrom,
     RunState,
-    TeamDraft,
+    TeamRequest,
 )
 
 LIFTS_MAX = 5
@@ -70,7 +70,7 @@ class Client:
         """What it asked and was told; also what it asked and still waits for."""
         return self._requests.operations
 
-    async def create(self, draft: JobDraft | None = None) -> None:
+    async def create(self, draft: JobRequest | None = None) -> None:
         """A job of any kind, or this one."""
         draft, key = draft or self.draft(), self._requests.key()
         made = await self._requests.repeat(
@@ -93,7 +93,7 @@ class Client:
         draft = self._drafts.bad(self._requests.number(), self._requests.now())
         await self._requests.repeat("excess", lambda scheduler: scheduler.create_job(draft))
 
-    async def set_quota(self, draft: TeamDraft | None = None) -> None:
+    async def set_quota(self, draft: TeamRequest | None = None) -> None:
         quota = self._drafts.quota() if draft is None else draft
         await self._requests.repeat(
             "quota", lambda scheduler: scheduler.put_team(LIMITED_TEAM, quota), subject=LIMITED_TEAM
@@ -118,7 +118,7 @@ class Client:
         held then wait behind the quota while the pause takes effect."""
         jobs = [one.job_id for one in self._known.made if one.draft.team == LIMITED_TEAM]
         if jobs:
-            await self.set_quota(TeamDraft(max_concurrent=1))
+            await self.set_quota(TeamRequest(max_concurrent=1))
             await self._pause(self._dice.choice(jobs))
 
     async def resume(self) -> None:
@@ -208,7 +208,7 @@ class Client:
     async def _lift_quota(self) -> None:
         """What waits for it is to be done by the end."""
         for _ in range(LIFTS_MAX):
-            await self.set_quota(TeamDraft())
+            await self.set_quota(TeamRequest())
             if self._requests.answered[-1].answer == "ok":
                 return
 
@@ -227,8 +227,8 @@ class Client:
         """Ask nothing more; what is under way is waited for."""
         self.leaving = True
 
-    def draft(self) -> JobDraft:
+    def draft(self) -> JobRequest:
         return self._drafts.good(self._requests.number(), self._requests.now())
 
-    def steady_draft(self) -> JobDraft:
+    def steady_draft(self) -> JobRequest:
         return self._drafts.steady(self._requests.number())

@@ -25,8 +25,8 @@ from node.interface import (
     BackfillPlan,
     BackfillView,
     Calendar,
-    CalendarDraft,
     CalendarPage,
+    CalendarRequest,
     Caller,
     ClusterView,
     Completion,
@@ -36,9 +36,9 @@ from node.interface import (
     Heartbeat,
     JobChanged,
     JobCreated,
-    JobDraft,
     JobFilter,
     JobPage,
+    JobRequest,
     JobSort,
     JobView,
     LogPiece,
@@ -56,15 +56,15 @@ from node.interface import (
     RunPage,
     RunState,
     Scheduler,
-    SecretDraft,
     SecretPage,
+    SecretRequest,
     SecretView,
-    TeamDraft,
     TeamPage,
+    TeamRequest,
     TeamView,
     TokenCreated,
-    TokenDraft,
     TokenPage,
+    TokenRequest,
     UpcomingPage,
 )
 
@@ -177,7 +177,7 @@ class ScopedBackfills(TeamScope):
 class ScopedJobs(TeamScope):
     """Each does what its namesake of the scheduler does, for one team."""
 
-    async def create_job(self, draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated:
+    async def create_job(self, draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
         self.check_team(draft.team)
         return await self.inner.create_job(draft, idempotency_key=idempotency_key)
 
@@ -213,7 +213,7 @@ class ScopedJobs(TeamScope):
             within_s=within_s, team=team, limit=limit, cursor=cursor, consistency=consistency
         )
 
-    async def update_job(self, job_id: str, draft: JobDraft, *, expected_version: int | None = None) -> JobChanged:
+    async def update_job(self, job_id: str, draft: JobRequest, *, expected_version: int | None = None) -> JobChanged:
         await self.check_job(job_id)
         self.check_team(draft.team)
         return await self.inner.update_job(job_id, draft, expected_version=expected_version)
@@ -374,7 +374,7 @@ class ScopedRuns(TeamScope):
 class ScopedSecrets(TeamScope):
     """Each does what its namesake of the scheduler does, for one team: of a team's token, its own is meant."""
 
-    async def put_secret(self, name: str, draft: SecretDraft, *, expected_version: int | None = None) -> SecretView:
+    async def put_secret(self, name: str, draft: SecretRequest, *, expected_version: int | None = None) -> SecretView:
         draft = msgspec.structs.replace(draft, team=self.narrowed(draft.team))
         return await self.inner.put_secret(name, draft, expected_version=expected_version)
 
@@ -426,7 +426,7 @@ class ScopedScheduler(ScopedJobs, ScopedRuns, ScopedBackfills, ScopedSecrets):
             )
         return TeamPage(items=[view], next_cursor=None, read=read)
 
-    async def put_team(self, team: str, draft: TeamDraft, *, expected_version: int | None = None) -> TeamView:
+    async def put_team(self, team: str, draft: TeamRequest, *, expected_version: int | None = None) -> TeamView:
         self._check_all_teams("Changing team settings")
         return await self.inner.put_team(team, draft, expected_version=expected_version)
 
@@ -448,7 +448,7 @@ class ScopedScheduler(ScopedJobs, ScopedRuns, ScopedBackfills, ScopedSecrets):
     ) -> CalendarPage:
         return await self.inner.calendars(limit=limit, cursor=cursor, consistency=consistency)
 
-    async def put_calendar(self, name: str, draft: CalendarDraft, *, expected_version: int | None = None) -> Calendar:
+    async def put_calendar(self, name: str, draft: CalendarRequest, *, expected_version: int | None = None) -> Calendar:
         self._check_all_teams("Changing calendars")
         return await self.inner.put_calendar(name, draft, expected_version=expected_version)
 
@@ -458,7 +458,7 @@ class ScopedScheduler(ScopedJobs, ScopedRuns, ScopedBackfills, ScopedSecrets):
 
     # --- who may call
 
-    async def create_token(self, draft: TokenDraft) -> TokenCreated:
+    async def create_token(self, draft: TokenRequest) -> TokenCreated:
         self.check_team(draft.team)
         return await self.inner.create_token(draft)
 

@@ -12,7 +12,7 @@ import msgspec
 from aiohttp import web
 
 from httpapi.openapi.descriptions import LIMITS, words_of
-from httpapi.wire.operations import BINARY, EVENTS, HTML, NDJSON, TEXT, Answer, Operation, Parameter, operation_of
+from httpapi.wire.operations import BINARY, EVENTS, HTML, NDJSON, TEXT, Operation, Parameter, Response, operation_of
 from httpapi.wire.problem import CONTENT_TYPE, SAFE_METHODS
 from httpapi.wire.responses import Problem
 
@@ -171,7 +171,7 @@ def _body(operation: Operation, reference: Json) -> Json:
     return {"required": not operation.body_optional, "content": {operation.body_media: media}}
 
 
-def _answer(answer: Answer, references: Mapping[Any, Json]) -> Json:
+def _answer(answer: Response, references: Mapping[Any, Json]) -> Json:
     shown: Json = {"description": answer.description}
     if answer.headers:
         shown["headers"] = {name: _header(name) for name in answer.headers}

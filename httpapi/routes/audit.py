@@ -13,8 +13,8 @@ from httpapi.web.parsing import IDENTIFIER_LENGTH_MAX
 from httpapi.web.query import Query
 from httpapi.web.respond import READ_HEADERS, page_response
 from httpapi.wire import render
-from httpapi.wire.operations import Answer, Operation, Parameter, describes
-from httpapi.wire.responses import AuditPageAnswer
+from httpapi.wire.operations import Operation, Parameter, Response, describes
+from httpapi.wire.responses import AuditPageResponse
 from node.interface import AuditFilter, AuditVerb, Scheduler
 
 _WORD = {"type": "string", "minLength": 1, "maxLength": IDENTIFIER_LENGTH_MAX}
@@ -45,9 +45,9 @@ class AuditRoutes:
             tag="audit",
             parameters=(TEAM, CALLER_ID, VERB, ABOUT, SINCE, UNTIL, *PAGE),
             answers={
-                200: Answer(
+                200: Response(
                     description="A page of changes; it may be short, or empty, and still have a next.",
-                    content=AuditPageAnswer,
+                    content=AuditPageResponse,
                     headers=READ_HEADERS,
                 )
             },

@@ -12,8 +12,8 @@ from httpapi.web.parsing import idempotency_key, identifier, read_json, read_jso
 from httpapi.web.query import Query, parse_instant_ms
 from httpapi.web.respond import READ_HEADERS, json_response, page_response
 from httpapi.wire import render
-from httpapi.wire.operations import Answer, Operation, describes
-from httpapi.wire.responses import BackfillAnswer, BackfillPageAnswer, BackfillPlanAnswer
+from httpapi.wire.operations import Operation, Response, describes
+from httpapi.wire.responses import BackfillPageResponse, BackfillPlanResponse, BackfillResponse
 from node.interface import FieldError, Invalid, OverlapPolicy, Scheduler
 
 
@@ -53,8 +53,8 @@ class BackfillRoutes:
             body=BackfillBody,
             example={"from": "2026-11-01T00:00:00Z", "to": "2026-11-08T00:00:00Z", "dry_run": True},
             answers={
-                201: Answer(description="The backfill.", content=BackfillAnswer),
-                200: Answer(description="With `dry_run`: what it would run.", content=BackfillPlanAnswer),
+                201: Response(description="The backfill.", content=BackfillResponse),
+                200: Response(description="With `dry_run`: what it would run.", content=BackfillPlanResponse),
             },
             errors=(409,),
         )
@@ -84,7 +84,9 @@ class BackfillRoutes:
             summary="List a job's backfills, oldest first",
             tag="backfills",
             parameters=(*PAGE,),
-            answers={200: Answer(description="A page of backfills.", content=BackfillPageAnswer, headers=READ_HEADERS)},
+            answers={
+                200: Response(description="A page of backfills.", content=BackfillPageResponse, headers=READ_HEADERS)
+            },
         )
     )
     async def list_backfills(self, request: web.Request) -> web.Response:
@@ -104,7 +106,7 @@ class BackfillRoutes:
             body=CancelBackfillBody,
             body_optional=True,
             example={"reason": "the wrong month"},
-            answers={200: Answer(description="The backfill.", content=BackfillAnswer)},
+            answers={200: Response(description="The backfill.", content=BackfillResponse)},
             errors=(409,),
         )
     )

@@ -9,9 +9,9 @@ from httpapi.web.parsing import entity_tag, expected_version, known_name, read_j
 from httpapi.web.query import Query
 from httpapi.web.respond import READ_HEADERS, json_response, page_response, read_headers
 from httpapi.wire import render
-from httpapi.wire.operations import Answer, Operation, describes
-from httpapi.wire.responses import CalendarAnswer, CalendarPageAnswer
-from node.interface import CalendarDraft, Scheduler
+from httpapi.wire.operations import Operation, Response, describes
+from httpapi.wire.responses import CalendarPageResponse, CalendarResponse
+from node.interface import CalendarRequest, Scheduler
 
 
 class CalendarRoutes:
@@ -31,7 +31,9 @@ class CalendarRoutes:
             summary="List calendars",
             tag="calendars",
             parameters=(*PAGE,),
-            answers={200: Answer(description="A page of calendars.", content=CalendarPageAnswer, headers=READ_HEADERS)},
+            answers={
+                200: Response(description="A page of calendars.", content=CalendarPageResponse, headers=READ_HEADERS)
+            },
         )
     )
     async def list_calendars(self, request: web.Request) -> web.Response:
@@ -47,7 +49,9 @@ class CalendarRoutes:
             summary="Show a calendar",
             tag="calendars",
             parameters=(CONSISTENCY,),
-            answers={200: Answer(description="The calendar.", content=CalendarAnswer, headers=("ETag", *READ_HEADERS))},
+            answers={
+                200: Response(description="The calendar.", content=CalendarResponse, headers=("ETag", *READ_HEADERS))
+            },
         )
     )
     async def show(self, request: web.Request) -> web.Response:
@@ -63,16 +67,16 @@ class CalendarRoutes:
             summary="Set the days of a calendar",
             tag="calendars",
             parameters=(IF_MATCH,),
-            body=CalendarDraft,
+            body=CalendarRequest,
             example={"days": ["2026-12-25", "2026-12-31/2027-01-01"]},
-            answers={200: Answer(description="The calendar.", content=CalendarAnswer, headers=("ETag",))},
+            answers={200: Response(description="The calendar.", content=CalendarResponse, headers=("ETag",))},
             errors=(409,),
         )
     )
     async def put(self, request: web.Request) -> web.Response:
         """200 and the calendar. With If-Match a compare-and-set ("0": only if there is none yet)."""
         Query(request).done()
-        draft = await read_json(request, CalendarDraft)
+        draft = await read_json(request, CalendarRequest)
         version = expected_version(request)
         name = request.match_info["calendar"]
         calendar = await self._scheduler.put_calendar(name, draft, expected_version=version)
@@ -83,7 +87,7 @@ class CalendarRoutes:
             summary="Delete a calendar",
             tag="calendars",
             parameters=(IF_MATCH,),
-            answers={204: Answer(description="It is gone.")},
+            answers={204: Response(description="It is gone.")},
             errors=(409,),
         )
     )

@@ -26,8 +26,15 @@ from httpapi.web.query import Query
 from httpapi.web.respond import APPLIED_INDEX_HEADER, json_response, write_piece
 from httpapi.wire import render
 from httpapi.wire.decode import shorten
-from httpapi.wire.operations import BINARY, TEXT, Answer, Operation, describes
-from httpapi.wire.responses import ClusterAnswer, LeaderAnswer, MembersAnswer, NodeAnswer, PreviewAnswer, StatusAnswer
+from httpapi.wire.operations import BINARY, TEXT, Operation, Response, describes
+from httpapi.wire.responses import (
+    ClusterResponse,
+    LeaderResponse,
+    MembersResponse,
+    NodeResponse,
+    PreviewResponse,
+    StatusResponse,
+)
 from node.interface import PREVIEW_TICKS_MAX, SCHEDULES_MAX, NotFound, Scheduler, Unavailable
 
 
@@ -66,7 +73,9 @@ class ClusterRoutes:
             summary="Show the cluster and its nodes",
             tag="cluster",
             parameters=(CONSISTENCY,),
-            answers={200: Answer(description="The cluster.", content=ClusterAnswer, headers=("Horae-Applied-Index",))},
+            answers={
+                200: Response(description="The cluster.", content=ClusterResponse, headers=("Horae-Applied-Index",))
+            },
         )
     )
     async def cluster(self, request: web.Request) -> web.Response:
@@ -83,7 +92,7 @@ class ClusterRoutes:
             body=TransferBody,
             body_optional=True,
             example={},
-            answers={200: Answer(description="Who leads now.", content=LeaderAnswer)},
+            answers={200: Response(description="Who leads now.", content=LeaderResponse)},
             errors=(409, 502),
         )
     )
@@ -113,7 +122,7 @@ class ClusterRoutes:
             tag="cluster",
             body=DrainBody,
             body_optional=True,
-            answers={200: Answer(description="The node, as it is then.", content=NodeAnswer)},
+            answers={200: Response(description="The node, as it is then.", content=NodeResponse)},
             errors=(404, 409, 502),
             example={"node": "n2", "undo": False},
         )
@@ -140,7 +149,7 @@ class ClusterRoutes:
             summary="Say what a schedule means",
             tag="schedules",
             parameters=(SCHEDULE, ZONE, PREVIEW_FROM, PREVIEW_COUNT, PREVIEW_JOB),
-            answers={200: Answer(description="The schedule in words, and its next ticks.", content=PreviewAnswer)},
+            answers={200: Response(description="The schedule in words, and its next ticks.", content=PreviewResponse)},
             errors=(404, 422),
         )
     )
@@ -168,7 +177,7 @@ class ClusterRoutes:
         Operation(
             summary="Whether the process answers",
             tag="probes",
-            answers={200: Answer(description="It does.", content=StatusAnswer)},
+            answers={200: Response(description="It does.", content=StatusResponse)},
         )
     )
     async def healthz(self, request: web.Request) -> web.Response:
@@ -179,7 +188,7 @@ class ClusterRoutes:
         Operation(
             summary="Whether this node reaches a quorum and its scheduling moves",
             tag="probes",
-            answers={200: Answer(description="It does.", content=StatusAnswer)},
+            answers={200: Response(description="It does.", content=StatusResponse)},
         )
     )
     async def readyz(self, request: web.Request) -> web.Response:
@@ -193,7 +202,7 @@ class ClusterRoutes:
         Operation(
             summary="Prometheus metrics",
             tag="probes",
-            answers={200: Answer(description="The exposition.", media=(TEXT,))},
+            answers={200: Response(description="The exposition.", media=(TEXT,))},
         )
     )
     async def metrics(self, request: web.Request) -> web.Response:
@@ -204,7 +213,7 @@ class ClusterRoutes:
 PATH = "/v1/cluster/members"
 ADDRESS_LENGTH_MAX = 259
 """The longest name of a host, a colon and a port."""
-MEMBERS = {200: Answer(description="The members now.", content=MembersAnswer)}
+MEMBERS = {200: Response(description="The members now.", content=MembersResponse)}
 
 
 class MemberBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -296,7 +305,7 @@ class BackupRoutes:
             "it, secrets, too. `horae cluster restore` makes the data directories of a new cluster of it. What runs "
             "put out is not in it.",
             tag="cluster",
-            answers={200: Answer(description="The backup, with a check at its end.", media=(BINARY,))},
+            answers={200: Response(description="The backup, with a check at its end.", media=(BINARY,))},
         )
     )
     async def snapshot(self, request: web.Request) -> web.StreamResponse:

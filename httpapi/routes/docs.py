@@ -8,7 +8,7 @@ from aiohttp import web
 from httpapi.openapi.docs_page import STYLE, page_of
 from httpapi.openapi.document import described_routes, document
 from httpapi.web.query import Query
-from httpapi.wire.operations import HTML, Answer, Operation, describes
+from httpapi.wire.operations import HTML, Operation, Response, describes
 
 PAGE_POLICY = "default-src 'none'; style-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 """The page has no script, and asks for nothing but its own style sheet."""
@@ -34,7 +34,7 @@ class DocsRoutes:
         Operation(
             summary="This document",
             tag="docs",
-            answers={200: Answer(description="An OpenAPI 3.1 document.", content=dict)},
+            answers={200: Response(description="An OpenAPI 3.1 document.", content=dict)},
         )
     )
     async def document(self, request: web.Request) -> web.Response:
@@ -48,7 +48,7 @@ class DocsRoutes:
         Operation(
             summary="This document, to be read",
             tag="docs",
-            answers={200: Answer(description="A page without scripts.", media=(HTML,))},
+            answers={200: Response(description="A page without scripts.", media=(HTML,))},
         )
     )
     async def page(self, request: web.Request) -> web.Response:

@@ -12,7 +12,7 @@ from httpapi.web.event_stream import EventStreams
 from httpapi.web.parameters import JOB_ID, LAST_EVENT_ID, RUN_STATES, TEAM
 from httpapi.web.parsing import IDENTIFIER_LENGTH_MAX
 from httpapi.web.query import Query
-from httpapi.wire.operations import EVENTS, Answer, Operation, describes
+from httpapi.wire.operations import EVENTS, Operation, Response, describes
 from httpapi.wire.sse import Event
 from node.interface import (
     ENTRY_END,
@@ -49,7 +49,7 @@ class EventRoutes:
             "thousands of changes). Comments are heartbeats.",
             tag="events",
             parameters=(TEAM, JOB_ID, RUN_STATES, LAST_EVENT_ID),
-            answers={200: Answer(description="Events, without an end.", media=(EVENTS,))},
+            answers={200: Response(description="Events, without an end.", media=(EVENTS,))},
         )
     )
     async def follow(self, request: web.Request) -> web.StreamResponse:

@@ -41,24 +41,24 @@ from httpapi.web.respond import READ_HEADERS, json_response, page_response, read
 from httpapi.wire import examples, render
 from httpapi.wire.decode import build
 from httpapi.wire.merge_patch import merged
-from httpapi.wire.operations import NDJSON, Answer, Operation, describes
+from httpapi.wire.operations import NDJSON, Operation, Response, describes
 from httpapi.wire.problem import UnsupportedMediaType
 from httpapi.wire.responses import (
-    JobAnswer,
-    JobChangedAnswer,
-    JobCreatedAnswer,
-    JobDeletedAnswer,
-    JobPageAnswer,
-    RunAnswer,
-    UpcomingPageAnswer,
+    JobChangedResponse,
+    JobCreatedResponse,
+    JobDeletedResponse,
+    JobPageResponse,
+    JobResponse,
+    RunResponse,
+    UpcomingPageResponse,
 )
 from node.interface import (
     NAME_LENGTH_MAX,
     FieldError,
     Invalid,
     JobChanged,
-    JobDraft,
     JobFilter,
+    JobRequest,
     JobSort,
     JobState,
     OverlapPolicy,
@@ -96,13 +96,13 @@ class JobRoutes:
             summary="Create a job",
             tag="jobs",
             parameters=(IDEMPOTENCY_KEY,),
-            body=JobDraft,
+            body=JobRequest,
             example=examples.JOB,
             answers={
-                201: Answer(description="A new job.", content=JobCreatedAnswer, headers=("Location", "ETag")),
-                200: Answer(
+                201: Response(description="A new job.", content=JobCreatedResponse, headers=("Location", "ETag")),
+                200: Response(
                     description="The job that the same key and body made before.",
-                    content=JobCreatedAnswer,
+                    content=JobCreatedResponse,
                     headers=("Location", "ETag"),
                 ),
             },
@@ -112,7 +112,7 @@ class JobRoutes:
     async def create(self, request: web.Request) -> web.Response:
         """201 for a new job; 200 for the one that the same idempotency key and body have made before."""
         Query(request).done()
-        draft = await read_json(request, JobDraft)
+        draft = await read_json(request, JobRequest)
         key = idempotency_key(request, draft.idempotency_key)
         created = await self._scheduler.create_job(draft, idempotency_key=key)
         headers = {"Location": f"/v1/jobs/{created.job_id}", "ETag": entity_tag(created.version)}
@@ -126,7 +126,7 @@ class JobRoutes:
             "looks at 10,000 jobs at most, so it may be short and still have a next.",
             tag="jobs",
             parameters=(TEAM, NAME_PART, NAME, LABEL, JOB_STATE, TARGET, SORT, *PAGE),
-            answers={200: Answer(description="A page of jobs.", content=JobPageAnswer, headers=READ_HEADERS)},
+            answers={200: Response(description="A page of jobs.", content=JobPageResponse, headers=READ_HEADERS)},
         )
     )
     async def list_jobs(self, request: web.Request) -> web.Response:
@@ -150,7 +150,7 @@ class JobRoutes:
             summary="Show a job",
             tag="jobs",
             parameters=(CONSISTENCY,),
-            answers={200: Answer(description="The job.", content=JobAnswer, headers=("ETag", *READ_HEADERS))},
+            answers={200: Response(description="The job.", content=JobResponse, headers=("ETag", *READ_HEADERS))},
         )
     )
     async def show(self, request: web.Request) -> web.Response:
@@ -169,7 +169,7 @@ class JobRoutes:
             body=RunNowBody,
             body_optional=True,
             example={"args": {"kind": "again"}},
-            answers={201: Answer(description="The manual run.", content=RunAnswer, headers=("Location",))},
+            answers={201: Response(description="The manual run.", content=RunResponse, headers=("Location",))},
             errors=(409,),
         )
     )
@@ -220,9 +220,9 @@ class JobChangeRoutes:
             description="What the body leaves out gets its default; a paused job stays paused.",
             tag="jobs",
             parameters=(IF_MATCH,),
-            body=JobDraft,
+            body=JobRequest,
             example=examples.REPLACEMENT,
-            answers={200: Answer(description="The job as it is now.", content=JobChangedAnswer, headers=("ETag",))},
+            answers={200: Response(description="The job as it is now.", content=JobChangedResponse, headers=("ETag",))},
             errors=(409,),
         )
     )
@@ -231,7 +231,7 @@ class JobChangeRoutes:
         Query(request).done()
         job_id = identifier(request, "job_id", "job")
         version = expected_version(request)
-        draft = await read_json(request, JobDraft)
+        draft = await read_json(request, JobRequest)
         return _changed(await self._scheduler.update_job(job_id, draft, expected_version=version))
 
     @describes(
@@ -240,10 +240,10 @@ class JobChangeRoutes:
             description="The body is merged into the definition (RFC 7396); null takes a field back to its default.",
             tag="jobs",
             parameters=(IF_MATCH,),
-            body=JobDraft,
+            body=JobRequest,
             body_is_patch=True,
             example={"timeout_s": 900, "labels": {"env": "prod"}},
-            answers={200: Answer(description="The job as it is now.", content=JobChangedAnswer, headers=("ETag",))},
+            answers={200: Response(description="The job as it is now.", content=JobChangedResponse, headers=("ETag",))},
             errors=(409,),
         )
     )
@@ -257,7 +257,7 @@ class JobChangeRoutes:
             view, _ = await self._scheduler.job(job_id)
             if version not in (None, view.job.version):
                 raise PreconditionFailed
-            draft = build(JobDraft, merged(view.job, body))
+            draft = build(JobRequest, merged(view.job, body))
             try:
                 return _changed(await self._scheduler.update_job(job_id, draft, expected_version=view.job.version))
             except PreconditionFailed:
@@ -270,7 +270,7 @@ class JobChangeRoutes:
             summary="Delete a job",
             tag="jobs",
             parameters=(IF_MATCH,),
-            answers={200: Answer(description="It is gone.", content=JobDeletedAnswer)},
+            answers={200: Response(description="It is gone.", content=JobDeletedResponse)},
         )
     )
     async def delete(self, request: web.Request) -> web.Response:
@@ -290,7 +290,7 @@ class JobChangeRoutes:
             body=PauseBody,
             body_optional=True,
             example={"reason": "the database moves"},
-            answers={200: Answer(description="The job.", content=JobChangedAnswer, headers=("ETag",))},
+            answers={200: Response(description="The job.", content=JobChangedResponse, headers=("ETag",))},
             errors=(409,),
         )
     )
@@ -315,7 +315,7 @@ class JobChangeRoutes:
             body=ResumeBody,
             body_optional=True,
             example={"from": "now"},
-            answers={200: Answer(description="The job.", content=JobChangedAnswer, headers=("ETag",))},
+            answers={200: Response(description="The job.", content=JobChangedResponse, headers=("ETag",))},
             errors=(409,),
         )
     )
@@ -338,7 +338,7 @@ class JobChangeRoutes:
             description="The job's misfire policy applies to the ticks that it missed. Releasing a job that is not "
             "quarantined changes nothing.",
             tag="jobs",
-            answers={200: Answer(description="The job.", content=JobAnswer)},
+            answers={200: Response(description="The job.", content=JobResponse)},
         )
     )
     async def release(self, request: web.Request) -> web.Response:
@@ -378,9 +378,9 @@ class BatchRoutes:
             "get KEY:LINE, so that the whole request may be repeated as it is.",
             tag="jobs",
             parameters=(IDEMPOTENCY_KEY,),
-            body=JobDraft,
+            body=JobRequest,
             body_media=NDJSON,
-            answers={200: Answer(description="A verdict a line.", media=(NDJSON,))},
+            answers={200: Response(description="A verdict a line.", media=(NDJSON,))},
             example=examples.BATCH,
         )
     )
@@ -431,7 +431,9 @@ class UpcomingRoutes:
             tag="runs",
             parameters=(WITHIN, TEAM, *PAGE),
             answers={
-                200: Answer(description="A page of what will start.", content=UpcomingPageAnswer, headers=READ_HEADERS)
+                200: Response(
+                    description="A page of what will start.", content=UpcomingPageResponse, headers=READ_HEADERS
+                )
             },
             errors=(422,),
         )

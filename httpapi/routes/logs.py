@@ -15,7 +15,7 @@ from httpapi.web.log_follower import LogFollower, own_events
 from httpapi.web.parameters import ATTEMPT, ATTEMPTS_MAX, FOLLOW, LAST_EVENT_ID
 from httpapi.web.parsing import identifier
 from httpapi.web.query import Query
-from httpapi.wire.operations import EVENTS, TEXT, Answer, Operation, describes
+from httpapi.wire.operations import EVENTS, TEXT, Operation, Response, describes
 from httpapi.wire.problem import PeerUnreachable
 from httpapi.wire.sse import START, Position, parse_position
 from node.interface import HoraeError, LogElsewhere, Malformed, NotFound, RunLog, Scheduler, SharedLimit
@@ -46,7 +46,7 @@ class LogRoutes:
             tag="logs",
             parameters=(ATTEMPT, FOLLOW, LAST_EVENT_ID),
             answers={
-                200: Answer(
+                200: Response(
                     description="The output; with `follow=1` events.",
                     media=(TEXT, EVENTS),
                     headers=("Horae-Attempt", "Horae-Log-Truncated", "Horae-Log-Cut-Bytes"),

@@ -12,9 +12,15 @@ from httpapi.web.parsing import idempotency_key, identifier, on_one_line, read_j
 from httpapi.web.query import Query
 from httpapi.web.respond import READ_HEADERS, json_response, page_response, read_headers
 from httpapi.wire import render
-from httpapi.wire.operations import Answer, Operation, describes
+from httpapi.wire.operations import Operation, Response, describes
 from httpapi.wire.problem import Forbidden
-from httpapi.wire.responses import HeartbeatAnswer, RedrivenAnswer, RunAnswer, RunCancelledAnswer, RunPageAnswer
+from httpapi.wire.responses import (
+    HeartbeatResponse,
+    RedrivenResponse,
+    RunCancelledResponse,
+    RunPageResponse,
+    RunResponse,
+)
 from node.interface import (
     CALLER,
     TEAM_LENGTH_MAX,
@@ -66,8 +72,8 @@ class RunRoutes:
             tag="runs",
             parameters=(RUN_STATES, FROM, UNTIL, *PAGE),
             answers={
-                200: Answer(
-                    description="A page of runs; skips are runs, too.", content=RunPageAnswer, headers=READ_HEADERS
+                200: Response(
+                    description="A page of runs; skips are runs, too.", content=RunPageResponse, headers=READ_HEADERS
                 )
             },
         )
@@ -92,7 +98,7 @@ class RunRoutes:
             summary="Show a run",
             tag="runs",
             parameters=(CONSISTENCY,),
-            answers={200: Answer(description="The run.", content=RunAnswer, headers=READ_HEADERS)},
+            answers={200: Response(description="The run.", content=RunResponse, headers=READ_HEADERS)},
         )
     )
     async def show(self, request: web.Request) -> web.Response:
@@ -107,7 +113,7 @@ class RunRoutes:
             summary="List dead runs, newest first",
             tag="runs",
             parameters=(ONLY_DEAD, TEAM, JOB_ID, *PAGE),
-            answers={200: Answer(description="A page of runs.", content=RunPageAnswer, headers=READ_HEADERS)},
+            answers={200: Response(description="A page of runs.", content=RunPageResponse, headers=READ_HEADERS)},
             errors=(404,),
         )
     )
@@ -135,7 +141,7 @@ class RunRoutes:
             body=NoBody,
             body_optional=True,
             example={},
-            answers={200: Answer(description="The run, which begins anew.", content=RunAnswer)},
+            answers={200: Response(description="The run, which begins anew.", content=RunResponse)},
             errors=(409,),
         )
     )
@@ -155,7 +161,7 @@ class RunRoutes:
             parameters=(IDEMPOTENCY_KEY,),
             body=RedriveBody,
             example={"team": "billing"},
-            answers={200: Answer(description="How many.", content=RedrivenAnswer)},
+            answers={200: Response(description="How many.", content=RedrivenResponse)},
             errors=(404, 409),
         )
     )
@@ -179,7 +185,9 @@ class RunRoutes:
             body=CancelBody,
             body_optional=True,
             example={"reason": "wrong arguments"},
-            answers={200: Answer(description="The run, which is or will be cancelled.", content=RunCancelledAnswer)},
+            answers={
+                200: Response(description="The run, which is or will be cancelled.", content=RunCancelledResponse)
+            },
             errors=(409,),
         )
     )
@@ -237,7 +245,7 @@ class CompletionRoutes:
             parameters=(IDEMPOTENCY_KEY,),
             body=CompleteBody,
             example={"fence_token": 1, "outcome": "succeeded", "detail": "312 rows"},
-            answers={200: Answer(description="The run as it is then.", content=RunAnswer)},
+            answers={200: Response(description="The run as it is then.", content=RunResponse)},
             errors=(409,),
         )
     )
@@ -260,7 +268,7 @@ class CompletionRoutes:
             parameters=(IDEMPOTENCY_KEY,),
             body=HeartbeatBody,
             example={"fence_token": 1, "progress": "40 of 100 files"},
-            answers={200: Answer(description="Until when to be heard again.", content=HeartbeatAnswer)},
+            answers={200: Response(description="Until when to be heard again.", content=HeartbeatResponse)},
             errors=(409,),
         )
     )

@@ -9,9 +9,9 @@ from httpapi.web.parsing import entity_tag, expected_version, known_name, read_j
 from httpapi.web.query import Query
 from httpapi.web.respond import READ_HEADERS, json_response, page_response, read_headers
 from httpapi.wire import render
-from httpapi.wire.operations import Answer, Operation, describes
-from httpapi.wire.responses import SecretAnswer, SecretPageAnswer
-from node.interface import Scheduler, SecretDraft
+from httpapi.wire.operations import Operation, Response, describes
+from httpapi.wire.responses import SecretPageResponse, SecretResponse
+from node.interface import Scheduler, SecretRequest
 
 
 class SecretRoutes:
@@ -32,7 +32,7 @@ class SecretRoutes:
             description="Never their values.",
             tag="secrets",
             parameters=(TEAM, *PAGE),
-            answers={200: Answer(description="A page of secrets.", content=SecretPageAnswer, headers=READ_HEADERS)},
+            answers={200: Response(description="A page of secrets.", content=SecretPageResponse, headers=READ_HEADERS)},
         )
     )
     async def list_secrets(self, request: web.Request) -> web.Response:
@@ -50,7 +50,7 @@ class SecretRoutes:
             description="All but its value, which is shown to nobody.",
             tag="secrets",
             parameters=(TEAM_OF_SECRET, CONSISTENCY),
-            answers={200: Answer(description="The secret.", content=SecretAnswer, headers=("ETag", *READ_HEADERS))},
+            answers={200: Response(description="The secret.", content=SecretResponse, headers=("ETag", *READ_HEADERS))},
         )
     )
     async def show(self, request: web.Request) -> web.Response:
@@ -67,16 +67,16 @@ class SecretRoutes:
             "are given the new value.",
             tag="secrets",
             parameters=(IF_MATCH,),
-            body=SecretDraft,
+            body=SecretRequest,
             example={"value": "correct horse battery staple", "team": "billing"},
-            answers={200: Answer(description="It, without its value.", content=SecretAnswer, headers=("ETag",))},
+            answers={200: Response(description="It, without its value.", content=SecretResponse, headers=("ETag",))},
             errors=(409,),
         )
     )
     async def put(self, request: web.Request) -> web.Response:
         """200 and the secret. With If-Match a compare-and-set ("0": only if there is none yet)."""
         Query(request).done()
-        draft = await read_json(request, SecretDraft)
+        draft = await read_json(request, SecretRequest)
         name = request.match_info["secret"]
         view = await self._scheduler.put_secret(name, draft, expected_version=expected_version(request))
         return json_response(render.secret(view), headers={"ETag": entity_tag(view.version)})
@@ -87,7 +87,7 @@ class SecretRoutes:
             description="Attempts that refer to it fail from now on.",
             tag="secrets",
             parameters=(TEAM_OF_SECRET, IF_MATCH),
-            answers={204: Answer(description="It is gone.")},
+            answers={204: Response(description="It is gone.")},
         )
     )
     async def delete(self, request: web.Request) -> web.Response:

@@ -9,9 +9,9 @@ from httpapi.web.parsing import entity_tag, expected_version, known_name, read_j
 from httpapi.web.query import Query
 from httpapi.web.respond import READ_HEADERS, json_response, page_response, read_headers
 from httpapi.wire import render
-from httpapi.wire.operations import Answer, Operation, describes
-from httpapi.wire.responses import TeamAnswer, TeamPageAnswer
-from node.interface import Scheduler, TeamDraft
+from httpapi.wire.operations import Operation, Response, describes
+from httpapi.wire.responses import TeamPageResponse, TeamResponse
+from node.interface import Scheduler, TeamRequest
 
 
 class TeamRoutes:
@@ -31,7 +31,7 @@ class TeamRoutes:
             summary="List teams",
             tag="teams",
             parameters=(*PAGE,),
-            answers={200: Answer(description="A page of teams.", content=TeamPageAnswer, headers=READ_HEADERS)},
+            answers={200: Response(description="A page of teams.", content=TeamPageResponse, headers=READ_HEADERS)},
         )
     )
     async def list_teams(self, request: web.Request) -> web.Response:
@@ -47,7 +47,7 @@ class TeamRoutes:
             summary="Show a team",
             tag="teams",
             parameters=(CONSISTENCY,),
-            answers={200: Answer(description="The team.", content=TeamAnswer, headers=("ETag", *READ_HEADERS))},
+            answers={200: Response(description="The team.", content=TeamResponse, headers=("ETag", *READ_HEADERS))},
         )
     )
     async def show(self, request: web.Request) -> web.Response:
@@ -64,16 +64,16 @@ class TeamRoutes:
             description="Fields that are left out go back to their defaults.",
             tag="teams",
             parameters=(IF_MATCH,),
-            body=TeamDraft,
+            body=TeamRequest,
             example={"max_concurrent": 20, "weight": 2},
-            answers={200: Answer(description="The team.", content=TeamAnswer, headers=("ETag",))},
+            answers={200: Response(description="The team.", content=TeamResponse, headers=("ETag",))},
             errors=(409,),
         )
     )
     async def put(self, request: web.Request) -> web.Response:
         """200 and the team. Fields that are left out go back to their defaults. With If-Match a compare-and-set."""
         Query(request).done()
-        draft = await read_json(request, TeamDraft)
+        draft = await read_json(request, TeamRequest)
         version = expected_version(request)
         view = await self._scheduler.put_team(request.match_info["team"], draft, expected_version=version)
         return json_response(render.team(view), headers={"ETag": entity_tag(view.team.version)})
@@ -83,7 +83,7 @@ class TeamRoutes:
             summary="Take a team's settings back to the defaults",
             tag="teams",
             parameters=(IF_MATCH,),
-            answers={204: Answer(description="It has the defaults; its jobs stay.")},
+            answers={204: Response(description="It has the defaults; its jobs stay.")},
             errors=(409,),
         )
     )

@@ -9,9 +9,9 @@ from httpapi.web.parsing import idempotency_key, identifier, read_json
 from httpapi.web.query import Query
 from httpapi.web.respond import READ_HEADERS, json_response, page_response
 from httpapi.wire import render
-from httpapi.wire.operations import Answer, Operation, describes
-from httpapi.wire.responses import TokenCreatedAnswer, TokenPageAnswer
-from node.interface import Scheduler, TokenDraft
+from httpapi.wire.operations import Operation, Response, describes
+from httpapi.wire.responses import TokenCreatedResponse, TokenPageResponse
+from node.interface import Scheduler, TokenRequest
 
 
 class TokenRoutes:
@@ -31,7 +31,7 @@ class TokenRoutes:
             description="Never the tokens themselves: those are kept nowhere.",
             tag="tokens",
             parameters=(TEAM, *PAGE),
-            answers={200: Answer(description="A page of tokens.", content=TokenPageAnswer, headers=READ_HEADERS)},
+            answers={200: Response(description="A page of tokens.", content=TokenPageResponse, headers=READ_HEADERS)},
         )
     )
     async def list_tokens(self, request: web.Request) -> web.Response:
@@ -50,16 +50,16 @@ class TokenRoutes:
             "whose first answer was lost is a 409. Revoke that token, and create another.",
             tag="tokens",
             parameters=(IDEMPOTENCY_KEY,),
-            body=TokenDraft,
+            body=TokenRequest,
             example={"name": "billing-ci", "role": "editor", "team": "billing"},
-            answers={201: Answer(description="The token.", content=TokenCreatedAnswer)},
+            answers={201: Response(description="The token.", content=TokenCreatedResponse)},
             errors=(409,),
         )
     )
     async def create(self, request: web.Request) -> web.Response:
         """201 and the token with its text."""
         Query(request).done()
-        draft = await read_json(request, TokenDraft)
+        draft = await read_json(request, TokenRequest)
         idempotency_key(request)
         made = await self._scheduler.create_token(draft)
         return json_response(render.token(made.token) | {"token": made.text}, status=201)
@@ -68,7 +68,7 @@ class TokenRoutes:
         Operation(
             summary="Revoke a token",
             tag="tokens",
-            answers={204: Answer(description="Nobody gets in with it any more.")},
+            answers={204: Response(description="Nobody gets in with it any more.")},
         )
     )
     async def revoke(self, request: web.Request) -> web.Response:

@@ -19,7 +19,7 @@ from httpapi.web.parsing import BODY_BYTES_MAX, BODY_TIMEOUT_S, check_idempotenc
 from httpapi.wire import render
 from httpapi.wire.decode import build
 from httpapi.wire.problem import TooSlow, Unexpected, problem, unreadable_body
-from node.interface import HoraeError, JobDraft, Overloaded, Scheduler, TooLarge
+from node.interface import HoraeError, JobRequest, Overloaded, Scheduler, TooLarge
 
 BATCH_LINES_MAX = 10_000
 TRAILING_BLANKS_MAX = 100
@@ -159,7 +159,7 @@ class Batch:
                 self._room.release()
 
     async def _create(self, number: int, line: bytes) -> Json:
-        draft = build(JobDraft, decode_json(line, what="The line"))
+        draft = build(JobRequest, decode_json(line, what="The line"))
         check_idempotency_key("idempotency_key", draft.idempotency_key)
         key = draft.idempotency_key or (None if self._key is None else f"{self._key}:{number}")
         for left in reversed(range(OVERLOADED_TRIES)):

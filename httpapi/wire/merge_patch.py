@@ -9,7 +9,7 @@ import msgspec
 
 from httpapi.wire.decode import unknown_names
 from httpapi.wire.render import job_definition
-from node.interface import FieldError, Invalid, Job, JobDraft
+from node.interface import FieldError, Invalid, Job, JobRequest
 
 
 def merged(job: Job, patch: Any) -> dict[str, Any]:
@@ -17,7 +17,7 @@ def merged(job: Job, patch: Any) -> dict[str, Any]:
     what is no field of a definition."""
     if not isinstance(patch, dict):
         raise Invalid("The body must be a JSON object.", [FieldError(path="", message="must be an object")])
-    unknown = unknown_names(patch, [name for name in JobDraft.__struct_fields__ if name != "idempotency_key"], "")
+    unknown = unknown_names(patch, [name for name in JobRequest.__struct_fields__ if name != "idempotency_key"], "")
     if unknown:
         raise Invalid(errors=unknown)
     # As it is kept: what is shown has a mask in the place of a secret.

@@ -33,7 +33,7 @@ class Parameter:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Answer:
+class Response:
     """One kind of success. `content` is a type of the answers (JSON), or None with the `media` that say how it reads;
     neither: there is no body."""
 
@@ -56,7 +56,7 @@ class Operation:
     body_optional: bool = False
     body_is_patch: bool = False
     """RFC 7396: every field of `body` may be left out, and null takes it back to its default."""
-    answers: Mapping[int, Answer] = field(default_factory=dict)
+    answers: Mapping[int, Response] = field(default_factory=dict)
     errors: tuple[int, ...] = ()
     example: Any = None
     """A body that is accepted as it stands."""

@@ -27,18 +27,18 @@ Instant = Annotated[str, msgspec.Meta(extra_json_schema={"format": "date-time"})
 Count = Annotated[int, msgspec.Meta(ge=0)]
 
 
-class AnswerType(msgspec.Struct, frozen=True, kw_only=True):
+class ResponseBody(msgspec.Struct, frozen=True, kw_only=True):
     """Base of all answers."""
 
 
-class FieldFault(AnswerType, frozen=True, kw_only=True):
+class FieldFault(ResponseBody, frozen=True, kw_only=True):
     """A field or parameter that was refused: what is wrong with it, and what to write instead."""
 
     path: str
     message: str
 
 
-class Problem(AnswerType, frozen=True, kw_only=True):
+class Problem(ResponseBody, frozen=True, kw_only=True):
     """RFC 9457 problem details. `type` is stable, for programs; `outcome` is there when something was to change:
     `definite`: nothing changed, nor will; `indefinite`: it may have, and the same request again is safe."""
 
@@ -51,7 +51,7 @@ class Problem(AnswerType, frozen=True, kw_only=True):
     instance: str | UnsetType = UNSET
 
 
-class JobCreatedAnswer(AnswerType, frozen=True, kw_only=True):
+class JobCreatedResponse(ResponseBody, frozen=True, kw_only=True):
     """A job that was made, now or by an earlier try of the same request."""
 
     job_id: str
@@ -59,14 +59,14 @@ class JobCreatedAnswer(AnswerType, frozen=True, kw_only=True):
     version: int
 
 
-class EndedRun(AnswerType, frozen=True, kw_only=True):
+class EndedRun(ResponseBody, frozen=True, kw_only=True):
     """A run that is over, and when it was."""
 
     run_id: str
     at: Instant
 
 
-class RunCounts(AnswerType, frozen=True, kw_only=True):
+class RunCounts(ResponseBody, frozen=True, kw_only=True):
     """Runs that are over, by how they ended."""
 
     succeeded: Count
@@ -75,7 +75,7 @@ class RunCounts(AnswerType, frozen=True, kw_only=True):
     skipped: Count
 
 
-class JobStatsAnswer(AnswerType, frozen=True, kw_only=True):
+class JobStatsResponse(ResponseBody, frozen=True, kw_only=True):
     """A job's history added up; it follows the runs by a second or two."""
 
     runs: RunCounts
@@ -88,7 +88,7 @@ class JobStatsAnswer(AnswerType, frozen=True, kw_only=True):
     last_failure: EndedRun | None
 
 
-class JobAnswer(AnswerType, frozen=True, kw_only=True):
+class JobResponse(ResponseBody, frozen=True, kw_only=True):
     """A job: its definition, with every default filled in, and what the cluster added."""
 
     job_id: str
@@ -137,31 +137,31 @@ class JobAnswer(AnswerType, frozen=True, kw_only=True):
     next_run_at: Instant | None
     created_at: Instant
     updated_at: Instant
-    stats: JobStatsAnswer
+    stats: JobStatsResponse
 
 
-class JobChangedAnswer(JobAnswer, frozen=True, kw_only=True):
+class JobChangedResponse(JobResponse, frozen=True, kw_only=True):
     """A job as a change left it. `effective` false: a node that does not answer may still start what the definition
     before made, until its session ends a few seconds later."""
 
     effective: bool
 
 
-class JobDeletedAnswer(AnswerType, frozen=True, kw_only=True):
+class JobDeletedResponse(ResponseBody, frozen=True, kw_only=True):
     """A job that is gone; its history stays readable."""
 
     job_id: str
     effective: bool
 
 
-class JobPageAnswer(AnswerType, frozen=True, kw_only=True):
+class JobPageResponse(ResponseBody, frozen=True, kw_only=True):
     """A page of jobs."""
 
-    items: list[JobAnswer]
+    items: list[JobResponse]
     next_cursor: str | None
 
 
-class AttemptAnswer(AnswerType, frozen=True, kw_only=True):
+class AttemptResponse(ResponseBody, frozen=True, kw_only=True):
     """An attempt that has ended."""
 
     attempt: int
@@ -173,7 +173,7 @@ class AttemptAnswer(AnswerType, frozen=True, kw_only=True):
     detail: str | UnsetType = UNSET
 
 
-class RunAnswer(AnswerType, frozen=True, kw_only=True):
+class RunResponse(ResponseBody, frozen=True, kw_only=True):
     """A run of a job: one tick, one backfilled tick or one manual run, with its attempts."""
 
     run_id: str
@@ -190,7 +190,7 @@ class RunAnswer(AnswerType, frozen=True, kw_only=True):
     fence_token: int
     reason: str | None
     job_version: int
-    attempts: list[AttemptAnswer]
+    attempts: list[AttemptResponse]
     log_url: str
     log_bytes: int | UnsetType = UNSET
     retry_at: Instant | UnsetType = UNSET
@@ -204,20 +204,20 @@ class RunAnswer(AnswerType, frozen=True, kw_only=True):
     count: int | UnsetType = UNSET
 
 
-class RunCancelledAnswer(RunAnswer, frozen=True, kw_only=True):
+class RunCancelledResponse(RunResponse, frozen=True, kw_only=True):
     """A run that is, or will be, cancelled. `effective`: its attempt is known to be gone."""
 
     effective: bool
 
 
-class RunPageAnswer(AnswerType, frozen=True, kw_only=True):
+class RunPageResponse(ResponseBody, frozen=True, kw_only=True):
     """A page of runs."""
 
-    items: list[RunAnswer]
+    items: list[RunResponse]
     next_cursor: str | None
 
 
-class RedrivenAnswer(AnswerType, frozen=True, kw_only=True):
+class RedrivenResponse(ResponseBody, frozen=True, kw_only=True):
     """How many dead runs are tried anew, how many could not be, and whether there are more."""
 
     redriven: Count
@@ -226,14 +226,14 @@ class RedrivenAnswer(AnswerType, frozen=True, kw_only=True):
     next_cursor: str | None
 
 
-class HeartbeatAnswer(AnswerType, frozen=True, kw_only=True):
+class HeartbeatResponse(ResponseBody, frozen=True, kw_only=True):
     """Until when the target has to be heard again."""
 
     run_id: str
     lease_until: Instant | None
 
 
-class BackfillPlanAnswer(AnswerType, frozen=True, kw_only=True):
+class BackfillPlanResponse(ResponseBody, frozen=True, kw_only=True):
     """What a backfill would run."""
 
     count: Count
@@ -241,7 +241,7 @@ class BackfillPlanAnswer(AnswerType, frozen=True, kw_only=True):
     last_at: Instant | None
 
 
-class BackfillAnswer(AnswerType, frozen=True, kw_only=True):
+class BackfillResponse(ResponseBody, frozen=True, kw_only=True):
     """A backfill. `outstanding`: its runs that are not over."""
 
     backfill_id: str
@@ -259,14 +259,14 @@ class BackfillAnswer(AnswerType, frozen=True, kw_only=True):
     finished_at: Instant | None
 
 
-class BackfillPageAnswer(AnswerType, frozen=True, kw_only=True):
+class BackfillPageResponse(ResponseBody, frozen=True, kw_only=True):
     """A page of backfills."""
 
-    items: list[BackfillAnswer]
+    items: list[BackfillResponse]
     next_cursor: str | None
 
 
-class CalendarAnswer(AnswerType, frozen=True, kw_only=True):
+class CalendarResponse(ResponseBody, frozen=True, kw_only=True):
     """A named calendar of days on which the jobs that name it do not run."""
 
     name: str
@@ -276,14 +276,14 @@ class CalendarAnswer(AnswerType, frozen=True, kw_only=True):
     updated_at: Instant
 
 
-class CalendarPageAnswer(AnswerType, frozen=True, kw_only=True):
+class CalendarPageResponse(ResponseBody, frozen=True, kw_only=True):
     """A page of calendars."""
 
-    items: list[CalendarAnswer]
+    items: list[CalendarResponse]
     next_cursor: str | None
 
 
-class TeamAnswer(AnswerType, frozen=True, kw_only=True):
+class TeamResponse(ResponseBody, frozen=True, kw_only=True):
     """A team: its settings, and what it has. Version 0: it has the defaults."""
 
     team: str
@@ -300,14 +300,14 @@ class TeamAnswer(AnswerType, frozen=True, kw_only=True):
     updated_at: Instant | None
 
 
-class TeamPageAnswer(AnswerType, frozen=True, kw_only=True):
+class TeamPageResponse(ResponseBody, frozen=True, kw_only=True):
     """A page of teams."""
 
-    items: list[TeamAnswer]
+    items: list[TeamResponse]
     next_cursor: str | None
 
 
-class NodeAnswer(AnswerType, frozen=True, kw_only=True):
+class NodeResponse(ResponseBody, frozen=True, kw_only=True):
     """A node of the cluster. `skew_s`: how far its wall clock is from the others'."""
 
     node: str
@@ -327,7 +327,7 @@ class NodeAnswer(AnswerType, frozen=True, kw_only=True):
     version: str
 
 
-class ClusterAnswer(AnswerType, frozen=True, kw_only=True):
+class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
     """The cluster as the node that answers sees it."""
 
     cluster_id: str
@@ -337,22 +337,22 @@ class ClusterAnswer(AnswerType, frozen=True, kw_only=True):
     applied_index: int
     quorum: bool
     tzdata: str
-    nodes: list[NodeAnswer]
+    nodes: list[NodeResponse]
 
 
-class MembersAnswer(AnswerType, frozen=True, kw_only=True):
+class MembersResponse(ResponseBody, frozen=True, kw_only=True):
     """Who the members are now."""
 
     members: list[str]
 
 
-class LeaderAnswer(AnswerType, frozen=True, kw_only=True):
+class LeaderResponse(ResponseBody, frozen=True, kw_only=True):
     """Who leads now."""
 
     leader: str
 
 
-class UpcomingAnswer(AnswerType, frozen=True, kw_only=True):
+class UpcomingResponse(ResponseBody, frozen=True, kw_only=True):
     """Something that will start."""
 
     at: Instant
@@ -365,14 +365,14 @@ class UpcomingAnswer(AnswerType, frozen=True, kw_only=True):
     attempt: int | None
 
 
-class UpcomingPageAnswer(AnswerType, frozen=True, kw_only=True):
+class UpcomingPageResponse(ResponseBody, frozen=True, kw_only=True):
     """A page of what will start."""
 
-    items: list[UpcomingAnswer]
+    items: list[UpcomingResponse]
     next_cursor: str | None
 
 
-class PreviewAnswer(AnswerType, frozen=True, kw_only=True):
+class PreviewResponse(ResponseBody, frozen=True, kw_only=True):
     """What a schedule means: in words, its next ticks, and what is special about it."""
 
     schedule: list[str]
@@ -384,13 +384,13 @@ class PreviewAnswer(AnswerType, frozen=True, kw_only=True):
     excluded: list[Instant]
 
 
-class StatusAnswer(AnswerType, frozen=True, kw_only=True):
+class StatusResponse(ResponseBody, frozen=True, kw_only=True):
     """That it is so."""
 
     status: Literal["ok", "ready"]
 
 
-class TokenAnswer(AnswerType, frozen=True, kw_only=True):
+class TokenResponse(ResponseBody, frozen=True, kw_only=True):
     """Somebody who may call the API. `team` null: all teams."""
 
     token_id: str
@@ -401,20 +401,20 @@ class TokenAnswer(AnswerType, frozen=True, kw_only=True):
     expires_at: Instant | None
 
 
-class TokenCreatedAnswer(TokenAnswer, frozen=True, kw_only=True):
+class TokenCreatedResponse(TokenResponse, frozen=True, kw_only=True):
     """A new token; `token` is shown this once."""
 
     token: str
 
 
-class TokenPageAnswer(AnswerType, frozen=True, kw_only=True):
+class TokenPageResponse(ResponseBody, frozen=True, kw_only=True):
     """A page of tokens."""
 
-    items: list[TokenAnswer]
+    items: list[TokenResponse]
     next_cursor: str | None
 
 
-class SecretAnswer(AnswerType, frozen=True, kw_only=True):
+class SecretResponse(ResponseBody, frozen=True, kw_only=True):
     """A secret, without its value."""
 
     name: str
@@ -424,14 +424,14 @@ class SecretAnswer(AnswerType, frozen=True, kw_only=True):
     updated_at: Instant
 
 
-class SecretPageAnswer(AnswerType, frozen=True, kw_only=True):
+class SecretPageResponse(ResponseBody, frozen=True, kw_only=True):
     """A page of secrets."""
 
-    items: list[SecretAnswer]
+    items: list[SecretResponse]
     next_cursor: str | None
 
 
-class AuditAnswer(AnswerType, frozen=True, kw_only=True):
+class AuditResponse(ResponseBody, frozen=True, kw_only=True):
     """A change that somebody asked for."""
 
     number: int
@@ -448,8 +448,8 @@ class AuditAnswer(AnswerType, frozen=True, kw_only=True):
     outcome: str
 
 
-class AuditPageAnswer(AnswerType, frozen=True, kw_only=True):
+class AuditPageResponse(ResponseBody, frozen=True, kw_only=True):
     """A page of changes, newest first."""
 
-    items: list[AuditAnswer]
+    items: list[AuditResponse]
     next_cursor: str | None

@@ -21,14 +21,14 @@ from node.interface.access import AuditPage as AuditPage
 from node.interface.access import AuditVerb as AuditVerb
 from node.interface.access import Caller as Caller
 from node.interface.access import TokenCreated as TokenCreated
-from node.interface.access import TokenDraft as TokenDraft
 from node.interface.access import TokenPage as TokenPage
+from node.interface.access import TokenRequest as TokenRequest
 from node.interface.backfills import BackfillPage as BackfillPage
 from node.interface.backfills import BackfillPlan as BackfillPlan
 from node.interface.backfills import BackfillScheduler
 from node.interface.backfills import BackfillView as BackfillView
-from node.interface.calendars import CalendarDraft as CalendarDraft
 from node.interface.calendars import CalendarPage as CalendarPage
+from node.interface.calendars import CalendarRequest as CalendarRequest
 from node.interface.calendars import CalendarScheduler
 from node.interface.cluster import ClusterScheduler
 from node.interface.cluster import ClusterView as ClusterView
@@ -54,9 +54,9 @@ from node.interface.jobs import JOB_RANGES as JOB_RANGES
 from node.interface.jobs import KEEP_DAYS_MAX as KEEP_DAYS_MAX
 from node.interface.jobs import LABEL_FILTERS_MAX as LABEL_FILTERS_MAX
 from node.interface.jobs import NOTIFY_RANGES as NOTIFY_RANGES
-from node.interface.jobs import JobDraft as JobDraft
 from node.interface.jobs import JobFilter as JobFilter
 from node.interface.jobs import JobPage as JobPage
+from node.interface.jobs import JobRequest as JobRequest
 from node.interface.jobs import JobSort as JobSort
 from node.interface.jobs import JobState as JobState
 from node.interface.jobs import JobView as JobView
@@ -81,11 +81,11 @@ from node.interface.runs import RunEvent as RunEvent
 from node.interface.runs import RunLog as RunLog
 from node.interface.secrets import SECRET_VALUE_BYTES_MAX as SECRET_VALUE_BYTES_MAX
 from node.interface.secrets import SECRET_VALUE_CHARS_MIN as SECRET_VALUE_CHARS_MIN
-from node.interface.secrets import SecretDraft as SecretDraft
 from node.interface.secrets import SecretPage as SecretPage
+from node.interface.secrets import SecretRequest as SecretRequest
 from node.interface.secrets import SecretScheduler
 from node.interface.secrets import SecretView as SecretView
-from node.interface.teams import TeamDraft as TeamDraft
+from node.interface.teams import TeamRequest as TeamRequest
 from node.interface.teams import TeamView as TeamView
 from statemachine.model.records import ANONYMOUS as ANONYMOUS
 from statemachine.model.records import (
@@ -231,11 +231,11 @@ class Scheduler(
 ):
     """What a node offers. Every method may raise a HoraeError; consistency 'linearizable' waits for a read barrier."""
 
-    async def create_job(self, draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated: ...
+    async def create_job(self, draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated: ...
 
     async def job(self, job_id: str, *, consistency: Consistency = "linearizable") -> tuple[JobView, Read]: ...
 
-    async def update_job(self, job_id: str, draft: JobDraft, *, expected_version: int | None = None) -> JobChanged:
+    async def update_job(self, job_id: str, draft: JobRequest, *, expected_version: int | None = None) -> JobChanged:
         """Replace the job's definition whole; a paused job stays paused. The same definition changes nothing."""
         ...
 
@@ -341,7 +341,7 @@ class Scheduler(
         consistency: Consistency = "linearizable",
     ) -> TeamPage: ...
 
-    async def put_team(self, team: str, draft: TeamDraft, *, expected_version: int | None = None) -> TeamView:
+    async def put_team(self, team: str, draft: TeamRequest, *, expected_version: int | None = None) -> TeamView:
         """Set what a team may use; `expected_version` 0: only if it has no settings yet."""
         ...
 

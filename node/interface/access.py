@@ -41,7 +41,7 @@ class Caller:
 CALLER: ContextVar[Caller | None] = ContextVar("caller", default=None)
 
 
-class TokenDraft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class TokenRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The body of POST /v1/tokens."""
 
     name: str
@@ -122,7 +122,7 @@ AuditPage = Page[AuditEntry]
 class AccessScheduler(Protocol):
     """The part of a scheduler that knows who may call."""
 
-    async def create_token(self, draft: TokenDraft) -> TokenCreated:
+    async def create_token(self, draft: TokenRequest) -> TokenCreated:
         """Conflict if another token has the name."""
         ...
 

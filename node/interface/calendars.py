@@ -11,7 +11,7 @@ from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page, Read
 from statemachine.model.records import Calendar
 
 
-class CalendarDraft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class CalendarRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The body of PUT /v1/calendars/{name}."""
 
     days: list[str]
@@ -36,7 +36,7 @@ class CalendarScheduler(Protocol):
         consistency: Consistency = "linearizable",
     ) -> CalendarPage: ...
 
-    async def put_calendar(self, name: str, draft: CalendarDraft, *, expected_version: int | None = None) -> Calendar:
+    async def put_calendar(self, name: str, draft: CalendarRequest, *, expected_version: int | None = None) -> Calendar:
         """Set the days; `expected_version` 0: only if there is none yet. Counts for every tick that is not fired."""
         ...
 

@@ -27,7 +27,7 @@ DEFAULT_RETRIES: dict[DeliveryMode, int] = {"at_least_once": 3, "at_most_once": 
 """A failed or timed-out attempt may have had its effect, so work that must not repeat is retried only on request."""
 
 
-class JobDraft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class JobRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The body of POST /v1/jobs. Exactly one of `schedule` and `run_at`. Absent fields have the defaults shown."""
 
     name: str

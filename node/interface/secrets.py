@@ -14,7 +14,7 @@ SECRET_VALUE_CHARS_MIN = 4
 SECRET_VALUE_BYTES_MAX = 16 * 1024
 
 
-class SecretDraft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class SecretRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The body of PUT /v1/secrets/{name}."""
 
     value: str
@@ -23,7 +23,7 @@ class SecretDraft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
     def __repr__(self) -> str:
         """For logs and assertions: no value."""
-        return f"SecretDraft(team={self.team!r})"
+        return f"SecretRequest(team={self.team!r})"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -43,7 +43,7 @@ SecretPage = Page[SecretView]
 class SecretScheduler(Protocol):
     """The part of a scheduler that keeps secrets. `team` None: 'default', and of lists every team."""
 
-    async def put_secret(self, name: str, draft: SecretDraft, *, expected_version: int | None = None) -> SecretView:
+    async def put_secret(self, name: str, draft: SecretRequest, *, expected_version: int | None = None) -> SecretView:
         """Set a secret; `expected_version` 0: only if there is none yet. Attempts that begin from now on are given
         it."""
         ...

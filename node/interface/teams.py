@@ -9,7 +9,7 @@ import msgspec
 from statemachine.model.records import Notify, TargetType, Team
 
 
-class TeamDraft(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class TeamRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The body of PUT /v1/teams/{team}: what the team may use from now on. Absent fields have the defaults shown."""
 
     max_concurrent: int | None = None

@@ -29,7 +29,7 @@ from node.interface import (
     TEAM_LENGTH_MAX,
     FieldError,
     Invalid,
-    JobDraft,
+    JobRequest,
     Notify,
 )
 from node.interface.jobs import (
@@ -129,7 +129,7 @@ def _refuse(path: str, message: str) -> NoReturn:
 
 
 def admit(
-    draft: JobDraft, *, job_id: str, now_ms: int, allow_link_local: bool = False, before: Before | None = None
+    draft: JobRequest, *, job_id: str, now_ms: int, allow_link_local: bool = False, before: Before | None = None
 ) -> Job:
     """The job that the draft means; with `before`, its next version. Raises Invalid, naming every field that cannot be
     accepted."""
@@ -238,7 +238,7 @@ def _args(args: Any, errors: list[FieldError]) -> bytes:
     return text
 
 
-def _plain_faults(draft: JobDraft) -> list[FieldError]:
+def _plain_faults(draft: JobRequest) -> list[FieldError]:
     faults = [
         ("name", name_fault(draft.name, NAME_LENGTH_MAX)),
         ("team", identifier_fault(draft.team, TEAM_LENGTH_MAX)),
@@ -261,7 +261,7 @@ def _plain_faults(draft: JobDraft) -> list[FieldError]:
     return [FieldError(path=path, message=message) for path, message in faults if message is not None]
 
 
-def _number_faults(draft: JobDraft) -> list[FieldError]:
+def _number_faults(draft: JobRequest) -> list[FieldError]:
     faults = []
     for path, (least, most) in {**NUMBER_RANGES, **UNLIMITED_RANGES}.items():
         value = getattr(draft, path)
@@ -273,7 +273,7 @@ def _number_faults(draft: JobDraft) -> list[FieldError]:
     return faults
 
 
-def _target_faults(draft: JobDraft, allow_link_local: bool) -> list[FieldError]:
+def _target_faults(draft: JobRequest, allow_link_local: bool) -> list[FieldError]:
     target = msgspec.to_builtins(draft.target)
     return [
         FieldError(path=path, message=message)
@@ -281,7 +281,7 @@ def _target_faults(draft: JobDraft, allow_link_local: bool) -> list[FieldError]:
     ]
 
 
-def _replacement_faults(draft: JobDraft, job: Job) -> list[FieldError]:
+def _replacement_faults(draft: JobRequest, job: Job) -> list[FieldError]:
     faults = []
     if draft.team != job.team:
         message = f"is {draft.team}, but the job is team {job.team}'s and stays so; create it anew in the other team"
@@ -293,7 +293,7 @@ def _replacement_faults(draft: JobDraft, job: Job) -> list[FieldError]:
 
 
 def _maybe_times(
-    draft: JobDraft, job_id: str, now_ms: int, errors: list[FieldError], before: Before | None
+    draft: JobRequest, job_id: str, now_ms: int, errors: list[FieldError], before: Before | None
 ) -> Times | None:
     """The schedule and its first tick; None (and an error) when it cannot be read."""
     if (draft.schedule is None) == (draft.run_at is None):
@@ -320,7 +320,7 @@ def _maybe_times(
     return Times(spec=spec, first_due_ms=first_due_ms)
 
 
-def _faults_in_any_zone(draft: JobDraft, job_id: str) -> list[FieldError]:
+def _faults_in_any_zone(draft: JobRequest, job_id: str) -> list[FieldError]:
     """What is wrong with the times whatever zone was meant: a missing zone must not hide that a run_at is no time."""
     try:
         compile_schedule(_spec(draft, TZ_WITHOUT_WALL_TIMES), job_id)
@@ -331,7 +331,7 @@ def _faults_in_any_zone(draft: JobDraft, job_id: str) -> list[FieldError]:
     return []
 
 
-def _spec(draft: JobDraft, tz: str) -> ScheduleSpec:
+def _spec(draft: JobRequest, tz: str) -> ScheduleSpec:
     if draft.run_at is not None:
         for field in ("starts_at", "ends_at"):
             if getattr(draft, field) is not None:
@@ -356,7 +356,7 @@ def _edge_ms(field: str, text: str | None, tz: str) -> int | None:
     return at_ms
 
 
-def _zone(draft: JobDraft) -> str:
+def _zone(draft: JobRequest) -> str:
     """The zone that the job's times are read in; an empty one, which is refused, where one is needed and missing."""
     if draft.tz is not None:
         return draft.tz
@@ -367,19 +367,19 @@ def _zone(draft: JobDraft) -> str:
     return "" if on_a_wall_clock or is_naive else TZ_WITHOUT_WALL_TIMES
 
 
-def _since_ms(draft: JobDraft, job_id: str, now_ms: int, before: Before) -> int:
+def _since_ms(draft: JobRequest, job_id: str, now_ms: int, before: Before) -> int:
     """Ticks after this time are released neither under the old jitter nor under the new one."""
     jitter_ms = min(stable_jitter_ms(job_id, jitter_s) for jitter_s in (draft.jitter_s, before.job.jitter_s))
     return before.since_ms(now_ms, jitter_ms)
 
 
-def _goes_on_at(draft: JobDraft, schedule: Schedule, job_id: str, now_ms: int, before: Before) -> int | None:
+def _goes_on_at(draft: JobRequest, schedule: Schedule, job_id: str, now_ms: int, before: Before) -> int | None:
     """Where a job goes on whose times are as they were: a tick that is late keeps its turn."""
     next_ms = schedule.next(_since_ms(draft, job_id, now_ms, before))
     return min((at_ms for at_ms in (next_ms, before.unrecorded_ms) if at_ms is not None), default=None)
 
 
-def _first_due_ms(draft: JobDraft, schedule: Schedule, spec: ScheduleSpec, now_ms: int, since_ms: int) -> int:
+def _first_due_ms(draft: JobRequest, schedule: Schedule, spec: ScheduleSpec, now_ms: int, since_ms: int) -> int:
     """The tick that the job begins at. A one-off may be a little late: its request may have taken a while."""
     if spec.run_at_ms is not None:
         _check_run_at(draft, spec.run_at_ms, now_ms)
@@ -393,7 +393,7 @@ def _first_due_ms(draft: JobDraft, schedule: Schedule, spec: ScheduleSpec, now_m
     return first_due_ms
 
 
-def _check_run_at(draft: JobDraft, run_at_ms: int, now_ms: int) -> None:
+def _check_run_at(draft: JobRequest, run_at_ms: int, now_ms: int) -> None:
     late_s = (now_ms - run_at_ms) / 1000
     if late_s > draft.misfire_grace_s:
         _refuse(

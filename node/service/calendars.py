@@ -10,8 +10,8 @@ from node.base.names import identifier_fault
 from node.cron.rfc3339 import known_zone
 from node.cron.schedule import InvalidSchedule
 from node.interface import (
-    CalendarDraft,
     CalendarPage,
+    CalendarRequest,
     Conflict,
     Consistency,
     FieldError,
@@ -59,7 +59,7 @@ class Calendars:
             consistency=consistency,
         )
 
-    async def put(self, name: str, draft: CalendarDraft, *, expected_version: int | None) -> Calendar:
+    async def put(self, name: str, draft: CalendarRequest, *, expected_version: int | None) -> Calendar:
         calendar = calendar_of(name, draft)
         command = PutCalendar(now_ms=self._clock.wall_ms(), calendar=calendar, expected_version=expected_version)
         reply = await self._writes.propose(command)
@@ -82,7 +82,7 @@ class Calendars:
         expect_ok(reply)
 
 
-def calendar_of(name: str, draft: CalendarDraft) -> Calendar:
+def calendar_of(name: str, draft: CalendarRequest) -> Calendar:
     """The calendar that the draft means. Raises Invalid, naming every day that cannot be read."""
     errors = [FieldError(path=path, message=message) for path, message in _faults(name, draft)]
     spans = [span for span in map(_span_of, draft.days) if span is not None]
@@ -94,7 +94,7 @@ def calendar_of(name: str, draft: CalendarDraft) -> Calendar:
     return Calendar(name=name, tz=draft.tz, spans=merged)
 
 
-def _faults(name: str, draft: CalendarDraft) -> list[tuple[str, str]]:
+def _faults(name: str, draft: CalendarRequest) -> list[tuple[str, str]]:
     faults = []
     name_fault = identifier_fault(name, CALENDAR_NAME_LENGTH_MAX)
     if name_fault is not None:

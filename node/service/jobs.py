@@ -17,7 +17,7 @@ from node.interface import (
     Invalid,
     JobChanged,
     JobCreated,
-    JobDraft,
+    JobRequest,
     JobView,
     NotFound,
     OverlapPolicy,
@@ -132,7 +132,7 @@ class JobChanges(Proposing):
         super().__init__(log=log, reads=reads, sources=sources)
         self._effect = Effect(reads=reads, clock=sources.clock)
 
-    async def update_job(self, job_id: str, draft: JobDraft, *, expected_version: int | None = None) -> JobChanged:
+    async def update_job(self, job_id: str, draft: JobRequest, *, expected_version: int | None = None) -> JobChanged:
         def command(before: Before) -> PutJob | None:
             if expected_version not in (None, before.job.version):
                 raise PreconditionFailed
@@ -237,7 +237,7 @@ class JobChanges(Proposing):
         view = await self._reads.job_as_last(job_id)  # the change may have ended a job that goes when it is over
         return JobChanged(view=view, effective=effective)
 
-    def _put(self, draft: JobDraft, before: Before) -> PutJob | None:
+    def _put(self, draft: JobRequest, before: Before) -> PutJob | None:
         now_ms = self._sources.clock.wall_ms()
         job = admit(
             draft,
@@ -336,7 +336,7 @@ class Writes(JobChanges):
         """Whether jobs may call link-local addresses."""
         return self._sources.allow_link_local
 
-    async def create_job(self, draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated:
+    async def create_job(self, draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
         """The same key and body answer the first job, however late the repeat."""
         key = idempotency_key or draft.idempotency_key
         digest = digest_of(draft)
@@ -410,7 +410,7 @@ class Writes(JobChanges):
         return await self._cancelling.cancel(run_id, reason)
 
 
-def digest_of(draft: JobDraft) -> bytes:
+def digest_of(draft: JobRequest) -> bytes:
     """A fingerprint of what a create asks for; the same for the same fields in any order and spelling of JSON."""
     body = msgspec.structs.replace(draft, idempotency_key=None)
     return blake2b(msgspec.json.encode(body, order="deterministic"), digest_size=16).digest()
@@ -421,7 +421,7 @@ def _digest_of_run(job_id: str, args: bytes | None, overlap_policy: OverlapPolic
     return blake2b(text, digest_size=16).digest()
 
 
-def _created(draft: JobDraft, reply: AnyReply) -> JobCreated:
+def _created(draft: JobRequest, reply: AnyReply) -> JobCreated:
     if reply.code == "name_taken":
         raise Conflict.of_field("name", f"another job of team {draft.team} has this name")
     if reply.code == "jobs_limit":

@@ -19,8 +19,8 @@ from node.interface import (
     NotFound,
     PreconditionFailed,
     Read,
-    SecretDraft,
     SecretPage,
+    SecretRequest,
     SecretView,
     Unavailable,
 )
@@ -57,7 +57,7 @@ class TeamSecrets:
         self._random_bytes = random_bytes
         self._sealer = sealer
 
-    async def put(self, name: str, draft: SecretDraft, *, expected_version: int | None) -> SecretView:
+    async def put(self, name: str, draft: SecretRequest, *, expected_version: int | None) -> SecretView:
         team = DEFAULT_TEAM if draft.team is None else draft.team
         check_secret(name, team, draft.value)
         for _ in range(TRIES_MAX):

@@ -20,8 +20,8 @@ from node.interface import (
     BackfillPlan,
     BackfillView,
     Calendar,
-    CalendarDraft,
     CalendarPage,
+    CalendarRequest,
     Caller,
     ClusterView,
     Completion,
@@ -35,7 +35,7 @@ from node.interface import (
     Job,
     JobChanged,
     JobCreated,
-    JobDraft,
+    JobRequest,
     JobView,
     LogElsewhere,
     LogPiece,
@@ -51,15 +51,15 @@ from node.interface import (
     RunEvent,
     RunLog,
     RunState,
-    SecretDraft,
     SecretPage,
+    SecretRequest,
     SecretView,
-    TeamDraft,
     TeamPage,
+    TeamRequest,
     TeamView,
     TokenCreated,
-    TokenDraft,
     TokenPage,
+    TokenRequest,
     Unavailable,
     UpcomingPage,
 )
@@ -152,7 +152,7 @@ class ServiceParts:
     ) -> CalendarPage:
         return await self._calendars.calendars(limit=limit, cursor=cursor, consistency=consistency)
 
-    async def put_calendar(self, name: str, draft: CalendarDraft, *, expected_version: int | None = None) -> Calendar:
+    async def put_calendar(self, name: str, draft: CalendarRequest, *, expected_version: int | None = None) -> Calendar:
         return await self._calendars.put(name, draft, expected_version=expected_version)
 
     async def delete_calendar(self, name: str, *, expected_version: int | None = None) -> None:
@@ -170,13 +170,13 @@ class ServiceParts:
     ) -> TeamPage:
         return await self._teams.teams(limit=limit, cursor=cursor, consistency=consistency)
 
-    async def put_team(self, team: str, draft: TeamDraft, *, expected_version: int | None = None) -> TeamView:
+    async def put_team(self, team: str, draft: TeamRequest, *, expected_version: int | None = None) -> TeamView:
         return await self._teams.put(team, draft, expected_version=expected_version)
 
     async def delete_team(self, team: str, *, expected_version: int | None = None) -> None:
         await self._teams.delete(team, expected_version=expected_version)
 
-    async def create_token(self, draft: TokenDraft) -> TokenCreated:
+    async def create_token(self, draft: TokenRequest) -> TokenCreated:
         return await self._tokens.create(draft)
 
     async def tokens(
@@ -211,7 +211,7 @@ class ServiceParts:
     ) -> AuditPage:
         return await self._tokens.audit(where, limit=limit, cursor=cursor, consistency=consistency)
 
-    async def put_secret(self, name: str, draft: SecretDraft, *, expected_version: int | None = None) -> SecretView:
+    async def put_secret(self, name: str, draft: SecretRequest, *, expected_version: int | None = None) -> SecretView:
         return await self._secrets.put(name, draft, expected_version=expected_version)
 
     async def secret(
@@ -303,10 +303,10 @@ class Service(Reads, ServiceParts):
         self._membership = Membership(reads=self, writes=self._writes, log=log)
         self._skews = skews
 
-    async def create_job(self, draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated:
+    async def create_job(self, draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
         return await self._writes.create_job(draft, idempotency_key=idempotency_key)
 
-    async def update_job(self, job_id: str, draft: JobDraft, *, expected_version: int | None = None) -> JobChanged:
+    async def update_job(self, job_id: str, draft: JobRequest, *, expected_version: int | None = None) -> JobChanged:
         return await self._writes.update_job(job_id, draft, expected_version=expected_version)
 
     async def delete_job(self, job_id: str, *, expected_version: int | None = None) -> bool:

@@ -16,8 +16,8 @@ from node.interface import (
     NotFound,
     PreconditionFailed,
     Read,
-    TeamDraft,
     TeamPage,
+    TeamRequest,
     TeamView,
 )
 from node.policy.validation import keep_faults, notify_faults
@@ -59,7 +59,7 @@ class Teams:
             consistency=consistency,
         )
 
-    async def put(self, team: str, draft: TeamDraft, *, expected_version: int | None) -> TeamView:
+    async def put(self, team: str, draft: TeamRequest, *, expected_version: int | None) -> TeamView:
         draft = await self._with_kept_secret(team, draft)
         errors = faults_of(team, draft, allow_link_local=self._writes.allow_link_local)
         if errors:
@@ -74,7 +74,7 @@ class Teams:
         expect_ok(reply)
         return (await seen_afterwards("The team was set", self.team(team)))[0]
 
-    async def _with_kept_secret(self, team: str, draft: TeamDraft) -> TeamDraft:
+    async def _with_kept_secret(self, team: str, draft: TeamRequest) -> TeamRequest:
         """Settings are written whole: the mask that a read shows in the place of a secret means the one that is
         there."""
         if draft.notify is None or draft.notify.signing_secret != MASK:
@@ -97,7 +97,7 @@ class Teams:
         expect_ok(reply)
 
 
-def faults_of(team: str, draft: TeamDraft, *, allow_link_local: bool) -> list[FieldError]:
+def faults_of(team: str, draft: TeamRequest, *, allow_link_local: bool) -> list[FieldError]:
     """What is wrong with a team's name and settings."""
     ranges = (
         ("max_concurrent", draft.max_concurrent, 0, INT_MAX),

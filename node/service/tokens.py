@@ -18,7 +18,7 @@ from node.base.names import identifier_fault, name_fault
 from node.cron.rfc3339 import parse_run_at
 from node.cron.schedule import InvalidSchedule
 from node.interface import TEAM_LENGTH_MAX, Conflict, Consistency, FieldError, Invalid, NotFound, Unauthorized
-from node.interface.access import CLUSTER_KEY, AuditFilter, AuditPage, Caller, TokenCreated, TokenDraft, TokenPage
+from node.interface.access import CLUSTER_KEY, AuditFilter, AuditPage, Caller, TokenCreated, TokenPage, TokenRequest
 from node.service.core.audit import audit_page
 from node.service.core.cursors import TOKENS
 from node.service.core.pages import page_of
@@ -49,7 +49,7 @@ class Tokens:
         self._random_bytes = random_bytes
         self._cluster_secret = cluster_secret
 
-    async def create(self, draft: TokenDraft) -> TokenCreated:
+    async def create(self, draft: TokenRequest) -> TokenCreated:
         now_ms = self._clock.wall_ms()
         token_id = self._writes.make_id()
         text = new_token(token_id, self._random_bytes(SECRET_BYTES))
@@ -120,7 +120,7 @@ class Tokens:
         return fence_of(self._cluster_secret, run_id, text)
 
 
-def _checked(draft: TokenDraft, now_ms: int) -> int | None:
+def _checked(draft: TokenRequest, now_ms: int) -> int | None:
     """When it expires. Raises Invalid, naming all that is wrong."""
     errors = []
     expires_ms = None

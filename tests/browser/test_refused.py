@@ -19,7 +19,7 @@ from selenium.webdriver.support.wait import WebDriverWait
 
 from httpapi.app import build_app
 from httpapi.middleware.authorization import Access
-from node.interface import HttpTarget, JobDraft, TokenDraft
+from node.interface import HttpTarget, JobRequest, TokenRequest
 from tests.support.browser.screen import POLL_EVERY_S, TIMEOUT_S, Screen
 from tests.support.httpapi.twin import NOW_MS, Twin
 
@@ -75,9 +75,9 @@ def test_a_token_is_asked_for_once_kept_in_the_tab_and_forgotten(looking: Screen
 
     async def asks_tokens() -> web.Application:
         twin = Twin()
-        tokens.append((await twin.create_token(TokenDraft(name="looks", role="viewer"))).text)
+        tokens.append((await twin.create_token(TokenRequest(name="looks", role="viewer"))).text)
         target = HttpTarget(url="https://a.example")
-        await twin.create_job(JobDraft(name="guarded", schedule="@every 3600s", target=target))
+        await twin.create_job(JobRequest(name="guarded", schedule="@every 3600s", target=target))
         return build_app(twin, access=Access(asks_tokens=True))
 
     with served(asks_tokens) as looking.url:
@@ -111,8 +111,8 @@ def test_a_long_log_can_be_downloaded_where_tokens_are_asked_for(looking: Screen
 
     async def asks_tokens() -> web.Application:
         twin = Twin()
-        known["token"] = (await twin.create_token(TokenDraft(name="looks", role="viewer"))).text
-        job = JobDraft(name="tells", schedule="@every 3600s", target=HttpTarget(url="https://a.example"))
+        known["token"] = (await twin.create_token(TokenRequest(name="looks", role="viewer"))).text
+        job = JobRequest(name="tells", schedule="@every 3600s", target=HttpTarget(url="https://a.example"))
         known["run_id"] = twin.fire((await twin.create_job(job)).job_id, NOW_MS).run_id
         twin.finish(known["run_id"], output=output)
         return build_app(twin, access=Access(asks_tokens=True))

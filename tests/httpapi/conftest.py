@@ -17,7 +17,7 @@ from executor import WebhookSender
 from httpapi.app import build_app
 from node.base.config import NodeConfig
 from node.composition import Surroundings, compose
-from node.interface import Attempt, AttemptOutcome, HttpTarget, JobDraft, Run, Scheduler
+from node.interface import Attempt, AttemptOutcome, HttpTarget, JobRequest, Run, Scheduler
 from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
 from node.service.service import Identity
@@ -105,7 +105,7 @@ class Pair:
     clients: dict[str, TestClient]
 
     async def run_on(self, node: str) -> Run:
-        draft = JobDraft(name="a", schedule="@every 5s", target=HttpTarget(url="https://a.example"))
+        draft = JobRequest(name="a", schedule="@every 5s", target=HttpTarget(url="https://a.example"))
         for twin in self.twins.values():
             job_id = (await twin.create_job(draft)).job_id
             run = twin.fire(job_id, NOW_MS)

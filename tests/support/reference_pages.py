@@ -26,11 +26,11 @@ from tests.support.httpapi.twin import Twin
 MADE = "Made of {source} by `HORAE_REWRITE=1 pytest tests/test_reference_pages.py`.\n"
 TARGETS = ("HttpTarget", "ContainerTarget", "CommandTarget")
 CHECKED_ELSEWHERE: Mapping[str, str] = {
-    "JobDraft.args": f"{ARGS_BYTES_MAX // 1024} KiB as JSON",
-    "JobDraft.priority": "0 to 9",
-    "JobDraft.exclude_calendars": f"{JOB_CALENDARS_MAX} names",
-    "JobDraft.run_on": f"{RUN_ON_MAX} tags",
-    "JobDraft.labels": f"{LABELS_MAX} labels",
+    "JobRequest.args": f"{ARGS_BYTES_MAX // 1024} KiB as JSON",
+    "JobRequest.priority": "0 to 9",
+    "JobRequest.exclude_calendars": f"{JOB_CALENDARS_MAX} names",
+    "JobRequest.run_on": f"{RUN_ON_MAX} tags",
+    "JobRequest.labels": f"{LABELS_MAX} labels",
     "HttpTarget.url": f"{validation.URL_CHARS_MAX} characters",
     "HttpTarget.headers": f"{validation.HEADERS_MAX}, of {validation.HEADER_VALUE_CHARS_MAX} characters",
     "HttpTarget.body": f"{validation.BODY_BYTES_MAX // 1024} KiB",
@@ -64,7 +64,7 @@ def jobs_page() -> str:
         "What `POST /v1/jobs` takes, the lines of a batch, files for `horae job apply`, and `horae job create -f`. "
         "Unknown fields are refused. Exactly one of\n`schedule` and `run_at` is given. The options of "
         "`horae job create` are in [cli.md](cli.md).\n",
-        *_fields("JobDraft", schemas),
+        *_fields("JobRequest", schemas),
         "\n## target\n",
         'An object with a `type`; [targets.md](targets.md) says what each does. `{"type": "noop"}` is whole.',
     ]

@@ -12,7 +12,7 @@ import msgspec
 from horae.cli.support.output import CELL_LENGTH_MAX, clean
 from httpapi.wire.decode import build
 from httpapi.wire.render import SECRET_MASK, job_definition
-from node.interface import FieldError, Invalid, JobDraft
+from node.interface import FieldError, Invalid, JobRequest
 from node.policy.validation import admit
 
 Json = Mapping[str, Any]
@@ -102,7 +102,7 @@ def read_wanted(body: Any, *, team: str | None, now_ms: int) -> Wanted:
     judged = draft | {part: _without_secret(draft[part]) for part in masked}
     errors = _state_faults(state, reason)
     try:
-        job = admit(build(JobDraft, judged), job_id=NOBODY, now_ms=now_ms, allow_link_local=True)
+        job = admit(build(JobRequest, judged), job_id=NOBODY, now_ms=now_ms, allow_link_local=True)
     except Invalid as refused:
         raise Invalid(errors=[*refused.errors, *errors]) from None
     if errors:

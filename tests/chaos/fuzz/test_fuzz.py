@@ -15,7 +15,7 @@ from chaos.fuzz.runner import run_scenario, run_seed
 from chaos.fuzz.scenario import parse_scenario
 from executor.noop import SUCCEEDED
 from horae.cli.tools.chaos_fuzz import fuzz
-from node.interface import JobDraft
+from node.interface import JobRequest
 from node.policy.misfire import Ticks, without_recorded
 from statemachine.model.records import SkipReason
 from statemachine.protocol.commands import FireSkip
@@ -28,7 +28,7 @@ PAUSED_UPDATE = parse_scenario((SCENARIOS / "schedule_changed_while_paused.txt")
 
 
 def test_every_job_field_has_a_generator() -> None:
-    assert set(JOB_FIELDS) == set(JobDraft.__struct_fields__)
+    assert set(JOB_FIELDS) == set(JobRequest.__struct_fields__)
 
 
 def test_a_printed_scenario_parses_to_the_same_steps() -> None:

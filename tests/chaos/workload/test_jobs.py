@@ -17,14 +17,14 @@ from chaos.workload.calendars import ZONES, Calendars
 from chaos.workload.jobs import BY_THE_WALL, TOO_MUCH, Drafts
 from chaos.workload.policies import Policies
 from chaos.workload.requests import Requests
-from node.interface import Calendar, CalendarDraft, Invalid, JobDraft
+from node.interface import Calendar, CalendarRequest, Invalid, JobRequest
 from node.policy.validation import admit
 from node.service.calendars import calendar_of
 
 SOON_MS = 90_000
 
 
-def taken(draft: JobDraft) -> bool:
+def taken(draft: JobRequest) -> bool:
     try:
         admit(draft, job_id="01ARZ3NDEKTSV4RRFFQ69G5FAV", now_ms=EPOCHS_MS[0] + 5000, allow_link_local=False)
     except Invalid:
@@ -61,9 +61,9 @@ def test_the_days_of_a_calendar_are_days() -> None:
     """And in one of the zones, a day ends soon after each epoch."""
     dice = random.Random(4)
     for epoch_ms in EPOCHS_MS:
-        drafted: list[CalendarDraft] = []
+        drafted: list[CalendarRequest] = []
 
-        async def keep(node: str, call: Any, drafted: list[CalendarDraft] = drafted) -> Any:
+        async def keep(node: str, call: Any, drafted: list[CalendarRequest] = drafted) -> Any:
             return await call(Keeps(drafted))
 
         requests = Requests("c0", ("n1",), keep, lambda: 20.0, dice)
@@ -84,10 +84,10 @@ def _ends_soon(epoch_ms: int, zone: str) -> bool:
 class Keeps:
     """A scheduler that takes calendars."""
 
-    def __init__(self, drafted: list[CalendarDraft]) -> None:
+    def __init__(self, drafted: list[CalendarRequest]) -> None:
         self._drafted = drafted
 
-    async def put_calendar(self, name: str, draft: CalendarDraft) -> Calendar:
+    async def put_calendar(self, name: str, draft: CalendarRequest) -> Calendar:
         self._drafted.append(draft)
         return Calendar(name=name, version=1)
 

@@ -14,7 +14,7 @@ from executor import describe_missing
 from executor.base.interface import Executor
 from executor.base.owner import Owner
 from executor.registry import build_executors
-from node.interface import AttemptOutcome, CommandTarget, ContainerTarget, JobDraft, RunState
+from node.interface import AttemptOutcome, CommandTarget, ContainerTarget, JobRequest, RunState
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession
 from tests.support.docker_engine import IMAGE, ask
@@ -50,9 +50,9 @@ async def expire_session(node: LiveNode) -> None:
     node.log.apply([encode_command(expired)])
 
 
-def draft(*argv: str, max_retries: int = 0) -> JobDraft:
+def draft(*argv: str, max_retries: int = 0) -> JobRequest:
     target = CommandTarget(argv=argv)
-    return JobDraft(name="a", schedule="@every 1h", target=target, max_retries=max_retries, backoff_base_s=0)
+    return JobRequest(name="a", schedule="@every 1h", target=target, max_retries=max_retries, backoff_base_s=0)
 
 
 async def test_a_command_runs_and_its_output_is_the_runs_log(node: LiveNode) -> None:
@@ -101,7 +101,7 @@ async def test_a_lapsed_lease_kills_the_container(tmp_path: Path, docker_socket:
     async with working_node(tmp_path, build_executors(docker_socket=docker_socket, owner=owner)) as node:
         line = "[ $HORAE_FENCE_TOKEN = 2 ] && exit 0; trap '' TERM; while :; do sleep 600; done"
         target = ContainerTarget(image=IMAGE, command=("sh", "-c", line), network="none")
-        job = JobDraft(name="a", schedule="@every 1h", target=target, max_retries=1, backoff_base_s=0)
+        job = JobRequest(name="a", schedule="@every 1h", target=target, max_retries=1, backoff_base_s=0)
         run = await node.service.run_now((await node.service.create_job(job)).job_id)
         await until(docker_socket, f"horae-{run.run_id}-1", runs=True)
         await expire_session(node)

@@ -16,7 +16,7 @@ from aiohttp.typedefs import Handler
 from httpapi.app import build_app
 from httpapi.client.client import BadAddress, BadHeader, Client, NoQuorum, Refused, Unreachable
 from httpapi.client.transport import parse_addresses
-from node.interface import JobDraft, NoopTarget, Unavailable
+from node.interface import JobRequest, NoopTarget, Unavailable
 from tests.support.httpapi.twin import NOW_MS, Twin
 from tests.support.one_answer import dying_server
 
@@ -186,7 +186,7 @@ async def test_a_delete_whose_answer_was_lost_is_done(twin: Twin) -> None:
 
 
 async def test_a_delete_that_the_library_repeats_is_done(twin: Twin) -> None:
-    job_id = (await twin.create_job(JobDraft(name="a", schedule="@daily", target=NoopTarget()))).job_id
+    job_id = (await twin.create_job(JobRequest(name="a", schedule="@daily", target=NoopTarget()))).job_id
 
     @web.middleware
     async def lose_the_first_answer(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -212,7 +212,7 @@ async def test_a_write_that_the_library_repeats_to_nobody_is_indefinite() -> Non
 
 
 async def test_a_version_that_moved_by_an_earlier_try_is_no_definite_refusal(twin: Twin) -> None:
-    job_id = (await twin.create_job(JobDraft(name="beat", schedule="@daily", target=NoopTarget()))).job_id
+    job_id = (await twin.create_job(JobRequest(name="beat", schedule="@daily", target=NoopTarget()))).job_id
     lost = 0
 
     @web.middleware

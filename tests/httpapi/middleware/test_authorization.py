@@ -23,10 +23,10 @@ from node.interface import (
     EventGap,
     EventPlace,
     HttpTarget,
-    JobDraft,
+    JobRequest,
     Run,
     RunEvent,
-    TokenDraft,
+    TokenRequest,
     Unavailable,
 )
 from statemachine.protocol.events import change_of
@@ -47,12 +47,12 @@ async def api(twin: Twin) -> AsyncIterator[TestClient]:
 
 async def shown(twin: Twin, role: Any = "admin", team: str | None = None) -> dict[str, str]:
     """The header of somebody with that role."""
-    made = await twin.create_token(TokenDraft(name=f"{role}-{team}", role=role, team=team))
+    made = await twin.create_token(TokenRequest(name=f"{role}-{team}", role=role, team=team))
     return {"Authorization": f"Bearer {made.text}"}
 
 
 async def job_of(twin: Twin, team: str, name: str = "a") -> str:
-    draft = JobDraft(name=name, team=team, schedule="@every 5s", target=HttpTarget(url="https://a.example"))
+    draft = JobRequest(name=name, team=team, schedule="@every 5s", target=HttpTarget(url="https://a.example"))
     return (await twin.create_job(draft)).job_id
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
-from node.interface import JobCreated, JobDraft
+from node.interface import JobCreated, JobRequest
 from tests.support.httpapi.twin import Twin
 
 JOB: dict[str, Any] = {"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}}
@@ -19,7 +19,7 @@ JOB: dict[str, Any] = {"name": "a", "schedule": "@every 5s", "target": {"type": 
 async def test_what_nobody_expected_stays_with_its_request(
     twin: Twin, twin_api: TestClient, monkeypatch: pytest.MonkeyPatch, fault: BaseException
 ) -> None:
-    async def broken(draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated:
+    async def broken(draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
         raise fault
 
     monkeypatch.setattr(twin, "create_job", broken)

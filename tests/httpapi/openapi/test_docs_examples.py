@@ -16,8 +16,8 @@ import yaml
 
 from horae.cli.apply.diff import read_wanted
 from httpapi.wire.decode import build
-from httpapi.wire.responses import JobStatsAnswer
-from node.interface import JobDraft
+from httpapi.wire.responses import JobStatsResponse
+from node.interface import JobRequest
 from node.policy.validation import admit
 from tests.support.httpapi.twin import NOW_MS
 from tests.support.paths import ROOT
@@ -42,7 +42,7 @@ def examples() -> Iterator[Example]:
 
 
 def accept_job(body: Any) -> None:
-    admit(build(JobDraft, body), job_id="01JD0000000000000000000000", now_ms=NOW_MS)
+    admit(build(JobRequest, body), job_id="01JD0000000000000000000000", now_ms=NOW_MS)
 
 
 def read_json(example: Example) -> None:
@@ -51,8 +51,8 @@ def read_json(example: Example) -> None:
         return
     if example.text.startswith('"stats"'):
         shown = json.loads(f"{{{example.text}}}".replace('"…"', '"2026-11-30T01:00:03.120Z"'))["stats"]
-        msgspec.convert(shown, JobStatsAnswer)
-        assert list(shown) == [field.name for field in msgspec.structs.fields(JobStatsAnswer)]
+        msgspec.convert(shown, JobStatsResponse)
+        assert list(shown) == [field.name for field in msgspec.structs.fields(JobStatsResponse)]
         return
     body = json.loads(example.text)
     if "target" not in body:

@@ -63,7 +63,7 @@ def test_each_reference_leads_somewhere(made: dict[str, Any]) -> None:
 
 
 def test_bodies_are_the_types_that_requests_are_read_into(made: dict[str, Any]) -> None:
-    schema = made["components"]["schemas"]["JobDraft"]
+    schema = made["components"]["schemas"]["JobRequest"]
     assert schema["required"] == ["name", "target"]
     assert schema["additionalProperties"] is False
     assert schema["properties"]["delivery"]["default"] == "at_least_once"

@@ -19,7 +19,7 @@ from httpapi.middleware.time_slices import TimeSlices
 from httpapi.web.batch import LINE_BYTES_MAX, Batch, lines_of
 from httpapi.wire import examples
 from httpapi.wire.problem import TooSlow
-from node.interface import HoraeError, JobCreated, JobDraft, Malformed, Overloaded, TooLarge
+from node.interface import HoraeError, JobCreated, JobRequest, Malformed, Overloaded, TooLarge
 from tests.support.httpapi.twin import Twin
 
 NDJSON = {"Content-Type": "application/x-ndjson"}
@@ -92,7 +92,7 @@ async def test_who_reads_no_verdicts_any_more_ends_the_batch_in_order(
     """What escaped here once was no Exception, and ended the node."""
     begun, cancelled = asyncio.Event(), asyncio.Event()
 
-    async def slow(draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated:
+    async def slow(draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
         begun.set()
         try:
             await asyncio.Event().wait()
@@ -177,7 +177,7 @@ async def test_a_busy_log_is_waited_for(twin: Twin, twin_api: TestClient, monkey
     monkeypatch.setattr(httpapi.web.batch, "OVERLOADED_WAIT_S", 0)
     create, refusals = twin.create_job, 3
 
-    async def sometimes(draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated:
+    async def sometimes(draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
         nonlocal refusals
         refusals -= 1
         if refusals >= 0:
@@ -191,7 +191,7 @@ async def test_a_busy_log_is_waited_for(twin: Twin, twin_api: TestClient, monkey
 async def test_a_fault_of_ours_is_one_lines_verdict(
     twin: Twin, twin_api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def broken(draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated:
+    async def broken(draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
         raise RuntimeError("a secret of the code")
 
     monkeypatch.setattr(twin, "create_job", broken)

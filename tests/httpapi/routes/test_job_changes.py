@@ -10,7 +10,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from httpapi.app import build_app
 from httpapi.routes.jobs import PATCH_TRIES_MAX
 from httpapi.wire.merge_patch import merge
-from node.interface import JobChanged, JobDraft, PreconditionFailed
+from node.interface import JobChanged, JobRequest, PreconditionFailed
 from tests.httpapi.routes.test_jobs import EXAMPLE, NOOP, create
 from tests.support.httpapi.twin import Twin
 
@@ -38,7 +38,7 @@ async def test_what_is_shown_of_a_job_can_be_put_back(api: TestClient) -> None:
     """Edit what GET answered, and PUT it: the fields of a definition are the body."""
     created = await (await api.post("/v1/jobs", json=EXAMPLE)).json()
     body = await shown(api, created["job_id"])
-    names = set(JobDraft.__struct_fields__) - {"idempotency_key"}
+    names = set(JobRequest.__struct_fields__) - {"idempotency_key"}
     draft = {name: value for name, value in body.items() if name in names and value is not None}
     answer = await api.put(f"/v1/jobs/{created['job_id']}", json=draft)
     assert (answer.status, answer.headers["ETag"]) == (200, '"1"')
@@ -99,7 +99,7 @@ class Restless(Twin):
 
     changes = 0
 
-    async def update_job(self, job_id: str, draft: JobDraft, *, expected_version: int | None = None) -> JobChanged:
+    async def update_job(self, job_id: str, draft: JobRequest, *, expected_version: int | None = None) -> JobChanged:
         if self.changes:
             self.changes -= 1
             raise PreconditionFailed

@@ -14,7 +14,7 @@ from aiohttp.test_utils import TestClient
 from httpapi.client.client import Client, LogEvent, Refused
 from httpapi.web import event_stream, log_follower, respond
 from httpapi.wire.sse import Event, read_events
-from node.interface import Attempt, AttemptOutcome, HttpTarget, JobDraft, RunLog, RunState
+from node.interface import Attempt, AttemptOutcome, HttpTarget, JobRequest, RunLog, RunState
 from tests.httpapi.conftest import Pair
 from tests.support.httpapi.twin import NOW_MS, Twin
 
@@ -300,5 +300,5 @@ async def test_the_client_says_what_was_refused(pair: Pair) -> None:
 
 
 async def queued(twin: Twin) -> str:
-    draft = JobDraft(name="a", schedule="@every 5s", target=HttpTarget(url="https://a.example"))
+    draft = JobRequest(name="a", schedule="@every 5s", target=HttpTarget(url="https://a.example"))
     return twin.fire((await twin.create_job(draft)).job_id, NOW_MS).run_id

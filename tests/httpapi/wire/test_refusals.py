@@ -12,7 +12,7 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
 from httpapi.app import build_app
-from node.interface import JobCreated, JobDraft, OutcomeUnknown, Overloaded, Unavailable
+from node.interface import JobCreated, JobRequest, OutcomeUnknown, Overloaded, Unavailable
 from tests.support.httpapi.refused import GOOD, problem_of
 from tests.support.httpapi.twin import Twin
 
@@ -232,7 +232,7 @@ async def test_too_many_writes_at_once_are_told_to_come_back_and_reads_are_not(t
     begun, go_on = asyncio.Event(), asyncio.Event()
     create_job = twin.create_job
 
-    async def slow_create(draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated:
+    async def slow_create(draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
         begun.set()
         await go_on.wait()
         return await create_job(draft, idempotency_key=idempotency_key)

@@ -15,7 +15,7 @@ from httpapi.web.query import parse_instant_ms
 from httpapi.wire.decode import ERRORS_MAX, build, unknown_names
 from httpapi.wire.problem import problem_type
 from httpapi.wire.render import instant
-from node.interface import HoraeError, Invalid, JobDraft, OutcomeUnknown
+from node.interface import HoraeError, Invalid, JobRequest, OutcomeUnknown
 
 YEAR_1_MS = -62_135_596_800_000
 YEAR_10000_MS = 253_402_300_800_000
@@ -50,7 +50,7 @@ def test_any_other_text_is_refused_in_a_sentence(text: str) -> None:
 def test_a_body_full_of_unknown_names_is_not_gone_through() -> None:
     """Each name costs a search among those that are known: a megabyte of them took half a minute."""
     body = {f"schedul{number}": 1 for number in range(2000)}
-    assert len(unknown_names(body, JobDraft.__struct_fields__, "")) == ERRORS_MAX
+    assert len(unknown_names(body, JobRequest.__struct_fields__, "")) == ERRORS_MAX
 
 
 Json = st.recursive(
@@ -62,34 +62,34 @@ Json = st.recursive(
     lambda inner: st.lists(inner, max_size=4) | st.dictionaries(st.text(max_size=8), inner, max_size=4),
     max_leaves=8,
 )
-Bodies = st.dictionaries(st.sampled_from(JobDraft.__struct_fields__) | st.text(max_size=8), Json, max_size=8)
+Bodies = st.dictionaries(st.sampled_from(JobRequest.__struct_fields__) | st.text(max_size=8), Json, max_size=8)
 
 
 @given(Bodies)
 def test_any_json_becomes_a_draft_or_named_faults(body: dict[str, Any]) -> None:
     try:
-        draft = build(JobDraft, body)
+        draft = build(JobRequest, body)
     except Invalid as refusal:
         assert refusal.errors
         assert all(error.path is not None and error.message for error in refusal.errors)
     else:
-        assert msgspec.json.decode(msgspec.json.encode(draft), type=JobDraft) == draft
+        assert msgspec.json.decode(msgspec.json.encode(draft), type=JobRequest) == draft
 
 
 @given(Bodies)
 def test_a_draft_is_accepted_exactly_when_its_strict_decoder_accepts_it(body: dict[str, Any]) -> None:
     # The field-by-field way exists for its messages; what it accepts must be what msgspec accepts in one piece.
     try:
-        expected = msgspec.convert(body, JobDraft)
+        expected = msgspec.convert(body, JobRequest)
     except msgspec.ValidationError:
         with pytest.raises(Invalid):
-            build(JobDraft, body)
+            build(JobRequest, body)
     else:
         if set(body.get("target", {})) <= {"type", *_target_fields(expected)}:
-            assert build(JobDraft, body) == expected
+            assert build(JobRequest, body) == expected
 
 
-def _target_fields(draft: JobDraft) -> tuple[str, ...]:
+def _target_fields(draft: JobRequest) -> tuple[str, ...]:
     return type(draft.target).__struct_fields__
 
 

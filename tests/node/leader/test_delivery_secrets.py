@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.interface import SecretDraft
+from node.interface import SecretRequest
 from tests.node.leader.test_delivery import Receiver, die, loop_of, owed, turn
 from tests.support.node.fixtures import CONFIG, LiveNode, made_node
 
@@ -25,8 +25,8 @@ async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
 
 async def test_a_receiver_is_called_and_signed_for_with_the_secrets_of_the_team(node: LiveNode) -> None:
     receiver = Receiver()
-    await node.service.put_secret("path", SecretDraft(value=VALUE, team="t"))
-    await node.service.put_secret("sign", SecretDraft(value="x" * 32, team="t"))
+    await node.service.put_secret("path", SecretRequest(value=VALUE, team="t"))
+    await node.service.put_secret("sign", SecretRequest(value="x" * 32, team="t"))
     die(node, "A", url="http://alerts.example/${secret:path}", secret="${secret:sign}")
     await turn(loop_of(node, receiver, SEALING))
     [(url, _, headers)] = receiver.messages
@@ -39,7 +39,7 @@ async def test_what_is_said_of_a_failed_try_holds_no_value(node: LiveNode, caplo
     caplog.set_level(logging.DEBUG)
     receiver = Receiver()
     receiver.error = "HTTP 302 Found to http://alerts.example/hunter2/and%20more/x: not followed"
-    await node.service.put_secret("path", SecretDraft(value=VALUE, team="t"))
+    await node.service.put_secret("path", SecretRequest(value=VALUE, team="t"))
     die(node, "A", url="http://alerts.example/${secret:path}")
     await turn(loop_of(node, receiver, SEALING))
     [notification] = owed(node)
@@ -57,14 +57,14 @@ async def test_without_a_secret_that_will_do_it_is_tried_again_and_says_why(
 ) -> None:
     receiver = Receiver()
     if value is not None:
-        await node.service.put_secret("sign", SecretDraft(value=value, team="t"))
+        await node.service.put_secret("sign", SecretRequest(value=value, team="t"))
     die(node, "A", secret="${secret:sign}")
     loop = loop_of(node, receiver, SEALING)
     await turn(loop)
     assert receiver.messages == []
     [notification] = owed(node)
     assert (notification.error or "").startswith(error)
-    await node.service.put_secret("sign", SecretDraft(value="x" * 32, team="t"))
+    await node.service.put_secret("sign", SecretRequest(value="x" * 32, team="t"))
     node.clock.ahead_s += 60
     await turn(loop)
     assert len(receiver.messages) == 1 and owed(node) == []

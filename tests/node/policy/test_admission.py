@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.interface import ARGS_BYTES_MAX, HttpTarget, Invalid, JobDraft, NoopTarget, Notify
+from node.interface import ARGS_BYTES_MAX, HttpTarget, Invalid, JobRequest, NoopTarget, Notify
 from node.interface.jobs import TIMEOUT_S_MAX
 from node.policy.validation import admit, make_plan, parse_args
 from statemachine.model.validation import flaw_of
@@ -16,9 +16,9 @@ NOW_MS = 1_796_004_000_000  # 2026-11-30T02:00:00Z
 JOB_ID = "01JDAAAAAAAAAAAAAAAAAAAAAA"
 
 
-def draft(**fields: Any) -> JobDraft:
+def draft(**fields: Any) -> JobRequest:
     body = {"name": "nightly", "schedule": "0 2 * * *", "tz": "Europe/Berlin", "target": NoopTarget()} | fields
-    return JobDraft(**body)
+    return JobRequest(**body)
 
 
 def refused(**fields: Any) -> dict[str, str]:

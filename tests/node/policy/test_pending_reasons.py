@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from executor.registry import build_executors
-from node.interface import AttemptOutcome, HttpTarget, Invalid, RunState, TeamDraft
+from node.interface import AttemptOutcome, HttpTarget, Invalid, RunState, TeamRequest
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import Finish, OpenSession
 from tests.node.service.test_service import draft
@@ -46,12 +46,12 @@ async def test_a_node_offers_its_tags_and_its_slots_by_kind(tmp_path: Path) -> N
 async def test_a_quota_that_is_used_up(live: LiveNode) -> None:
     """(M9)"""
     await live.wait_for_session()
-    await live.service.put_team("red", TeamDraft(max_concurrent=0))
+    await live.service.put_team("red", TeamRequest(max_concurrent=0))
     job = await live.service.create_job(draft(team="red"))
     run = await live.service.run_now(job.job_id)
     assert run.reason == "waits: team red has its max_concurrent of 0 runs under way"
     assert b'horae_team_claims{team="red"} 0.0' in live.service.metrics_text()[0]
-    await live.service.put_team("red", TeamDraft(max_concurrent=1))
+    await live.service.put_team("red", TeamRequest(max_concurrent=1))
     await live.wait_for_run(run, RunState.SUCCEEDED)
 
 

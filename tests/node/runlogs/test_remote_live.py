@@ -12,7 +12,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from node.interface import HttpTarget, JobDraft, RunState
+from node.interface import HttpTarget, JobRequest, RunState
 from node.runlogs.s3 import open_store
 from tests.support.node.fixtures import LiveNode, made_node
 from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, s3_server
@@ -46,7 +46,7 @@ async def test_what_a_run_put_out_is_read_from_the_store_when_the_nodes_own_copy
     app = web.Application()
     app.router.add_post("/", answer)
     async with TestServer(app) as target:
-        draft = JobDraft(name="a", schedule="@every 1h", target=HttpTarget(url=str(target.make_url("/"))))
+        draft = JobRequest(name="a", schedule="@every 1h", target=HttpTarget(url=str(target.make_url("/"))))
         job_id = (await archiving.service.create_job(draft)).job_id
         run = await archiving.wait_for_run(await archiving.service.run_now(job_id), RunState.SUCCEEDED)
     assert run.log_bytes == len(OUTPUT)

@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from chaos.truth.replica_state import runs_of
-from node.interface import FINAL_STATES, HttpTarget, JobDraft, ResumeFrom, Run, RunState, SkipReason
+from node.interface import FINAL_STATES, HttpTarget, JobRequest, ResumeFrom, Run, RunState, SkipReason
 from tests.support.node.memory_cluster import NAMES, Attempt, MemoryCluster
 
 UP_S = 3.0
@@ -38,8 +38,8 @@ class Kind:
     every_s: int
     takes_ms: int
 
-    def draft(self, name: str) -> JobDraft:
-        return JobDraft(
+    def draft(self, name: str) -> JobRequest:
+        return JobRequest(
             name=name,
             schedule=f"@every {self.every_s}s",
             target=HttpTarget(url=f"http://t.example/{self.takes_ms}"),

@@ -12,7 +12,7 @@ from types import FrameType
 import pytest
 
 from node.base.isolation import error_counts
-from node.interface import HttpTarget, JobDraft, RunState
+from node.interface import HttpTarget, JobRequest, RunState
 from statemachine.machine import Machine
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import PauseJob
@@ -36,7 +36,7 @@ def two_jobs(root: Path, **fields: object) -> Iterator[tuple[MemoryCluster, str]
 
     def create(name: str, takes_ms: int, **fields: object) -> str:
         target = HttpTarget(url=f"http://t.example/{takes_ms}")
-        draft = JobDraft(name=name, schedule="@every 2s", target=target, backoff_base_s=0.1, **fields)
+        draft = JobRequest(name=name, schedule="@every 2s", target=target, backoff_base_s=0.1, **fields)
         return cluster.call(lambda service: service.create_job(draft)).job_id
 
     with closing(MemoryCluster(root)) as cluster:

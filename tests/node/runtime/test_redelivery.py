@@ -13,7 +13,7 @@ import pytest
 
 from chaos.fuzz.cluster import MemoryNode
 from executor.base.interface import Outcome, OutcomeKind
-from node.interface import HttpTarget, JobDraft, Run
+from node.interface import HttpTarget, JobRequest, Run
 from node.session.lease import Rest
 from node.worker.attempts import ISOLATE_AFTER_LOSSES
 from raftlog.base.errors import OutcomeUnknown
@@ -30,9 +30,9 @@ def cluster(tmp_path: Path) -> Iterator[MemoryCluster]:
         yield started
 
 
-def draft(takes_ms: int = 10, **fields: Any) -> JobDraft:
+def draft(takes_ms: int = 10, **fields: Any) -> JobRequest:
     defaults = {"name": "job", "schedule": "@every 2s", "max_retries": 0, "timeout_s": 3600}
-    return JobDraft(target=HttpTarget(url=f"http://target/{takes_ms}"), **(defaults | fields))
+    return JobRequest(target=HttpTarget(url=f"http://target/{takes_ms}"), **(defaults | fields))
 
 
 def create(cluster: MemoryCluster, takes_ms: int = 10, **fields: Any) -> str:

@@ -10,7 +10,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from node.interface import AttemptOutcome, Conflict, HttpTarget, JobDraft, NoopTarget, NotFound, RunState
+from node.interface import AttemptOutcome, Conflict, HttpTarget, JobRequest, NoopTarget, NotFound, RunState
 from node.leader import coordinator
 from node.policy.validation import admit
 from node.worker.assignment import rfc3339
@@ -42,9 +42,9 @@ class Sink:
         await self.may_answer.wait()
         return web.Response(status=self.status, headers=self.headers, text="done")
 
-    def draft(self, name: str = "a", **fields: object) -> JobDraft:
+    def draft(self, name: str = "a", **fields: object) -> JobRequest:
         body = {"name": name, "schedule": "@every 1h", "target": HttpTarget(url=self.url)} | fields
-        return JobDraft(**body)  # type: ignore[arg-type]
+        return JobRequest(**body)  # type: ignore[arg-type]
 
 
 @pytest.fixture
@@ -59,7 +59,7 @@ async def sink() -> AsyncIterator[Sink]:
 
 
 async def test_a_job_of_every_second_runs_at_its_ticks(live: LiveNode) -> None:
-    created = await live.service.create_job(JobDraft(name="a", schedule="@every 1s", target=NoopTarget()))
+    created = await live.service.create_job(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
     runs = await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 3)
     assert created.next_run_ms is not None
     dues = [run.due_ms for run in reversed(runs)]
@@ -201,7 +201,7 @@ async def test_after_a_delete_was_answered_nothing_of_the_job_starts(live: LiveN
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 1)
     await live.service.delete_job(created.job_id)
     seen = len(sink.seen)
-    other = await live.service.create_job(JobDraft(name="b", schedule="@every 1s", target=NoopTarget()))
+    other = await live.service.create_job(JobRequest(name="b", schedule="@every 1s", target=NoopTarget()))
     await live.wait_for_runs(other.job_id, (RunState.SUCCEEDED,), 2)
     assert len(sink.seen) == seen
     page = await live.service.runs_of_job(created.job_id)
@@ -221,7 +221,7 @@ async def test_overlap_skip_records_the_tick_that_found_another_run(live: LiveNo
 
 async def test_a_late_one_off_within_its_grace_runs_at_once(live: LiveNode) -> None:
     run_at = rfc3339(live.clock.wall_ms() - 30_000)
-    created = await live.service.create_job(JobDraft(name="a", run_at=run_at, target=NoopTarget()))
+    created = await live.service.create_job(JobRequest(name="a", run_at=run_at, target=NoopTarget()))
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 1)
     view, _ = await live.service.job(created.job_id)
     assert view.next_run_ms is None
@@ -258,7 +258,7 @@ async def test_a_node_that_was_paused_reopens_and_the_results_it_still_reports_a
 async def test_claims_whose_events_were_lost_are_found_in_the_state(live: LiveNode) -> None:
     await live.wait_for_session()
     live.log.events_lost = True
-    created = await live.service.create_job(JobDraft(name="a", schedule="@every 1h", target=NoopTarget()))
+    created = await live.service.create_job(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))
     run = await live.service.run_now(created.job_id)
     assert (await live.wait_for_run(run, RunState.SUCCEEDED)).attempt == 1
 
@@ -286,7 +286,7 @@ async def test_a_leader_hears_that_buckets_moved(monkeypatch: pytest.MonkeyPatch
 
 async def test_lost_answers_make_no_second_run(live: LiveNode) -> None:
     await live.wait_for_session()
-    created = await live.service.create_job(JobDraft(name="a", schedule="@every 1s", target=NoopTarget()))
+    created = await live.service.create_job(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
     live.log.lose_answers = OutcomeUnknown("lost")
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 2)
     live.log.lose_answers = None
@@ -299,7 +299,7 @@ async def test_a_burst_of_noops_starts_together(live: LiveNode) -> None:
     """(dkron#1177)"""
     await live.wait_for_session()
     at_ms = live.clock.wall_ms() + 1500
-    drafts = [JobDraft(name=f"j{number}", run_at=rfc3339(at_ms), target=NoopTarget()) for number in range(100)]
+    drafts = [JobRequest(name=f"j{number}", run_at=rfc3339(at_ms), target=NoopTarget()) for number in range(100)]
     now_ms = live.clock.wall_ms()
     jobs = [admit(draft, job_id=f"J{number}", now_ms=now_ms) for number, draft in enumerate(drafts)]
     live.log.apply([encode_command(PutJob(now_ms=now_ms, job=job)) for job in jobs])
@@ -319,7 +319,7 @@ async def test_a_burst_of_noops_starts_together(live: LiveNode) -> None:
 async def test_leaving_gives_everything_back_and_ends_the_session(live: LiveNode, sink: Sink) -> None:
     await live.wait_for_session()
     sink.may_answer.clear()
-    ahead = await live.service.create_job(JobDraft(name="b", schedule="@every 3s", target=NoopTarget()))
+    ahead = await live.service.create_job(JobRequest(name="b", schedule="@every 3s", target=NoopTarget()))
     created = await live.service.create_job(sink.draft())
     held = await live.service.run_now(created.job_id)
     await sink.arrived.wait()

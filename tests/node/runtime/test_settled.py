@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from node.interface import Job, JobDraft, JobStats, NoopTarget, NotFound, RunState
+from node.interface import Job, JobRequest, JobStats, NoopTarget, NotFound, RunState
 from tests.support.node.fixtures import LiveNode
 
 GRACE_S = 366 * 24 * 3600.0
@@ -14,7 +14,7 @@ GRACE_S = 366 * 24 * 3600.0
 
 async def test_a_job_shows_what_has_become_of_its_runs(live: LiveNode) -> None:
     """Added up by the state machine a second or two later, so that whoever asks adds nothing up."""
-    job_id = (await live.service.create_job(JobDraft(name="a", schedule="@every 1h", target=NoopTarget()))).job_id
+    job_id = (await live.service.create_job(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))).job_id
     run = await live.service.run_now(job_id)
 
     def settled() -> JobStats | None:
@@ -27,7 +27,7 @@ async def test_a_job_shows_what_has_become_of_its_runs(live: LiveNode) -> None:
 
 
 async def test_a_one_off_that_is_to_go_is_gone_when_its_run_is_over_and_its_history_is_not(live: LiveNode) -> None:
-    draft = JobDraft(name="once", run_at="2026-01-01T00:00:00Z", target=NoopTarget(), after_completion="delete")
+    draft = JobRequest(name="once", run_at="2026-01-01T00:00:00Z", target=NoopTarget(), after_completion="delete")
     draft = msgspec.structs.replace(draft, misfire_grace_s=GRACE_S, misfire_policy="run_once")
     job_id = (await live.service.create_job(draft)).job_id
 

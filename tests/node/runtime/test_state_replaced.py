@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.interface import JobDraft, NoopTarget, RunState
+from node.interface import JobRequest, NoopTarget, RunState
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession
 from tests.support.node.fixtures import CONFIG, LiveNode, made_node
@@ -33,7 +33,7 @@ async def live(tmp_path: Path) -> AsyncIterator[LiveNode]:
 
 
 async def test_claims_in_the_copy_are_worked_off(live: LiveNode) -> None:
-    created = await live.service.create_job(JobDraft(name="a", schedule="@every 1h", target=NoopTarget()))
+    created = await live.service.create_job(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))
     run = await live.service.run_now(created.job_id)
     live.log.state_replaced()
     assert (await live.wait_for_run(run, RunState.SUCCEEDED)).attempt == 1
@@ -42,10 +42,10 @@ async def test_claims_in_the_copy_are_worked_off(live: LiveNode) -> None:
 async def test_ticks_in_the_copy_are_fired(live: LiveNode) -> None:
     """They may stand at instants that the ticker has passed."""
     live.log.events_lost = False
-    passed = await live.service.create_job(JobDraft(name="b", schedule="@every 1s", target=NoopTarget()))
+    passed = await live.service.create_job(JobRequest(name="b", schedule="@every 1s", target=NoopTarget()))
     await live.wait_for_runs(passed.job_id, (RunState.CLAIMED, RunState.SUCCEEDED), 3)
     live.log.events_lost = True
-    created = await live.service.create_job(JobDraft(name="a", schedule="@every 1s", target=NoopTarget()))
+    created = await live.service.create_job(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
     live.log.state_replaced()
     await live.wait_for_runs(created.job_id, (RunState.CLAIMED, RunState.SUCCEEDED), 1)
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import pytest
 from msgspec.structs import replace
 
-from node.interface import CalendarDraft, Conflict, Invalid, RunKind, RunState
+from node.interface import CalendarRequest, Conflict, Invalid, RunKind, RunState
 from node.policy.plans import PlanCache
 from node.policy.validation import make_plan
 from node.scheduling.backfill_steps import BACKLOG_MS, LOOK_EVERY_MS, POISON_MS, BackfillSteps, Stepped
@@ -149,7 +149,7 @@ async def test_a_dry_run_counts_the_days_that_are_excluded_out(idle: LiveNode) -
     """However long the range, and however many calendars overlap."""
     day = datetime.date(2026, 1, 10)
     for name, days in (("x", ["2026-01-02", "2026-01-05/2026-01-06"]), ("y", ["2026-01-06/2026-01-08", "2025-12-31"])):
-        await idle.service.put_calendar(name, CalendarDraft(days=days, tz="UTC"))
+        await idle.service.put_calendar(name, CalendarRequest(days=days, tz="UTC"))
     job_id = (await idle.service.create_job(draft(schedule="@every 1s", exclude_calendars=["x", "y"]))).job_id
     from_ms = round(datetime.datetime(2026, 1, 1, 12, tzinfo=datetime.UTC).timestamp() * 1000)
     to_ms = round(datetime.datetime.combine(day, datetime.time(), datetime.UTC).timestamp() * 1000)

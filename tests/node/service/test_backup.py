@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import node.service.backup
-from node.interface import JobDraft, NoopTarget, Overloaded, Unavailable
+from node.interface import JobRequest, NoopTarget, Overloaded, Unavailable
 from node.service.backup import BadBackup, NotEmpty, check, read_backup, restore
 from raftlog.base.errors import NoQuorum
 from raftlog.process import database_path
@@ -21,7 +21,7 @@ from tests.support.node.fixtures import LiveNode
 
 async def backed_up(idle: LiveNode, file: Path, *, jobs: int = 3) -> Path:
     for number in range(jobs):
-        job = await idle.service.create_job(JobDraft(name=f"job {number}", schedule="@every 1h", target=NoopTarget()))
+        job = await idle.service.create_job(JobRequest(name=f"job {number}", schedule="@every 1h", target=NoopTarget()))
         await idle.service.run_now(job.job_id)
     return written(file, b"".join([part async for part in idle.service.backup()]))
 

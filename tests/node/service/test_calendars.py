@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.cron.schedule import ScheduleSpec, compile_schedule
-from node.interface import CalendarDraft, Conflict, Invalid, NotFound, PreconditionFailed, RunState
+from node.interface import CalendarRequest, Conflict, Invalid, NotFound, PreconditionFailed, RunState
 from node.policy.excluded_days import ClosedDays
 from node.policy.misfire import last_open, next_open
 from node.policy.plans import PlanCache
@@ -27,7 +27,7 @@ def ms(text: str) -> int:
 
 def test_days_and_spans_are_put_in_order_and_joined() -> None:
     days = ["2026-12-31/2027-01-02", "2026-12-25", "2026-12-26", "2027-01-02"]
-    spans = calendar_of("x", CalendarDraft(days=days, tz="Europe/Berlin")).spans
+    spans = calendar_of("x", CalendarRequest(days=days, tz="Europe/Berlin")).spans
     named = [tuple(datetime.date.fromordinal(day).isoformat() for day in span) for span in spans]
     assert named == [("2026-12-25", "2026-12-26"), ("2026-12-31", "2027-01-02")]
 
@@ -38,14 +38,14 @@ def test_days_and_spans_are_put_in_order_and_joined() -> None:
 )
 def test_what_is_no_day_is_named(day: str) -> None:
     with pytest.raises(Invalid) as refused:
-        calendar_of("x", CalendarDraft(days=["2026-12-25", day]))
+        calendar_of("x", CalendarRequest(days=["2026-12-25", day]))
     assert [error.path for error in refused.value.errors] == ["days[1]"]
 
 
 def test_a_calendar_is_refused_with_all_that_is_wrong_with_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.service.calendars.CALENDAR_SPANS_MAX", 1)
     with pytest.raises(Invalid) as refused:
-        calendar_of("a b", CalendarDraft(days=["2026-12-25", "2026-12-27"], tz="Mars"))
+        calendar_of("a b", CalendarRequest(days=["2026-12-25", "2026-12-27"], tz="Mars"))
     assert [error.path for error in refused.value.errors] == ["name", "tz", "days"]
 
 
@@ -72,7 +72,7 @@ def test_a_day_that_begins_in_a_gap_begins_with_it() -> None:
 @pytest.mark.parametrize("days", ["2026-12-25/9999-12-31", "0001-01-01/9999-12-31", "0001-01-01/2026-12-25"])
 def test_days_may_be_closed_for_ever(days: str, tz: str) -> None:
     """A search for the end of such days went on for ever, and a node with it."""
-    closed = ClosedDays([calendar_of("x", CalendarDraft(days=[days]))], tz)
+    closed = ClosedDays([calendar_of("x", CalendarRequest(days=[days]))], tz)
     every_day = compile_schedule(ScheduleSpec(expressions=("0 0 * * *",), tz=tz), "job")
     christmas_ms = ms("2026-12-25T09:00:00Z")
     following_ms = next_open(every_day, closed, christmas_ms)
@@ -95,7 +95,7 @@ def test_an_instant_is_closed_if_its_day_is(spans: list[tuple[int, int]], tz: st
         [datetime.date.fromordinal(day).isoformat() for day in sorted(days) if not split or day % 2 == half]
         for half in (0, 1)
     ]
-    calendars = [calendar_of("x", CalendarDraft(days=part)) for part in texts]
+    calendars = [calendar_of("x", CalendarRequest(days=part)) for part in texts]
     closed = ClosedDays(calendars, tz)
     at = datetime.datetime(2026, 3, 1, tzinfo=datetime.UTC) + datetime.timedelta(hours=hour)
     at_ms = round(at.timestamp() * 1000)
@@ -114,11 +114,11 @@ def test_an_instant_is_closed_if_its_day_is(spans: list[tuple[int, int]], tz: st
 
 async def test_a_calendar_is_set_read_listed_and_deleted(idle: LiveNode) -> None:
     service = idle.service
-    made = await service.put_calendar("x", CalendarDraft(days=["2026-12-25"]))
+    made = await service.put_calendar("x", CalendarRequest(days=["2026-12-25"]))
     assert (made.version, (await service.calendar("x"))[0]) == (1, made)
     with pytest.raises(PreconditionFailed):
-        await service.put_calendar("x", CalendarDraft(days=[]), expected_version=0)
-    await service.put_calendar("y", CalendarDraft(days=[]), expected_version=0)
+        await service.put_calendar("x", CalendarRequest(days=[]), expected_version=0)
+    await service.put_calendar("y", CalendarRequest(days=[]), expected_version=0)
     first = await service.calendars(limit=1)
     rest = await service.calendars(limit=1, cursor=first.next_cursor)
     assert [one.name for one in (*first.items, *rest.items)] == ["x", "y"] and rest.next_cursor is None
@@ -136,7 +136,7 @@ async def test_a_job_names_calendars_that_exist_and_they_stay(idle: LiveNode) ->
         with pytest.raises(Invalid) as refused:
             await idle.service.create_job(draft(exclude_calendars=names))
         assert [error.path for error in refused.value.errors] == ["exclude_calendars"]
-    await idle.service.put_calendar("x", CalendarDraft(days=["2020-01-01"]))
+    await idle.service.put_calendar("x", CalendarRequest(days=["2020-01-01"]))
     job_id = (await idle.service.create_job(body)).job_id
     with pytest.raises(Conflict, match=job_id):
         await idle.service.delete_calendar("x")
@@ -150,7 +150,7 @@ async def test_what_is_shown_as_the_next_run_is_one_that_runs(idle: LiveNode) ->
     """dkron#1031: displayed next time differs from what fires."""
     today = datetime.datetime.fromtimestamp(idle.clock.wall_ms() / 1000, datetime.UTC).date()
     week = f"{today.isoformat()}/{(today + datetime.timedelta(days=6)).isoformat()}"
-    await idle.service.put_calendar("x", CalendarDraft(days=[week]))
+    await idle.service.put_calendar("x", CalendarRequest(days=[week]))
     created = await idle.service.create_job(draft(exclude_calendars=["x"]))
     opens_ms = ms(f"{(today + datetime.timedelta(days=7)).isoformat()}T00:00:00+00:00")
     assert created.next_run_ms == opens_ms
@@ -158,7 +158,7 @@ async def test_what_is_shown_as_the_next_run_is_one_that_runs(idle: LiveNode) ->
     shown = await idle.service.preview(schedule=(), tz="UTC", count=3, job_id=created.job_id)
     assert shown.ticks_ms[0] == opens_ms and len(shown.ticks_ms) == len(shown.excluded_ms) == 3
     assert idle.clock.wall_ms() < shown.excluded_ms[0] < opens_ms
-    await idle.service.put_calendar("x", CalendarDraft(days=[]))
+    await idle.service.put_calendar("x", CalendarRequest(days=[]))
     again = (await idle.service.job(created.job_id))[0].next_run_ms
     assert again is not None and again < idle.clock.wall_ms() + 3_600_000
 
@@ -167,11 +167,11 @@ async def test_a_calendar_that_changes_counts_for_the_next_tick(live: LiveNode) 
     """Excluded days are recorded as skips; a day that is taken out runs again."""
     today = datetime.datetime.fromtimestamp(live.clock.wall_ms() / 1000, datetime.UTC).date()
     span = f"{today.isoformat()}/{(today + datetime.timedelta(days=1)).isoformat()}"
-    await live.service.put_calendar("x", CalendarDraft(days=[span]))
+    await live.service.put_calendar("x", CalendarRequest(days=[span]))
     created = await live.service.create_job(draft(schedule="@every 1s", exclude_calendars=["x"]))
     skipped = await live.wait_for_runs(created.job_id, (RunState.SKIPPED,), 1)
     assert skipped[0].reason == SkipReason.CALENDAR
-    await live.service.put_calendar("x", CalendarDraft(days=[]))
+    await live.service.put_calendar("x", CalendarRequest(days=[]))
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 1)
 
 

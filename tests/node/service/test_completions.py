@@ -16,7 +16,7 @@ from node.interface import (
     AttemptOutcome,
     Completion,
     Fenced,
-    JobDraft,
+    JobRequest,
     LogElsewhere,
     NoopTarget,
     NotFound,
@@ -87,7 +87,7 @@ async def test_the_targets_output_is_the_attempts_log(live: LiveNode, taken: Sin
 
 
 async def test_a_log_that_another_node_was_handed_is_found_there(idle: LiveNode) -> None:
-    made = await idle.service.create_job(JobDraft(name="a", schedule="@every 1h", target=NoopTarget()))
+    made = await idle.service.create_job(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))
     run_id = (await idle.service.run_now(made.job_id)).run_id
     session = OpenSession(
         now_ms=idle.clock.wall_ms(),

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from node.interface import ENTRY_END, EventGap, EventPlace, JobDraft, NoopTarget, RunEvent, RunState, Unavailable
+from node.interface import ENTRY_END, EventGap, EventPlace, JobRequest, NoopTarget, RunEvent, RunState, Unavailable
 from node.service.events import RunEvents
 from raftlog.base.errors import NoQuorum
 from tests.support.node.fixtures import LiveNode
@@ -27,7 +27,7 @@ async def take_run(told: AsyncIterator[RunEvent | EventGap]) -> RunEvent:
 
 
 async def a_job(node: LiveNode) -> str:
-    return (await node.service.create_job(JobDraft(name="a", schedule="@every 1h", target=NoopTarget()))).job_id
+    return (await node.service.create_job(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))).job_id
 
 
 async def test_each_move_of_a_run_is_told_in_order(live: LiveNode) -> None:
@@ -128,7 +128,7 @@ async def test_one_that_comes_from_where_the_cluster_never_was_is_told_of_the_ga
 async def test_one_that_is_only_ahead_of_this_node_waits_for_it(idle: LiveNode) -> None:
     job_id = await a_job(idle)
     await take(idle.service.run_events())
-    await idle.service.create_job(JobDraft(name="b", schedule="@every 1h", target=NoopTarget()))  # changes no run
+    await idle.service.create_job(JobRequest(name="b", schedule="@every 1h", target=NoopTarget()))  # changes no run
     told = idle.service.run_events(after=EventPlace(idle.log.index, ENTRY_END))
     run = await idle.service.run_now(job_id)
     assert (await take_run(told)).change.run_id == run.run_id

@@ -8,7 +8,16 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from node.interface import Conflict, Invalid, JobDraft, NoopTarget, NotFound, PreconditionFailed, RunState, Unavailable
+from node.interface import (
+    Conflict,
+    Invalid,
+    JobRequest,
+    NoopTarget,
+    NotFound,
+    PreconditionFailed,
+    RunState,
+    Unavailable,
+)
 from node.worker.assignment import rfc3339
 from statemachine.model.records import BUCKETS, Job, SkipReason
 from statemachine.protocol.codec import encode_command
@@ -265,11 +274,11 @@ async def test_a_tick_that_was_due_and_not_fired_is_kept_by_an_update_or_recorde
 
 
 async def test_a_one_off_that_is_over_can_still_be_changed(idle: LiveNode) -> None:
-    once: JobDraft = draft(schedule=None, run_at=rfc3339(idle.clock.wall_ms() + 60_000))
+    once: JobRequest = draft(schedule=None, run_at=rfc3339(idle.clock.wall_ms() + 60_000))
     created = await idle.service.create_job(once)
     jumped(idle, 3600)
     changed = await idle.service.update_job(
-        created.job_id, JobDraft(name="a", run_at=once.run_at, target=NoopTarget(), labels={"a": "b"})
+        created.job_id, JobRequest(name="a", run_at=once.run_at, target=NoopTarget(), labels={"a": "b"})
     )
     assert changed.view.next_run_ms == created.next_run_ms, "it was not fired: it keeps its turn"
 

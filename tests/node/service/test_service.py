@@ -14,8 +14,8 @@ from node.interface import (
     Conflict,
     DiskFull,
     Invalid,
-    JobDraft,
     JobFilter,
+    JobRequest,
     LogElsewhere,
     Malformed,
     NoopTarget,
@@ -40,9 +40,9 @@ from statemachine.protocol.commands import ExpireSession, OpenSession
 from tests.support.node.fixtures import LiveNode
 
 
-def draft(name: str = "a", **fields: object) -> JobDraft:
+def draft(name: str = "a", **fields: object) -> JobRequest:
     body = {"name": name, "schedule": "@every 1h", "target": NoopTarget()} | fields
-    return JobDraft(**body)  # type: ignore[arg-type]
+    return JobRequest(**body)  # type: ignore[arg-type]
 
 
 async def test_a_created_job_can_be_read_at_once_and_on_every_list(idle: LiveNode) -> None:

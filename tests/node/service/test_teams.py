@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.interface import Conflict, NotFound, PreconditionFailed, TeamDraft
+from node.interface import Conflict, NotFound, PreconditionFailed, TeamRequest
 from node.service import teams
 from tests.node.service.test_service import draft
 from tests.support.node.fixtures import LiveNode
@@ -21,9 +21,9 @@ async def test_a_team_shows_its_jobs_and_what_nodes_hold_of_it(live: LiveNode) -
 
 
 async def test_settings_are_compared_and_set(idle: LiveNode) -> None:
-    assert (await idle.service.put_team("red", TeamDraft(weight=2), expected_version=0)).team.version == 1
+    assert (await idle.service.put_team("red", TeamRequest(weight=2), expected_version=0)).team.version == 1
     with pytest.raises(PreconditionFailed):
-        await idle.service.put_team("red", TeamDraft(), expected_version=0)
+        await idle.service.put_team("red", TeamRequest(), expected_version=0)
     with pytest.raises(PreconditionFailed):
         await idle.service.delete_team("red", expected_version=2)
     await idle.service.delete_team("red", expected_version=1)
@@ -34,6 +34,6 @@ async def test_settings_are_compared_and_set(idle: LiveNode) -> None:
 async def test_the_limit_on_teams_is_named(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.access.teams.TEAMS_MAX", 1)
     monkeypatch.setattr(teams, "TEAMS_MAX", 1)
-    await idle.service.put_team("red", TeamDraft())
+    await idle.service.put_team("red", TeamRequest())
     with pytest.raises(Conflict, match="1 teams with settings"):
-        await idle.service.put_team("blue", TeamDraft())
+        await idle.service.put_team("blue", TeamRequest())

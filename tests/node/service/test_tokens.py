@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from node.base.access_keys import digest_of_token
-from node.interface import ANONYMOUS, CALLER, Caller, Conflict, Invalid, NotFound, TokenDraft, Unauthorized
+from node.interface import ANONYMOUS, CALLER, Caller, Conflict, Invalid, NotFound, TokenRequest, Unauthorized
 from node.service import tokens
 from statemachine.protocol.codec import encode_command
 from tests.support.node.fixtures import LiveNode
@@ -16,27 +16,27 @@ from tests.support.statemachine.driver import open_session
 
 
 async def test_a_token_lets_its_holder_in_as_it_says(idle: LiveNode) -> None:
-    made = await idle.service.create_token(TokenDraft(name="ci", role="operator", team="red"))
+    made = await idle.service.create_token(TokenRequest(name="ci", role="operator", team="red"))
     caller = await idle.service.caller_of(made.text)
     assert (caller.caller_id, caller.name, caller.role, caller.team) == (made.token.token_id, "ci", "operator", "red")
 
 
 async def test_only_a_digest_of_it_is_kept(idle: LiveNode) -> None:
-    made = await idle.service.create_token(TokenDraft(name="ci", role="viewer"))
+    made = await idle.service.create_token(TokenRequest(name="ci", role="viewer"))
     page = await idle.service.tokens()
     assert page.items[0].digest == digest_of_token(made.text)
     assert made.text not in repr(made)
 
 
 async def test_a_token_with_another_secret_lets_nobody_in(idle: LiveNode) -> None:
-    made = await idle.service.create_token(TokenDraft(name="ci", role="viewer"))
+    made = await idle.service.create_token(TokenRequest(name="ci", role="viewer"))
     for text in (made.text[:-1], made.text + "x", f"hor_{made.token.token_id}_x", "hor_nobody_x", "", "hor__", "ä" * 9):
         with pytest.raises(Unauthorized):
             await idle.service.caller_of(text)
 
 
 async def test_a_revoked_token_lets_nobody_in(idle: LiveNode) -> None:
-    made = await idle.service.create_token(TokenDraft(name="ci", role="viewer"))
+    made = await idle.service.create_token(TokenRequest(name="ci", role="viewer"))
     await idle.service.revoke_token(made.token.token_id)
     with pytest.raises(Unauthorized, match="revoked"):
         await idle.service.caller_of(made.text)
@@ -45,7 +45,7 @@ async def test_a_revoked_token_lets_nobody_in(idle: LiveNode) -> None:
 
 
 async def test_an_expired_token_lets_nobody_in(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    made = await idle.service.create_token(TokenDraft(name="ci", role="viewer", expires_at="2100-01-01T00:00:00Z"))
+    made = await idle.service.create_token(TokenRequest(name="ci", role="viewer", expires_at="2100-01-01T00:00:00Z"))
     assert (await idle.service.caller_of(made.text)).name == "ci"
     monkeypatch.setattr(idle.service._tokens._clock, "wall_ms", lambda: made.token.expires_ms)
     with pytest.raises(Unauthorized, match="expired"):
@@ -54,24 +54,26 @@ async def test_an_expired_token_lets_nobody_in(idle: LiveNode, monkeypatch: pyte
 
 async def test_all_that_is_wrong_with_a_draft_is_named(idle: LiveNode) -> None:
     with pytest.raises(Invalid) as refused:
-        await idle.service.create_token(TokenDraft(name="", role="viewer", team="a b", expires_at="2001-01-01T00:00Z"))
+        await idle.service.create_token(
+            TokenRequest(name="", role="viewer", team="a b", expires_at="2001-01-01T00:00Z")
+        )
     assert [error.path for error in refused.value.errors] == ["name", "team", "expires_at"]
     with pytest.raises(Invalid) as refused:
-        await idle.service.create_token(TokenDraft(name="a", role="viewer", expires_at="tomorrow"))
+        await idle.service.create_token(TokenRequest(name="a", role="viewer", expires_at="tomorrow"))
     assert [error.path for error in refused.value.errors] == ["expires_at"]
     with pytest.raises(Invalid) as refused:
-        await idle.service.create_token(TokenDraft(name="a", role="viewer", expires_at="9999-01-01T00:00:00Z"))
+        await idle.service.create_token(TokenRequest(name="a", role="viewer", expires_at="9999-01-01T00:00:00Z"))
     assert [error.path for error in refused.value.errors] == ["expires_at"]
 
 
 async def test_limits_are_named(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.access.tokens.TOKENS_MAX", 1)
     monkeypatch.setattr(tokens, "TOKENS_MAX", 1)
-    await idle.service.create_token(TokenDraft(name="a", role="viewer"))
+    await idle.service.create_token(TokenRequest(name="a", role="viewer"))
     with pytest.raises(Conflict, match="1 tokens"):
-        await idle.service.create_token(TokenDraft(name="b", role="viewer"))
+        await idle.service.create_token(TokenRequest(name="b", role="viewer"))
     with pytest.raises(Conflict, match="name"):
-        await idle.service.create_token(TokenDraft(name="a", role="viewer"))
+        await idle.service.create_token(TokenRequest(name="a", role="viewer"))
 
 
 async def test_an_anonymous_request_is_rejected_once_its_node_catches_up(idle: LiveNode) -> None:
@@ -82,7 +84,7 @@ async def test_an_anonymous_request_is_rejected_once_its_node_catches_up(idle: L
     with pytest.raises(Unauthorized):
         await idle.service.jobs()
     with pytest.raises(Unauthorized):
-        await idle.service.create_token(TokenDraft(name="late", role="admin"))
+        await idle.service.create_token(TokenRequest(name="late", role="admin"))
     CALLER.reset(admitted)
 
 

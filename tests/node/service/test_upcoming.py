@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import node.service.upcoming
-from node.interface import CalendarDraft, Invalid, JobDraft, Malformed, NoopTarget, RunState, Upcoming
+from node.interface import CalendarRequest, Invalid, JobRequest, Malformed, NoopTarget, RunState, Upcoming
 from node.service.core.cursors import encode_cursor
 from node.service.upcoming import UPCOMING
 from tests.support.node.fixtures import LiveNode
@@ -14,7 +14,7 @@ HOUR_S = 3600
 
 
 async def make(idle: LiveNode, name: str, schedule: str = "@every 10m", **fields: object) -> str:
-    draft = JobDraft(name=name, schedule=schedule, tz="UTC", target=NoopTarget(), **fields)  # type: ignore[arg-type]
+    draft = JobRequest(name=name, schedule=schedule, tz="UTC", target=NoopTarget(), **fields)  # type: ignore[arg-type]
     return (await idle.service.create_job(draft)).job_id
 
 
@@ -72,7 +72,7 @@ async def test_only_a_teams(idle: LiveNode) -> None:
 
 
 async def test_paused_jobs_and_excluded_days_are_left_out(idle: LiveNode) -> None:
-    await idle.service.put_calendar("always", CalendarDraft(days=["2000-01-01/2999-12-31"]))
+    await idle.service.put_calendar("always", CalendarRequest(days=["2000-01-01/2999-12-31"]))
     await make(idle, "closed", exclude_calendars=["always"])
     await idle.service.pause_job(await make(idle, "paused"))
     assert await listed(idle) == []

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.interface import JobDraft, NoopTarget, RunState
+from node.interface import JobRequest, NoopTarget, RunState
 from node.session.clock_skew import HEARD_FOR_S, HEARD_KEPT, TRUSTED_MS, ClockSkews, SteadyClock
 from tests.support.node.fixtures import LiveNode
 
@@ -227,7 +227,7 @@ async def test_a_node_shows_its_skew_and_where_its_state_stands(live: LiveNode) 
 
 
 async def test_a_claim_ahead_of_its_time_is_not_shown_as_running(live: LiveNode) -> None:
-    draft = JobDraft(name="later", schedule="@every 1s", target=NoopTarget())
+    draft = JobRequest(name="later", schedule="@every 1s", target=NoopTarget())
     job_id = (await live.service.create_job(draft)).job_id
     await live.wait_for_runs(job_id, (RunState.SUCCEEDED,), 1)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node.interface import HttpTarget, JobDraft, NoopTarget, RunState
+from node.interface import HttpTarget, JobRequest, NoopTarget, RunState
 from node.telemetry.log_format import set_up_logging
 from tests.support.node.fixtures import LiveNode
 from tests.support.paths import ROOT
@@ -87,7 +87,7 @@ async def test_attempts_are_logged_as_they_begin_and_end(live: LiveNode, caplog:
     caplog.set_level(logging.DEBUG, logger="node.worker.worker")
     run_ids = []
     for name, target in (("a", NoopTarget()), ("b", HttpTarget(url="http://127.0.0.1:1/"))):
-        job = await live.service.create_job(JobDraft(name=name, schedule="@every 1h", target=target, max_retries=0))
+        job = await live.service.create_job(JobRequest(name=name, schedule="@every 1h", target=target, max_retries=0))
         run = await live.service.run_now(job.job_id)
         run_ids.append(run.run_id)
         await live.wait_for_run(run, RunState.SUCCEEDED if name == "a" else RunState.DEAD)

@@ -11,7 +11,7 @@ import pytest
 
 from executor.base.interface import Assignment, Executor, Outcome, OutputSink, Unavailable
 from executor.noop import SUCCEEDED, NoopExecutor
-from node.interface import ContainerTarget, JobDraft, RunState
+from node.interface import ContainerTarget, JobRequest, RunState
 from node.worker.orphans import Reaper
 from tests.support.node.fixtures import CONFIG, made_node
 
@@ -124,7 +124,7 @@ async def test_what_an_engine_that_went_away_would_run_is_offered_no_more_until_
         engine.away = "no engine at /x"
         await live.wait_until(lambda: down() == ("container",) or None)
         target = ContainerTarget(image="a")
-        job = await live.service.create_job(JobDraft(name="a", schedule="@every 1h", target=target))
+        job = await live.service.create_job(JobRequest(name="a", schedule="@every 1h", target=target))
         run = await live.service.run_now(job.job_id)
         assert run.reason == "waits: no live node can run targets of type container at present"
         engine.away = None

@@ -23,10 +23,10 @@ from node.interface import (
     Completion,
     ContainerTarget,
     HttpTarget,
-    JobDraft,
+    JobRequest,
     Run,
     RunState,
-    SecretDraft,
+    SecretRequest,
     Target,
 )
 from node.worker.target_secrets import SecretMissing, TargetSecrets
@@ -150,14 +150,14 @@ async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
 
 
 async def begun(node: LiveNode, target: Target, **fields: Any) -> Run:
-    draft = JobDraft(name="a", schedule="@every 1h", target=target, max_retries=0, **fields)
+    draft = JobRequest(name="a", schedule="@every 1h", target=target, max_retries=0, **fields)
     created = await node.service.create_job(draft)
     return await node.service.run_now(created.job_id)
 
 
 async def test_an_http_target_gets_the_values_and_the_job_shows_the_references(node: LiveNode, sink: Sink) -> None:
-    await node.service.put_secret("key", SecretDraft(value=VALUE))
-    await node.service.put_secret("sign", SecretDraft(value="whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"))
+    await node.service.put_secret("key", SecretRequest(value=VALUE))
+    await node.service.put_secret("sign", SecretRequest(value="whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"))
     target = HttpTarget(
         url=sink.url + "${secret:key}?k=${secret:key}",
         headers={"X-Key": "Bearer ${secret:key}"},
@@ -177,7 +177,7 @@ async def test_an_http_target_gets_the_values_and_the_job_shows_the_references(n
 
 
 async def test_a_command_gets_the_value_in_its_environment(node: LiveNode) -> None:
-    await node.service.put_secret("key", SecretDraft(value=VALUE))
+    await node.service.put_secret("key", SecretRequest(value=VALUE))
     target = CommandTarget(argv=("/bin/sh", "-c", 'test "$KEY" = "$0"', VALUE), env={"KEY": "${secret:key}"})
     await node.wait_for_run(await begun(node, target), RunState.SUCCEEDED)
 
@@ -188,14 +188,14 @@ async def test_an_attempt_whose_secret_is_not_there_fails_and_the_next_may_have_
     [attempt] = run.attempts
     assert attempt.detail == "team red has no secret key: set it (`horae secret set key --team red`)"
     assert sink.seen == []
-    await node.service.put_secret("key", SecretDraft(value=VALUE, team="red"))
+    await node.service.put_secret("key", SecretRequest(value=VALUE, team="red"))
     await node.wait_for_run(await node.service.redrive_run(run.run_id), RunState.SUCCEEDED)
     assert sink.seen[0][0].headers["X-Key"] == VALUE
 
 
 async def test_each_attempt_gets_the_value_of_its_moment(node: LiveNode, sink: Sink) -> None:
     for value in (VALUE, "another one"):
-        await node.service.put_secret("key", SecretDraft(value=value))
+        await node.service.put_secret("key", SecretRequest(value=value))
         run = await begun(node, HttpTarget(url=sink.url, body="${secret:key}"), idempotency_key="k")
         await node.wait_for_run(run, RunState.SUCCEEDED)
     assert [body.decode() for _, body in sink.seen] == [VALUE, "another one"]
@@ -211,7 +211,7 @@ async def test_each_attempt_gets_the_value_of_its_moment(node: LiveNode, sink: S
     ids=["relative redirect", "redirect", "reason"],
 )
 async def test_what_is_told_of_a_failure_holds_no_value(node: LiveNode, sink: Sink, answer: dict[str, Any]) -> None:
-    await node.service.put_secret("key", SecretDraft(value=VALUE))
+    await node.service.put_secret("key", SecretRequest(value=VALUE))
     sink.answer = answer
     run = await node.wait_for_run(await begun(node, HttpTarget(url=sink.url + "${secret:key}/x")), RunState.DEAD)
     detail = run.attempts[0].detail or ""
@@ -231,7 +231,7 @@ SENT_WITH_SECRETS = [
 async def test_a_body_with_a_secret_follows_no_redirect_to_another_host(
     node: LiveNode, sink: Sink, other_host: Sink, sent: dict[str, Any], status: int
 ) -> None:
-    await node.service.put_secret("key", SecretDraft(value="hunter2-hunter2"))
+    await node.service.put_secret("key", SecretRequest(value="hunter2-hunter2"))
     sink.answer = {"status": status, "headers": {"Location": other_host.url}}
     run = await node.wait_for_run(
         await begun(node, HttpTarget(url=sink.url, follow_redirects=True, **sent)), RunState.DEAD
@@ -251,7 +251,7 @@ async def test_a_body_with_a_secret_follows_no_redirect_to_another_host(
 async def test_a_redirect_that_takes_no_secret_along_is_followed(
     node: LiveNode, sink: Sink, other_host: Sink, status: int, body: str, then: bytes
 ) -> None:
-    await node.service.put_secret("key", SecretDraft(value=VALUE))
+    await node.service.put_secret("key", SecretRequest(value=VALUE))
     sink.answer = {"status": status, "headers": {"Location": other_host.url}}
     target = HttpTarget(url=sink.url, body=body, headers={"X-Key": "${secret:key}"}, follow_redirects=True)
     await node.wait_for_run(await begun(node, target), RunState.SUCCEEDED)
@@ -260,7 +260,7 @@ async def test_a_redirect_that_takes_no_secret_along_is_followed(
 
 
 async def test_a_value_that_no_header_can_have_is_not_told(node: LiveNode, sink: Sink) -> None:
-    await node.service.put_secret("key", SecretDraft(value="hunter2\nX-Evil: 1"))
+    await node.service.put_secret("key", SecretRequest(value="hunter2\nX-Evil: 1"))
     run = await node.wait_for_run(
         await begun(node, HttpTarget(url=sink.url, headers={"X-Key": "${secret:key}"})), RunState.DEAD
     )
@@ -272,7 +272,7 @@ async def test_a_value_that_no_header_can_have_is_not_told(node: LiveNode, sink:
 @pytest.mark.plants_bug
 async def test_what_breaks_inside_is_logged_without_a_value(node: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
-    await node.service.put_secret("key", SecretDraft(value=VALUE))
+    await node.service.put_secret("key", SecretRequest(value=VALUE))
     target = ContainerTarget(image="a", env={"KEY": "${secret:key}"})
     run = await node.wait_for_run(await begun(node, target), RunState.DEAD)
     assert "internal error" in (run.attempts[0].detail or "")
@@ -281,7 +281,7 @@ async def test_what_breaks_inside_is_logged_without_a_value(node: LiveNode, capl
 
 
 async def test_reports_of_an_async_target_are_masked(node: LiveNode, sink: Sink) -> None:
-    await node.service.put_secret("key", SecretDraft(value=VALUE))
+    await node.service.put_secret("key", SecretRequest(value=VALUE))
     sink.answer = {"status": 202, "headers": {"Horae-Completion": "async"}}
     run = await node.wait_for_run(await begun(node, HttpTarget(url=sink.url, body="${secret:key}")), RunState.RUNNING)
     await node.service.heartbeat_run(run.run_id, token=run.token, progress=VALUE)

@@ -22,7 +22,7 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.noop import NoopExecutor
 from horae.server.settings import ServeSettings
 from node.base.config import ConfigError
-from node.interface import HttpTarget, JobDraft, NoopTarget, Run, RunState
+from node.interface import HttpTarget, JobRequest, NoopTarget, Run, RunState
 from node.worker import otel_traces
 from node.worker.assignment import Work
 from node.worker.attempts import Attempts
@@ -76,7 +76,7 @@ async def collector() -> AsyncIterator[Collector]:
 
 
 async def ran(live: LiveNode, name: str, state: RunState, **fields: Any) -> Run:
-    job = await live.service.create_job(JobDraft(name=name, schedule="@every 1h", max_retries=0, **fields))
+    job = await live.service.create_job(JobRequest(name=name, schedule="@every 1h", max_retries=0, **fields))
     return await live.wait_for_run(await live.service.run_now(job.job_id), state)
 
 

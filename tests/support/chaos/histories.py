@@ -18,7 +18,7 @@ from chaos.history.events import (
     SessionOpened,
     SessionOver,
 )
-from node.interface import Job, JobDraft, NoopTarget, Run, RunKind, RunState
+from node.interface import Job, JobRequest, NoopTarget, Run, RunKind, RunState
 
 EPOCH_MS = 1_000_000_000_000
 JOB, GONE = "job1", "job2"
@@ -121,7 +121,7 @@ def operation(kind: Any, subject: str) -> Operation:
 def create(**changes: Any) -> Operation:
     """The request that created `job()`."""
     values: dict[str, Any] = {"name": JOB, "team": "t", "schedule": "@every 2s", "target": NoopTarget()}
-    return replace(operation("create", JOB), draft=JobDraft(**{**values, **changes}))
+    return replace(operation("create", JOB), draft=JobRequest(**{**values, **changes}))
 
 
 DUE_S = (2, 4, 6, 8)

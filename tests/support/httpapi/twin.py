@@ -27,9 +27,9 @@ from node.interface import (
     Job,
     JobChanged,
     JobCreated,
-    JobDraft,
     JobFilter,
     JobPage,
+    JobRequest,
     JobSort,
     JobView,
     NodeView,
@@ -76,7 +76,7 @@ class Twin(TwinState, TwinCompletions):
 
     # --- the protocol
 
-    async def create_job(self, draft: JobDraft, *, idempotency_key: str | None = None) -> JobCreated:
+    async def create_job(self, draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
         self._check_alive()
         digest = msgspec.json.encode(msgspec.structs.replace(draft, idempotency_key=None))
         if idempotency_key is not None and (draft.team, idempotency_key) in self._job_keys:
@@ -159,7 +159,7 @@ class Twin(TwinState, TwinCompletions):
         while True:
             yield await self.told.get()
 
-    async def update_job(self, job_id: str, draft: JobDraft, *, expected_version: int | None = None) -> JobChanged:
+    async def update_job(self, job_id: str, draft: JobRequest, *, expected_version: int | None = None) -> JobChanged:
         self._check_alive()
         job = self._job_at(job_id, expected_version)
         check(replacement_faults(draft, job))

@@ -17,8 +17,8 @@ from node.interface import (
     Read,
     Token,
     TokenCreated,
-    TokenDraft,
     TokenPage,
+    TokenRequest,
     Unauthorized,
 )
 from tests.support.httpapi.twin_checks import cut, decode_cursor
@@ -36,7 +36,7 @@ class TwinAccess:
     tokens_by_id: dict[str, Token]
     changes: list[AuditEntry]
 
-    async def create_token(self, draft: TokenDraft) -> TokenCreated:
+    async def create_token(self, draft: TokenRequest) -> TokenCreated:
         self._check_alive()
         if not draft.name.strip():
             raise Invalid(errors=[FieldError(path="name", message="must not be empty")])

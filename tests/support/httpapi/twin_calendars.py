@@ -7,8 +7,8 @@ import msgspec
 from node.interface import (
     LIST_LIMIT_DEFAULT,
     Calendar,
-    CalendarDraft,
     CalendarPage,
+    CalendarRequest,
     Conflict,
     Consistency,
     FieldError,
@@ -49,7 +49,7 @@ class TwinCalendars:
         items = [self.calendars_by_name[name] for name in shown]
         return CalendarPage(items=items, next_cursor=more, read=self._read(consistency))
 
-    async def put_calendar(self, name: str, draft: CalendarDraft, *, expected_version: int | None = None) -> Calendar:
+    async def put_calendar(self, name: str, draft: CalendarRequest, *, expected_version: int | None = None) -> Calendar:
         self._check_alive()
         calendar = calendar_of(name, draft)
         before = self.calendars_by_name.get(name)

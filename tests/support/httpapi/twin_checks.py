@@ -22,12 +22,12 @@ from node.interface import (
     FieldError,
     Invalid,
     Job,
-    JobDraft,
+    JobRequest,
     JobStats,
     Malformed,
     Run,
     RunState,
-    TeamDraft,
+    TeamRequest,
 )
 from node.policy.validation import keep_faults, notify_faults, pause_faults
 
@@ -40,7 +40,7 @@ def check(*faults: Faults) -> None:
         raise Invalid(errors=found)
 
 
-def draft_faults(draft: JobDraft) -> Faults:
+def draft_faults(draft: JobRequest) -> Faults:
     if not draft.name or len(draft.name) > NAME_LENGTH_MAX:
         yield "name", f"must have 1 to {NAME_LENGTH_MAX} characters"
     if (draft.schedule is None) == (draft.run_at is None):
@@ -63,7 +63,7 @@ def draft_faults(draft: JobDraft) -> Faults:
         yield "args", f"are longer than {ARGS_BYTES_MAX} bytes of JSON"
 
 
-def team_faults(team: str, draft: TeamDraft) -> Faults:
+def team_faults(team: str, draft: TeamRequest) -> Faults:
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}", team):
         yield "team", "is not a team's name"
     if draft.max_concurrent is not None and draft.max_concurrent < 0:
@@ -76,7 +76,7 @@ def team_faults(team: str, draft: TeamDraft) -> Faults:
     yield from ((error.path, error.message) for error in keep_faults(draft.keep_runs, draft.keep_days))
 
 
-def replacement_faults(draft: JobDraft, job: Job) -> Faults:
+def replacement_faults(draft: JobRequest, job: Job) -> Faults:
     if draft.team != job.team:
         yield "team", "a job stays with its team"
     if draft.idempotency_key is not None:
@@ -96,7 +96,7 @@ def zone_faults(tz: str) -> Faults:
         yield "tz", f"{tz!r} is not an IANA time zone"
 
 
-def expressions_of(draft: JobDraft) -> tuple[str, ...]:
+def expressions_of(draft: JobRequest) -> tuple[str, ...]:
     if draft.schedule is None:
         return ()
     return (draft.schedule,) if isinstance(draft.schedule, str) else tuple(draft.schedule)

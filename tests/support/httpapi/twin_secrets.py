@@ -10,8 +10,8 @@ from node.interface import (
     NotFound,
     PreconditionFailed,
     Read,
-    SecretDraft,
     SecretPage,
+    SecretRequest,
     SecretView,
 )
 from node.service.secrets import check_secret
@@ -25,7 +25,7 @@ class TwinSecrets:
     secrets_by_place: dict[tuple[str, str], SecretView]
     values_by_place: dict[tuple[str, str], str]
 
-    async def put_secret(self, name: str, draft: SecretDraft, *, expected_version: int | None = None) -> SecretView:
+    async def put_secret(self, name: str, draft: SecretRequest, *, expected_version: int | None = None) -> SecretView:
         self._check_alive()
         team = draft.team or "default"
         check_secret(name, draft.team if draft.team is not None else "default", draft.value)

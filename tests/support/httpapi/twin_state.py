@@ -16,7 +16,7 @@ from node.interface import (
     Job,
     JobChanged,
     JobCreated,
-    JobDraft,
+    JobRequest,
     JobView,
     NodeView,
     NotFound,
@@ -181,13 +181,13 @@ class TwinState(TwinLogs, TwinTeams, TwinCalendars, TwinBackfills, TwinAccess, T
             raise Conflict("The idempotency key was used with another body.")
         return JobCreated(job_id=job_id, version=1, next_run_ms=self.next_ms.get(job_id), created=False)
 
-    def _job_from(self, draft: JobDraft) -> Job:
+    def _job_from(self, draft: JobRequest) -> Job:
         check(draft_faults(draft), zone_faults(draft.tz or "UTC"))
         expressions = expressions_of(draft)
         run_at_ms = None if draft.run_at is None else local_ms(draft.run_at, draft.tz or "UTC")
         if run_at_ms is not None and run_at_ms < self.now_ms - draft.misfire_grace_s * 1000:
             raise Invalid(errors=[FieldError(path="run_at", message="is past by more than misfire_grace_s")])
-        own = {name for name in Job.__struct_fields__ if name in JobDraft.__struct_fields__}
+        own = {name for name in Job.__struct_fields__ if name in JobRequest.__struct_fields__}
         others = {"args", "priority", "max_retries", "misfire_policy", "tz", "exclude_calendars"}
         same = {name: getattr(draft, name) for name in own - others}
         job = Job(

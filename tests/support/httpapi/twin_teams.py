@@ -12,8 +12,8 @@ from node.interface import (
     PreconditionFailed,
     Read,
     Team,
-    TeamDraft,
     TeamPage,
+    TeamRequest,
     TeamView,
 )
 from tests.support.httpapi.twin_checks import check, cut, decode_cursor, team_faults
@@ -46,7 +46,7 @@ class TwinTeams:
         items = [self._team_view(name) for name in shown]
         return TeamPage(items=items, next_cursor=next_cursor, read=self._read(consistency))
 
-    async def put_team(self, team: str, draft: TeamDraft, *, expected_version: int | None = None) -> TeamView:
+    async def put_team(self, team: str, draft: TeamRequest, *, expected_version: int | None = None) -> TeamView:
         self._check_alive()
         check(team_faults(team, draft))
         version = self.teams_by_name[team].version if team in self.teams_by_name else 0

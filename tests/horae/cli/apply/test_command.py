@@ -15,7 +15,7 @@ from click.testing import CliRunner
 
 from horae.cli.apply.diff import changes_of, read_wanted
 from horae.cli.main import main
-from node.interface import JobDraft, PreconditionFailed, Unavailable
+from node.interface import JobRequest, PreconditionFailed, Unavailable
 from tests.horae.cli.test_calls import Horae, Server, create, horae, server
 
 __all__ = ["horae", "server"]
@@ -124,7 +124,7 @@ def test_what_is_shown_can_be_applied(horae: Horae) -> None:
     listed = horae("job", "list", "--all", "-o", "yaml").stdout
     assert summary(horae("job", "apply", "-f", "-", input=listed)) == {"unchanged": 2}
     shown = yaml.safe_load(horae("job", "show", "report", "-o", "yaml").stdout)
-    missing = [name for name in JobDraft.__struct_fields__ if name not in shown]
+    missing = [name for name in JobRequest.__struct_fields__ if name not in shown]
     assert missing == ["idempotency_key"]
 
 
@@ -285,7 +285,7 @@ def test_a_change_in_between_is_read_anew(
     edit(file, "0 2 * * *", "0 3 * * *")
     update_job, tries = server.twin.update_job, []
 
-    async def late(job_id: str, draft: JobDraft, *, expected_version: int | None = None) -> Any:
+    async def late(job_id: str, draft: JobRequest, *, expected_version: int | None = None) -> Any:
         tries.append(expected_version)
         if len(tries) == 1:
             raise PreconditionFailed

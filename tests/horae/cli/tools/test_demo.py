@@ -15,7 +15,7 @@ from horae.cli.tools.demo_jobs import Sink, sample_jobs
 from horae.cli.tools.demo_nodes import DemoNode
 from horae.cli.tools.demo_view import RUNS_KEPT, RUNS_REMEMBERED, Feed, delay_ms, line, remark, screen
 from httpapi.wire.decode import build
-from node.interface import JobDraft
+from node.interface import JobRequest
 from tests.support.httpapi.twin import Twin
 
 
@@ -124,7 +124,7 @@ async def test_the_sample_jobs_are_accepted_and_are_of_several_kinds() -> None:
     twin = Twin()
     drafts = sample_jobs("http://127.0.0.1:9")
     for draft in drafts:
-        assert (await twin.create_job(build(JobDraft, draft))).next_run_ms is not None
+        assert (await twin.create_job(build(JobRequest, draft))).next_run_ms is not None
     assert {draft["target"]["type"] for draft in drafts} == {"http", "noop"}
     assert any(draft["schedule"] == "@every 2s" for draft in drafts)
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from node.interface import CALLER, AuditFilter, Caller, Malformed, PreconditionFailed, TeamDraft, TokenDraft
+from node.interface import CALLER, AuditFilter, Caller, Malformed, PreconditionFailed, TeamRequest, TokenRequest
 from node.service.core import audit
 from tests.node.service.test_service import draft
 from tests.support.node.fixtures import LiveNode
@@ -42,7 +42,7 @@ async def test_what_nobody_asked_for_is_not_recorded(idle: LiveNode) -> None:
 async def test_what_the_cluster_refused_is_recorded(idle: LiveNode, caller: Caller) -> None:
     CALLER.set(caller)
     with pytest.raises(PreconditionFailed):
-        await idle.service.put_team("red", TeamDraft(), expected_version=7)
+        await idle.service.put_team("red", TeamRequest(), expected_version=7)
     [entry] = (await idle.service.audit()).items
     assert (entry.verb, entry.about, entry.code) == ("put_team", "red", "version_conflict")
 
@@ -56,7 +56,7 @@ async def test_what_is_done_beside_the_log_is_recorded(idle: LiveNode, caller: C
 
 async def test_no_token_is_in_a_record(idle: LiveNode, caller: Caller) -> None:
     CALLER.set(caller)
-    made = await idle.service.create_token(TokenDraft(name="ci", role="viewer"))
+    made = await idle.service.create_token(TokenRequest(name="ci", role="viewer"))
     [entry] = (await idle.service.audit()).items
     assert (entry.about, entry.name) == (made.token.token_id, "ci")
     assert made.text not in repr(entry)
@@ -67,7 +67,7 @@ async def test_changes_are_found_and_read_page_after_page(
 ) -> None:
     CALLER.set(caller)
     for name in ("a", "b", "a", "c", "a"):
-        await idle.service.put_team(name, TeamDraft())
+        await idle.service.put_team(name, TeamRequest())
     monkeypatch.setattr(audit, "SCAN_MAX", 2)
     found, cursor = [], None
     while True:
@@ -83,7 +83,7 @@ async def test_changes_are_found_and_read_page_after_page(
 
 async def test_each_filter_counts(idle: LiveNode, caller: Caller) -> None:
     CALLER.set(caller)
-    await idle.service.put_team("a", TeamDraft())
+    await idle.service.put_team("a", TeamRequest())
     [entry] = (await idle.service.audit()).items
     fits = [{"team": "a"}, {"caller_id": "T1"}, {"verb": "put_team"}, {"about": "a"}, {"from_ms": entry.at_ms}]
     fits_not = [{"team": "b"}, {"caller_id": "T2"}, {"verb": "x"}, {"about": "b"}, {"from_ms": entry.at_ms + 1}]

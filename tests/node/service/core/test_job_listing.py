@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 import node.service.core.job_listing
-from node.interface import Invalid, JobDraft, JobFilter, JobSort, Malformed, NoopTarget
+from node.interface import Invalid, JobFilter, JobRequest, JobSort, Malformed, NoopTarget
 from node.service.core.cursors import encode_cursor
 from node.service.core.job_listing import listing_of
 from node.service.core.scans import TURN, in_turns
@@ -16,7 +16,7 @@ from tests.support.node.fixtures import LiveNode
 
 async def make(idle: LiveNode, *names: str) -> None:
     for name in names:
-        await idle.service.create_job(JobDraft(name=name, schedule="@every 1h", target=NoopTarget()))
+        await idle.service.create_job(JobRequest(name=name, schedule="@every 1h", target=NoopTarget()))
 
 
 @pytest.mark.parametrize("sort", [None, "next_run_at"])

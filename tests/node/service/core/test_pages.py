@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.interface import CalendarDraft, Malformed, Page
+from node.interface import CalendarRequest, Malformed, Page
 from node.service.core.pages import page_of
 from statemachine.model.records import Calendar
 from statemachine.queries.read_view import Snapshot
@@ -22,7 +22,7 @@ async def calendars(idle: LiveNode, *, limit: int, cursor: str | None = None, li
 
 async def set_calendars(idle: LiveNode, *names: str) -> None:
     for name in names:
-        await idle.service.put_calendar(name, CalendarDraft(days=["2026-12-25"]))
+        await idle.service.put_calendar(name, CalendarRequest(days=["2026-12-25"]))
 
 
 async def test_a_page_goes_on_behind_the_last_item_that_was_shown(idle: LiveNode) -> None:

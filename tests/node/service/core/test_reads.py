@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from node.interface import JobDraft, NoopTarget, OutcomeUnknown, RunState, Unavailable
+from node.interface import JobRequest, NoopTarget, OutcomeUnknown, RunState, Unavailable
 from node.service.core.proposer import seen_afterwards
 from tests.support.node.fixtures import LiveNode
 
 
 async def test_the_next_run_shown_is_one_that_was_made_ahead(live: LiveNode) -> None:
     """A job of every second stands several seconds ahead; what comes next is the run of the coming second."""
-    created = await live.service.create_job(JobDraft(name="a", schedule="@every 1s", target=NoopTarget()))
+    created = await live.service.create_job(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
     await live.wait_for_runs(created.job_id, (RunState.CLAIMED,), 3)
     (view, _), page = await live.service.job(created.job_id), await live.service.jobs()
     with live.snapshot() as snapshot:
@@ -22,7 +22,7 @@ async def test_the_next_run_shown_is_one_that_was_made_ahead(live: LiveNode) -> 
 
 
 async def test_a_call_that_outlives_the_node_is_told_so(idle: LiveNode) -> None:
-    job_id = (await idle.service.create_job(JobDraft(name="beat", schedule="@every 1d", target=NoopTarget()))).job_id
+    job_id = (await idle.service.create_job(JobRequest(name="beat", schedule="@every 1d", target=NoopTarget()))).job_id
     idle.reader.close()
     for consistency in ("linearizable", "local"):
         with pytest.raises(Unavailable, match="stopping"):
