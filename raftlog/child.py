@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from raftlog.base.config import RaftConfig
-from raftlog.base.errors import LogRefused
+from raftlog.base.errors import LogStartError
 from raftlog.ipc.client import LogClient
 from raftlog.process import READY, REFUSED
 
@@ -24,19 +24,19 @@ DAMAGE_SIGNALS: Final = frozenset({signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT
 """What comes of reading a mapped file that is cut, damaged or cannot be read."""
 
 
-async def start_log_process(argv: Sequence[str], data_dir: Path, config: RaftConfig) -> LogClient:
-    """Run `argv`, which must call `process.run_log_process` for this data directory, and connect to it.
+async def start_raft_process(argv: Sequence[str], data_dir: Path, config: RaftConfig) -> LogClient:
+    """Run `argv`, which must call `process.run_raft_process` for this data directory, and connect to it.
 
     Closing the client ends the child; the child's end shows in `client.closed`. Call it from the thread that lives as
     long as the node (the system may end the child with the thread that made it). The child logs to our standard error.
-    Raises LogRefused, with the child's reason, if it does not start, and LogClosed if it ends right after."""
+    Raises LogStartError, with the child's reason, if it does not start, and LogClosed if it ends right after."""
     process = await asyncio.create_subprocess_exec(
         *argv, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE
     )
     try:
         await _wait_ready(process)
         client = await LogClient.connect(data_dir, config)
-    except LogRefused:
+    except LogStartError:
         await _stop(process, timeout_s=STOP_TIMEOUT_S)  # it has said why, and is on its way out
         raise
     except BaseException:
@@ -48,19 +48,19 @@ async def start_log_process(argv: Sequence[str], data_dir: Path, config: RaftCon
 
 
 async def _wait_ready(process: asyncio.subprocess.Process) -> None:
-    """Until the child says that it is ready. Raises LogRefused."""
+    """Until the child says that it is ready. Raises LogStartError."""
     assert process.stdout is not None
     try:
         async with asyncio.timeout(START_TIMEOUT_S):
             line = (await process.stdout.readline()).rstrip()
     except TimeoutError:
-        raise LogRefused(f"the log process was not ready within {START_TIMEOUT_S:g} s") from None
+        raise LogStartError(f"the log process was not ready within {START_TIMEOUT_S:g} s") from None
     if line == READY:
         return
     if line.startswith(REFUSED):
-        raise LogRefused(line.removeprefix(REFUSED).decode(errors="replace"))
+        raise LogStartError(line.removeprefix(REFUSED).decode(errors="replace"))
     how = _described(await process.wait())
-    raise LogRefused(f"the log process ended before it was ready ({how}); its log says why")
+    raise LogStartError(f"the log process ended before it was ready ({how}); its log says why")
 
 
 async def _stop(process: asyncio.subprocess.Process, *, timeout_s: float = 0.0) -> str:

@@ -6,7 +6,7 @@ import asyncio
 from collections import defaultdict
 
 from raftlog.base.config import RaftConfig
-from raftlog.base.errors import LogClosed, MembersRefused, OutcomeUnknown
+from raftlog.base.errors import LogClosed, MembershipChangeRejected, OutcomeUnknown
 from raftlog.base.interface import Applied, Applier, EventListener, Lane, LogStatus, Proposal, Role, StatusListener
 from raftlog.consensus.leader_transfer import check_successor
 from raftlog.ipc.batcher import Group, Grouping
@@ -71,8 +71,8 @@ class MemoryLog:
             if not waiting.slot.done() or waiting.slot.cancelled():
                 self._grouping.give_up(waiting)
 
-    async def read_barrier(self, *, timeout_s: float = 5.0) -> int:
-        """See `Log.read_barrier`. Everything acknowledged is committed here."""
+    async def read_index(self, *, timeout_s: float = 5.0) -> int:
+        """See `Log.read_index`. Everything acknowledged is committed here."""
         self._check_open()
         return self._index
 
@@ -86,7 +86,7 @@ class MemoryLog:
         """See `Log.change_member`. There is nobody else."""
         self._check_open()
         if (node == self._node) != (address is not None):
-            raise MembersRefused(f"node {self._node} leads, and nobody follows it")
+            raise MembershipChangeRejected(f"node {self._node} leads, and nobody follows it")
 
     def subscribe(self, topic: str, listener: EventListener) -> None:
         self._listeners[topic].append(listener)

@@ -19,7 +19,7 @@ import lmdb
 
 from raftlog.base.addresses import parse_address
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.errors import LogDamaged, LogRefused
+from raftlog.base.errors import LogCorrupted, LogStartError
 from raftlog.base.interface import Applier
 from raftlog.driver import Driver
 from raftlog.ipc.protocol import socket_path
@@ -56,7 +56,7 @@ ApplierFactory = Callable[[Any], Applier]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class LogSettings:
+class RaftProcessSettings:
     """What a log process must be told. `peers` maps the members' ids to their raft addresses and includes this node;
     without `listen` it is a learner, which is no member and listens for nobody."""
 
@@ -90,10 +90,12 @@ def database_path(data_dir: Path) -> Path:
     return data_dir / DATABASE_NAME
 
 
-def run_log_process(settings: LogSettings, applier_factory: ApplierFactory, *, monotonic: Callable[[], float]) -> int:
+def run_raft_process(
+    settings: RaftProcessSettings, applier_factory: ApplierFactory, *, monotonic: Callable[[], float]
+) -> int:
     """Be the log process of a node until its node process goes away; returns the exit code.
 
-    Meant for a child process of its own (`child.start_log_process` makes one): it takes over the signals and standard
+    Meant for a child process of its own (`child.start_raft_process` makes one): it takes over the signals and standard
     output, and dies with its parent. `monotonic` is a clock in seconds. Logging must have been set up."""
     _leave_signals_to_the_parent()
     die_with_parent(os.getppid() if settings.parent is None else settings.parent)
@@ -101,7 +103,7 @@ def run_log_process(settings: LogSettings, applier_factory: ApplierFactory, *, m
         with ExitStack() as stack:
             try:
                 driver = _started(settings, applier_factory, monotonic, stack)
-            except (LogRefused, LogDamaged, ValueError, OSError, lmdb.Error) as error:
+            except (LogStartError, LogCorrupted, ValueError, OSError, lmdb.Error) as error:
                 return _refuse(storage_fault(error, database_path(settings.data_dir)) or str(error))
             _tell_parent(READY)
             logger.info("the log process of %s ends: %s", settings.node, driver.run())
@@ -111,7 +113,7 @@ def run_log_process(settings: LogSettings, applier_factory: ApplierFactory, *, m
 
 
 def _started(
-    settings: LogSettings, applier_factory: ApplierFactory, monotonic: Callable[[], float], stack: ExitStack
+    settings: RaftProcessSettings, applier_factory: ApplierFactory, monotonic: Callable[[], float], stack: ExitStack
 ) -> Driver:
     """Everything opened, in the order in which it must be closed backwards."""
     selector = stack.enter_context(selectors.DefaultSelector())
@@ -137,7 +139,7 @@ def _started(
 
 
 def _peers(
-    settings: LogSettings, node: PeerInput, selector: selectors.BaseSelector, monotonic: Callable[[], float]
+    settings: RaftProcessSettings, node: PeerInput, selector: selectors.BaseSelector, monotonic: Callable[[], float]
 ) -> Peers:
     listen = None if settings.listen is None else parse_address(settings.listen)
     tls = None if settings.tls is None else RaftTls(settings.tls, monotonic)
@@ -157,12 +159,12 @@ def _peers(
             tls=tls,
         )
     except OSError as error:
-        raise LogRefused(f"cannot listen for the other nodes on {listen}: {error.strerror}") from error
+        raise LogStartError(f"cannot listen for the other nodes on {listen}: {error.strerror}") from error
 
 
 @contextmanager
 def data_dir_locked(data_dir: Path) -> Iterator[None]:
-    """The data directory, made if it is missing, for this process alone (trap 11). Raises LogRefused if it is in use,
+    """The data directory, made if it is missing, for this process alone (trap 11). Raises LogStartError if it is in use,
     OSError if it cannot be written. The lock goes with the process, however it ends."""
     data_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
     descriptor = os.open(data_dir / LOCK_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -171,7 +173,7 @@ def data_dir_locked(data_dir: Path) -> Iterator[None]:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             holder = os.read(descriptor, 32).decode(errors="replace").strip()
-            raise LogRefused(f"the data directory {data_dir} is in use by process {holder}") from None
+            raise LogStartError(f"the data directory {data_dir} is in use by process {holder}") from None
         holder_line = b"%d\n" % os.getpid()
         os.pwrite(descriptor, holder_line, 0)  # over the former one: on a full disk there is no room for it elsewhere
         os.ftruncate(descriptor, len(holder_line))
@@ -180,7 +182,7 @@ def data_dir_locked(data_dir: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def _broken(settings: LogSettings, error: Exception) -> int:
+def _broken(settings: RaftProcessSettings, error: Exception) -> int:
     """The end by an error in the loop: its line, and the exit code."""
     fault = storage_fault(error, database_path(settings.data_dir))
     if fault is not None:

@@ -180,7 +180,7 @@ class Machine:
 
     # Copies of the whole state, from one node to another.
 
-    def copy_state(self) -> StateCopy:
+    def open_snapshot(self) -> StateCopy:
         """The state as it is committed now, for reading while it goes on changing. To be closed."""
         return StateCopy(self._environment, self._state)
 

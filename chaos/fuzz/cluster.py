@@ -261,7 +261,7 @@ class MemoryNode:
         await asyncio.sleep(self._cluster.latency_s)
         return reply
 
-    async def read_barrier(self, *, timeout_s: float = 5.0) -> int:
+    async def read_index(self, *, timeout_s: float = 5.0) -> int:
         await asyncio.sleep(self._cluster.latency_s)
         if not await self._wait_for_leader(timeout_s):
             raise NoQuorum

@@ -29,7 +29,7 @@ from chaos.history.events import (
     Withdrawn,
 )
 from chaos.truth.pruned import Forgotten
-from raftlog.base.interface import Applied, Applier, Event, Proposal, StateCopy
+from raftlog.base.interface import Applied, Applier, Event, Proposal, StateSnapshot
 from statemachine.machine import Machine
 from statemachine.model.records import Job
 from statemachine.protocol import commands as c
@@ -272,8 +272,8 @@ class WitnessedMachine:
         self._log.applied(self._node, index, proposal, applied)
         return applied
 
-    def copy_state(self) -> StateCopy:
-        return self._machine.copy_state()
+    def open_snapshot(self) -> StateSnapshot:
+        return self._machine.open_snapshot()
 
     def receive(self, transaction: Any, chunk: bytes) -> bool:
         return self._machine.receive(transaction, chunk)

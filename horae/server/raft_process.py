@@ -22,7 +22,7 @@ from node.base.isolation import contain
 from node.telemetry.log_format import set_up_logging
 from raftlog.base.config import MIB, RaftConfig
 from raftlog.base.interface import Applier
-from raftlog.process import LogSettings, run_log_process
+from raftlog.process import RaftProcessSettings, run_raft_process
 from raftlog.transport.tls import RaftTlsFiles
 from statemachine.machine import Machine
 from statemachine.recovery.rollback import ApplyFailure
@@ -79,7 +79,7 @@ def main(text: str) -> int:
     set_up_logging(node=settings.node, level=settings.log_level, log_format=settings.log_format)
     gc.set_threshold(*COLLECTIONS)
     paths = None if settings.tls is None else [Path(path) for path in settings.tls]
-    log_settings = LogSettings(
+    log_settings = RaftProcessSettings(
         data_dir=Path(settings.data_dir),
         node=settings.node,
         listen=settings.raft,
@@ -90,7 +90,7 @@ def main(text: str) -> int:
         tls=None if paths is None else RaftTlsFiles(certificate=paths[0], key=paths[1], ca=paths[2]),
         parent=settings.parent,
     )
-    return run_log_process(log_settings, _applier, monotonic=SystemClock().monotonic)
+    return run_raft_process(log_settings, _applier, monotonic=SystemClock().monotonic)
 
 
 def _applier(environment: Any) -> Applier:

@@ -50,7 +50,7 @@ from node.telemetry.log_format import set_up_logging
 from node.worker.tracing import AttemptTracer, open_tracer
 from raftlog.base.config import MIB, RaftConfig
 from raftlog.base.errors import LogError
-from raftlog.child import start_log_process
+from raftlog.child import start_raft_process
 from raftlog.ipc.client import LogClient
 from raftlog.process import database_path
 from raftlog.transport.auth import cluster_id_of
@@ -278,7 +278,7 @@ async def _log_process(settings: ServeSettings, told_to_stop: asyncio.Event) -> 
     """Raises StartError, or StoppedEarly: a supervisor's signal reaches the child too, which may not yet leave it to
     us."""
     try:
-        log = await start_log_process(command_line(settings), settings.data_dir, RaftConfig())
+        log = await start_raft_process(command_line(settings), settings.data_dir, RaftConfig())
     except (LogError, OSError) as error:
         if told_to_stop.is_set():
             raise StoppedEarly from None

@@ -13,11 +13,11 @@ from horae.server.settings import ServeSettings
 from node.base.config import ConfigError
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
 from raftlog.transport.tls import RaftTls, RaftTlsFiles
-from raftlog.transport.tls_files import LOOK_EVERY_S, TlsFilesRefused, WatchedFiles, load_authorities, load_pair
+from raftlog.transport.tls_files import RELOAD_PERIOD_S, TlsFilesError, WatchedFiles, load_ca_certificates, load_pair
 
 
 def server_context(certificate: Path, key: Path) -> ssl.SSLContext:
-    """For a listener. Raises TlsFilesRefused naming the file that cannot be used."""
+    """For a listener. Raises TlsFilesError naming the file that cannot be used."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     load_pair(context, certificate, key)
@@ -25,13 +25,13 @@ def server_context(certificate: Path, key: Path) -> ssl.SSLContext:
 
 
 def client_context(ca: Path | None) -> ssl.SSLContext:
-    """For calls of other nodes: the machine's authorities, or those in `ca` alone. Raises TlsFilesRefused."""
+    """For calls of other nodes: the machine's authorities, or those in `ca` alone. Raises TlsFilesError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     if ca is None:
         context.load_default_certs()
     else:
-        load_authorities(context, ca)
+        load_ca_certificates(context, ca)
     return context
 
 
@@ -49,7 +49,7 @@ class NodeTls:
         """`wall_ms` gives unix milliseconds. Raises ConfigError naming the file that cannot be used."""
         try:
             return cls._of(settings, CertificateExpiry(wall_ms))
-        except TlsFilesRefused as refused:
+        except TlsFilesError as refused:
             raise ConfigError(str(refused)) from None
 
     @classmethod
@@ -64,11 +64,11 @@ class NodeTls:
             watched.append(_watched_authorities(peers, ca, expiry))
         return cls(expiry=expiry, listener=listener, peers=peers, watched=watched)
 
-    async def keep_looking(self, *, every_s: float = LOOK_EVERY_S) -> None:
+    async def keep_looking(self, *, every_s: float = RELOAD_PERIOD_S) -> None:
         """For new files, and for certificates that expire. Until cancelled."""
         while True:
             for one in self.watched:
-                one.look()
+                one.reload()
             self.expiry.maybe_warn()
             await asyncio.sleep(every_s)
 
@@ -79,7 +79,7 @@ def _watched_pair(listener: ssl.SSLContext, certificate: Path, key: Path, expiry
 
 
 def _watched_authorities(peers: ssl.SSLContext, ca: Path, expiry: CertificateExpiry) -> WatchedFiles:
-    return WatchedFiles((ca,), _loading(lambda: load_authorities(peers, ca), {"tls-ca": ca}, expiry))
+    return WatchedFiles((ca,), _loading(lambda: load_ca_certificates(peers, ca), {"tls-ca": ca}, expiry))
 
 
 def _watched_raft(files: RaftTlsFiles, expiry: CertificateExpiry) -> WatchedFiles:
@@ -87,7 +87,7 @@ def _watched_raft(files: RaftTlsFiles, expiry: CertificateExpiry) -> WatchedFile
     of them, and to know which are in use."""
     certificates = {"raft-tls-cert": files.certificate, "raft-tls-ca": files.ca}
     load = _loading(lambda: RaftTls(files, clock=float), certificates, expiry)
-    return WatchedFiles(files.all, load, is_logged=False)
+    return WatchedFiles(files.all, load, log_reloads=False)
 
 
 def _loading(

@@ -25,7 +25,7 @@ from node.interface import Overloaded
 from node.worker.assignment import rfc3339
 from raftlog.process import database_path
 from raftlog.storage.disk import LmdbDisk
-from raftlog.storage.restore import found_from_state
+from raftlog.storage.restore import init_from_state
 from statemachine.machine import Machine
 from statemachine.model.records import FORMAT_VERSION
 from statemachine.reader import StateReader
@@ -203,7 +203,7 @@ def _make(backup: Path, data_dir: Path) -> BackupHeader:
             raise BadBackup(f"its state does not stand at {header.applied_index}, as it says")
         incarnation = machine.newest_incarnation(disk.transaction)
         disk.commit()
-        found_from_state(disk, index=header.applied_index, term=header.term, incarnation=incarnation)
+        init_from_state(disk, index=header.applied_index, term=header.term, incarnation=incarnation)
         disk.commit()
     finally:
         disk.close()

@@ -11,7 +11,7 @@ from node.interface.cluster import NodeView
 from node.interface.errors import Conflict, NotFound, OutcomeUnknown, Unavailable
 from node.service.core.reads import Reads
 from node.service.jobs import Writes
-from raftlog.base.errors import LogError, MembersRefused
+from raftlog.base.errors import LogError, MembershipChangeRejected
 from raftlog.base.interface import Log, LogStatus
 from statemachine.model.records import Session
 from statemachine.queries.read_view import Snapshot
@@ -46,7 +46,7 @@ class Membership:
     async def _change(self, node: str, raft: str | None) -> tuple[str, ...]:
         try:
             await self._log.change_member(node, raft)
-        except MembersRefused as error:
+        except MembershipChangeRejected as error:
             raise Conflict(f"The members were not changed: {error}.") from error
         except LogError as error:
             if error.definite:

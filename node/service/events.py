@@ -104,7 +104,7 @@ class RunEvents:
 
     async def _barrier(self) -> int:
         try:
-            return await self._log.read_barrier(timeout_s=BARRIER_TIMEOUT_S)
+            return await self._log.read_index(timeout_s=BARRIER_TIMEOUT_S)
         except LogError as error:
             raise Unavailable from error
 

@@ -69,7 +69,7 @@ class SessionCalls:
 
     async def _open(self, action: Open, tell: Tell) -> None:
         try:
-            await self._log.read_barrier(timeout_s=self._config.propose_timeout_s)
+            await self._log.read_index(timeout_s=self._config.propose_timeout_s)
             incarnation = self._last_incarnation() + 1
             reply = await self._propose(self._opening(incarnation))
         except LogError as error:

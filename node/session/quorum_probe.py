@@ -36,7 +36,7 @@ class QuorumProbe:
     async def barrier(self, timeout_s: float) -> int:
         """A read barrier for a caller. Raises LogError."""
         asked_s = self._clock.monotonic()
-        index = await self._log.read_barrier(timeout_s=timeout_s)
+        index = await self._log.read_index(timeout_s=timeout_s)
         self._asked_s = max(self._asked_s, asked_s)
         return index
 

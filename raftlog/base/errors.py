@@ -29,11 +29,11 @@ class NoQuorum(LogError):
     """No majority confirmed the read barrier in time; nothing was read."""
 
 
-class MembersRefused(LogError):
+class MembershipChangeRejected(LogError):
     """The members are not changed so: the message says why, and what to do first."""
 
 
-class MembersBusy(LogError):
+class MembershipChangeBusy(LogError):
     """The members cannot be changed here at this moment: this node does not lead, or a change is under way."""
 
 
@@ -43,21 +43,21 @@ class OutcomeUnknown(LogError):
     definite = False
 
 
-class LogRefused(LogError):
+class LogStartError(LogError):
     """The log does not start: data of another cluster or node, an unknown format, another version of the library."""
 
 
-class MessageRefused(LogError):
+class MessageRejected(LogError):
     """A peer's message that no member of this version sends. Nothing of it was used; close its connection."""
 
 
-class LogDamaged(LogError):
+class LogCorrupted(LogError):
     """What was read from the disk is not what was written: the process must end."""
 
     definite = False
 
 
-class LogBroken(LogError):
+class LogFatalError(LogError):
     """A broken invariant, or an error in the middle of a tick: the process must end, the tick is not committed."""
 
     definite = False

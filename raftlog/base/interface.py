@@ -68,7 +68,7 @@ class Applied:
     events: Sequence[Event] = field(default=())
 
 
-class StateCopy(Protocol):
+class StateSnapshot(Protocol):
     """The state as of one moment, to be read in chunks while it goes on changing. It keeps every page that it reads
     from being used again: close it as soon as possible."""
 
@@ -86,7 +86,7 @@ class StateCopy(Protocol):
 
 
 class Applier(Protocol):
-    """The state machine as the log sees it. All calls but `copy_state` run inside the tick's write transaction and
+    """The state machine as the log sees it. All calls but `open_snapshot` run inside the tick's write transaction and
     never raise on input; an exception is a broken invariant and stops the process before anything of the tick is
     committed.
 
@@ -111,7 +111,7 @@ class Applier(Protocol):
         (a new leader's no-op, a change of members): it only moves the index."""
         ...
 
-    def copy_state(self) -> StateCopy:
+    def open_snapshot(self) -> StateSnapshot:
         """The state as it is committed now."""
         ...
 
@@ -159,7 +159,7 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     """Room for this node's data, freed pages of its file included; None before the first look."""
     low_disks: tuple[str, ...] = ()
     """Members that this node knows to be short of room."""
-    refuses_clients: bool = False
+    rejects_clients: bool = False
     """Whether Lane.CLIENT is refused for want of room: here, or on so many nodes that no majority has any."""
 
 
@@ -193,7 +193,7 @@ class Log(Protocol):
         `timeout_s` is over."""
         ...
 
-    async def read_barrier(self, *, timeout_s: float = 5.0) -> int:
+    async def read_index(self, *, timeout_s: float = 5.0) -> int:
         """An index R such that everything acknowledged before the call is at or below R; returns once this node has
         applied AND committed R, so a NEW read transaction sees it. Raises NoQuorum after `timeout_s`."""
         ...
@@ -210,7 +210,7 @@ class Log(Protocol):
         """If this node leads, make a node that follows its log a member, reached at `address`; or, with None, a member
         none. Returns when that is committed; what is so already is no change.
 
-        Raises MembersRefused, MembersBusy, LogClosed (definite) or OutcomeUnknown."""
+        Raises MembershipChangeRejected, MembershipChangeBusy, LogClosed (definite) or OutcomeUnknown."""
         ...
 
     def subscribe(self, topic: str, listener: EventListener) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 
-from raftlog.base.errors import MembersBusy, MembersRefused, MessageRefused
+from raftlog.base.errors import MembershipChangeBusy, MembershipChangeRejected, MessageRejected
 from raftlog.base.members import MEMBERS_MAX, Members, encode_change, is_members, majority_of
 from raftlog.consensus import guards
 from raftlog.consensus.outbox import Message
@@ -45,15 +45,15 @@ class MemberChanges(StateCopies):
         """See `RaftNode.change_member`."""
         # Before an entry of its own is committed, a change of an earlier leader's may be under way unknown to this one.
         if not self.has_applied_own_term() or self.is_handing_over():
-            raise MembersBusy(f"node {self._node} does not lead, or only just does")
+            raise MembershipChangeBusy(f"node {self._node} does not lead, or only just does")
         if (node in (self._wanted[1] if self._wanted else self._members)) == (address is not None):
             return  # it is so, or on its way
         if self._wanted is not None or self._is_changing():
-            raise MembersBusy("another change of members is under way")
+            raise MembershipChangeBusy("another change of members is under way")
         members = self._without(node) if address is None else self._with(node, address)
         if not self._could_commit(members):
             silent = ", ".join(member for member in members if not self._keeps_up(member))
-            raise MembersRefused(f"no majority would be left without {silent}; start or remove that first")
+            raise MembershipChangeRejected(f"no majority would be left without {silent}; start or remove that first")
         self._wanted = self.term(), members
 
     def _is_changing(self) -> bool:
@@ -61,17 +61,17 @@ class MemberChanges(StateCopies):
 
     def _with(self, node: str, address: str) -> Members:
         if not is_members({node: address}):
-            raise MembersRefused(f"{node!r} at {address!r} is no node id with a host:port")
+            raise MembershipChangeRejected(f"{node!r} at {address!r} is no node id with a host:port")
         if len(self._members) >= MEMBERS_MAX:
-            raise MembersRefused(f"a cluster has {MEMBERS_MAX} members at most; remove one first")
+            raise MembershipChangeRejected(f"a cluster has {MEMBERS_MAX} members at most; remove one first")
         if not self._keeps_up(node):
-            raise MembersRefused(f"node {node} has not caught up with the log; ask again when it is ready")
+            raise MembershipChangeRejected(f"node {node} has not caught up with the log; ask again when it is ready")
         return {**self._members, node: address}
 
     def _without(self, node: str) -> Members:
         """The library counts the leader itself in every majority."""
         if node == self._node:
-            raise MembersRefused(f"node {node} leads; hand the leadership over first")
+            raise MembershipChangeRejected(f"node {node} leads; hand the leadership over first")
         return {member: address for member, address in self._members.items() if member != node}
 
     def _could_commit(self, members: Members) -> bool:
@@ -129,7 +129,7 @@ class MemberChanges(StateCopies):
         """Two stores that were bootstrapped with different peers may each find a majority of its own."""
         own = self._journal.roster.founders
         if self._joining.has_joined() and founders.keys() != own.keys():
-            raise MessageRefused(
+            raise MessageRejected(
                 f"the cluster of {peer} was founded by {', '.join(founders)}, this node's by {', '.join(own)}; "
                 "whichever is new must start with an empty data directory, and without --bootstrap"
             )

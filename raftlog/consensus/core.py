@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.errors import LogBroken, MessageRefused
+from raftlog.base.errors import LogFatalError, MessageRejected
 from raftlog.base.interface import Applier
 from raftlog.consensus import guards
 from raftlog.consensus.conf_change import MemberChanges
@@ -117,7 +117,7 @@ class Core(MemberChanges):
         self._in_tick = False
         self._has_stood_if_told()
         if self.commit_index() > before and not guards.is_durable(self.commit_index(), self.durable_index):
-            raise LogBroken(
+            raise LogFatalError(
                 f"entry {self.commit_index()} was counted before it was on this disk ({self.durable_index})"
             )
         if self._elected_in_tick:
@@ -156,7 +156,7 @@ class Core(MemberChanges):
             self._answer_stale(node)
             return
         if message["term"] == term and (self.is_leader() or self.leader() not in (None, node.id)):
-            raise LogBroken(f"two leaders in term {term}: {node.id} and {self.leader()}")
+            raise LogFatalError(f"two leaders in term {term}: {node.id} and {self.leader()}")
         self._assert_committed_prefix(node, message)
         if "founders" in message and not self._joining.has_joined():
             self._journal.roster.heard_founders(message["founders"])
@@ -173,7 +173,7 @@ class Core(MemberChanges):
         if self._journal.first_index <= previous_index <= self.commit_index():
             term = self._journal.entry(previous_index)[2]
             if term != message["prevLogTerm"]:
-                raise LogBroken(f"entry {previous_index} is committed here in term {term}, {node.id} has another")
+                raise LogFatalError(f"entry {previous_index} is committed here in term {term}, {node.id} has another")
 
     def _answer_stale(self, node: PeerNode) -> None:
         """Tell a deposed leader so: the library keeps silent, and a leader of an older term would never learn it (trap
@@ -187,7 +187,7 @@ class Core(MemberChanges):
         if not self.is_leader() or not guards.is_current_answer(message, self.term()):
             return
         if message["next_node_idx"] > self._journal.last_index + 1:
-            raise MessageRefused(f"an answer of {node.id} about entries that this leader does not have")
+            raise MessageRejected(f"an answer of {node.id} about entries that this leader does not have")
         self._take_answer(node, message)
 
     def _take_answer(self, node: PeerNode, message: Message) -> None:
@@ -308,10 +308,10 @@ class Core(MemberChanges):
     # What the library offers and this log does not (S16): entries of pickle, and an order to stand to whoever is asked.
 
     def _applyCommand(self, command: bytes, callback: Any, commandType: Any = None) -> None:  # noqa: N802, N803
-        raise LogBroken("commands enter the log as envelopes")
+        raise LogFatalError("commands enter the log as envelopes")
 
     def transferLeadership(self, node: Any = None, callback: Any = None) -> None:  # noqa: N802
-        raise LogBroken("the leadership is handed over by hand_over")
+        raise LogFatalError("the leadership is handed over by hand_over")
 
 
 _HANDLERS: dict[str, Callable[[Core, PeerNode, Message], None]] = {

@@ -10,7 +10,7 @@ from hashlib import blake2b
 from typing import Any, Final
 
 from raftlog.base.config import RaftConfig
-from raftlog.base.errors import MessageRefused
+from raftlog.base.errors import MessageRejected
 from raftlog.base.interface import Proposal
 from raftlog.base.members import decode_change, is_members
 from raftlog.consensus.pysyncobj_bindings import NO_OP, REGULAR
@@ -39,16 +39,16 @@ _NUMBERS: Final[dict[str, tuple[str, ...]]] = {
 
 
 def check_message(message: Message, config: RaftConfig) -> None:
-    """Raises MessageRefused for what no node of this version sends, before anything of it is used."""
+    """Raises MessageRejected for what no node of this version sends, before anything of it is used."""
     kind = message.get("type")
     if not isinstance(kind, str) or kind not in _NUMBERS:
-        raise MessageRefused(f"message of type {kind!r}")
+        raise MessageRejected(f"message of type {kind!r}")
     for name in _NUMBERS[kind]:
         number = message.get(name)
         if type(number) is not int or not 0 <= number <= NUMBER_MAX:
-            raise MessageRefused(f"{kind} with {name} {number!r}")
+            raise MessageRejected(f"{kind} with {name} {number!r}")
     if "founders" in message and not is_members(message["founders"]):
-        raise MessageRefused(f"{kind} with founders that are no members")
+        raise MessageRejected(f"{kind} with founders that are no members")
     check_content = _CONTENTS.get(kind)
     if check_content is not None:
         check_content(message, config)
@@ -57,12 +57,12 @@ def check_message(message: Message, config: RaftConfig) -> None:
 def _check_append(message: Message, config: RaftConfig) -> None:
     entries = message.get("entries")
     if not isinstance(entries, list) or message["prevLogTerm"] > message["term"]:
-        raise MessageRefused("append_entries without entries, or from the future")
+        raise MessageRejected("append_entries without entries, or from the future")
     index, term = message["prevLogIdx"], message["prevLogTerm"]
     for entry in entries:
         index += 1
         if not _is_entry(entry, index, config) or not term <= entry[2] <= message["term"]:
-            raise MessageRefused(f"append_entries with a bad entry {index}")
+            raise MessageRejected(f"append_entries with a bad entry {index}")
         term = entry[2]
 
 
@@ -82,56 +82,56 @@ def is_payload(payload: bytes, config: RaftConfig) -> bool:
 
 def _check_answer(message: Message, config: RaftConfig) -> None:
     if not all(type(message.get(name)) is bool for name in ("reset", "success", "joined")):
-        raise MessageRefused("next_node_idx without reset, success or joined")
+        raise MessageRejected("next_node_idx without reset, success or joined")
     if message["next_node_idx"] < 1:
-        raise MessageRefused("next_node_idx below the first entry")
+        raise MessageRejected("next_node_idx below the first entry")
 
 
 def _check_vote_request(message: Message, config: RaftConfig) -> None:
     if type(message.get("transfer")) is not bool:
-        raise MessageRefused("request_vote without transfer")
+        raise MessageRejected("request_vote without transfer")
 
 
 def _check_pre_vote_answer(message: Message, config: RaftConfig) -> None:
     if type(message.get("granted")) is not bool:
-        raise MessageRefused("pre_vote_answer without granted")
+        raise MessageRejected("pre_vote_answer without granted")
 
 
 def _check_result(message: Message, config: RaftConfig) -> None:
     replies = message.get("replies")
     if not isinstance(replies, list) or not all(type(reply) is bytes for reply in replies):
-        raise MessageRefused("result with replies that are not bytes")
+        raise MessageRejected("result with replies that are not bytes")
 
 
 def _check_propose(message: Message, config: RaftConfig) -> None:
     envelope = message.get("envelope")
     if type(envelope) is not bytes or len(envelope) > config.envelope_bytes_max:
-        raise MessageRefused("propose without an envelope, or with one over envelope_bytes_max")
+        raise MessageRejected("propose without an envelope, or with one over envelope_bytes_max")
 
 
 def _check_offer(message: Message, config: RaftConfig) -> None:
     if message["index"] < 1 or message["index_term"] > message["term"]:
-        raise MessageRefused("snapshot_offer of nothing, or from the future")
+        raise MessageRejected("snapshot_offer of nothing, or from the future")
     if message.get("members") is not None:
         _check_members(message, config)
 
 
 def _check_members(message: Message, config: RaftConfig) -> None:
     if not is_members(message.get("members")):
-        raise MessageRefused(f"{message['type']} with members that are none")
+        raise MessageRejected(f"{message['type']} with members that are none")
 
 
 def _check_chunk(message: Message, config: RaftConfig) -> None:
     data, digest = message.get("data"), message.get("digest")
     if type(data) is not bytes or len(data) > config.snapshot_chunk_bytes_max:
-        raise MessageRefused("snapshot_chunk without data, or with more than snapshot_chunk_bytes_max")
+        raise MessageRejected("snapshot_chunk without data, or with more than snapshot_chunk_bytes_max")
     if type(digest) is not bytes or len(digest) not in (0, COPY_DIGEST_BYTES):
-        raise MessageRefused("snapshot_chunk with a digest that is none")
+        raise MessageRejected("snapshot_chunk with a digest that is none")
 
 
 def _check_snapshot_answer(message: Message, config: RaftConfig) -> None:
     if type(message.get("ready")) is not bool:
-        raise MessageRefused("snapshot_answer without ready")
+        raise MessageRejected("snapshot_answer without ready")
 
 
 _CONTENTS: Final[dict[str, Callable[[Message, RaftConfig], None]]] = {
@@ -153,9 +153,9 @@ def forwarded_proposal(peer: str, envelope: bytes) -> Proposal:
     try:
         proposal = decode(envelope)
     except EnvelopeMalformed as malformed:
-        raise MessageRefused(f"propose: {malformed}") from malformed
+        raise MessageRejected(f"propose: {malformed}") from malformed
     if proposal.node != peer:
-        raise MessageRefused(f"propose in the name of {proposal.node!r}")
+        raise MessageRejected(f"propose in the name of {proposal.node!r}")
     return proposal
 
 

@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 
 from pysyncobj.transport import Transport
 
-from raftlog.base.errors import LogBroken
+from raftlog.base.errors import LogFatalError
 
 Message = dict[str, Any]
 
@@ -54,7 +54,7 @@ class Outbox(Transport):  # type: ignore[misc]  # the library is untyped
         elif kind in IMMEDIATE:
             self.immediate.append(Outgoing(peer, message))
         else:
-            raise LogBroken(f"a message of type {kind!r} is in neither class")
+            raise LogFatalError(f"a message of type {kind!r} is in neither class")
 
     def take(self) -> tuple[list[Outgoing], list[Outgoing]]:
         """(immediate, held), and begin anew."""

@@ -18,7 +18,7 @@ import pysyncobj.version
 from pysyncobj import syncobj
 
 from raftlog.base.config import RaftConfig
-from raftlog.base.errors import LogBroken, LogRefused
+from raftlog.base.errors import LogFatalError, LogStartError
 
 PINNED_VERSION: Final = "0.3.17"
 REGULAR: Final = b"\x00"
@@ -64,12 +64,12 @@ SEAMS: Final = ("monotonicTime", "random", "time", "createPoller", "createJourna
 
 
 def verify_library() -> None:
-    """Raises LogRefused, naming what is missing, unless the library is the pinned version with every name in place."""
+    """Raises LogStartError, naming what is missing, unless the library is the pinned version with every name in place."""
     if pysyncobj.version.VERSION != PINNED_VERSION:
-        raise LogRefused(f"pysyncobj {PINNED_VERSION} is required, {pysyncobj.version.VERSION} is installed")
+        raise LogStartError(f"pysyncobj {PINNED_VERSION} is required, {pysyncobj.version.VERSION} is installed")
     missing = [*_missing_methods(), *_missing_attributes(), *_missing_seams()]
     if missing:
-        raise LogRefused(f"pysyncobj {PINNED_VERSION} is not what it should be; missing: {', '.join(missing)}")
+        raise LogStartError(f"pysyncobj {PINNED_VERSION} is not what it should be; missing: {', '.join(missing)}")
 
 
 def _missing_methods() -> list[str]:
@@ -140,7 +140,7 @@ class Seams:
     def __enter__(self) -> None:
         global _at_work
         if _at_work is not None:
-            raise LogBroken("a node was called from inside a node's step")
+            raise LogFatalError("a node was called from inside a node's step")
         _at_work = self
 
     def __exit__(
@@ -155,7 +155,7 @@ _at_work: Seams | None = None
 
 def _current() -> Seams:
     if _at_work is None:
-        raise LogBroken("the library was called without a node at work")
+        raise LogFatalError("the library was called without a node at work")
     return _at_work
 
 
@@ -171,7 +171,7 @@ class _Forbidden:
         self._name = name
 
     def __getattr__(self, attribute: str) -> NoReturn:
-        raise LogBroken(f"the library reached for {self._name}.{attribute}")
+        raise LogFatalError(f"the library reached for {self._name}.{attribute}")
 
 
 class _NoPoller:

@@ -12,8 +12,8 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 
 from raftlog.base.config import RaftConfig
-from raftlog.base.errors import MessageRefused
-from raftlog.base.interface import Applier, StateCopy
+from raftlog.base.errors import MessageRejected
+from raftlog.base.interface import Applier, StateSnapshot
 from raftlog.base.members import Members
 from raftlog.consensus import guards
 from raftlog.consensus.outbox import Message, Outbox
@@ -30,7 +30,7 @@ class Copy:
     """An open copy, and how far it was read."""
 
     number: int
-    state: StateCopy
+    state: StateSnapshot
     index_term: int
     members: Members | None
     """At its index; None: the founders."""
@@ -142,7 +142,7 @@ class SnapshotSender:
     def answered(self, peer: str, message: Message) -> int | None:
         """A follower's answer. Returns the index of the entry that it asks for next if it needs no copy (any more).
 
-        Raises MessageRefused for an answer about chunks that it was not sent."""
+        Raises MessageRejected for an answer about chunks that it was not sent."""
         transfer, copy = self._transfers.get(peer), self._copy
         if transfer is None or copy is None or message["snapshot"] != copy.number:
             return None
@@ -156,14 +156,14 @@ class SnapshotSender:
         elif not transfer.is_ready:
             self._begin(peer, transfer, copy, message["chunk"])
         elif message["chunk"] > transfer.sent:
-            raise MessageRefused(f"an answer of {peer} about chunks that were not sent")
+            raise MessageRejected(f"an answer of {peer} about chunks that were not sent")
         elif message["chunk"] > transfer.acknowledged:
             transfer.acknowledged, transfer.moved_at = message["chunk"], self._clock()
         return None
 
     def _begin(self, peer: str, transfer: Transfer, copy: Copy, chunk: int) -> None:
         if not copy.has(chunk):
-            raise MessageRefused(f"an answer of {peer} about chunks that were not read")
+            raise MessageRejected(f"an answer of {peer} about chunks that were not read")
         transfer.is_ready, transfer.acknowledged, transfer.sent = True, chunk, chunk
         transfer.moved_at = self._clock()
 
@@ -178,7 +178,7 @@ class SnapshotSender:
 
     def _open(self, now: float, term_of: Callable[[int], int], members_at: Callable[[int], Members | None]) -> Copy:
         self._copies += 1
-        state = self._applier.copy_state()
+        state = self._applier.open_snapshot()
         logger.info("a copy of the state at %d is sent to %s", state.index, ", ".join(self._transfers))
         return Copy(
             number=self._copies,

@@ -14,7 +14,7 @@ The transfer goes on beside heartbeats and appends, and in the ticks' own commit
 from __future__ import annotations
 
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.errors import MessageRefused
+from raftlog.base.errors import MessageRejected
 from raftlog.base.interface import Applier
 from raftlog.consensus import guards
 from raftlog.consensus.compaction import Trimming
@@ -137,7 +137,7 @@ class StateCopies(Elections):
         if not self.is_leader() or not guards.is_current_answer(message, self.term()):
             return
         if message["next_index"] > self._journal.last_index + 1:
-            raise MessageRefused(f"an answer of {node.id} about entries that this leader does not have")
+            raise MessageRejected(f"an answer of {node.id} about entries that this leader does not have")
         self._SyncObj__lastResponseTime[node] = self._clock()
         next_index = self.snapshots_out.answered(node.id, message)
         if next_index is not None:

@@ -44,7 +44,7 @@ class LogClient(asyncio.Protocol):
     `closed` is done, with the reason, as soon as the log process is gone: the node must end then."""
 
     def __init__(self, config: RaftConfig) -> None:
-        """Not yet usable: see `connect` and `child.start_log_process`."""
+        """Not yet usable: see `connect` and `child.start_raft_process`."""
         self.process_id: int | None = None
         """Of the log process, if it is a child of this one."""
         self.end = "nobody waited for it"
@@ -99,7 +99,7 @@ class LogClient(asyncio.Protocol):
         """See `Log.propose`. A command that is still waiting to be sent when its time is over raises LogOverloaded:
         nothing happened, nor will."""
         self._check_open()
-        if lane is Lane.CLIENT and self.status.refuses_clients:
+        if lane is Lane.CLIENT and self.status.rejects_clients:
             raise DiskFull(f"the disks of {', '.join(self.status.low_disks)} are nearly full")
         waiting = self._grouping.add(command, self._loop.create_future(), lane, flow)
         self._schedule_pump()
@@ -113,8 +113,8 @@ class LogClient(asyncio.Protocol):
         finally:
             timer.cancel()
 
-    async def read_barrier(self, *, timeout_s: float = 5.0) -> int:
-        """See `Log.read_barrier`. Readers that come while nothing can be asked yet share the next barrier. One whose
+    async def read_index(self, *, timeout_s: float = 5.0) -> int:
+        """See `Log.read_index`. Readers that come while nothing can be asked yet share the next barrier. One whose
         time is over leaves alone: the barrier itself is answered as soon as there is a majority."""
         self._check_open()
         asked = self._barrier_to_come()

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
-from raftlog.base.errors import CommandTooLarge, DiskFull, LogOverloaded, MembersBusy, MembersRefused
+from raftlog.base.errors import CommandTooLarge, DiskFull, LogOverloaded, MembershipChangeBusy, MembershipChangeRejected
 from raftlog.base.interface import LogStatus, Proposal, Role
 from raftlog.base.wire import WireError, pack
 from raftlog.ipc import protocol as local
@@ -162,7 +162,7 @@ class LogService:
     def _change_member(self, node: str, address: str) -> None:
         try:
             self._node.change_member(node, address or None)
-        except (MembersBusy, MembersRefused) as error:
+        except (MembershipChangeBusy, MembershipChangeRejected) as error:
             self._send(local.MEMBER, type(error).__name__, str(error))
         else:
             self._send(local.MEMBER, "", "")

@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from msgspec.structs import replace
 
 from raftlog.base.config import MIB
-from raftlog.base.errors import DiskFull, MessageRefused
+from raftlog.base.errors import DiskFull, MessageRejected
 from raftlog.base.interface import LogStatus, Proposal, Role
 from raftlog.consensus.outbox import Outgoing
 from raftlog.replica.ready import Ready
@@ -209,7 +209,7 @@ class SpaceWatch:
         if message.get("type") != MESSAGE:
             self._node.receive(peer, message, connection=connection)
         elif message.keys() != {"type", "low"} or type(message["low"]) is not bool:
-            raise MessageRefused("a disk message with wrong fields")
+            raise MessageRejected("a disk message with wrong fields")
         elif self._connections.get(peer) == connection:
             self._low[peer] = message["low"]
 
@@ -230,8 +230,8 @@ class SpaceWatch:
     def completed(self, ready: Ready) -> Ready:
         """With what the node itself does not know in its status."""
         status = self._completed(ready.status)
-        changed = ready.status_changed or status.refuses_clients != self._refused_clients
-        self._refused_clients = status.refuses_clients
+        changed = ready.status_changed or status.rejects_clients != self._refused_clients
+        self._refused_clients = status.rejects_clients
         return replace(ready, status=status, status_changed=changed)
 
     def _completed(self, status: LogStatus) -> LogStatus:
@@ -242,7 +242,7 @@ class SpaceWatch:
             status,
             disk_free_bytes=self._free_bytes,
             low_disks=tuple(sorted(low)),
-            refuses_clients=self.is_low or (bool(low) and self._have_room(status) <= len(status.members) // 2),
+            rejects_clients=self.is_low or (bool(low) and self._have_room(status) <= len(status.members) // 2),
         )
 
     def _have_room(self, status: LogStatus) -> int:

@@ -9,8 +9,8 @@ A driver's tick:
     hand out ready.results, ready.barriers, ready.events, ready.status
 and the next tick begins with an input, or at `next_deadline()` at the latest. Steps and commits alternate.
 An exception from anything but `propose` (CommandTooLarge, LogOverloaded), `barrier` (LogOverloaded) and `receive`
-(MessageRefused: close that connection) means that the process must end at once: the node is broken, refuses every
-further call with LogBroken, and its open transaction is aborted.
+(MessageRejected: close that connection) means that the process must end at once: the node is broken, refuses every
+further call with LogFatalError, and its open transaction is aborted.
 
 The messages are described in ready.py.
 """
@@ -24,7 +24,14 @@ from math import inf
 from types import TracebackType
 
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.errors import CommandTooLarge, LogBroken, LogOverloaded, MembersBusy, MembersRefused, MessageRefused
+from raftlog.base.errors import (
+    CommandTooLarge,
+    LogFatalError,
+    LogOverloaded,
+    MembershipChangeBusy,
+    MembershipChangeRejected,
+    MessageRejected,
+)
 from raftlog.base.interface import Applied, Applier, LogStatus, Proposal
 from raftlog.base.members import Members
 from raftlog.consensus import guards
@@ -39,7 +46,7 @@ from raftlog.storage.envelope import proposal_in
 from raftlog.storage.journal import Entry, LmdbJournal
 from raftlog.storage.meta import MetaStore
 
-REFUSALS = (CommandTooLarge, LogOverloaded, MembersBusy, MembersRefused, MessageRefused)
+REFUSALS = (CommandTooLarge, LogOverloaded, MembershipChangeBusy, MembershipChangeRejected, MessageRejected)
 """Errors that leave the node as it was."""
 
 
@@ -55,7 +62,7 @@ class AtWork:
 
     def __enter__(self) -> None:
         if self.is_over:
-            raise LogBroken("the log is closed, or an earlier error has broken it")
+            raise LogFatalError("the log is closed, or an earlier error has broken it")
         self._seams.__enter__()
 
     def __exit__(
@@ -119,7 +126,7 @@ class RaftNode:
     ) -> None:
         """Opens the journal on `disk`, counts the incarnation up and commits that. `clock` is monotonic seconds.
 
-        Raises ValueError for settings that do not fit, LogRefused for a store of another cluster, node or format."""
+        Raises ValueError for settings that do not fit, LogStartError for a store of another cluster, node or format."""
         identity.validate()
         config.validate()
         verify_library()
@@ -207,7 +214,7 @@ class RaftNode:
     def receive(self, peer: str, message: Message, *, connection: int) -> None:
         """Take in one message, in the order of the connection. Dropped silently if the connection is not open.
 
-        Raises MessageRefused (nothing of it was used) for what no member of this version sends."""
+        Raises MessageRejected (nothing of it was used) for what no member of this version sends."""
         with self._at_work:
             if self._connections.is_open(peer, connection):
                 guards.check_message(message, self._config)
@@ -220,7 +227,7 @@ class RaftNode:
         Raises CommandTooLarge or LogOverloaded (`proposals_pending_max`); both definite: it was not taken in."""
         with self._at_work:
             if proposal.node != self._identity.node:
-                raise LogBroken(f"node {self._identity.node} proposes in the name of {proposal.node}")
+                raise LogFatalError(f"node {self._identity.node} proposes in the name of {proposal.node}")
             self._check_named()
             self._proposals.add(proposal)
 
@@ -244,7 +251,7 @@ class RaftNode:
 
     def change_member(self, node: str, address: str | None) -> None:
         """Have the next step make a learner a member, reached at `address`; or, with None, a member a learner. The
-        status tells when that is committed. Raises MembersBusy or MembersRefused; both definite."""
+        status tells when that is committed. Raises MembershipChangeBusy or MembershipChangeRejected; both definite."""
         with self._at_work:
             self._core.change_member(node, address)
 
@@ -254,7 +261,7 @@ class RaftNode:
         """Process the inputs, elect, replicate, apply a slice. Must be followed by `commit()`."""
         with self._at_work:
             if self._stepped:
-                raise LogBroken("a step without the commit of the one before")
+                raise LogFatalError("a step without the commit of the one before")
             self._stepped = True
             self._route_own()
             self._core.tick()
@@ -267,7 +274,7 @@ class RaftNode:
     def commit(self) -> None:
         """Make the step durable: one commit with fsync, or nothing if nothing was written."""
         if not self._stepped:
-            raise LogBroken("a commit without a step")
+            raise LogFatalError("a commit without a step")
         self._stepped = False
         with self._at_work:
             began = self._clock()

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import lmdb
 
-from raftlog.base.errors import LogDamaged, LogRefused
+from raftlog.base.errors import LogCorrupted, LogStartError
 
 DATA_NAME: Final = "data.mdb"
 LOCKS_NAME: Final = "lock.mdb"
@@ -29,7 +29,7 @@ REJOIN: Final = (
 MAKE_ROOM: Final = "make room there and start this node again: nothing that was acknowledged is lost"
 
 _DAMAGED = (
-    LogDamaged,
+    LogCorrupted,
     *(lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError, lmdb.VersionMismatchError),
     *(lmdb.PanicError, lmdb.BadChecksumError, lmdb.BadTxnError),  # a bad transaction: LMDB met damage within it before
 )
@@ -37,16 +37,16 @@ _FULL = (errno.ENOSPC, errno.EDQUOT)
 
 
 def check_files(database: Path) -> None:
-    """Before LMDB opens the directory. Raises LogRefused or OSError."""
+    """Before LMDB opens the directory. Raises LogStartError or OSError."""
     data, locks = database / DATA_NAME, database / LOCKS_NAME
     for path in (database, data, locks):
         if path.exists() and not os.access(path, os.R_OK | os.W_OK, effective_ids=True):
-            raise LogRefused(
+            raise LogStartError(
                 f"{path} (of user {path.stat().st_uid}) cannot be read and written by user {os.geteuid()}, or its file "
                 "system is read-only: give it to this user, or mount it for writing"
             )
     if data.exists() and data.stat().st_size == 0:
-        raise LogRefused(damaged(database, f"{DATA_NAME} is empty"))
+        raise LogStartError(damaged(database, f"{DATA_NAME} is empty"))
     _keep_room_for_locks(locks)
 
 
@@ -63,11 +63,11 @@ def _keep_room_for_locks(locks: Path) -> None:
 
 def check_length(database: Path, environment: Any) -> None:
     """After LMDB opened it, before anything is read: a page behind the file's end would kill the process. Raises
-    LogRefused."""
+    LogStartError."""
     needed = (environment.info()["last_pgno"] + 1) * environment.stat()["psize"]
     length = (database / DATA_NAME).stat().st_size
     if length < needed:
-        raise LogRefused(
+        raise LogStartError(
             damaged(database, f"{DATA_NAME} has {length} bytes of {needed}: it was cut, or copied by half")
         )
 

@@ -53,7 +53,7 @@ class LmdbDisk:
     crash is an abort."""
 
     def __init__(self, path: Path, *, map_bytes: int = MAP_BYTES, synchronous: bool = True) -> None:
-        """Raises LogRefused for files that are damaged or not ours; OSError, lmdb.Error."""
+        """Raises LogStartError for files that are damaged or not ours; OSError, lmdb.Error."""
         path.mkdir(parents=True, exist_ok=True)
         check_files(path)
         self.environment: Any = lmdb.open(

@@ -10,7 +10,7 @@ from __future__ import annotations
 import struct
 from binascii import crc32
 
-from raftlog.base.errors import LogDamaged
+from raftlog.base.errors import LogCorrupted
 
 Entry = tuple[bytes, int, int]
 """(command, index, term), in the library's order."""
@@ -25,13 +25,13 @@ def stored(entry: Entry) -> bytes:
 
 
 def read(index: int, value: bytes) -> Entry:
-    """The entry that was stored at an index. Raises LogDamaged if it is another one now."""
+    """The entry that was stored at an index. Raises LogCorrupted if it is another one now."""
     if len(value) < _HEAD.size:
-        raise LogDamaged(f"entry {index} of the log has {len(value)} bytes")
+        raise LogCorrupted(f"entry {index} of the log has {len(value)} bytes")
     term, check = _HEAD.unpack_from(value)
     command = value[_HEAD.size :]
     if not is_whole(check, _check(index, term, command)):
-        raise LogDamaged(f"entry {index} of the log is not what was written")
+        raise LogCorrupted(f"entry {index} of the log is not what was written")
     return command, index, term
 
 

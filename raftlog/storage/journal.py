@@ -19,7 +19,7 @@ from typing import Any, overload
 
 from pysyncobj.journal import Journal
 
-from raftlog.base.errors import LogBroken, LogRefused
+from raftlog.base.errors import LogFatalError, LogStartError
 from raftlog.consensus import guards
 from raftlog.storage import entry_codec
 from raftlog.storage.disk import Disk
@@ -92,17 +92,19 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
 
     def checked(self, applied_index: int) -> int:
         """The index that the state stands at, which was made from this log: it is neither ahead of it nor behind it.
-        Raises LogRefused for a disk that was put together by hand."""
+        Raises LogStartError for a disk that was put together by hand."""
         if applied_index > min(self.last_index, self._commit_index):
-            raise LogRefused(f"the state stands at {applied_index}, its log ends at {self.last_index}")
+            raise LogStartError(f"the state stands at {applied_index}, its log ends at {self.last_index}")
         if applied_index < self.first_index and self.first_index > 1:
-            raise LogRefused(f"the state stands at {applied_index}, its log begins at {self.first_index}")
+            raise LogStartError(f"the state stands at {applied_index}, its log begins at {self.first_index}")
         return applied_index
 
     def trim(self, first_index: int, entries_max: int) -> None:
         """Take away entries before `first_index`, the oldest ones, so many at most. They must be part of the state."""
         if first_index > self._commit_index:
-            raise LogBroken(f"entry {first_index} is not committed (up to {self._commit_index}) and would come first")
+            raise LogFatalError(
+                f"entry {first_index} is not committed (up to {self._commit_index}) and would come first"
+            )
         first_index = min(first_index, self.first_index + entries_max)
         with self._disk.transaction.cursor(db=self._database) as cursor:
             cursor.first()
@@ -118,7 +120,7 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
         """Begin behind a copy of the state that stands at this entry of the leader's log. If this log has the same one
         it is kept, with what follows it: that may have been acknowledged (S3)."""
         if index <= self._commit_index:
-            raise LogBroken(f"a copy at {index} is older than what is committed here ({self._commit_index})")
+            raise LogFatalError(f"a copy at {index} is older than what is committed here ({self._commit_index})")
         held_term = self.entry(index)[2] if self.first_index <= index <= self.last_index else None
         if not guards.keeps_log(held_term, term):
             self._disk.transaction.drop(self._database, delete=False)
@@ -138,21 +140,21 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
                 return
             self._truncate_from(idx)
         if idx != self.last_index + 1:
-            raise LogBroken(f"entry {idx} would leave a gap behind {self.last_index}")
+            raise LogFatalError(f"entry {idx} would leave a gap behind {self.last_index}")
         self._append((command, idx, term))
 
     def deleteEntriesFrom(self, entryFrom: int) -> None:  # noqa: N802, N803
         """Nothing: the library asks for it before every append behind existing entries, whether they differ or not."""
 
     def deleteEntriesTo(self, entryTo: int) -> None:  # noqa: N802, N803
-        raise LogBroken("the library does not trim the log")
+        raise LogFatalError("the library does not trim the log")
 
     def clear(self) -> None:
-        raise LogBroken("the library installs no snapshot")
+        raise LogFatalError("the library installs no snapshot")
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:  # noqa: N802, N803
         if raftCommitIndex < self._commit_index:
-            raise LogBroken(f"the commit index would fall from {self._commit_index} to {raftCommitIndex}")
+            raise LogFatalError(f"the commit index would fall from {self._commit_index} to {raftCommitIndex}")
         if raftCommitIndex != self._commit_index:
             self._commit_index = raftCommitIndex
             self._meta.put_commit_index(raftCommitIndex)
@@ -162,7 +164,7 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:  # noqa: N802, N803
         if term < self._term:
-            raise LogBroken(f"the term would fall from {self._term} to {term}")
+            raise LogFatalError(f"the term would fall from {self._term} to {term}")
         if (term, votedForNodeId) != (self._term, self._vote):
             self._term, self._vote = term, votedForNodeId
             self._meta.put_ballot(term, votedForNodeId)
@@ -215,12 +217,12 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
         if present[2] != term:
             return False
         if present[0] != command:
-            raise LogBroken(f"two different entries at index {index} of term {term}")
+            raise LogFatalError(f"two different entries at index {index} of term {term}")
         return True
 
     def _truncate_from(self, index: int) -> None:
         if index <= self._commit_index:
-            raise LogBroken(f"entry {index} is committed (up to {self._commit_index}) and would be cut off")
+            raise LogFatalError(f"entry {index} is committed (up to {self._commit_index}) and would be cut off")
         for cut in range(index, self.last_index + 1):
             self._disk.transaction.delete(_KEY.pack(cut), db=self._database)
             entry = self._cache.pop(cut, None)
@@ -245,7 +247,7 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
     def _read(self, index: int) -> Entry:
         stored: Any = self._disk.transaction.get(_KEY.pack(index), db=self._database)
         if stored is None:
-            raise LogBroken(f"entry {index} is missing from the log ({self.first_index} to {self.last_index})")
+            raise LogFatalError(f"entry {index} is missing from the log ({self.first_index} to {self.last_index})")
         return entry_codec.read(index, stored)
 
 

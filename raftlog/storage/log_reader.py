@@ -69,7 +69,7 @@ class LogReader:
 
     def committed(self, from_index: int, *, entries_max: int) -> Committed:
         """Entries from `from_index` on (or the oldest that is kept, if that is later), up to the commit index. Raises
-        LogDamaged."""
+        LogCorrupted."""
         with self.environment.begin() as transaction:
             stored = transaction.get(b"commit_index", db=self._meta)
             with transaction.cursor(db=self._log) as cursor:

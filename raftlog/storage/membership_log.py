@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 
 from raftlog.base.config import Identity
-from raftlog.base.errors import LogRefused
+from raftlog.base.errors import LogStartError
 from raftlog.base.members import Members, decode_change
 from raftlog.storage.meta import MetaStore
 
@@ -24,10 +24,10 @@ class Roster:
         """The members before any change."""
 
     def open(self, identity: Identity) -> None:
-        """After the store was opened. Raises LogRefused for a member's store that is to be a learner's."""
+        """After the store was opened. Raises LogStartError for a member's store that is to be a learner's."""
         self.founders = {node: identity.addresses.get(node, kept) for node, kept in self._meta.founders().items()}
         if identity.learner and self._meta.joined() and identity.node in self.members:
-            raise LogRefused(
+            raise LogStartError(
                 f"by its data directory {identity.node} is a member; a worker needs another id and an empty directory"
             )
         if not self.members.keys() <= {*identity.members} <= {*self.members, identity.node}:

@@ -7,7 +7,7 @@ from typing import Any
 import msgpack
 
 from raftlog.base.config import Identity
-from raftlog.base.errors import LogRefused
+from raftlog.base.errors import LogStartError
 from raftlog.base.members import Members
 from raftlog.storage.disk import Disk
 
@@ -82,7 +82,7 @@ class MetaStore:
     def open(self, identity: Identity) -> int:
         """Check that the store is this node's, or make a new one its own; count the start. Returns the incarnation.
 
-        Raises LogRefused for a store of another format, cluster or node. The caller commits."""
+        Raises LogStartError for a store of another format, cluster or node. The caller commits."""
         stored_format = self._get(_FORMAT, None)
         if stored_format is None:
             self._found(identity)
@@ -105,12 +105,12 @@ class MetaStore:
 
     def _check(self, stored_format: int, identity: Identity) -> None:
         if stored_format != FORMAT_VERSION:
-            raise LogRefused(f"the data directory has format {stored_format}, this version reads {FORMAT_VERSION}")
+            raise LogStartError(f"the data directory has format {stored_format}, this version reads {FORMAT_VERSION}")
         cluster_id, node = self._get(_CLUSTER, None), self._get(_NODE, None)
         if cluster_id != identity.cluster_id:
-            raise LogRefused("the data directory belongs to another cluster (or the cluster secret was changed)")
+            raise LogStartError("the data directory belongs to another cluster (or the cluster secret was changed)")
         if node != identity.node:
-            raise LogRefused(f"the data directory belongs to node {node!r}, this is {identity.node!r}")
+            raise LogStartError(f"the data directory belongs to node {node!r}, this is {identity.node!r}")
 
     def _get(self, key: bytes, default: Any) -> Any:
         stored = self._disk.transaction.get(key, db=self._database)

@@ -14,7 +14,7 @@ INCARNATIONS_SKIPPED = 1000
 again."""
 
 
-def found_from_state(disk: Disk, *, index: int, term: int, incarnation: int) -> None:
+def init_from_state(disk: Disk, *, index: int, term: int, incarnation: int) -> None:
     """Give an empty store a log that begins behind the state at `index`, made in `term`. `incarnation`: the newest that
     the state knows of any member. The caller has put the state there, and commits."""
     meta = MetaStore(disk)

@@ -31,7 +31,7 @@ class ConnectionOwner(Protocol):
         """The peer is proven."""
 
     def received(self, connection: Connection, message: Any) -> None:
-        """An authentic message; raises WireError or MessageRefused to have the connection closed for it."""
+        """An authentic message; raises WireError or MessageRejected to have the connection closed for it."""
 
     def closed(self, connection: Connection, reason: str, *, refused: bool) -> None:
         """Told exactly once. `refused`: something came that no honest peer sends."""

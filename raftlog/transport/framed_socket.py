@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Protocol
 
-from raftlog.base.errors import MessageRefused
+from raftlog.base.errors import MessageRejected
 from raftlog.base.wire import FrameParser, WireError, frame
 
 RECEIVE_BYTES = 256 * 1024
@@ -25,7 +25,7 @@ class FrameOwner(Protocol):
         """Something came, if only a part of a frame."""
 
     def frame_received(self, content: bytes) -> None:
-        """A frame. Raises WireError or MessageRefused to have the socket closed for it."""
+        """A frame. Raises WireError or MessageRejected to have the socket closed for it."""
 
     def socket_closed(self, reason: str, *, refused: bool) -> None:
         """Told exactly once. `refused`: something came that no honest peer sends."""
@@ -138,7 +138,7 @@ class FramedSocket:
         try:
             while not self.is_closed and (content := self._parser.next_frame()) is not None:
                 self._owner.frame_received(content)
-        except (WireError, MessageRefused) as error:
+        except (WireError, MessageRejected) as error:
             self.close(str(error), refused=True)
 
     def _sent(self, count: int) -> None:

@@ -42,7 +42,7 @@ class PeerInput(Protocol):
     def peer_disconnected(self, peer: str, *, connection: int) -> None: ...
 
     def receive(self, peer: str, message: Message, *, connection: int) -> None:
-        """Judges the message before anything of it is used. Raises MessageRefused."""
+        """Judges the message before anything of it is used. Raises MessageRejected."""
 
 
 class Peers:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from raftlog.transport.tls_files import LOOK_EVERY_S, WatchedFiles, load_authorities, load_pair
+from raftlog.transport.tls_files import RELOAD_PERIOD_S, WatchedFiles, load_ca_certificates, load_pair
 
 READ_BYTES = 256 * 1024
 
@@ -74,12 +74,12 @@ class TlsLayer:
 
 
 class RaftTls:
-    """Makes a layer for each connection. `clock` gives seconds. Raises TlsFilesRefused."""
+    """Makes a layer for each connection. `clock` gives seconds. Raises TlsFilesError."""
 
     def __init__(self, files: RaftTlsFiles, clock: Callable[[], float]) -> None:
         self._files = files
         self._watched = WatchedFiles(files.all, self._load)
-        self._look_at_s = clock() + LOOK_EVERY_S
+        self._look_at_s = clock() + RELOAD_PERIOD_S
 
     def accepting(self) -> TlsLayer:
         return TlsLayer(self._acceptor, accepts=True)
@@ -91,8 +91,8 @@ class RaftTls:
     def turn(self, now_s: float) -> None:
         """Look now and then whether there are new files."""
         if now_s >= self._look_at_s:
-            self._look_at_s = now_s + LOOK_EVERY_S
-            self._watched.look()
+            self._look_at_s = now_s + RELOAD_PERIOD_S
+            self._watched.reload()
 
     def _load(self) -> None:
         self._acceptor, self._dialer = _contexts(self._files)
@@ -115,6 +115,6 @@ def _contexts(files: RaftTlsFiles) -> tuple[ssl.SSLContext, ssl.SSLContext]:
         context.minimum_version = ssl.TLSVersion.TLSv1_3  # no renegotiation: to write never waits for a read
         context.verify_mode = ssl.CERT_REQUIRED
         load_pair(context, files.certificate, files.key, settings="raft-tls")
-        load_authorities(context, files.ca, settings="raft-tls")
+        load_ca_certificates(context, files.ca, settings="raft-tls")
     acceptor.num_tickets = 0  # each connection shows its certificate
     return acceptor, dialer

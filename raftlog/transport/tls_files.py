@@ -11,7 +11,7 @@ import ssl
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-LOOK_EVERY_S = 10.0
+RELOAD_PERIOD_S = 10.0
 
 logger = logging.getLogger(__name__)
 
@@ -19,22 +19,22 @@ Stamp = tuple[tuple[int, int, int], ...]
 """Of each file what changes with it: its time in nanoseconds, its size and its inode."""
 
 
-class TlsFilesRefused(ValueError):
+class TlsFilesError(ValueError):
     """Files that cannot be used; the message names them, and their settings."""
 
 
 class WatchedFiles:
-    """Files, and what is to be done with them now and when they have changed. `load` raises TlsFilesRefused; the first
-    time it does so out of here. `is_logged`: whether the log says what becomes of new ones."""
+    """Files, and what is to be done with them now and when they have changed. `load` raises TlsFilesError; the first
+    time it does so out of here. `log_reloads`: whether the log says what becomes of new ones."""
 
-    def __init__(self, files: Sequence[Path], load: Callable[[], None], *, is_logged: bool = True) -> None:
+    def __init__(self, files: Sequence[Path], load: Callable[[], None], *, log_reloads: bool = True) -> None:
         self._files = tuple(files)
         self._load = load
-        self._is_logged = is_logged
+        self._is_logged = log_reloads
         self._stamp = self._look()  # before they are read: what changes meanwhile is read again
         load()
 
-    def look(self) -> bool:
+    def reload(self) -> bool:
         """Load again what has changed; whether that was so. What cannot be used is logged, once."""
         stamp = self._look()
         if stamp == self._stamp:
@@ -42,7 +42,7 @@ class WatchedFiles:
         self._stamp = stamp
         try:
             self._load()
-        except TlsFilesRefused as fault:
+        except TlsFilesError as fault:
             if self._is_logged:
                 logger.error("the new certificate is not used, the one before it still is: %s", fault)
             return False
@@ -55,7 +55,7 @@ class WatchedFiles:
 
 
 def load_pair(context: ssl.SSLContext, certificate: Path, key: Path, *, settings: str = "tls") -> None:
-    """Raises TlsFilesRefused. The pair is tried elsewhere first: what cannot be used would leave half of itself here.
+    """Raises TlsFilesError. The pair is tried elsewhere first: what cannot be used would leave half of itself here.
     `settings` is how the names of those begin that the files are told by."""
     _check_readable(f"{settings}-cert", certificate)
     _check_readable(f"{settings}-key", key)
@@ -65,16 +65,16 @@ def load_pair(context: ssl.SSLContext, certificate: Path, key: Path, *, settings
             one.load_cert_chain(certificate, key, password=_no_password)
         except (OSError, ValueError) as error:
             told = f"{settings}-cert {certificate}, {settings}-key {key}"
-            raise TlsFilesRefused(f"{told}: {_reason(error)}") from None
+            raise TlsFilesError(f"{told}: {_reason(error)}") from None
 
 
-def load_authorities(context: ssl.SSLContext, ca: Path, *, settings: str = "tls") -> None:
-    """Add those in the file. Raises TlsFilesRefused."""
+def load_ca_certificates(context: ssl.SSLContext, ca: Path, *, settings: str = "tls") -> None:
+    """Add those in the file. Raises TlsFilesError."""
     _check_readable(f"{settings}-ca", ca)
     try:
         context.load_verify_locations(ca)
     except OSError as error:
-        raise TlsFilesRefused(f"{settings}-ca {ca}: holds no certificates in PEM ({_reason(error)})") from None
+        raise TlsFilesError(f"{settings}-ca {ca}: holds no certificates in PEM ({_reason(error)})") from None
 
 
 def _stamp_of(path: Path) -> tuple[int, int, int]:
@@ -89,7 +89,7 @@ def _check_readable(setting: str, path: Path) -> None:
     try:
         path.open("rb").close()
     except OSError as error:
-        raise TlsFilesRefused(f"{setting} {path}: {error.strerror or error}") from None
+        raise TlsFilesError(f"{setting} {path}: {error.strerror or error}") from None
 
 
 def _no_password() -> str:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftlog.base.errors import LogBroken
+from raftlog.base.errors import LogFatalError
 from tests.support.raftlog.bench import Bench
 
 
@@ -26,7 +26,7 @@ class Guard:
 
     def verdict(self) -> AbstractContextManager[Any]:
         """Around the scenario: without the guard it must break an assertion, the scenario's own or the log's."""
-        return pytest.raises((AssertionError, LogBroken)) if self.removed else nullcontext()
+        return pytest.raises((AssertionError, LogFatalError)) if self.removed else nullcontext()
 
 
 @pytest.fixture(params=["guarded", "guard removed"])

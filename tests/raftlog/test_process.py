@@ -16,11 +16,11 @@ import pytest
 import uvloop
 
 from raftlog.base.config import RaftConfig
-from raftlog.base.errors import LogClosed, LogRefused, OutcomeUnknown
-from raftlog.child import start_log_process
+from raftlog.base.errors import LogClosed, LogStartError, OutcomeUnknown
+from raftlog.child import start_raft_process
 from raftlog.ipc import protocol as local
 from raftlog.ipc.client import LogClient
-from raftlog.process import EXIT_BROKEN, EXIT_DONE, EXIT_REFUSED, LogSettings, data_dir_locked, database_path
+from raftlog.process import EXIT_BROKEN, EXIT_DONE, EXIT_REFUSED, RaftProcessSettings, data_dir_locked, database_path
 from tests.support.raftlog import ledger
 from tests.support.raftlog.log_cluster import LogCluster, free_port
 
@@ -38,7 +38,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LogCluster]:
 
 async def start(data_dir: Path, port: int | None = None, *, secret: bytes = ledger.SECRET) -> LogClient:
     peers = {"n1": f"127.0.0.1:{port or free_port()}"}
-    return await start_log_process(ledger.argv(data_dir, "n1", peers, secret=secret), data_dir, RaftConfig())
+    return await start_raft_process(ledger.argv(data_dir, "n1", peers, secret=secret), data_dir, RaftConfig())
 
 
 async def exit_code(argv: list[str]) -> tuple[int, str, str]:
@@ -88,40 +88,40 @@ class TestStart:
 
     async def test_a_data_directory_in_use_is_refused_and_its_holder_named(self, cluster: LogCluster) -> None:
         holder = cluster.clients["n1"].process_id
-        with pytest.raises(LogRefused, match=f"in use by process {holder}"):
+        with pytest.raises(LogStartError, match=f"in use by process {holder}"):
             await start(cluster.data_dir("n1"))
         assert await cluster.clients["n1"].propose(b"still there") == b"1"
 
     async def test_a_raft_address_in_use_is_refused(self, tmp_path: Path) -> None:
         with socket.create_server(("127.0.0.1", 0)) as taken:
             port = taken.getsockname()[1]
-            with pytest.raises(LogRefused, match=rf"listen .* 127\.0\.0\.1:{port}: Address already in use"):
+            with pytest.raises(LogStartError, match=rf"listen .* 127\.0\.0\.1:{port}: Address already in use"):
                 await start(tmp_path, port)
 
     async def test_the_data_of_another_cluster_is_refused(self, tmp_path: Path) -> None:
         await (await start(tmp_path)).close()
-        with pytest.raises(LogRefused, match="cluster"):
+        with pytest.raises(LogStartError, match="cluster"):
             await start(tmp_path, secret=b"the secret of another cluster")
 
     async def test_an_address_that_is_none_is_refused(self, tmp_path: Path) -> None:
-        with pytest.raises(LogRefused, match="host:port"):
-            await start_log_process(ledger.argv(tmp_path, "n1", {"n1": "nowhere"}), tmp_path, RaftConfig())
+        with pytest.raises(LogStartError, match="host:port"):
+            await start_raft_process(ledger.argv(tmp_path, "n1", {"n1": "nowhere"}), tmp_path, RaftConfig())
 
     async def test_a_directory_that_cannot_be_made_is_refused(self, tmp_path: Path) -> None:
         (tmp_path / "file").write_text("")
-        with pytest.raises(LogRefused, match="file"):
+        with pytest.raises(LogStartError, match="file"):
             await start(tmp_path / "file" / "below")
 
     async def test_a_damaged_store_is_refused(self, tmp_path: Path) -> None:
         database = database_path(tmp_path)
         database.mkdir(parents=True)
         (database / "data.mdb").write_bytes(b"not a database" * 1000)
-        with pytest.raises(LogRefused, match="LMDB"):
+        with pytest.raises(LogStartError, match="LMDB"):
             await start(tmp_path)
 
     async def test_a_program_that_is_no_log_process(self, tmp_path: Path) -> None:
-        with pytest.raises(LogRefused, match="code 7"):
-            await start_log_process([sys.executable, "-c", "raise SystemExit(7)"], tmp_path, RaftConfig())
+        with pytest.raises(LogStartError, match="code 7"):
+            await start_raft_process([sys.executable, "-c", "raise SystemExit(7)"], tmp_path, RaftConfig())
 
     async def test_a_refusal_is_said_in_the_log_and_by_the_exit_code_without_a_traceback(self, tmp_path: Path) -> None:
         with data_dir_locked(tmp_path):
@@ -137,7 +137,9 @@ class TestStart:
         await client.close()
 
     def test_the_secret_does_not_show_in_the_settings(self) -> None:
-        settings = LogSettings(data_dir=Path("d"), node="n1", listen="", peers={"n1": ""}, secret=b"do not tell it 12")
+        settings = RaftProcessSettings(
+            data_dir=Path("d"), node="n1", listen="", peers={"n1": ""}, secret=b"do not tell it 12"
+        )
         assert "do not tell" not in repr(settings)
 
 
@@ -145,7 +147,7 @@ def test_a_client_on_uvloop(tmp_path: Path) -> None:
     async def live() -> None:
         client = await start(tmp_path)
         assert await asyncio.gather(*(client.propose(b"%d" % number) for number in range(100)))
-        assert await client.read_barrier() >= 1
+        assert await client.read_index() >= 1
         LogCluster.signal_to(client, signal.SIGKILL)
         await client.closed
         await client.close()
@@ -201,11 +203,11 @@ class TestTheEnd:
 import asyncio, sys
 sys.path[:0] = {[str(Path(ledger.__file__).parent)]!r}
 import ledger
-from raftlog.child import start_log_process
+from raftlog.child import start_raft_process
 from raftlog.base.config import RaftConfig
 from pathlib import Path
 async def main():
-    client = await start_log_process({argv(tmp_path)!r}, Path({str(tmp_path)!r}), RaftConfig())
+    client = await start_raft_process({argv(tmp_path)!r}, Path({str(tmp_path)!r}), RaftConfig())
     print(client.process_id, flush=True)
     await client.closed
 asyncio.run(main())
@@ -251,7 +253,7 @@ sys.exit(ledger.main())
 
 
 def test_the_lock_is_free_again_after_its_holder(tmp_path: Path) -> None:
-    with data_dir_locked(tmp_path), pytest.raises(LogRefused), data_dir_locked(tmp_path):
+    with data_dir_locked(tmp_path), pytest.raises(LogStartError), data_dir_locked(tmp_path):
         pass
     with data_dir_locked(tmp_path):
         assert (tmp_path / "lock").read_text() == f"{os.getpid()}\n"

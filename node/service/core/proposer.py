@@ -62,7 +62,7 @@ class Proposing:
 
     def _lane_of_what_makes_room(self) -> Lane:
         """While clients are refused for want of room on the disks, what frees some is the node's own work."""
-        return Lane.WORK if self._log.status.refuses_clients else Lane.CLIENT
+        return Lane.WORK if self._log.status.rejects_clients else Lane.CLIENT
 
     async def note(self, verb: AuditVerb, about: str = "") -> None:
         """Record what a caller asks for that is done beside the log: before it is, so that nothing is done unseen."""

@@ -12,7 +12,7 @@ import pytest
 
 from horae.server import raft_process
 from horae.server.settings import ServeSettings
-from raftlog.process import LogSettings
+from raftlog.process import RaftProcessSettings
 
 
 def settings_of(folder: Path) -> ServeSettings:
@@ -31,9 +31,9 @@ def settings_of(folder: Path) -> ServeSettings:
 
 
 def test_the_settings_of_serve_reach_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    told: list[LogSettings] = []
+    told: list[RaftProcessSettings] = []
 
-    def run(settings: LogSettings, applier_factory: Any, *, monotonic: Any) -> int:
+    def run(settings: RaftProcessSettings, applier_factory: Any, *, monotonic: Any) -> int:
         told.append(settings)
         return 0
 

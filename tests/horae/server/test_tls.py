@@ -20,7 +20,7 @@ from httpapi.server.server import serving
 from httpapi.web.forwarding import Peers
 from httpapi.wire.problem import PeerUnreachable
 from node.base.config import ConfigError
-from raftlog.transport.tls_files import TlsFilesRefused, WatchedFiles, load_pair
+from raftlog.transport.tls_files import TlsFilesError, WatchedFiles, load_pair
 from tests.support.certificates import Authority
 
 
@@ -119,7 +119,7 @@ async def test_a_new_certificate_is_shown_without_a_restart(authority: Authority
     assert tls.listener is not None
     async with node_with(tls.listener) as address:
         first = await shown_by(address, authority.file)
-        assert not watched.look()
+        assert not watched.reload()
         for new, old in zip(authority.issue("renewed"), (certificate, key), strict=True):
             shutil.copy(new, old)
         looking = asyncio.create_task(tls.keep_looking(every_s=0.01))
@@ -129,7 +129,7 @@ async def test_a_new_certificate_is_shown_without_a_restart(authority: Authority
         looking.cancel()
 
         certificate.write_text("half written")  # and the key that goes with it is not there yet
-        assert not watched.look()
+        assert not watched.reload()
         assert await shown_by(address, authority.file) == second
 
 
@@ -140,7 +140,7 @@ def test_a_pair_that_cannot_be_used_is_logged_once_and_named(
     context = server_context(certificate, key)
     watched = WatchedFiles((certificate, key), lambda: load_pair(context, certificate, key))
     shutil.copy(authority.issue("n2")[1], key)
-    assert [watched.look() for _ in range(3)] == [False] * 3
+    assert [watched.reload() for _ in range(3)] == [False] * 3
     [record] = caplog.records
     assert f"{certificate}, tls-key {key}: the key is not that of the certificate" in record.getMessage()
 
@@ -155,7 +155,7 @@ def test_what_changes_while_it_is_read_is_read_again(tmp_path: Path) -> None:
 
     file.write_text("the older")
     watched = WatchedFiles([file], load)
-    assert (watched.look(), read) == (True, ["the older", "the newer one"])
+    assert (watched.reload(), read) == (True, ["the older", "the newer one"])
 
 
 def test_files_that_cannot_be_used_are_named(authority: Authority, tmp_path: Path) -> None:
@@ -168,13 +168,13 @@ def test_files_that_cannot_be_used_are_named(authority: Authority, tmp_path: Pat
         ((text, key), f"tls-cert {text}"),
         ((certificate, authority.issue("n2")[1]), "tls-cert .*: the key is not that of the certificate"),
     ):
-        with pytest.raises(TlsFilesRefused, match=says):
+        with pytest.raises(TlsFilesError, match=says):
             server_context(*wrong)
         with pytest.raises(ConfigError, match=says):
             tls_of(tmp_path, tls_cert=wrong[0], tls_key=wrong[1])
         with pytest.raises(ConfigError, match=f"raft-{says}"):
             tls_of(tmp_path, raft_tls_cert=wrong[0], raft_tls_key=wrong[1], raft_tls_ca=authority.file)
-    with pytest.raises(TlsFilesRefused, match=f"tls-ca {text}: holds no certificates in PEM"):
+    with pytest.raises(TlsFilesError, match=f"tls-ca {text}: holds no certificates in PEM"):
         client_context(text)
 
 
@@ -185,5 +185,5 @@ def test_a_key_with_a_password_is_refused_and_asks_nobody(authority: Authority, 
     plain = serialization.load_pem_private_key(key.read_bytes(), None)
     locked = serialization.BestAvailableEncryption(b"secret")
     key.write_bytes(plain.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, locked))
-    with pytest.raises(TlsFilesRefused, match="asks for a password"):
+    with pytest.raises(TlsFilesError, match="asks for a password"):
         server_context(certificate, key)

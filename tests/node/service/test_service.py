@@ -200,7 +200,7 @@ async def test_a_local_read_needs_no_majority_and_says_how_old_it_may_be(idle: L
 
 async def test_a_log_is_looked_for_where_the_majority_stands(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """Another node may have answered with a run that this one has not applied yet: a barrier is where it catches up."""
-    barrier, asked_s = idle.log.read_barrier, []
+    barrier, asked_s = idle.log.read_index, []
 
     async def noted(*, timeout_s: float = 5.0) -> int:
         asked_s.append(timeout_s)

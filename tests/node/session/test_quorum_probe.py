@@ -20,7 +20,7 @@ class Log:
         self.clock = clock
         self.errors = list(errors)
 
-    async def read_barrier(self, *, timeout_s: float = 5.0) -> int:
+    async def read_index(self, *, timeout_s: float = 5.0) -> int:
         self.clock.now_s += 1
         error = self.errors.pop(0) if self.errors else None
         if error is not None:
@@ -64,10 +64,10 @@ async def test_a_node_without_a_majority_is_not_silent_for_so_long_that_it_seems
     clock, asked_s = Clock(), list[float]()
 
     class Waiting(Log):
-        async def read_barrier(self, *, timeout_s: float = 5.0) -> int:
+        async def read_index(self, *, timeout_s: float = 5.0) -> int:
             asked_s.append(clock.now_s)
             clock.now_s += timeout_s
-            return await super().read_barrier(timeout_s=timeout_s)
+            return await super().read_index(timeout_s=timeout_s)
 
     async def sleep(seconds: float) -> None:
         clock.now_s += seconds

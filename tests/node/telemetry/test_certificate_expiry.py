@@ -65,10 +65,10 @@ def test_a_new_certificate_counts_once_it_is_used(
     tls, name = tls_of(tmp_path, **files), f"{settings.replace('_', '-')}-cert"
     new_certificate, new_key = authority.issue("renewed", good_for=2 * YEAR)
     shutil.copy(new_certificate, certificate)
-    assert not any(one.look() for one in tls.watched), "its key is not there yet"
+    assert not any(one.reload() for one in tls.watched), "its key is not there yet"
     assert exported(tls.expiry)[name] == YEAR
     shutil.copy(new_key, key)
-    assert any(one.look() for one in tls.watched)
+    assert any(one.reload() for one in tls.watched)
     assert exported(tls.expiry)[name] == 2 * YEAR
     told = [record.levelname for record in caplog.records if record.name == "raftlog.transport.tls_files"]
     assert told.count("ERROR") == (settings == "tls"), "of those between the nodes the log process tells"

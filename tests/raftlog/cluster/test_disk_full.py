@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from raftlog.base.config import MIB, RaftConfig
-from raftlog.base.errors import DiskFull, LogError, LogRefused, OutcomeUnknown
+from raftlog.base.errors import DiskFull, LogError, LogStartError, OutcomeUnknown
 from raftlog.base.interface import Lane
-from raftlog.child import start_log_process
+from raftlog.child import start_raft_process
 from raftlog.ipc.client import LogClient
 from tests.support.raftlog import ledger
 from tests.support.raftlog.log_cluster import LogCluster, free_port
@@ -89,7 +89,7 @@ class Writers:
 
 
 def refuses(client: LogClient) -> bool:
-    return client.status.refuses_clients
+    return client.status.rejects_clients
 
 
 async def test_a_leader_with_little_room_hands_over_and_refuses_its_own_clients_only(
@@ -176,7 +176,7 @@ class TestACommitThatFails:
     async def start(self, disk: SmallDisk, *, watches_disk: bool) -> LogClient:
         peers = {"n1": f"127.0.0.1:{free_port()}"}
         argv = ledger.argv(disk.place, "n1", peers, watches_disk=watches_disk)
-        return await start_log_process(argv, disk.place, RaftConfig())
+        return await start_raft_process(argv, disk.place, RaftConfig())
 
     async def load(self, client: LogClient, size: int = 30_000) -> tuple[list[bytes], LogError]:
         """Write until it is refused, or the end."""
@@ -225,7 +225,7 @@ class TestACommitThatFails:
         self, disk: SmallDisk, capfd: pytest.CaptureFixture[str]
     ) -> None:
         disk.fill()
-        with pytest.raises(LogRefused, match=r"is full .*make room there"):
+        with pytest.raises(LogStartError, match=r"is full .*make room there"):
             await self.start(disk, watches_disk=True)
         assert "Traceback" not in capfd.readouterr().err
         disk.free()

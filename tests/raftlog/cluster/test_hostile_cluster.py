@@ -84,7 +84,7 @@ async def still_works(cluster: LogCluster, since: dict[str, int]) -> None:
 
 async def standing(cluster: LogCluster) -> dict[str, int]:
     await cluster.leader()
-    await asyncio.gather(*(client.read_barrier() for client in cluster.clients.values()))
+    await asyncio.gather(*(client.read_index() for client in cluster.clients.values()))
     return {node: client.status.term for node, client in cluster.clients.items()}
 
 

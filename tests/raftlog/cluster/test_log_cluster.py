@@ -186,7 +186,7 @@ async def test_without_a_majority_nothing_is_acknowledged_and_it_goes_on_when_it
     with pytest.raises(OutcomeUnknown):
         await client.propose(b"alone", timeout_s=0.5)
     with pytest.raises(NoQuorum):
-        await client.read_barrier(timeout_s=0.5)
+        await client.read_index(timeout_s=0.5)
     await cluster.until(lambda: not client.status.quorum)
     waiting = asyncio.create_task(client.propose(b"patient", timeout_s=30))
     await cluster.start(*sorted(set(cluster.peers) - {leader}))
@@ -202,7 +202,7 @@ async def test_a_barrier_sees_what_was_acknowledged_elsewhere(cluster: LogCluste
         writer, reader = (sorted(cluster.clients)[index % 3] for index in (number, number + 1))
         command = b"write %d" % number
         await cluster.clients[writer].propose(command)
-        await cluster.clients[reader].read_barrier()
+        await cluster.clients[reader].read_index()
         assert cluster.ledger_of(reader)[command] == 1
 
 
@@ -213,7 +213,7 @@ async def test_events_reach_the_nodes_that_subscribed(cluster: LogCluster) -> No
     for node, client in cluster.clients.items():
         client.subscribe(node, lambda index, bodies, node=node: heard[node].extend(bodies))  # type: ignore[misc]
         client.subscribe(EVERY_NODE, lambda index, bodies, node=node: at_last[node].set())  # type: ignore[misc]
-        await client.read_barrier()  # the subscriptions went the same way before it
+        await client.read_index()  # the subscriptions went the same way before it
     for node in heard:
         await cluster.clients["n1"].propose(b"event:" + node.encode())
     await cluster.clients["n1"].propose(b"event:")

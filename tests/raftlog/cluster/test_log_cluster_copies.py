@@ -77,7 +77,7 @@ async def left_behind(cluster: LogCluster) -> tuple[str, str]:
 
 
 async def caught_up(cluster: LogCluster, follower: str) -> None:
-    await cluster.clients[follower].read_barrier(timeout_s=60)
+    await cluster.clients[follower].read_index(timeout_s=60)
 
 
 async def test_a_node_that_was_away_gets_the_state_under_load_without_an_election(cluster: LogCluster) -> None:
@@ -118,14 +118,14 @@ async def test_a_node_that_is_killed_while_it_gets_the_state_goes_on_where_it_wa
     async with asyncio.timeout(30):
         while (before := receiving(cluster, follower)) is None or before[4] < 10:
             assert cluster.clients[follower].status.snapshots_received == 0, "too fast to be interrupted"
-            await cluster.clients[leader].read_barrier()
+            await cluster.clients[leader].read_index()
     await cluster.kill(follower)
     at_the_kill = receiving(cluster, follower)
     assert at_the_kill is not None and at_the_kill[4] >= before[4]
     await cluster.start(follower)
     async with asyncio.timeout(30):
         while (after := receiving(cluster, follower)) == at_the_kill:
-            await cluster.clients[leader].read_barrier()
+            await cluster.clients[leader].read_index()
     if after is not None:
         assert after[:4] == at_the_kill[:4], "the same copy"
         assert after[4] > at_the_kill[4]

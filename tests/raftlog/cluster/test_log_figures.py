@@ -72,7 +72,7 @@ async def commit(client: LogClient, number: int) -> None:
 
 
 async def barrier(client: LogClient, number: int) -> None:
-    await client.read_barrier()
+    await client.read_index()
 
 
 async def operations_per_s(client: LogClient) -> float:

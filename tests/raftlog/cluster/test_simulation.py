@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from raftlog.base.errors import LogBroken, MessageRefused
+from raftlog.base.errors import LogFatalError, MessageRejected
 from raftlog.consensus import outbox
 from raftlog.consensus.core import Core
 from raftlog.consensus.elections import Elections
@@ -44,7 +44,7 @@ def run(seed: int, root: Path, plan: Plan | None = None) -> Simulator:
     with simulated(seed, root, plan) as simulator:
         try:
             simulator.run()
-        except (AssertionError, LogBroken, MessageRefused) as error:
+        except (AssertionError, LogFatalError, MessageRejected) as error:
             error.add_note(f"seed {seed} at {simulator.now:.6f} s of {simulator.plan}")
             raise
         return simulator
@@ -114,7 +114,7 @@ def test_the_simulator_finds_acknowledgements_that_leave_too_early(
     """A run that must fail: it proves that the judge can. Nothing is held back until the commit here."""
     monkeypatch.setattr(outbox, "IMMEDIATE", outbox.IMMEDIATE | outbox.HELD)
     monkeypatch.setattr(outbox, "HELD", frozenset())
-    with pytest.raises((AssertionError, LogBroken, MessageRefused)):
+    with pytest.raises((AssertionError, LogFatalError, MessageRejected)):
         for seed in EARLY_ACKNOWLEDGEMENT_SEEDS:
             run(seed, tmp_path / str(seed))
 

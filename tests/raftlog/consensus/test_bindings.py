@@ -11,7 +11,7 @@ from pysyncobj import syncobj
 
 import raftlog
 from raftlog.base.config import RaftConfig
-from raftlog.base.errors import LogBroken, LogRefused
+from raftlog.base.errors import LogFatalError, LogStartError
 from raftlog.consensus import pysyncobj_bindings as bindings
 
 PACKAGE = Path(raftlog.__file__).parent
@@ -23,34 +23,34 @@ def test_the_installed_library_is_what_it_should_be() -> None:
 
 def test_another_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pysyncobj.version, "VERSION", "0.3.18")
-    with pytest.raises(LogRefused, match=r"pysyncobj 0\.3\.17 is required, 0\.3\.18 is installed"):
+    with pytest.raises(LogStartError, match=r"pysyncobj 0\.3\.17 is required, 0\.3\.18 is installed"):
         bindings.verify_library()
 
 
 @pytest.mark.parametrize("name", [*bindings.OVERRIDDEN, *bindings.CALLED])
 def test_a_missing_method_is_named(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     monkeypatch.delattr(syncobj.SyncObj, name)
-    with pytest.raises(LogRefused, match=f"missing: .*{name}"):
+    with pytest.raises(LogStartError, match=f"missing: .*{name}"):
         bindings.verify_library()
 
 
 @pytest.mark.parametrize("name", bindings.SEAMS)
 def test_a_missing_module_name_is_named(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     monkeypatch.delattr(syncobj, name)
-    with pytest.raises(LogRefused, match=f"module name {name}"):
+    with pytest.raises(LogStartError, match=f"module name {name}"):
         bindings.verify_library()
 
 
 def test_an_override_that_the_library_no_longer_calls_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     """It would be a guard that guards nothing."""
     monkeypatch.setattr(syncobj.SyncObj, "_onTick", lambda self, time_to_wait=0.0: None)
-    with pytest.raises(LogRefused, match="the call of _SyncObj__applyLogEntries in _onTick"):
+    with pytest.raises(LogStartError, match="the call of _SyncObj__applyLogEntries in _onTick"):
         bindings.verify_library()
 
 
 def test_an_attribute_that_is_no_longer_made_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bindings, "ATTRIBUTES", ("_SyncObj__raftLostIndex",))
-    with pytest.raises(LogRefused, match="_SyncObj__raftLostIndex"):
+    with pytest.raises(LogStartError, match="_SyncObj__raftLostIndex"):
         bindings.verify_library()
 
 
@@ -94,14 +94,14 @@ def test_the_library_gets_clock_and_chance_of_the_node_at_work() -> None:
 
 def test_the_library_does_not_work_without_a_node() -> None:
     for call in (lambda: syncobj.monotonicTime(), lambda: syncobj.random.random(), lambda: syncobj.createJournal(None)):
-        with pytest.raises(LogBroken, match="without a node at work"):
+        with pytest.raises(LogFatalError, match="without a node at work"):
             call()
 
 
 def test_nodes_do_not_call_each_other_at_work() -> None:
     first = bindings.Seams(clock=lambda: 1.0, random=random.Random(1), journal=None)
     second = bindings.Seams(clock=lambda: 2.0, random=random.Random(2), journal=None)
-    with first, pytest.raises(LogBroken, match="inside a node's step"), second:
+    with first, pytest.raises(LogFatalError, match="inside a node's step"), second:
         pass
     with second:
         assert syncobj.monotonicTime() == 2.0
@@ -110,7 +110,7 @@ def test_nodes_do_not_call_each_other_at_work() -> None:
 @pytest.mark.parametrize("call", ["pickle.loads", "pickle.dumps", "time.sleep"])
 def test_pickle_and_sleep_are_out_of_the_librarys_reach(call: str) -> None:
     module, function = call.split(".")
-    with pytest.raises(LogBroken, match=call):
+    with pytest.raises(LogFatalError, match=call):
         getattr(getattr(syncobj, module), function)
 
 

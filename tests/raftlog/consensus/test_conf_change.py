@@ -13,7 +13,7 @@ import msgpack
 import pytest
 
 from raftlog.base.config import RaftConfig
-from raftlog.base.errors import LogRefused, MembersBusy, MembersRefused, MessageRefused
+from raftlog.base.errors import LogStartError, MembershipChangeBusy, MembershipChangeRejected, MessageRejected
 from raftlog.base.interface import Role
 from raftlog.base.members import CHANGE
 from raftlog.consensus import conf_change, guards
@@ -135,7 +135,7 @@ def test_trap_12_one_change_at_a_time(led: Bench, guard: Any) -> None:
     guard.remove(Core, "_is_changing", lambda self: False)
     led.nodes["n1"].change_member("n3", None)
     led.step("n1")
-    with guard.verdict(), must_raise(MembersBusy):
+    with guard.verdict(), must_raise(MembershipChangeBusy):
         led.nodes["n1"].change_member("n2", None)
 
 
@@ -145,7 +145,7 @@ def test_trap_12_no_change_before_the_leaders_own_entry_is_committed(led: Bench,
     for source, target in (("n2", "n1"), ("n1", "n2")) * 2:
         led.step(source)
         led.deliver(source, target)
-    with guard.verdict(), must_raise(MembersBusy):
+    with guard.verdict(), must_raise(MembershipChangeBusy):
         led.nodes["n2"].change_member("n3", None)
 
 
@@ -200,7 +200,7 @@ def test_only_who_was_removed_may_come_back_as_a_worker(led: Bench) -> None:
     led.crash("n3")
     led.start("n3", bootstrap=False, peers=("n1", "n2"))
     led.crash("n2")
-    with pytest.raises(LogRefused, match="n2 is a member"):
+    with pytest.raises(LogStartError, match="n2 is a member"):
         led.start("n2", bootstrap=False, peers=("n1",))
 
 
@@ -215,7 +215,7 @@ def test_only_who_was_removed_may_come_back_as_a_worker(led: Bench) -> None:
 )
 def test_what_would_stop_the_cluster_is_refused(led: Bench, node: str, address: str | None, reason: str) -> None:
     led.crash("n3")
-    with pytest.raises(MembersRefused, match=reason):
+    with pytest.raises(MembershipChangeRejected, match=reason):
         led.nodes["n1"].change_member(node, address)
     assert commits(led, "n1")
 
@@ -235,7 +235,7 @@ def test_who_was_bootstrapped_with_other_peers_is_refused(led: Bench, guard: Any
     led.connect_all()
     led.lose_patience("n5")
     led.step(source)
-    with guard.verdict(), must_raise(MessageRefused):
+    with guard.verdict(), must_raise(MessageRejected):
         led.deliver(source, target)
 
 
@@ -262,7 +262,7 @@ def test_who_is_far_behind_is_not_added(led: Bench) -> None:
     for seq in range(1, 40):
         led.propose("n1", seq, bytes(200_000))
         led.step("n1")
-    with pytest.raises(MembersRefused, match="has not caught up"):
+    with pytest.raises(MembershipChangeRejected, match="has not caught up"):
         led.nodes["n1"].change_member("n4", "n4:1")
 
 
@@ -282,7 +282,7 @@ def test_asking_again_for_what_is_under_way_is_no_refusal(led: Bench) -> None:
 
 def test_members_have_a_limit(led: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(conf_change, "MEMBERS_MAX", 3)
-    with pytest.raises(MembersRefused, match="3 members at most"):
+    with pytest.raises(MembershipChangeRejected, match="3 members at most"):
         led.nodes["n1"].change_member("n4", "n4:1")
 
 

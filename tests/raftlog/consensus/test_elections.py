@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from raftlog.base.config import RaftConfig
-from raftlog.base.errors import MessageRefused
+from raftlog.base.errors import MessageRejected
 from raftlog.base.interface import Role
 from raftlog.consensus.elections import Elections, PreVotes
 from tests.support.raftlog.bench import Bench, must_raise
@@ -246,7 +246,7 @@ def heard_any_leader_lately(core: Elections) -> bool:
     ],
 )
 def test_malformed_messages_are_refused(bench: Bench, message: dict[str, Any]) -> None:
-    with must_raise(MessageRefused):
+    with must_raise(MessageRejected):
         bench.nodes["n1"].receive("n2", message, connection=bench.connections["n2", "n1"])
     assert bench.step("n1").status.term == 0
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from pysyncobj import syncobj
 
-from raftlog.base.errors import CommandTooLarge, LogBroken, MessageRefused
+from raftlog.base.errors import CommandTooLarge, LogFatalError, MessageRejected
 from raftlog.base.interface import Applied, Role
 from raftlog.consensus import core, guards, outbox, replication
 from raftlog.consensus.core import Core
@@ -57,7 +57,7 @@ def test_S1_an_append_without_a_previous_entry_commits_nothing(bench: Bench, gua
         with node._seams:
             node._core.receive("n2", append(2, 3))
         assert committed_by(bench, "n1") == 2
-        with must_raise(MessageRefused):
+        with must_raise(MessageRejected):
             node.receive("n2", append(2, 3), connection=bench.connections["n2", "n1"])
 
 
@@ -224,7 +224,7 @@ def test_S10_nothing_larger_than_an_envelope_enters_the_log(bench: Bench, guard:
             bench.propose("n1", 1, *[bytes(bench.config.command_bytes_max)] * 2)
         oversized = [b"\x00" + bytes(bench.config.envelope_bytes_max + 1), 3, 1]
         message = append(1, 2, prevLogIdx=2, prevLogTerm=1, entries=[oversized])
-        with must_raise(MessageRefused):
+        with must_raise(MessageRejected):
             bench.nodes["n2"].receive("n1", message, connection=bench.connections["n1", "n2"])
 
 
@@ -281,9 +281,9 @@ def test_S13_an_entry_is_applied_once_whatever_fails(bench: Bench, guard: Any) -
     with guard.verdict():
         with must_raise(ZeroDivisionError):
             node.step()
-        with must_raise(LogBroken):
+        with must_raise(LogFatalError):
             node.step()
-        with must_raise(LogBroken):
+        with must_raise(LogFatalError):
             node.commit()
         bench.crash("n2")
         bench.start("n2")
@@ -338,7 +338,7 @@ def test_S16_the_librarys_other_verbs_are_refused(bench: Bench, guard: Any, kind
     before = bench.nodes["n2"].status
     message = {"type": kind, "term": 1, "request_id": 1, "command": b"\x03", "log_idx": 9, "log_term": 1}
     with guard.verdict():
-        with must_raise(MessageRefused):
+        with must_raise(MessageRejected):
             bench.nodes["n2"].receive("n1", message, connection=bench.connections["n1", "n2"])
         assert bench.step("n2").status == before, "a refusal leaves the node as it was, and at work"
 
@@ -350,7 +350,7 @@ def test_S16_entries_that_are_applied_by_pickle_are_refused(bench: Bench, guard:
     entry = [type_byte + (b"cbuiltins\nprint\n(tR." if type_byte else b""), 3, 1]
     message = append(1, 2, prevLogIdx=2, prevLogTerm=1, entries=[entry])
     with guard.verdict():
-        with must_raise(MessageRefused):
+        with must_raise(MessageRejected):
             bench.nodes["n2"].receive("n1", message, connection=bench.connections["n1", "n2"])
         assert bench.nodes["n2"]._journal.last_index == 2
 
@@ -360,11 +360,11 @@ def test_S16_membership_code_version_and_transfer_are_not_offered(bench: Bench) 
     node = bench.nodes["n1"]
     assert node._outbox._onUtilityMessageCallbacks == {}
     with node._seams:
-        with must_raise(LogBroken):
+        with must_raise(LogFatalError):
             node._core.setCodeVersion(0)
         with must_raise(Exception):
             node._core.addNodeToCluster("n9")
-        with must_raise(LogBroken):
+        with must_raise(LogFatalError):
             node._core.transferLeadership()
 
 
@@ -390,5 +390,5 @@ def test_counting_an_entry_before_it_is_on_the_disk_stops_the_process(bench: Ben
     bench.step("n2")
     bench.deliver("n2", "n1")
     bench.nodes["n1"]._core.durable_index = 2
-    with guard.verdict(), must_raise(LogBroken):
+    with guard.verdict(), must_raise(LogFatalError):
         bench.nodes["n1"].step()

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.errors import LogRefused, NoQuorum
+from raftlog.base.errors import LogStartError, NoQuorum
 from raftlog.base.interface import Role
 from raftlog.consensus.core import Core
 from raftlog.consensus.elections import Elections
@@ -206,7 +206,7 @@ def test_the_disk_of_a_member_does_not_become_a_learners(bench: Bench) -> None:
     """What it promised as a member it would not keep."""
     bench.crash("n3")
     bench.members = ("n1", "n2")
-    with pytest.raises(LogRefused, match="n3 is a member"):
+    with pytest.raises(LogStartError, match="n3 is a member"):
         bench.start("n3", bootstrap=False)
 
 
@@ -227,7 +227,7 @@ async def test_learners_join_propose_and_die_without_an_election(cluster: LogClu
     leader = await cluster.leader()
     term = cluster.clients[leader].status.term
     await cluster.start("w1", "w2")
-    index = await cluster.clients[leader].read_barrier()
+    index = await cluster.clients[leader].read_index()
     for node in ("w1", "w2"):
         await cluster.until(lambda: cluster.clients[node].status.applied_index >= index)  # noqa: B023
         await cluster.clients[node].propose(b"of %s" % node.encode())
@@ -242,4 +242,4 @@ async def test_learners_join_propose_and_die_without_an_election(cluster: LogClu
     await cluster.clients["w2"].propose(b"with two members")
     await cluster.kill(others[1])
     with pytest.raises(NoQuorum):
-        await cluster.clients["w2"].read_barrier(timeout_s=2)
+        await cluster.clients["w2"].read_index(timeout_s=2)

@@ -49,7 +49,7 @@ def behind_by_its_commit_index(bench: Bench) -> Any:
     node = bench.nodes["n1"]
     assert node.status.commit_index == 3
     bench.disks["n1"].commit()
-    copy = bench.appliers["n1"].copy_state()
+    copy = bench.appliers["n1"].open_snapshot()
     bench.propose("n1", 2)
     bench.step("n1")
     for message in bench.links["n1", "n2"]:
@@ -121,7 +121,7 @@ def test_S11_a_copy_that_is_older_than_the_state_is_refused(bench: Bench, guard:
     guard.remove(guards, "is_news", lambda index, commit_index: True)
     bench.elect("n1")
     bench.disks["n1"].commit()
-    copy = bench.appliers["n1"].copy_state()
+    copy = bench.appliers["n1"].open_snapshot()
     write(bench, "n1", 1, 3)
     bench.run(0.3)
     before = standing(bench, "n2")

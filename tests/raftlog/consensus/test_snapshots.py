@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftlog.base.errors import LogRefused, MessageRefused
+from raftlog.base.errors import LogStartError, MessageRejected
 from raftlog.base.interface import Role
 from raftlog.consensus import guards
 from raftlog.consensus.snapshot_sender import SnapshotSender
@@ -143,7 +143,7 @@ def test_a_state_behind_its_log_is_refused(bench: Bench) -> None:
     bench.crash("n3")
     applier = bench.make_applier
     bench.make_applier = lambda disk: _Stale(disk.environment)
-    with pytest.raises(LogRefused, match="its log begins at"):
+    with pytest.raises(LogStartError, match="its log begins at"):
         bench.start("n3")
     bench.make_applier = applier
     bench.disks.pop("n3").close()
@@ -231,10 +231,10 @@ def test_an_answer_about_what_does_not_exist_is_refused(bench: Bench, changed: d
     left_behind(bench)
     until_chunks_flow(bench)
     node = bench.nodes["n1"]
-    with must_raise(MessageRefused):
+    with must_raise(MessageRejected):
         node.receive("n3", answer(node, **changed), connection=bench.connections["n3", "n1"])
     bench.connect("n1", "n3")
-    with must_raise(MessageRefused):
+    with must_raise(MessageRejected):
         node.receive("n3", answer(node, **changed), connection=bench.connections["n3", "n1"])
 
 
@@ -265,5 +265,5 @@ def test_an_answer_of_a_later_term_deposes(bench: Bench) -> None:
 )
 def test_what_no_leader_sends_is_refused(bench: Bench, message: dict[str, Any]) -> None:
     bench.elect("n1")
-    with pytest.raises(MessageRefused):
+    with pytest.raises(MessageRejected):
         bench.nodes["n3"].receive("n1", message, connection=bench.connections["n1", "n3"])

@@ -84,7 +84,7 @@ def sides(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[Any,
 
 
 def chunks_of(side: Side, bytes_max: int) -> list[bytes]:
-    copy = side.applier.copy_state()
+    copy = side.applier.open_snapshot()
     chunks = []
     position: bytes | None = b""
     while position is not None:
@@ -139,7 +139,7 @@ def test_copy_after_copy(sides: tuple[Side, Side]) -> None:
 
 def test_a_copy_stands_still(sides: tuple[Side, Side]) -> None:
     source, target = sides
-    copy = source.applier.copy_state()
+    copy = source.applier.open_snapshot()
     assert copy.index == 10
     expected = source.content()
     chunk, position = copy.read(b"", 50)
@@ -157,7 +157,7 @@ def test_a_copy_stands_still(sides: tuple[Side, Side]) -> None:
 
 
 def test_a_chunk_can_be_read_again(sides: tuple[Side, Side]) -> None:
-    copy = sides[0].applier.copy_state()
+    copy = sides[0].applier.open_snapshot()
     first, position = copy.read(b"", 100)
     assert position is not None
     second = copy.read(position, 100)

@@ -10,7 +10,7 @@ import pytest
 from pysyncobj import syncobj
 
 from raftlog.base.config import RaftConfig
-from raftlog.base.errors import LogBroken, MessageRefused
+from raftlog.base.errors import LogFatalError, MessageRejected
 from raftlog.base.interface import Applied, Role
 from raftlog.consensus import elections, guards, pysyncobj_bindings
 from raftlog.consensus.core import Core
@@ -146,7 +146,7 @@ def test_trap_7_nothing_calls_back_into_a_step(bench: Bench, guard: Any) -> None
     node._applier = CallsBack(bench.appliers["n1"], lambda: node.peer_disconnected("n2", connection=connection))
     bench.propose("n1", 1)
     try:
-        with guard.verdict(), must_raise(LogBroken):
+        with guard.verdict(), must_raise(LogFatalError):
             bench.settle()
     finally:
         pysyncobj_bindings._at_work = None
@@ -161,7 +161,7 @@ def test_trap_7_sending_cannot_close_a_connection(bench: Bench) -> None:
     bench.elect("n1")
     outbox = bench.nodes["n1"]._outbox
     assert outbox.send(bench.nodes["n1"]._core._known["n2"], {"type": "response_vote", "term": 1})
-    with must_raise(LogBroken):
+    with must_raise(LogFatalError):
         outbox.put("n2", {"type": "transfer", "term": 1})
 
 
@@ -196,7 +196,7 @@ def test_trap_8_an_error_in_a_tick_commits_nothing_of_it(tmp_path: Any, guard: A
     with guard.verdict():
         with must_raise(ZeroDivisionError):
             node.step()
-        with contextlib.suppress(LogBroken):
+        with contextlib.suppress(LogFatalError):
             node.commit()
         bench.crash("n1")
         bench.start("n1")
@@ -212,7 +212,7 @@ def test_trap_8_a_broken_node_refuses_everything(bench: Bench) -> None:
     with must_raise(ZeroDivisionError):
         bench.settle()
     for call in (node.step, node.commit, lambda: node.peer_connected("n2"), lambda: node.barrier(1)):
-        with must_raise(LogBroken):
+        with must_raise(LogFatalError):
             call()
 
 
@@ -245,7 +245,7 @@ def test_trap_12_no_entry_of_the_log_changes_who_counts(bench: Bench, guard: Any
     add_n9 = b"\x02" + b"(lp0\nS'add'\np1\naS'127.0.0.1:9'\np2\na."
     message = {"type": "append_entries", "term": 1, "commit_index": 2, "prevLogIdx": 2, "prevLogTerm": 1, "seq": 99}
     with guard.verdict():
-        with contextlib.suppress(MessageRefused, NotImplementedError):
+        with contextlib.suppress(MessageRejected, NotImplementedError):
             content = message | {"entries": [[add_n9, 3, 1]], "last_index": 3, "confirmed_seq": 0}
             bench.nodes["n2"].receive("n1", content, connection=bench.connections["n1", "n2"])
         assert set(core._SyncObj__otherNodes) == members

@@ -57,7 +57,7 @@ async def test_a_new_client_knows_its_incarnation_and_status(client: LogClient) 
 async def test_for_want_of_room_clients_are_refused_and_nobody_else(client: LogClient, process: FakeLogProcess) -> None:
     told = asyncio.Event()
     client.on_status(lambda status: told.set())
-    process.say(local.STATUS, local.packable(replace(STATUS, low_disks=("n1", "n2"), refuses_clients=True)))
+    process.say(local.STATUS, local.packable(replace(STATUS, low_disks=("n1", "n2"), rejects_clients=True)))
     await told.wait()
     with pytest.raises(DiskFull, match="n1, n2 are nearly full"):
         await client.propose(b"a client's")
@@ -191,7 +191,7 @@ class TestBarriers:
     async def test_a_barrier_is_asked_after_the_call_and_gives_the_index(
         self, client: LogClient, process: FakeLogProcess
     ) -> None:
-        reading = asyncio.create_task(client.read_barrier())
+        reading = asyncio.create_task(client.read_index())
         assert await process.hears() == [local.BARRIER, 1]
         process.say(local.BARRIER, 1, 42)
         assert await reading == 42
@@ -199,9 +199,9 @@ class TestBarriers:
     async def test_readers_of_one_moment_share_a_barrier_but_later_ones_do_not_join_it(
         self, client: LogClient, process: FakeLogProcess
     ) -> None:
-        first = [asyncio.create_task(client.read_barrier()) for _ in range(3)]
+        first = [asyncio.create_task(client.read_index()) for _ in range(3)]
         assert await process.hears() == [local.BARRIER, 1]
-        later = asyncio.create_task(client.read_barrier())
+        later = asyncio.create_task(client.read_index())
         assert await process.hears() == [local.BARRIER, 2]
         process.say(local.BARRIER, 1, 42)
         assert [await task for task in first] == [42, 42, 42]
@@ -214,9 +214,9 @@ class TestBarriers:
     ) -> None:
         readers = []
         for number in range(1, BARRIERS_IN_FLIGHT_MAX + 1):
-            readers.append(asyncio.create_task(client.read_barrier()))
+            readers.append(asyncio.create_task(client.read_index()))
             assert await process.hears() == [local.BARRIER, number]
-        crowd = [asyncio.create_task(client.read_barrier()) for _ in range(10)]
+        crowd = [asyncio.create_task(client.read_index()) for _ in range(10)]
         await asyncio.sleep(0)
         await asyncio.sleep(0)
         assert process.heard.empty()
@@ -231,10 +231,10 @@ class TestBarriers:
         self, client: LogClient, process: FakeLogProcess
     ) -> None:
         for number in range(1, BARRIERS_IN_FLIGHT_MAX + 1):
-            assert await outcome(asyncio.create_task(client.read_barrier(timeout_s=0.01))) is NoQuorum
+            assert await outcome(asyncio.create_task(client.read_index(timeout_s=0.01))) is NoQuorum
             assert await process.hears() == [local.BARRIER, number]
-        assert await outcome(asyncio.create_task(client.read_barrier(timeout_s=0.01))) is NoQuorum
-        reading = asyncio.create_task(client.read_barrier())
+        assert await outcome(asyncio.create_task(client.read_index(timeout_s=0.01))) is NoQuorum
+        reading = asyncio.create_task(client.read_index())
         for number in range(1, BARRIERS_IN_FLIGHT_MAX + 1):
             process.say(local.BARRIER, number, 42)
         assert await process.hears() == [local.BARRIER, BARRIERS_IN_FLIGHT_MAX + 1]
@@ -242,7 +242,7 @@ class TestBarriers:
         assert await outcome(reading) == 43
 
     async def test_a_refused_barrier_is_no_quorum(self, client: LogClient, process: FakeLogProcess) -> None:
-        reading = asyncio.create_task(client.read_barrier())
+        reading = asyncio.create_task(client.read_index())
         await process.hears()
         process.say(local.NO_BARRIER, 1, "full")
         assert await outcome(reading) is NoQuorum
@@ -282,7 +282,7 @@ class TestTheEnd:
     ) -> None:
         client = await process.client(tmp_path, ONE_AT_A_TIME)
         sent, unsent = proposals(client, b"a", b"b")
-        reading = asyncio.create_task(client.read_barrier())
+        reading = asyncio.create_task(client.read_index())
         await process.hears()
         await process.hears()
         process.die()
@@ -297,7 +297,7 @@ class TestTheEnd:
         with pytest.raises(LogClosed):
             await client.propose(b"a")
         with pytest.raises(LogClosed):
-            await client.read_barrier()
+            await client.read_index()
         client.subscribe("n1", lambda index, bodies: None)
 
     async def test_close_ends_the_log_process_and_whoever_waits(

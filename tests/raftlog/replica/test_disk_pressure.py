@@ -14,7 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftlog.base.config import MIB
-from raftlog.base.errors import DiskFull, MessageRefused
+from raftlog.base.errors import DiskFull, MessageRejected
 from raftlog.base.interface import LogStatus, Proposal, Role
 from raftlog.consensus.outbox import Outgoing
 from raftlog.replica import disk_pressure as space_module
@@ -118,7 +118,7 @@ class TestLow:
     def test_its_own_clients_are_refused_and_what_it_has_to_do_itself_goes_on(self) -> None:
         node = Watch(**FOLLOWS)
         node.turn(99)
-        assert node.status.refuses_clients
+        assert node.status.rejects_clients
         assert (node.status.low_disks, node.status.disk_free_bytes) == (("n1",), 99)
         node.watch.propose(PROPOSAL)
         assert node.node.calls == [("propose", PROPOSAL)]
@@ -128,7 +128,7 @@ class TestLow:
         node = Watch(**FOLLOWS)
         node.turn(99)
         node.turn(130)
-        assert (node.status.refuses_clients, node.status.low_disks) == (False, ())
+        assert (node.status.rejects_clients, node.status.low_disks) == (False, ())
 
     def test_the_node_process_is_told_at_once(self) -> None:
         node = Watch(**FOLLOWS)
@@ -138,7 +138,7 @@ class TestLow:
         assert not node.watch.completed(ready).status_changed
         node.turn(99)
         told = node.watch.completed(ready)
-        assert (told.status_changed, told.status.refuses_clients) == (True, True)
+        assert (told.status_changed, told.status.rejects_clients) == (True, True)
         assert not node.watch.completed(ready).status_changed
 
     def test_a_leader_hands_over_to_a_member_that_has_room(self) -> None:
@@ -192,21 +192,21 @@ class TestWhatMembersTellEachOther:
         node.hear("n2", low=True)
         node.hear("n3", low=False)
         node.turn()
-        assert (node.status.refuses_clients, node.status.low_disks) == (False, ("n2",))
+        assert (node.status.rejects_clients, node.status.low_disks) == (False, ("n2",))
 
     def test_when_no_majority_has_room_clients_are_refused_everywhere(self) -> None:
         node = Watch()
         node.hear("n2", low=True)
         node.hear("n3", low=True)
-        assert (node.status.refuses_clients, node.status.low_disks) == (True, ("n2", "n3"))
+        assert (node.status.rejects_clients, node.status.low_disks) == (True, ("n2", "n3"))
 
     def test_who_is_not_connected_may_be_out_of_room(self) -> None:
         node = Watch()
         node.hear("n2", low=True)
-        assert node.status.refuses_clients, "n3 may stand aside: n2 would be next, and then there is no majority"
+        assert node.status.rejects_clients, "n3 may stand aside: n2 would be next, and then there is no majority"
 
     def test_silence_alone_refuses_nobody(self) -> None:
-        assert not Watch().status.refuses_clients
+        assert not Watch().status.rejects_clients
 
     def test_a_lost_connection_takes_what_it_said_with_it(self) -> None:
         node = Watch()
@@ -230,7 +230,7 @@ class TestWhatMembersTellEachOther:
     def test_other_shapes_are_refused(self, message: dict[str, Any]) -> None:
         node = Watch()
         number = node.watch.peer_connected("n2")
-        with pytest.raises(MessageRefused):
+        with pytest.raises(MessageRejected):
             node.watch.receive("n2", message, connection=number)
 
     def test_all_other_messages_are_the_nodes(self) -> None:
@@ -297,7 +297,7 @@ def test_trap_11_nodes_do_not_all_stop_at_the_same_index(bench: Bench, guard: An
             bench.now += 0.1
             for name, watch in watches.items():
                 watch.turn()
-                if not watch.status.refuses_clients:
+                if not watch.status.rejects_clients:
                     bench.propose(name, seq, bytes(1000))
             bench.settle()
             assert all(watch._room().free_bytes > limits.stop_bytes for watch in watches.values()), "a commit fails"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftlog.base.config import RaftConfig
-from raftlog.base.errors import LogBroken, LogOverloaded, MessageRefused
+from raftlog.base.errors import LogFatalError, LogOverloaded, MessageRejected
 from raftlog.base.interface import Proposal
 from raftlog.replica.node import AppliedEvents, Result
 from raftlog.storage.envelope import decode, encode
@@ -111,17 +111,17 @@ def test_too_many_proposals_are_refused_and_the_node_works_on(bench: Bench) -> N
 def test_a_proposal_in_another_nodes_name_is_refused(bench: Bench) -> None:
     bench.elect("n1")
     foreign = encode(Proposal(node="n3", incarnation=1, seq=1, acknowledged=0, commands=[b"x"]))
-    with pytest.raises(MessageRefused, match="in the name of 'n3'"):
+    with pytest.raises(MessageRejected, match="in the name of 'n3'"):
         bench.nodes["n1"].receive(
             "n2", {"type": "propose", "envelope": foreign}, connection=bench.connections["n2", "n1"]
         )
-    with must_raise(LogBroken):
+    with must_raise(LogFatalError):
         bench.nodes["n1"].propose(decode(foreign))
 
 
 def test_a_malformed_proposal_never_enters_the_log(bench: Bench) -> None:
     bench.elect("n1")
-    with pytest.raises(MessageRefused):
+    with pytest.raises(MessageRejected):
         bench.nodes["n1"].receive(
             "n2", {"type": "propose", "envelope": b"junk"}, connection=bench.connections["n2", "n1"]
         )

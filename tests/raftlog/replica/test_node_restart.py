@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.errors import LogRefused
+from raftlog.base.errors import LogStartError
 from raftlog.replica.node import RaftNode
 from raftlog.storage.disk import LmdbDisk
 from tests.support.raftlog.applier import ChainApplier
@@ -54,7 +54,7 @@ def test_a_state_ahead_of_its_log_is_refused(tmp_path: Path) -> None:
     applier._put(disk.transaction, b"index", 99)
     disk.commit()
     disk.close()
-    with pytest.raises(LogRefused, match="the state stands at 99"):
+    with pytest.raises(LogStartError, match="the state stands at 99"):
         bench.start("n1")
 
 
@@ -73,7 +73,7 @@ def test_a_refused_start_leaves_the_store_as_it_was(tmp_path: Path) -> None:
         )
 
     assert start("ours").incarnation == 1
-    with pytest.raises(LogRefused):
+    with pytest.raises(LogStartError):
         start("theirs")
     assert start("ours").incarnation == 2
     disk.close()

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.errors import LogBroken
+from raftlog.base.errors import LogFatalError
 from raftlog.base.interface import Role
 from raftlog.replica.node import RaftNode
 from raftlog.storage.disk import LmdbDisk
@@ -19,10 +19,10 @@ from tests.support.raftlog.bench import MAP_BYTES, Bench, must_raise
 
 def test_steps_and_commits_alternate(bench: Bench) -> None:
     node = bench.nodes["n1"]
-    with must_raise(LogBroken):
+    with must_raise(LogFatalError):
         node.commit()
     node.step()
-    with must_raise(LogBroken):
+    with must_raise(LogFatalError):
         node.step()
 
 
@@ -40,7 +40,7 @@ def test_inputs_between_step_and_commit_belong_to_the_next_step(bench: Bench) ->
 
 def test_a_closed_node_refuses_calls_and_leaves_the_disk_open(bench: Bench) -> None:
     bench.nodes["n1"].close()
-    with must_raise(LogBroken):
+    with must_raise(LogFatalError):
         bench.nodes["n1"].step()
     with bench.disks["n1"].environment.begin() as transaction:
         assert bench.appliers["n1"].applied_index(transaction) == 0
@@ -113,7 +113,7 @@ def test_two_leaders_of_one_term_stop_the_process(bench: Bench) -> None:
         "last_index": 2,
         "confirmed_seq": 0,
     }
-    with pytest.raises(LogBroken, match="two leaders in term 1"):
+    with pytest.raises(LogFatalError, match="two leaders in term 1"):
         bench.nodes["n2"].receive("n3", message, connection=bench.connections["n3", "n2"])
 
 
@@ -142,7 +142,7 @@ def test_a_leader_that_differs_in_what_is_committed_stops_the_process(bench: Ben
         "last_index": 2,
         "confirmed_seq": 0,
     }
-    with pytest.raises(LogBroken, match="entry 2 is committed here in term 1, n1 has another"):
+    with pytest.raises(LogFatalError, match="entry 2 is committed here in term 1, n1 has another"):
         bench.nodes["n2"].receive(
             "n1", message | {"prevLogIdx": 2, "prevLogTerm": 0}, connection=bench.connections["n1", "n2"]
         )

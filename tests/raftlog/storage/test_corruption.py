@@ -13,8 +13,8 @@ import lmdb
 import pytest
 
 from raftlog.base.config import MIB, RaftConfig
-from raftlog.base.errors import LogDamaged, LogError, LogRefused
-from raftlog.child import start_log_process
+from raftlog.base.errors import LogCorrupted, LogError, LogStartError
+from raftlog.child import start_raft_process
 from raftlog.storage import disk as disk_module
 from raftlog.storage.corruption import storage_fault
 from raftlog.storage.disk import AHEAD_BYTES, LmdbDisk
@@ -29,7 +29,7 @@ NOBODY = 65534
 async def start(data_dir: Path) -> None:
     """Start a node there, have it write, and end it."""
     argv = ledger.argv(data_dir, "n1", {"n1": f"127.0.0.1:{free_port()}"})
-    client = await start_log_process(argv, data_dir, RaftConfig())
+    client = await start_raft_process(argv, data_dir, RaftConfig())
     try:
         for number in range(20):
             await client.propose(b"%d" % number + bytes(10_000))
@@ -79,7 +79,7 @@ async def test_a_damaged_file_is_refused_in_one_line(
 ) -> None:
     damage(data)
     for _ in range(2):
-        with pytest.raises(LogRefused) as refusal:
+        with pytest.raises(LogStartError) as refusal:
             await start(data.parent.parent)
         line = str(refusal.value)
         assert why in line
@@ -122,7 +122,7 @@ async def test_a_lock_file_that_is_missing_is_made_anew(data: Path) -> None:
 async def test_a_read_only_file_system_is_refused(tmp_path: Path, small: SmallDisk) -> None:
     await start(small.place)
     small.read_only()
-    with pytest.raises(LogRefused, match=r"[Rr]ead-only file system"):
+    with pytest.raises(LogStartError, match=r"[Rr]ead-only file system"):
         await start(small.place)
 
 
@@ -146,7 +146,7 @@ def test_files_of_another_user_are_refused_and_named(tmp_path: Path, which: str)
         above.chmod(above.stat().st_mode | 0o111)
     os.seteuid(NOBODY)
     try:
-        with pytest.raises(LogRefused) as refusal:
+        with pytest.raises(LogStartError) as refusal:
             LmdbDisk(tmp_path / "db", map_bytes=MIB)
     finally:
         os.seteuid(0)
@@ -182,7 +182,7 @@ class TestTheLengthOfTheFile:
         monkeypatch.setattr(disk_module.LmdbDisk, "_keep_ahead", lambda self, last_page: None)
         length, needed = self.written(tmp_path)
         assert length < needed
-        with pytest.raises(LogRefused, match="cut"):
+        with pytest.raises(LogStartError, match="cut"):
             LmdbDisk(tmp_path, map_bytes=256 * MIB)
 
     def test_the_rest_takes_no_room(self, tmp_path: Path) -> None:
@@ -201,7 +201,7 @@ class TestTheLengthOfTheFile:
         (lmdb.CorruptedError("x"), "is damaged"),
         (lmdb.PageNotFoundError("x"), "is damaged"),
         (lmdb.BadTxnError("x"), "is damaged"),
-        (LogDamaged("entry 7"), "is damaged (entry 7)"),
+        (LogCorrupted("entry 7"), "is damaged (entry 7)"),
     ],
 )
 def test_each_fault_of_the_disk_has_its_line(tmp_path: Path, error: Exception, said: str) -> None:

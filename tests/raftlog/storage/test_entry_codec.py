@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftlog.base.config import RaftConfig
-from raftlog.base.errors import LogDamaged, LogRefused
-from raftlog.child import start_log_process
+from raftlog.base.errors import LogCorrupted, LogStartError
+from raftlog.child import start_raft_process
 from raftlog.storage import entry_codec
 from raftlog.storage.entry_codec import read, stored
 from tests.support.raftlog import ledger
@@ -32,16 +32,16 @@ def test_every_flipped_bit_is_seen(command: bytes, index: int, term: int, data: 
     value = bytearray(stored((command, index, term)))
     bit = data.draw(st.integers(0, 8 * len(value) - 1))
     value[bit // 8] ^= 1 << bit % 8
-    with pytest.raises(LogDamaged):
+    with pytest.raises(LogCorrupted):
         read(index, bytes(value))
 
 
 @given(st.binary(min_size=1, max_size=200), st.data())
 def test_a_value_that_was_cut_or_lies_at_another_index_is_seen(command: bytes, data: st.DataObject) -> None:
     value = stored((command, 5, 1))
-    with pytest.raises(LogDamaged):
+    with pytest.raises(LogCorrupted):
         read(5, value[: data.draw(st.integers(0, len(value) - 1))])
-    with pytest.raises(LogDamaged):
+    with pytest.raises(LogCorrupted):
         read(6, value)
 
 
@@ -70,7 +70,7 @@ def test_a_damaged_entry_is_neither_applied_nor_sent(bench: Bench, guard: Any) -
     bench.crash("n1")
     flip(bench.root / "n1", 4)
     with guard.verdict():
-        with must_raise(LogDamaged):
+        with must_raise(LogCorrupted):
             bench.start("n1")
             bench.connect_all()
             bench.stand("n1")
@@ -84,7 +84,7 @@ def test_a_damaged_entry_is_neither_applied_nor_sent(bench: Bench, guard: Any) -
 @pytest.mark.cluster
 async def test_a_node_whose_last_entry_is_damaged_is_refused(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     argv = ledger.argv(tmp_path, "n1", {"n1": f"127.0.0.1:{free_port()}"})
-    client = await start_log_process(argv, tmp_path, RaftConfig())
+    client = await start_raft_process(argv, tmp_path, RaftConfig())
     await client.propose(b"a command")
     await client.close()
     environment = lmdb.open(str(tmp_path / "db"), readonly=True, max_dbs=64)
@@ -92,6 +92,6 @@ async def test_a_node_whose_last_entry_is_damaged_is_refused(tmp_path: Path, cap
         last = transaction.stat()["entries"]
     environment.close()
     flip(tmp_path / "db", last)
-    with pytest.raises(LogRefused, match=rf"damaged \(entry {last} of the log is not what was written\)"):
-        await start_log_process(argv, tmp_path, RaftConfig())
+    with pytest.raises(LogStartError, match=rf"damaged \(entry {last} of the log is not what was written\)"):
+        await start_raft_process(argv, tmp_path, RaftConfig())
     assert "Traceback" not in capfd.readouterr().err

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from raftlog.base.errors import LogBroken
+from raftlog.base.errors import LogFatalError
 from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import MetaStore
@@ -114,7 +114,7 @@ def test_a_conflicting_entry_replaces_the_tail(journal: LmdbJournal) -> None:
 def test_a_committed_entry_is_never_cut_off(journal: LmdbJournal) -> None:
     fill(journal, 5)
     journal.setRaftCommitIndex(3)
-    with pytest.raises(LogBroken, match="entry 3 is committed"):
+    with pytest.raises(LogFatalError, match="entry 3 is committed"):
         journal.add(b"other", 3, 2)
     journal.add(b"other", 4, 2)
     assert journal.last_index == 4
@@ -122,13 +122,13 @@ def test_a_committed_entry_is_never_cut_off(journal: LmdbJournal) -> None:
 
 def test_two_entries_of_one_term_and_index_stop_the_process(journal: LmdbJournal) -> None:
     fill(journal, 2)
-    with pytest.raises(LogBroken, match="two different entries at index 2"):
+    with pytest.raises(LogFatalError, match="two different entries at index 2"):
         journal.add(b"other", 2, 1)
 
 
 def test_a_gap_stops_the_process(journal: LmdbJournal) -> None:
     fill(journal, 2)
-    with pytest.raises(LogBroken, match="gap"):
+    with pytest.raises(LogFatalError, match="gap"):
         journal.add(b"entry 4", 4, 1)
 
 
@@ -136,18 +136,18 @@ def test_term_and_commit_index_never_fall(journal: LmdbJournal) -> None:
     fill(journal, 3)
     journal.setCurrentTerm(2, "n1")
     journal.setRaftCommitIndex(3)
-    with pytest.raises(LogBroken, match="term would fall"):
+    with pytest.raises(LogFatalError, match="term would fall"):
         journal.setCurrentTerm(1, None)
-    with pytest.raises(LogBroken, match="commit index would fall"):
+    with pytest.raises(LogFatalError, match="commit index would fall"):
         journal.setRaftCommitIndex(2)
 
 
 def test_trimming_and_clearing_are_refused(journal: LmdbJournal) -> None:
     """They come with snapshots; until then a call would lose entries."""
     fill(journal, 3)
-    with pytest.raises(LogBroken):
+    with pytest.raises(LogFatalError):
         journal.deleteEntriesTo(1)
-    with pytest.raises(LogBroken):
+    with pytest.raises(LogFatalError):
         journal.clear()
 
 
@@ -233,7 +233,7 @@ def test_trimming_takes_the_oldest_entries_a_few_at_a_time(journal: LmdbJournal)
     journal.trim(10, 100)
     assert [entry[1] for entry in journal[0:]] == list(range(10, 21))
     assert journal[0] == journal.entry(10)
-    with pytest.raises(LogBroken, match="missing"):
+    with pytest.raises(LogFatalError, match="missing"):
         journal.entry(9)
     reopened_journal = reopened(journal)
     assert [entry[1] for entry in reopened_journal[0:]] == list(range(10, 21))
@@ -243,7 +243,7 @@ def test_trimming_takes_the_oldest_entries_a_few_at_a_time(journal: LmdbJournal)
 def test_trimming_leaves_what_is_not_committed(journal: LmdbJournal) -> None:
     fill(journal, 20)
     journal.setRaftCommitIndex(15)
-    with pytest.raises(LogBroken, match="would come first"):
+    with pytest.raises(LogFatalError, match="would come first"):
         journal.trim(16, 100)
     journal.trim(15, 100)
     assert [entry[1] for entry in journal[0:]] == list(range(15, 21))
@@ -285,5 +285,5 @@ def test_a_copy_of_the_state_keeps_a_log_that_has_its_entry(journal: LmdbJournal
     fill(journal, 5)
     journal.install(3, 1)
     assert (journal.first_index, journal.last_index, journal.getRaftCommitIndex()) == (1, 5, 3)
-    with pytest.raises(LogBroken, match="older"):
+    with pytest.raises(LogFatalError, match="older"):
         journal.install(3, 1)

@@ -6,7 +6,7 @@ import msgpack
 import pytest
 
 from raftlog.base.config import Identity
-from raftlog.base.errors import LogRefused
+from raftlog.base.errors import LogStartError
 from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.meta import MetaStore
 
@@ -37,14 +37,14 @@ def test_an_uncommitted_start_does_not_count(disk: LmdbDisk) -> None:
 def test_another_clusters_store_is_refused(disk: LmdbDisk) -> None:
     meta = MetaStore(disk)
     meta.open(identity())
-    with pytest.raises(LogRefused, match="another cluster"):
+    with pytest.raises(LogStartError, match="another cluster"):
         meta.open(identity(cluster_id="other"))
 
 
 def test_another_nodes_store_is_refused(disk: LmdbDisk) -> None:
     meta = MetaStore(disk)
     meta.open(identity())
-    with pytest.raises(LogRefused, match="belongs to node 'n1'"):
+    with pytest.raises(LogStartError, match="belongs to node 'n1'"):
         meta.open(identity("n2"))
 
 
@@ -67,7 +67,7 @@ def test_another_format_is_refused(disk: LmdbDisk) -> None:
     meta = MetaStore(disk)
     meta.open(identity())
     disk.transaction.put(b"format", msgpack.packb(99), db=meta._database)
-    with pytest.raises(LogRefused, match="format 99"):
+    with pytest.raises(LogStartError, match="format 99"):
         meta.open(identity())
 
 

@@ -14,7 +14,7 @@ import pytest
 from raftlog.base.addresses import Address
 from raftlog.transport.connection import Message
 from raftlog.transport.tls import RaftTls, RaftTlsFiles, TlsLayer
-from raftlog.transport.tls_files import LOOK_EVERY_S, TlsFilesRefused
+from raftlog.transport.tls_files import RELOAD_PERIOD_S, TlsFilesError
 from tests.support.certificates import Authority
 from tests.support.raftlog.peer_net import SECRET, TIMEOUT_S, Net, note
 
@@ -243,9 +243,9 @@ class TestReload:
         renewed = files_of(authority, "renewed")
         shutil.copy(renewed.certificate, files.certificate)
         shutil.copy(renewed.key, files.key)
-        tls.turn(net.clock.now_s + LOOK_EVERY_S - 1)
+        tls.turn(net.clock.now_s + RELOAD_PERIOD_S - 1)
         assert self.shown(tls, other) == (first, first)
-        tls.turn(net.clock.now_s + LOOK_EVERY_S)
+        tls.turn(net.clock.now_s + RELOAD_PERIOD_S)
         second = der_of(renewed.certificate)
         assert self.shown(tls, other) == (second, second)
 
@@ -260,7 +260,7 @@ class TestReload:
             with pytest.raises(ssl.SSLCertVerificationError):
                 shown(tls, other)
         shutil.copy(both, files.ca)
-        tls.turn(net.clock.now_s + LOOK_EVERY_S)
+        tls.turn(net.clock.now_s + RELOAD_PERIOD_S)
         assert self.shown(tls, other) == (der_of(files.certificate),) * 2
 
     def test_broken_files_leave_the_ones_before(
@@ -271,7 +271,7 @@ class TestReload:
         first = self.shown(tls, other)
         files.certificate.write_text("half written")
         for times in range(1, 4):
-            tls.turn(net.clock.now_s + times * LOOK_EVERY_S)
+            tls.turn(net.clock.now_s + times * RELOAD_PERIOD_S)
         assert self.shown(tls, other) == first
         [record] = [record for record in caplog.records if record.levelname == "ERROR"]
         assert str(files.certificate) in record.getMessage()
@@ -280,7 +280,7 @@ class TestReload:
         files = files_of(authority, "n2")
         accepting(net, RaftTls(files, net.clock))
         files.key.unlink()
-        net.clock.now_s += LOOK_EVERY_S
+        net.clock.now_s += RELOAD_PERIOD_S
         net.turn_peers()
         assert f"raft-tls-key {files.key}: No such file" in caplog.text
 
@@ -296,5 +296,5 @@ def test_files_that_cannot_be_used_are_named(net: Net, authority: Authority, tmp
         (good.certificate, other.key, good.ca, "the key is not that of the certificate"),
         (text, good.key, good.ca, f"raft-tls-cert {text}"),
     ):
-        with pytest.raises(TlsFilesRefused, match=says):
+        with pytest.raises(TlsFilesError, match=says):
             RaftTls(RaftTlsFiles(certificate=certificate, key=key, ca=ca), net.clock)

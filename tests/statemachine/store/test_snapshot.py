@@ -38,7 +38,7 @@ def pack(*tables: tuple[str, list[bytes]]) -> bytes:
 
 def copied(source: Driver, target: Driver, bytes_max: int = 1000) -> None:
     """The state of one becomes that of the other, a transaction a chunk as the log does it."""
-    copy = source.machine.copy_state()
+    copy = source.machine.open_snapshot()
     position: bytes | None = b""
     while position is not None:
         chunk, position = copy.read(position, bytes_max)

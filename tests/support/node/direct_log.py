@@ -54,7 +54,7 @@ class DirectLog:
             snapshots_received=self.snapshots_received,
             disk_free_bytes=5 * 1024 * 1024,
             low_disks=(self.node,) if self.disk_low else (),
-            refuses_clients=self.disk_low,
+            rejects_clients=self.disk_low,
         )
 
     async def propose(
@@ -101,7 +101,7 @@ class DirectLog:
         self._applied.clear()
         await self._applied.wait()
 
-    async def read_barrier(self, *, timeout_s: float = 5.0) -> int:
+    async def read_index(self, *, timeout_s: float = 5.0) -> int:
         await asyncio.sleep(0)
         if self.cut is not None:
             raise NoQuorum

@@ -70,7 +70,7 @@ class ChainApplier:
         self._observe(index, proposal, self.digest(transaction), False)
         return Applied(replies=replies, events=[_event(command) for command in proposal.commands if _event(command)])
 
-    def copy_state(self) -> ChainCopy:
+    def open_snapshot(self) -> ChainCopy:
         return ChainCopy(self, self._environment)
 
     def receive(self, transaction: Any, chunk: bytes) -> bool:

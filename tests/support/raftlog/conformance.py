@@ -57,9 +57,9 @@ class LogConformance:
 
     async def test_waiting_commands_share_entries(self, harness: Harness) -> None:
         await harness.log.propose(b"before")
-        before = (await harness.log.read_barrier(), harness.applied()[1])
+        before = (await harness.log.read_index(), harness.applied()[1])
         await asyncio.gather(*(harness.log.propose(b"%d" % number) for number in range(500)))
-        entries = await harness.log.read_barrier() - before[0]
+        entries = await harness.log.read_index() - before[0]
         assert harness.applied()[1] - before[1] == 500
         assert entries <= 50
 
@@ -78,16 +78,16 @@ class LogConformance:
     async def test_a_barrier_sees_what_was_acknowledged_before_it(self, harness: Harness) -> None:
         for _ in range(20):
             number = int(await harness.log.propose(b"write"))
-            index = await harness.log.read_barrier()
+            index = await harness.log.read_index()
             applied_index, commands = harness.applied()
             assert applied_index >= index
             assert commands >= number
 
     async def test_barriers_do_not_fall(self, harness: Harness) -> None:
-        indices = [await harness.log.read_barrier()]
+        indices = [await harness.log.read_index()]
         for _ in range(10):
             await harness.log.propose(b"write")
-            indices += await asyncio.gather(harness.log.read_barrier(), harness.log.read_barrier())
+            indices += await asyncio.gather(harness.log.read_index(), harness.log.read_index())
         assert indices == sorted(indices)
 
     async def test_events_come_by_topic_after_their_commit(self, harness: Harness) -> None:
@@ -122,7 +122,7 @@ class LogConformance:
         index = 1 << 62
         harness.log.on_status(listener)
         await harness.log.propose(b"write")
-        index = await harness.log.read_barrier()
+        index = await harness.log.read_index()
         await harness.log.propose(b"another, in case the first one's status was told already")
         async with asyncio.timeout(HEARD_S):
             await told.wait()
@@ -154,7 +154,7 @@ class LogConformance:
         with pytest.raises(LogClosed):
             await harness.log.propose(b"after")
         with pytest.raises(LogClosed):
-            await harness.log.read_barrier()
+            await harness.log.read_index()
         with pytest.raises(LogClosed):
             await harness.log.transfer_leadership()
         await harness.log.close()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING
 
-from raftlog.base.errors import MembersBusy, MembersRefused
+from raftlog.base.errors import MembershipChangeBusy, MembershipChangeRejected
 from tests.support.raftlog.machine import BEFORE_COMMIT, DOOMS, NOW
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ class Faults:
         for machine in simulator.machines.values():
             if machine.node is not None and not machine.stepping:
                 name = self._dice.choice(simulator.members)
-                with contextlib.suppress(MembersBusy, MembersRefused):
+                with contextlib.suppress(MembershipChangeBusy, MembershipChangeRejected):
                     machine.node.change_member(name, None if name in machine.node.status.members else f"{name}:1")
                     self.member_changes += 1
                     simulator.wake(machine)

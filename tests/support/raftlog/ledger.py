@@ -13,7 +13,7 @@ from typing import Any
 import lmdb
 
 from raftlog.base.config import RaftConfig
-from raftlog.process import LogSettings, database_path, run_log_process
+from raftlog.process import RaftProcessSettings, database_path, run_raft_process
 from raftlog.replica.disk_pressure import SpaceLimits
 from tests.support.raftlog.applier import ChainApplier
 
@@ -108,7 +108,7 @@ def argv(
 def main() -> int:
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(name)s %(levelname)s %(message)s")
     told = json.loads(sys.argv[1])
-    settings = LogSettings(
+    settings = RaftProcessSettings(
         data_dir=Path(told["data_dir"]),
         node=told["node"],
         listen=told["peers"].get(told["node"]),
@@ -118,7 +118,7 @@ def main() -> int:
         raft=RaftConfig(**told.get("raft", {})),
         space=SpaceLimits(share=1e-12) if told.get("blind") else SpaceLimits(),
     )
-    return run_log_process(settings, LedgerApplier, monotonic=time.monotonic)
+    return run_raft_process(settings, LedgerApplier, monotonic=time.monotonic)
 
 
 if __name__ == "__main__":

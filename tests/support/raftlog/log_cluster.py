@@ -13,7 +13,7 @@ from bench.harness.ports import PortBlock
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Role
-from raftlog.child import start_log_process
+from raftlog.child import start_raft_process
 from raftlog.ipc.client import LogClient
 from tests.support.raftlog import ledger
 
@@ -44,7 +44,7 @@ class LogCluster:
 
     async def _started(self, node: str) -> LogClient:
         argv = ledger.argv(self.data_dir(node), node, self.peers, raft=self.raft)
-        return await start_log_process(argv, self.data_dir(node), RaftConfig())
+        return await start_raft_process(argv, self.data_dir(node), RaftConfig())
 
     async def kill(self, node: str) -> None:
         """SIGKILL, and wait until it is gone."""
@@ -102,12 +102,12 @@ class LogCluster:
 
     async def equal_standing(self) -> None:
         """Wait until all running nodes stand at the same index; they must have the same digest there."""
-        await asyncio.gather(*(client.read_barrier(timeout_s=WAIT_S) for client in self.clients.values()))
+        await asyncio.gather(*(client.read_index(timeout_s=WAIT_S) for client in self.clients.values()))
         ledgers = [ledger.Ledger(self.data_dir(node)) for node in self.clients]
         try:
             async with asyncio.timeout(WAIT_S):
                 while len({opened.standing()[0] for opened in ledgers}) > 1:
-                    await asyncio.gather(*(client.read_barrier(timeout_s=WAIT_S) for client in self.clients.values()))
+                    await asyncio.gather(*(client.read_index(timeout_s=WAIT_S) for client in self.clients.values()))
             assert len({opened.standing() for opened in ledgers}) == 1
         finally:
             for opened in ledgers:
@@ -126,7 +126,7 @@ async def ask_on(client: LogClient) -> None:
     for three seconds hands over."""
     while not client.closed.done():
         with contextlib.suppress(LogError, TimeoutError):
-            await client.read_barrier()
+            await client.read_index()
         await asyncio.wait([client.closed], timeout=ASK_EVERY_S)
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from raftlog.base.addresses import Address
-from raftlog.base.errors import MessageRefused
+from raftlog.base.errors import MessageRejected
 from raftlog.base.wire import FRAME_BYTES_MAX, FrameParser, frame, pack, unpack
 from raftlog.transport.auth import NONCE_BYTES, Credentials, DialerHandshake, Session
 from raftlog.transport.connection import Message
@@ -52,7 +52,7 @@ class Recorder:
 
     def receive(self, peer: str, message: Message, *, connection: int) -> None:
         if "id" not in message:
-            raise MessageRefused("a message without an id")
+            raise MessageRejected("a message without an id")
         self.told.append((message["id"], peer, connection))
 
 
