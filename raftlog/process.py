@@ -164,7 +164,7 @@ def _peers(
 
 @contextmanager
 def data_dir_locked(data_dir: Path) -> Iterator[None]:
-    """The data directory, made if it is missing, for this process alone (trap 11). Raises LogStartError if it is in use,
+    """The data directory for this process alone (trap 11). Raises LogStartError if it is in use,
     OSError if it cannot be written. The lock goes with the process, however it ends."""
     data_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
     descriptor = os.open(data_dir / LOCK_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

@@ -64,7 +64,7 @@ SEAMS: Final = ("monotonicTime", "random", "time", "createPoller", "createJourna
 
 
 def verify_library() -> None:
-    """Raises LogStartError, naming what is missing, unless the library is the pinned version with every name in place."""
+    """Raise LogStartError unless PySyncObj is the pinned version with every expected name."""
     if pysyncobj.version.VERSION != PINNED_VERSION:
         raise LogStartError(f"pysyncobj {PINNED_VERSION} is required, {pysyncobj.version.VERSION} is installed")
     missing = [*_missing_methods(), *_missing_attributes(), *_missing_seams()]

@@ -37,7 +37,7 @@ def test_the_settings_of_serve_reach_the_log(tmp_path: Path, monkeypatch: pytest
         told.append(settings)
         return 0
 
-    monkeypatch.setattr(raft_process, "run_log_process", run)
+    monkeypatch.setattr(raft_process, "run_raft_process", run)
     monkeypatch.setattr(raft_process, "set_up_logging", lambda **_: None)
     monkeypatch.setattr("gc.set_threshold", lambda *_: None)
     settings = settings_of(tmp_path)

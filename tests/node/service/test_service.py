@@ -206,7 +206,7 @@ async def test_a_log_is_looked_for_where_the_majority_stands(idle: LiveNode, mon
         asked_s.append(timeout_s)
         return await barrier(timeout_s=timeout_s)
 
-    monkeypatch.setattr(idle.log, "read_barrier", noted)
+    monkeypatch.setattr(idle.log, "read_index", noted)
     with pytest.raises(NotFound):
         await idle.service.run_log("000000000000-01JDAAAAAAAAAAAAAAAAAAAAAA")
     assert len(asked_s) == 1
@@ -274,7 +274,7 @@ async def test_a_change_that_stands_is_never_called_undone_because_it_cannot_be_
     async def no_majority(*, timeout_s: float = 5.0) -> int:
         raise log_errors.NoQuorum
 
-    monkeypatch.setattr(idle.log, "read_barrier", no_majority)
+    monkeypatch.setattr(idle.log, "read_index", no_majority)
     with pytest.raises(OutcomeUnknown) as told:
         await (idle.service.delete_job(job_id) if change == "delete" else idle.service.run_now(job_id))
     assert not told.value.definite
