@@ -14,12 +14,12 @@ from node.leader.notifier import Sender
 from node.policy.validation import make_plan
 from node.runlogs.store import RunLogs
 from node.runtime import Runtime
-from node.service.jobs import Sources, Writes
+from node.service.jobs import WriteDependencies, Writes
 from node.service.service import Identity, Service
-from node.session.clock_skew import ClockSkews, SteadyClock
+from node.session.clock_skew import ClockSkews, CorrectedClock
 from node.state_view import ReaderSource
 from node.telemetry.metrics import Metrics
-from node.telemetry.state_gauges import figures_of
+from node.telemetry.state_gauges import read_state_gauges
 from node.worker.tracing import AttemptTracer
 from raftlog.base.interface import Log
 from statemachine.reader import StateReader
@@ -34,7 +34,7 @@ class Random(Protocol):
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Surroundings:
+class NodeDependencies:
     """What a node is put into: everything that a test replaces."""
 
     log: Log
@@ -56,7 +56,7 @@ class Node:
 
 def compose(
     config: NodeConfig,
-    around: Surroundings,
+    around: NodeDependencies,
     identity: Identity,
     *,
     version: str,
@@ -64,16 +64,16 @@ def compose(
 ) -> Node:
     """A node that does nothing yet: run its runtime."""
     skews = ClockSkews(around.clock, config.node)
-    clock = SteadyClock(around.clock, skews)
+    clock = CorrectedClock(around.clock, skews)
     metrics = Metrics(
-        figures=lambda: figures_of(around.reader, clock.wall_ms),
+        state_gauges=lambda: read_state_gauges(around.reader, clock.wall_ms),
         log_status=lambda: around.log.status,
         running=lambda: runtime.worker.attempts.running_by_kind(),
         waiting=lambda: runtime.worker.attempts.waiting,
         executors_up=lambda: runtime.reaper.up_by_kind(),
         skew_s=lambda live: skews.skews_s(live).get(config.node),
         loop_lag_s=lambda: runtime.loop_lag.worst_s,
-        log_figures=lambda: around.logs.figures,
+        run_log_stats=lambda: around.logs.figures,
     )
     runtime = Runtime(
         config=config,
@@ -96,9 +96,14 @@ def compose(
 
 
 def _service(
-    around: Surroundings, clock: Clock, identity: Identity, runtime: Runtime, metrics: Metrics, allow_link_local: bool
+    around: NodeDependencies,
+    clock: Clock,
+    identity: Identity,
+    runtime: Runtime,
+    metrics: Metrics,
+    allow_link_local: bool,
 ) -> Service:
-    sources = Sources(
+    sources = WriteDependencies(
         clock=clock,
         make_id=UlidSource(wall_ms=clock.wall_ms, random_bytes=around.random.randbytes),
         random=around.random.random,
@@ -114,7 +119,7 @@ def _service(
         clock=clock,
         metrics=metrics,
         not_ready=runtime.not_ready,
-        rest=runtime.rest,
+        rest=runtime.set_draining,
         skews=runtime.skews,
         random_bytes=around.random.randbytes,
     )

@@ -11,8 +11,8 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.isolation import supervise
 from node.base.views import StateSource
-from node.leader.loop import DutyLoop
-from node.leader.notifier import DeliveryLoop, Sender
+from node.leader.loop import LeaderLoop
+from node.leader.notifier import Notifier, Sender
 from node.leader.retention import RetentionLoop
 from node.policy.plans import Plan, PlanCache
 from node.runlogs.store import RunLogs
@@ -22,8 +22,8 @@ from node.scheduling.tick_loop import TickLoop
 from node.scheduling.ticker import Appeared, Moved, Ticker
 from node.session.clock_skew import ClockSkews
 from node.session.divergence import check_replica
-from node.session.lease import Rest
-from node.session.lease_client import SessionCalls
+from node.session.lease import SetDraining
+from node.session.lease_client import SessionClient
 from node.session.quorum_probe import QuorumProbe
 from node.telemetry.loop_lag import LoopLag
 from node.telemetry.metrics import Metrics
@@ -100,7 +100,7 @@ class Runtime:
         self.reaper = Reaper(executors)
         self.loop_lag = LoopLag(clock.monotonic)
         self.probe = QuorumProbe(log, clock, every_s=config.quorum_probe_every_s)
-        calls = SessionCalls(
+        calls = SessionClient(
             config=config,
             log=log,
             source=source,
@@ -134,15 +134,15 @@ class Runtime:
             backfills=BackfillSteps(node=config.node, plans=plans, monotonic=clock.monotonic),
             session=lambda: self.worker.session,
         )
-        self._duties = DutyLoop(config=config, log=log, source=source, clock=clock)
+        self._duties = LeaderLoop(config=config, log=log, source=source, clock=clock)
         self._retention = RetentionLoop(config=config, log=log, source=source, clock=clock)
-        self._delivery = DeliveryLoop(config=config, log=log, source=source, clock=clock, sender=sender)
+        self._delivery = Notifier(config=config, log=log, source=source, clock=clock, sender=sender)
         self._copies_received = log.status.snapshots_received
         self._stopping = asyncio.Event()
 
-    def rest(self, on: bool) -> None:
+    def set_draining(self, on: bool) -> None:
         """Take no further claims and buckets, or again as ever."""
-        self.worker.on_session_event(Rest(on=on))
+        self.worker.on_session_event(SetDraining(on=on))
 
     def stop(self) -> None:
         """Ask `run` to drain and return. Safe to repeat."""

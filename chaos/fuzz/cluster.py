@@ -19,7 +19,7 @@ from chaos.sim.node import SimulatedClock
 from chaos.sim.virtual_loop import Process, VirtualLoop
 from executor.base.interface import Executor
 from node.base.config import NodeConfig
-from node.composition import Node, Surroundings, compose
+from node.composition import Node, NodeDependencies, compose
 from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
 from node.service.service import Identity
@@ -178,7 +178,7 @@ class MemoryNode:
 
     def _begin(self) -> None:
         cluster = self._cluster
-        around = Surroundings(
+        around = NodeDependencies(
             log=self,
             reader=cluster.reader,
             executors=cluster.executors(self.name),

@@ -19,7 +19,7 @@ from chaos.sim.virtual_loop import Process, VirtualLoop
 from chaos.truth.recorder import TruthLog
 from chaos.workload.requests import Call, NodeGone
 from node.base.config import NodeConfig
-from node.composition import Node, Surroundings, compose
+from node.composition import Node, NodeDependencies, compose
 from node.interface.access import CALLER, Caller
 from node.runlogs.store import RunLogs
 from node.service.service import Identity
@@ -243,7 +243,7 @@ class SimulatedNode:
     def _compose(self, log: LogClient, reader: StateReader) -> Node:
         plan, dice = self._world.plan, self._dice("targets")
         http = ScriptedHttp(self, self._world.witness, dice, failing=plan.failing)
-        around = Surroundings(
+        around = NodeDependencies(
             log=log,
             reader=reader,
             executors={"http": http, "noop": ScriptedNoop(self.name, self._world.witness)},

@@ -38,7 +38,7 @@ from httpapi.server.listener import BACKLOG
 from httpapi.server.server import serving
 from node.base.clock import SystemClock
 from node.base.config import read_secret, split_address
-from node.composition import Node, Surroundings, compose
+from node.composition import Node, NodeDependencies, compose
 from node.cron.schedule import pin_tzdata
 from node.runlogs.local import LogFolder
 from node.runlogs.remote import LogStore
@@ -220,7 +220,7 @@ def _compose(
     sender: WebhookSender,
     tracer: AttemptTracer | None,
 ) -> Node:
-    around = Surroundings(
+    around = NodeDependencies(
         log=log,
         reader=reader,
         executors=executors,

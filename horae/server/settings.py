@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -24,6 +23,8 @@ from node.base.config import (
     SLOTS_DEFAULT,
     ConfigError,
     NodeConfig,
+    check_log_store,
+    check_otel_endpoint,
     split_address,
 )
 from raftlog.base.config import MIB, RaftConfig
@@ -39,9 +40,6 @@ LOG_MIB_DEFAULT = 2_048
 """Some two million logs of a few lines, or two thousand of the longest that is kept, unpacked."""
 LOG_LEVELS = ("debug", "info", "warning", "error")
 LOG_FORMATS = ("text", "json")
-LOG_STORE = re.compile(r"s3://(?P<bucket>[a-z0-9][a-z0-9.-]{1,61}[a-z0-9])(?:/(?P<prefix>[0-9A-Za-z!_.*'()/-]*))?\Z")
-OTEL_ENDPOINT = re.compile(r"https?://[^/\s@?#]+(/[^\s@?#]*)?\Z")
-LOG_STORE_ENDPOINT = re.compile(r"https?://[^/\s@?#]+/?\Z")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -220,22 +218,3 @@ def socket_path(address: str) -> str:
     if not path.startswith("/"):
         raise ConfigError(f"docker_socket {address!r}: must be a Unix socket, such as unix:///var/run/docker.sock")
     return path
-
-
-def check_otel_endpoint(address: str | None) -> None:
-    """Raises ConfigError. What is refused is not repeated: it may hold a password."""
-    if address is not None and OTEL_ENDPOINT.match(address) is None:
-        raise ConfigError(
-            "otel-endpoint: must be like http://collector:4318, without credentials; those can be in "
-            "OTEL_EXPORTER_OTLP_HEADERS"
-        )
-
-
-def check_log_store(address: str | None, endpoint: str | None) -> None:
-    """Raises ConfigError. What is refused is not repeated: it may hold a password."""
-    if address is None and endpoint is not None:
-        raise ConfigError("log-store-endpoint: says where the log store is, and there is no --log-store")
-    if address is not None and LOG_STORE.match(address) is None:
-        raise ConfigError("log-store: must be like s3://bucket or s3://bucket/prefix, without credentials")
-    if endpoint is not None and LOG_STORE_ENDPOINT.match(endpoint) is None:
-        raise ConfigError("log-store-endpoint: must be like https://host or http://host:port, without credentials")

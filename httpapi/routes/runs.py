@@ -30,7 +30,7 @@ from node.interface import (
     Invalid,
     RunState,
     Scheduler,
-    identifier_fault,
+    identifier_error,
 )
 
 
@@ -171,7 +171,7 @@ class RunRoutes:
         Query(request).done()
         idempotency_key(request)
         body = await read_json(request, RedriveBody)
-        fault = None if body.team is None else identifier_fault(body.team, TEAM_LENGTH_MAX)
+        fault = None if body.team is None else identifier_error(body.team, TEAM_LENGTH_MAX)
         if fault is not None:
             raise Invalid(errors=[FieldError(path="team", message=fault)])
         done = await self._scheduler.redrive_dead(team=body.team, job_id=body.job_id, cursor=body.cursor)

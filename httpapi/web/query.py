@@ -21,7 +21,7 @@ from node.interface import (
     FieldError,
     Malformed,
     RunState,
-    identifier_fault,
+    identifier_error,
 )
 
 TEXT_LENGTH_MAX = 1024
@@ -113,7 +113,7 @@ class Query:
     def team(self) -> str | None:
         """A name that no team can have is a slip: it would find nothing, and say nothing."""
         text = self.text("team")
-        fault = identifier_fault(text, TEAM_LENGTH_MAX) if text else None
+        fault = identifier_error(text, TEAM_LENGTH_MAX) if text else None
         if fault is not None:
             self.refuse("team", fault)
         return text

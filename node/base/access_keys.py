@@ -31,7 +31,7 @@ _COMPLETION = b"horae run completion"
 _FENCE = re.compile(r"[0-9]{1,15}", re.ASCII)
 
 
-class ShownToken(NamedTuple):
+class ParsedToken(NamedTuple):
     """The parts of a token that somebody shows; the last is good for nothing until it is checked."""
 
     token_id: str
@@ -44,22 +44,22 @@ def new_token(token_id: str, random_bytes: bytes) -> str:
     return f"{PREFIX}_{token_id}_{base64.urlsafe_b64encode(random_bytes).decode().rstrip('=')}"
 
 
-def parse_token(text: str) -> ShownToken | None:
+def parse_token(text: str) -> ParsedToken | None:
     """None for what no token looks like."""
     if len(text) > TOKEN_LENGTH_MAX or not text.isascii():
         return None
     prefix, _, rest = text.partition("_")
     token_id, _, secret = rest.partition("_")
-    return ShownToken(token_id, secret) if prefix == PREFIX and token_id and secret else None
+    return ParsedToken(token_id, secret) if prefix == PREFIX and token_id and secret else None
 
 
-def digest_of_token(text: str) -> bytes:
+def token_digest(text: str) -> bytes:
     """What the state keeps (statemachine/model/records.py says why no slow hash)."""
     return sha256(text.encode()).digest()
 
 
-def is_token(text: str, digest: bytes) -> bool:
-    return hmac.compare_digest(digest_of_token(text), digest)
+def token_matches(text: str, digest: bytes) -> bool:
+    return hmac.compare_digest(token_digest(text), digest)
 
 
 def cluster_token(cluster_secret: bytes, expires_s: int) -> str:
@@ -83,7 +83,7 @@ def completion_token(cluster_secret: bytes, run_id: str, fence_token: int) -> st
     return f"{COMPLETION_PREFIX}_{fence_token}_{_mac(cluster_secret, _COMPLETION, f'{run_id} {fence_token}')}"
 
 
-def fence_of(cluster_secret: bytes, run_id: str, text: str) -> int | None:
+def verify_completion_token(cluster_secret: bytes, run_id: str, text: str) -> int | None:
     """The attempt of that run whose token this is; None: of none."""
     prefix, _, rest = text.partition("_")
     fence, _, _ = rest.partition("_")

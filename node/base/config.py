@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from node.base.names import label_fault
+from node.base.names import label_error
 from raftlog.transport.auth import SECRET_BYTES_MIN
 from statemachine.model.limits import CLOCK_OFF_MS, FIRE_AHEAD_MAX_MS, TAGS_MAX
 
@@ -27,6 +27,9 @@ COVER_MS = 2_500
 """A job that fires is accounted for this much further than the look-ahead: a job of every second then costs an item
 each few seconds, not one a tick."""
 NODE_ID = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}\Z")
+LOG_STORE = re.compile(r"s3://(?P<bucket>[a-z0-9][a-z0-9.-]{1,61}[a-z0-9])(?:/(?P<prefix>[0-9A-Za-z!_.*'()/-]*))?\Z")
+LOG_STORE_ENDPOINT = re.compile(r"https?://[^/\s@?#]+/?\Z")
+OTEL_ENDPOINT = re.compile(r"https?://[^/\s@?#]+(/[^\s@?#]*)?\Z")
 CALLBACK_URL = re.compile(r"https?://[^/?#\s]+(/[^?#\s]*[^/?#\s])?")
 """A base that a path can be appended to."""
 
@@ -135,7 +138,7 @@ class NodeConfig:
     """Whether it fires ticks; a worker-only node runs what others fired."""
     step_every_s: float = 0.1
     """The longest sleep of the loops that act on time; they wake earlier when they know why."""
-    duties_every_s: float = 0.25
+    coordinator_every_s: float = 0.25
     """How often the leader looks at sessions and buckets: an eighth of the time to suspicion."""
     rescan_every_s: float = 1.0
     """How often the ticker reads its whole look-ahead again, in case an event was lost."""
@@ -183,7 +186,7 @@ class NodeConfig:
             raise ConfigError("; ".join(faults))
 
     def _tag_faults(self) -> list[tuple[str, str, str | None]]:
-        return [(name, value, label_fault(name, value)) for name, value in self.tags.items()]
+        return [(name, value, label_error(name, value)) for name, value in self.tags.items()]
 
     def _own_checks(self) -> tuple[tuple[bool, str], ...]:
         return (
@@ -205,8 +208,8 @@ class NodeConfig:
             (len(self.tags) <= TAGS_MAX, f"tag: a node may have {TAGS_MAX} tags"),
             *((fault is None, f"tag {name}={value}: {fault}") for name, value, fault in self._tag_faults()),
             (
-                self.duties_every_s * 2 <= self.cluster.grant_after_stall_s,
-                "duties_every_s: must be well below grant_after_stall_s, or the leader always thinks it stalled",
+                self.coordinator_every_s * 2 <= self.cluster.grant_after_stall_s,
+                "coordinator_every_s: must be well below grant_after_stall_s, or the leader always thinks it stalled",
             ),
             (
                 self.step_every_s + self.late_result_grace_s < self.cluster.kill_time_s,
@@ -237,3 +240,22 @@ def read_secret(path: Path) -> bytes:
     if len(secret) < SECRET_BYTES_MIN:
         raise ConfigError(f"cluster secret file {path}: must hold at least {SECRET_BYTES_MIN} bytes")
     return secret
+
+
+def check_otel_endpoint(address: str | None) -> None:
+    """Raise ConfigError for an invalid address. The message omits the address because it may contain a password."""
+    if address is not None and OTEL_ENDPOINT.match(address) is None:
+        raise ConfigError(
+            "otel-endpoint: must be like http://collector:4318, without credentials; set credentials in "
+            "OTEL_EXPORTER_OTLP_HEADERS"
+        )
+
+
+def check_log_store(address: str | None, endpoint: str | None) -> None:
+    """Raise ConfigError for an invalid address or endpoint. The message omits both: they may contain a password."""
+    if address is None and endpoint is not None:
+        raise ConfigError("log-store-endpoint: requires --log-store")
+    if address is not None and LOG_STORE.match(address) is None:
+        raise ConfigError("log-store: must be like s3://bucket or s3://bucket/prefix, without credentials")
+    if endpoint is not None and LOG_STORE_ENDPOINT.match(endpoint) is None:
+        raise ConfigError("log-store-endpoint: must be like https://host or http://host:port, without credentials")

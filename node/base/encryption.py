@@ -23,7 +23,7 @@ NONCE_BYTES = 12
 """At random: of the few million values that a cluster ever seals, two will not have the same."""
 
 
-class CannotOpen(Exception):
+class DecryptionError(Exception):
     """Sealed with the key of another cluster, for another place, or damaged."""
 
 
@@ -31,26 +31,26 @@ class NoClusterSecret(Exception):
     """Without the cluster's secret there is no key."""
 
 
-class Sealer:
+class SecretCipher:
     """Seals and opens. Holds the cluster's secret, so it has no `repr` of its own."""
 
     def __init__(self, cluster_secret: bytes) -> None:
         self._cluster_secret = cluster_secret
 
-    def seal(self, secret: Secret, value: str, random_bytes: Callable[[int], bytes]) -> bytes:
+    def encrypt(self, secret: Secret, value: str, random_bytes: Callable[[int], bytes]) -> bytes:
         """`value`, for the team, name and version of `secret`. Raises NoClusterSecret."""
         nonce = random_bytes(NONCE_BYTES)
         return _WAY + nonce + self._cipher.encrypt(nonce, value.encode(), _place_of(secret))
 
-    def open(self, secret: Secret) -> str:
-        """The value. Raises CannotOpen, NoClusterSecret."""
+    def decrypt(self, secret: Secret) -> str:
+        """The value. Raises DecryptionError, NoClusterSecret."""
         nonce, sealed = secret.sealed[1 : 1 + NONCE_BYTES], secret.sealed[1 + NONCE_BYTES :]
         if secret.sealed[:1] != _WAY or len(nonce) < NONCE_BYTES:
-            raise CannotOpen
+            raise DecryptionError
         try:
             return self._cipher.decrypt(nonce, sealed, _place_of(secret)).decode()
         except InvalidTag:
-            raise CannotOpen from None
+            raise DecryptionError from None
 
     @cached_property
     def _cipher(self) -> AESGCM:

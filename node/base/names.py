@@ -10,7 +10,7 @@ _IDENTIFIER = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*\Z")
 _LABEL_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_./-]*\Z")
 
 
-def name_fault(text: str, length_max: int) -> str | None:
+def name_error(text: str, length_max: int) -> str | None:
     """Free text on one line, as people name their jobs."""
     if not text:
         return "must not be empty"
@@ -21,7 +21,7 @@ def name_fault(text: str, length_max: int) -> str | None:
     return _unprintable_fault(text)
 
 
-def identifier_fault(text: str, length_max: int) -> str | None:
+def identifier_error(text: str, length_max: int) -> str | None:
     """A word that can stand in a URL and a metric."""
     if not text:
         return "must not be empty"
@@ -32,7 +32,7 @@ def identifier_fault(text: str, length_max: int) -> str | None:
     return None
 
 
-def label_fault(name: str, value: str) -> str | None:
+def label_error(name: str, value: str) -> str | None:
     if not name or len(name) > LABEL_NAME_LENGTH_MAX or _LABEL_NAME.match(name) is None:
         return (
             f"the label's name must be 1 to {LABEL_NAME_LENGTH_MAX} letters, digits, _ . / - "

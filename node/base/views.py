@@ -69,7 +69,7 @@ class DeadlinesView(Protocol):
         ...
 
 
-class DutiesView(Protocol):
+class CoordinatorView(Protocol):
     """What the duties look at: a snapshot of the state."""
 
     def sessions(self) -> Sequence[Session]:
@@ -89,7 +89,7 @@ class DutiesView(Protocol):
         ...
 
 
-class HealingView(Protocol):
+class RepairView(Protocol):
     """What is read of the state."""
 
     def clock_ms(self) -> int | None: ...
@@ -200,8 +200,8 @@ class StateView(
     TickerView,
     BackfillView,
     DeadlinesView,
-    DutiesView,
-    HealingView,
+    CoordinatorView,
+    RepairView,
     ClaimsView,
     DefinitionView,
     OutboxView,

@@ -24,7 +24,7 @@ from node.cron.syntax.suggestions import EXAMPLE
 from node.cron.ticks import OnceTicks, Ticks, UnionTicks
 from node.cron.validate import read_expression
 from node.cron.zones import FIRST_S, LAST_S, Zone, pin_tzdata
-from node.interface import SCHEDULES_MAX
+from statemachine.model.limits import SCHEDULES_MAX
 
 __all__ = [
     "ClockChange",

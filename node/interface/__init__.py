@@ -7,11 +7,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal, Protocol
 
-from node.base.names import identifier_fault as identifier_fault
-from node.base.shared_limit import TENANT as TENANT
-from node.base.shared_limit import UNAUTHENTICATED as UNAUTHENTICATED
-from node.base.shared_limit import SharedLimit as SharedLimit
-from node.base.shared_limit import Tenant as Tenant
+from node.base.names import identifier_error as identifier_error
 from node.interface.access import ANY_CHANGE as ANY_CHANGE
 from node.interface.access import CALLER as CALLER
 from node.interface.access import CLUSTER_KEY as CLUSTER_KEY
@@ -85,8 +81,13 @@ from node.interface.secrets import SecretPage as SecretPage
 from node.interface.secrets import SecretRequest as SecretRequest
 from node.interface.secrets import SecretScheduler
 from node.interface.secrets import SecretView as SecretView
+from node.interface.shared_limit import TENANT as TENANT
+from node.interface.shared_limit import UNAUTHENTICATED as UNAUTHENTICATED
+from node.interface.shared_limit import SharedLimit as SharedLimit
+from node.interface.shared_limit import Tenant as Tenant
 from node.interface.teams import TeamRequest as TeamRequest
 from node.interface.teams import TeamView as TeamView
+from statemachine.model.limits import SCHEDULES_MAX as SCHEDULES_MAX
 from statemachine.model.records import ANONYMOUS as ANONYMOUS
 from statemachine.model.records import (
     FINAL_STATES,
@@ -150,7 +151,6 @@ __all__ = [
 ResumeFrom = Literal["now", "paused_at"]
 NAME_LENGTH_MAX = 200
 TEAM_LENGTH_MAX = 64
-SCHEDULES_MAX = 16
 LABELS_MAX = 32
 ARGS_BYTES_MAX = 64 * 1024
 REASON_LENGTH_MAX = 500

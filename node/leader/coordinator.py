@@ -14,13 +14,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from node.base.config import ClusterSettings
-from node.base.views import DutiesView
+from node.base.views import CoordinatorView
 from node.leader.rebalance import plan_moves
 from statemachine.model.clock import is_off
 from statemachine.model.records import Session
 from statemachine.protocol.commands import AssignBuckets, ExpireSession, SuspectSession
 
-DutyName = tuple[str, str, int]
+ActionKey = tuple[str, str, int]
 """What is to be done, to which node's session, of which incarnation: one proposal of it at a time."""
 DUTY_AGAIN_AFTER_S = 2.0
 """How long a duty that was proposed waits for its result before it is proposed again."""
@@ -30,17 +30,17 @@ of them a few times a second was most of what an idle leader did."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class DutyDone:
+class ActionDone:
     """A proposed duty got its result, or failed: it may be looked at again."""
 
-    duty: DutyName
+    duty: ActionKey
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Duty:
+class Action:
     """A command to propose, and the name to report its end with."""
 
-    name: DutyName
+    name: ActionKey
     command: ExpireSession | SuspectSession | AssignBuckets
 
 
@@ -51,8 +51,8 @@ class _Sighting:
     seen_s: float
 
 
-class LeaderDuties:
-    """Remembers when it saw which renewal. Call `step` only while this node leads; `stand_down` when it does not."""
+class Coordinator:
+    """Remembers when it saw which renewal. Call `step` only while this node leads; `step_down` when it does not."""
 
     def __init__(self, settings: ClusterSettings) -> None:
         self._settings = settings
@@ -60,12 +60,12 @@ class LeaderDuties:
         self._off_since_s: dict[str, float] = {}
         """Nodes whose wall clock is off, and since when this leader has seen it so."""
         self._last_step_s: float | None = None
-        self._proposed: dict[DutyName, float] = {}
+        self._proposed: dict[ActionKey, float] = {}
         self._balanced_among: Sequence[str] | None = None
         """The nodes among which the buckets were found well distributed; None: nobody has looked since they moved."""
         self._balanced_until_s = 0.0
 
-    def stand_down(self) -> None:
+    def step_down(self) -> None:
         """This node does not lead: what it saw is worth nothing when it leads again."""
         self._sightings.clear()
         self._off_since_s.clear()
@@ -73,7 +73,9 @@ class LeaderDuties:
         self.buckets_moved()
         self._last_step_s = None
 
-    def step(self, now_s: float, now_ms: int, view: DutiesView, results: Sequence[DutyDone] = ()) -> list[Duty]:
+    def step(
+        self, now_s: float, now_ms: int, view: CoordinatorView, results: Sequence[ActionDone] = ()
+    ) -> list[Action]:
         """Look at the sessions and buckets, and say what is to be proposed. `now_ms` is the wall clock, for the
         stamps."""
         for result in results:
@@ -109,21 +111,21 @@ class LeaderDuties:
         seen = self._sightings.get(node)
         return 0.0 if seen is None else now_s - seen.seen_s
 
-    def _expire_the_dead(self, now_s: float, now_ms: int, live: Sequence[Session]) -> list[Duty]:
+    def _expire_the_dead(self, now_s: float, now_ms: int, live: Sequence[Session]) -> list[Action]:
         return [
             _expire(now_ms, session.node, session.incarnation, session.renewal)
             for session in live
             if self.silent_s(now_s, session.node) >= self._settings.session_ttl_s
         ]
 
-    def _suspect_the_silent(self, now_s: float, now_ms: int, live: Sequence[Session]) -> list[Duty]:
+    def _suspect_the_silent(self, now_s: float, now_ms: int, live: Sequence[Session]) -> list[Action]:
         return [
             _suspect(now_ms, session)
             for session in live
             if not session.suspect and self.silent_s(now_s, session.node) >= self._settings.suspect_after_s
         ]
 
-    def _reap_the_ended(self, now_ms: int, view: DutiesView) -> list[Duty]:
+    def _reap_the_ended(self, now_ms: int, view: CoordinatorView) -> list[Action]:
         """An ended session may have had more claims than one command gives back."""
         renewals = {(session.node, session.incarnation): session.renewal for session in view.sessions()}
         return [
@@ -131,7 +133,7 @@ class LeaderDuties:
             for node, incarnation in view.ended_sessions()
         ]
 
-    def _assign(self, now_s: float, now_ms: int, live: Sequence[Session], view: DutiesView) -> list[Duty]:
+    def _assign(self, now_s: float, now_ms: int, live: Sequence[Session], view: CoordinatorView) -> list[Action]:
         takers = [session.node for session in live if session.takes_buckets and not session.draining]
         nodes = [node for node in takers if self._is_well(now_s, node)]
         if nodes == self._balanced_among and now_s < self._balanced_until_s:
@@ -140,7 +142,7 @@ class LeaderDuties:
         if not moves:
             self._balanced_among, self._balanced_until_s = nodes, now_s + BALANCED_AGAIN_AFTER_S
             return []
-        return [Duty(name=("assign", "", 0), command=AssignBuckets(now_ms=now_ms, moves=moves))]
+        return [Action(name=("assign", "", 0), command=AssignBuckets(now_ms=now_ms, moves=moves))]
 
     def _is_well(self, now_s: float, node: str) -> bool:
         """Whether it is heard, and its clock is right. That the others' readings are older must not look like a wrong
@@ -148,7 +150,7 @@ class LeaderDuties:
         off_since_s = self._off_since_s.get(node, now_s)
         return max(self.silent_s(now_s, node), now_s - off_since_s) < self._settings.suspect_after_s
 
-    def _claim(self, name: DutyName, now_s: float) -> bool:
+    def _claim(self, name: ActionKey, now_s: float) -> bool:
         """One proposal of a duty at a time: its effect shows in the view only after its commit."""
         if now_s < self._proposed.get(name, float("-inf")) + DUTY_AGAIN_AFTER_S:
             return False
@@ -156,11 +158,11 @@ class LeaderDuties:
         return True
 
 
-def _suspect(now_ms: int, session: Session) -> Duty:
+def _suspect(now_ms: int, session: Session) -> Action:
     command = SuspectSession(now_ms=now_ms, node=session.node, incarnation=session.incarnation, renewal=session.renewal)
-    return Duty(name=("suspect", session.node, session.incarnation), command=command)
+    return Action(name=("suspect", session.node, session.incarnation), command=command)
 
 
-def _expire(now_ms: int, node: str, incarnation: int, renewal: int) -> Duty:
+def _expire(now_ms: int, node: str, incarnation: int, renewal: int) -> Action:
     command = ExpireSession(now_ms=now_ms, node=node, incarnation=incarnation, renewal=renewal)
-    return Duty(name=("expire", node, incarnation), command=command)
+    return Action(name=("expire", node, incarnation), command=command)

@@ -11,8 +11,8 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.views import StateSource
 from node.base.wakeup import Wakeup
-from node.leader.coordinator import Duty, DutyDone, LeaderDuties
-from node.leader.repair import HealAnswered, Healer
+from node.leader.coordinator import Action, ActionDone, Coordinator
+from node.leader.repair import Repairer, RepairFinished
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, LogStatus, Role
 from statemachine.cluster.stuck import subject_of
@@ -23,7 +23,7 @@ from statemachine.runs.indexes import RUN_ID_AT
 logger = logging.getLogger(__name__)
 
 
-class DutyLoop:
+class LeaderLoop:
     """Looks at the state a few times a second while this node leads, and does nothing else."""
 
     def __init__(self, *, config: NodeConfig, log: Log, source: StateSource, clock: Clock) -> None:
@@ -31,11 +31,11 @@ class DutyLoop:
         self._log = log
         self._source = source
         self._clock = clock
-        self._duties = LeaderDuties(config.cluster)
-        self._healer = Healer()
-        self._heal_answered: list[HealAnswered] = []
+        self._duties = Coordinator(config.cluster)
+        self._healer = Repairer()
+        self._heal_answered: list[RepairFinished] = []
         self._term: int | None = None
-        self._done: list[DutyDone] = []
+        self._done: list[ActionDone] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._wakeup = Wakeup()
 
@@ -56,13 +56,13 @@ class DutyLoop:
         """Until cancelled."""
         while True:
             self.turn()
-            await self._wakeup.sleep(self._config.duties_every_s)
+            await self._wakeup.sleep(self._config.coordinator_every_s)
 
     def turn(self) -> None:
         status = self._log.status
         if status.role is not Role.LEADER or status.term != self._term:
-            self._duties.stand_down()
-            self._healer.stand_down()
+            self._duties.step_down()
+            self._healer.step_down()
         self._term = status.term
         if status.role is not Role.LEADER:
             return
@@ -94,9 +94,9 @@ class DutyLoop:
                     subject = subject_of(item.place, item.key)
                     fields = {"run_id": subject} if item.place in RUN_ID_AT else {}
                     logger.warning("healed (%s): %s in %s", code, subject, item.place, extra=fields)
-        self._heal_answered.append(HealAnswered())
+        self._heal_answered.append(RepairFinished())
 
-    async def _propose(self, duty: Duty) -> None:
+    async def _propose(self, duty: Action) -> None:
         try:
             reply = await self._propose_once(duty.command, Lane.URGENT)
             while isinstance(reply, SessionReply) and reply.remaining:
@@ -106,7 +106,7 @@ class DutyLoop:
             logger.warning("%s %s: %s", *duty.name[:2], error)
         else:
             logger.info("%s %s: %s", *duty.name[:2], reply.code)
-        self._done.append(DutyDone(duty=duty.name))
+        self._done.append(ActionDone(duty=duty.name))
 
     async def _propose_once(self, command: Command, lane: Lane) -> AnyReply:
         data, timeout_s = encode_command(command), self._config.propose_timeout_s

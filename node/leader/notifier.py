@@ -19,7 +19,7 @@ from executor.base.pacing import CURRENT_TEAM
 from executor.http.signing import signature_headers, signing_key
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.encryption import Sealer
+from node.base.encryption import SecretCipher
 from node.base.isolation import contain
 from node.base.views import StateSource
 from node.worker.assignment import rfc3339
@@ -103,12 +103,12 @@ class Sender(Protocol):
         ...
 
 
-class DeliveryLoop:
+class Notifier:
     """Runs on every node, works beside the leader."""
 
     def __init__(self, *, config: NodeConfig, log: Log, source: StateSource, clock: Clock, sender: Sender) -> None:
         self._config = config
-        self._secrets = TargetSecrets(source, Sealer(config.cluster_secret))
+        self._secrets = TargetSecrets(source, SecretCipher(config.cluster_secret))
         self._log = log
         self._source = source
         self._clock = clock
@@ -178,7 +178,7 @@ class DeliveryLoop:
         """None when it was taken; else why not, without a secret."""
         receiver = {"url": notification.url, "signing_secret": notification.signing_secret}
         try:
-            given = self._secrets.given(notification.team, receiver)
+            given = self._secrets.resolve(notification.team, receiver)
             filled = msgspec.structs.replace(notification, **given.target)
             body = body_of(filled)
             headers = headers_of(filled, body, self._clock.wall_ms())

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from node.base.views import HealingView
+from node.base.views import RepairView
 from statemachine.model.limits import HEAL_AFTER_MS, HEALED_MAX
 from statemachine.protocol.commands import Heal, HealItem, Place
 
@@ -34,7 +34,7 @@ SUGGESTED_MAX = 4_096
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class HealAnswered:
+class RepairFinished:
     """A Heal has got its answer, or none."""
 
 
@@ -58,8 +58,8 @@ def _walks() -> list[_Walk]:
 
 
 @dataclass(slots=True)
-class Healer:
-    """Call `step` only while this node leads; `stand_down` when it does not."""
+class Repairer:
+    """Call `step` only while this node leads; `step_down` when it does not."""
 
     walks: list[_Walk] = field(default_factory=_walks)
     _from_s: float | None = None
@@ -70,12 +70,12 @@ class Healer:
     _suggested: dict[HealItem, float] = field(default_factory=dict)
     """Until when each is not suggested again."""
 
-    def stand_down(self) -> None:
+    def step_down(self) -> None:
         """This node does not lead."""
         self._from_s = None
         self._is_answered = True
 
-    def step(self, now_s: float, now_ms: int, view: HealingView, events: Sequence[HealAnswered] = ()) -> Heal | None:
+    def step(self, now_s: float, now_ms: int, view: RepairView, events: Sequence[RepairFinished] = ()) -> Heal | None:
         """`now_s` is CLOCK_BOOTTIME, `now_ms` the wall clock, for the stamp. One suggestion at a time."""
         if events:
             self._is_answered = True
@@ -92,7 +92,7 @@ class Healer:
         self._is_answered = False
         return Heal(now_ms=now_ms, items=tuple(items))
 
-    def _look(self, now_s: float, clock_ms: int, view: HealingView) -> list[HealItem]:
+    def _look(self, now_s: float, clock_ms: int, view: RepairView) -> list[HealItem]:
         """The next rows of every table."""
         self._suggested = {item: until_s for item, until_s in self._suggested.items() if now_s < until_s}
         items: list[HealItem] = []
@@ -105,7 +105,7 @@ class Healer:
             items += found
         return items
 
-    def _walk_on(self, walk: _Walk, room: int, clock_ms: int, view: HealingView) -> list[HealItem]:
+    def _walk_on(self, walk: _Walk, room: int, clock_ms: int, view: RepairView) -> list[HealItem]:
         until_ms = clock_ms - HEAL_AFTER_MS if walk.only_overdue else None
         looked = view.resting(walk.place, walk.last_key, rows_max=walk.rows_max, keys_max=room, until_ms=until_ms)
         walk.last_key = looked.last_key

@@ -24,7 +24,7 @@ JOB_COST = 20
 JOBS_READ = 50
 
 
-class Sweep:
+class RetentionScan:
     """One way through all jobs, live ones first, then deleted ones. `step(view, days) → items`."""
 
     def __init__(self, *, keep_days: float) -> None:
@@ -100,7 +100,7 @@ class RetentionLoop:
         self._log = log
         self._source = source
         self._clock = clock
-        self._sweep: Sweep | None = None
+        self._sweep: RetentionScan | None = None
 
     async def run(self) -> None:
         """Until cancelled."""
@@ -117,7 +117,7 @@ class RetentionLoop:
         if self._log.status.role is not Role.LEADER:
             self._sweep = None
             return False
-        sweep = self._sweep or Sweep(keep_days=self._config.runs_keep_days)
+        sweep = self._sweep or RetentionScan(keep_days=self._config.runs_keep_days)
         with self._source.view() as view:
             items = sweep.step(view)
         if items:

@@ -16,18 +16,18 @@ FOREVER_MS = 253_402_300_800_000
 """The first instant of the year 10000, where days that are closed for ever end: no tick is as late."""
 
 
-class ClosedDays:
+class ExcludedDays:
     """When at least one of some calendars says that its day is no day to run."""
 
     def __init__(self, calendars: Sequence[Calendar], tz: str) -> None:
         """`tz` is whose days they are where a calendar does not say."""
         self._calendars = [(ZoneInfo(calendar.tz or tz), calendar.spans) for calendar in calendars]
 
-    def closed_from(self, at_ms: int) -> int | None:
+    def excluded_from(self, at_ms: int) -> int | None:
         """The beginning of the closed days that an instant falls into; None: it is open."""
         return self._edge(at_ms, first=True)
 
-    def closed_until(self, at_ms: int) -> int | None:
+    def excluded_until(self, at_ms: int) -> int | None:
         """The first instant after the closed days that one falls into; None: it is open."""
         return self._edge(at_ms, first=False)
 
@@ -64,9 +64,9 @@ class ClosedDays:
 
 
 @lru_cache(maxsize=COMPILED_KEPT_MAX)
-def closed_days(calendars: tuple[Calendar, ...], tz: str) -> ClosedDays:
+def excluded_days(calendars: tuple[Calendar, ...], tz: str) -> ExcludedDays:
     """Shared by all jobs that name the same calendars: what they share is computed once."""
-    return ClosedDays(calendars, tz)
+    return ExcludedDays(calendars, tz)
 
 
 def _begin_ms(day: int, zone: ZoneInfo) -> int:

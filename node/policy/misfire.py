@@ -40,14 +40,14 @@ class Ticks(Protocol):
         ...
 
 
-class Closed(Protocol):
-    """Days on which a job's ticks are skipped (closed_days.ClosedDays is one)."""
+class Exclusions(Protocol):
+    """Days on which a job's ticks are skipped (excluded_days.ExcludedDays is one)."""
 
-    def closed_from(self, at_ms: int) -> int | None:
+    def excluded_from(self, at_ms: int) -> int | None:
         """The beginning of the closed days that an instant falls into; None: it is open."""
         ...
 
-    def closed_until(self, at_ms: int) -> int | None:
+    def excluded_until(self, at_ms: int) -> int | None:
         """The first instant after them."""
         ...
 
@@ -70,10 +70,10 @@ def account_ticks(
     until_ms: int,
     jitter_ms: int,
     runs_max: int,
-    closed: Closed | None = None,
+    excluded: Exclusions | None = None,
 ) -> Account:
     """Account for the ticks from `expected_ms` (a tick) to `until_ms`, with at most `runs_max` runs; `next_ms` is the
-    first one that is not accounted for. Ticks on `closed` days are skipped."""
+    first one that is not accounted for. Ticks on `excluded` days are skipped."""
     late_ms = now_ms - round(job.misfire_grace_s * 1000) - jitter_ms - 1
     runs: list[FireRun] = []
     skips: list[FireSkip] = []
@@ -85,12 +85,12 @@ def account_ticks(
         runs_max = min(runs_max, CATCH_UP_SLICE_MAX)
     elif expected_ms <= late_ms:
         last_ms = _last_tick(ticks, expected_ms, late_ms)
-        runs_at_ms = _missed_run(ticks, job, expected_ms, last_ms, _oldest_ms(job, now_ms, jitter_ms), closed)
+        runs_at_ms = _missed_run(ticks, job, expected_ms, last_ms, _oldest_ms(job, now_ms, jitter_ms), excluded)
         runs += [FireRun(due_ms=at_ms, release_ms=at_ms + jitter_ms) for at_ms in runs_at_ms]
-        skips += _missed_skips(ticks, expected_ms, last_ms, runs_at_ms, closed)
+        skips += _missed_skips(ticks, expected_ms, last_ms, runs_at_ms, excluded)
         due_ms = ticks.next(last_ms)
     while due_ms is not None and due_ms <= until_ms and len(runs) < runs_max and len(skips) < SKIPS_MAX:
-        closed_until_ms = None if closed is None else closed.closed_until(due_ms)
+        closed_until_ms = None if excluded is None else excluded.excluded_until(due_ms)
         if closed_until_ms is not None:
             # A range is final, so it ends in the past. Future ticks get a record each, which an update can reopen.
             past_ms = max(due_ms, min(closed_until_ms - 1, now_ms - jitter_ms))
@@ -108,17 +108,17 @@ def _too_old(ticks: Ticks, first_ms: int, until_ms: int) -> tuple[FireSkip, ...]
 
 
 def _missed_run(
-    ticks: Ticks, job: Job, first_ms: int, last_ms: int, oldest_ms: int, closed: Closed | None
+    ticks: Ticks, job: Job, first_ms: int, last_ms: int, oldest_ms: int, excluded: Exclusions | None
 ) -> tuple[int, ...]:
     """The one of the missed ticks that runs after all, if any: the latest on a day that is open."""
     if job.misfire_policy != "run_once":
         return ()
-    run_ms = last_ms if closed is None else last_open(ticks, closed, first_ms - 1, last_ms)
+    run_ms = last_ms if excluded is None else last_allowed(ticks, excluded, first_ms - 1, last_ms)
     return () if run_ms is None or run_ms < oldest_ms else (run_ms,)
 
 
 def _missed_skips(
-    ticks: Ticks, first_ms: int, last_ms: int, runs_at_ms: tuple[int, ...], closed: Closed | None
+    ticks: Ticks, first_ms: int, last_ms: int, runs_at_ms: tuple[int, ...], excluded: Exclusions | None
 ) -> Iterator[FireSkip]:
     """The missed ticks around the one that runs. They were missed if any of them was on a day that is open."""
     if runs_at_ms:
@@ -126,26 +126,26 @@ def _missed_skips(
         following_ms = ticks.next(runs_at_ms[0])
         if following_ms is not None:
             yield from _skip_range(ticks, following_ms, last_ms, SkipReason.CALENDAR)
-    elif closed is not None and last_open(ticks, closed, first_ms - 1, last_ms) is None:
+    elif excluded is not None and last_allowed(ticks, excluded, first_ms - 1, last_ms) is None:
         yield from _skip_range(ticks, first_ms, last_ms, SkipReason.CALENDAR)
     else:
         yield from _skip_range(ticks, first_ms, last_ms, SkipReason.MISFIRE)
 
 
-def last_open(ticks: Ticks, closed: Closed, after_ms: int, until_ms: int) -> int | None:
+def last_allowed(ticks: Ticks, excluded: Exclusions, after_ms: int, until_ms: int) -> int | None:
     """The last tick t on an open day with after_ms < t <= until_ms."""
     while (tick_ms := ticks.last_between(after_ms, until_ms)) is not None:
-        from_ms = closed.closed_from(tick_ms)
+        from_ms = excluded.excluded_from(tick_ms)
         if from_ms is None:
             return tick_ms
         until_ms = from_ms - 1
     return None
 
 
-def next_open(ticks: Ticks, closed: Closed | None, after_ms: int) -> int | None:
+def next_allowed(ticks: Ticks, excluded: Exclusions | None, after_ms: int) -> int | None:
     """The first tick on an open day after an instant."""
     while (tick_ms := ticks.next(after_ms)) is not None:
-        until_ms = None if closed is None else closed.closed_until(tick_ms)
+        until_ms = None if excluded is None else excluded.excluded_until(tick_ms)
         if until_ms is None:
             return tick_ms
         after_ms = until_ms - 1

@@ -21,7 +21,7 @@ START_REPORTED_MS = 2_000
 _HEADROOM = "free slots are headroom for teams that hold fewer"
 
 
-def explained(snapshot: Snapshot, run: Run) -> Run:
+def with_pending_reason(snapshot: Snapshot, run: Run) -> Run:
     """The run, with a `reason` if it is past its time and waits for more than its turn."""
     clock_ms = snapshot.clock_ms()
     is_early = clock_ms is not None and run.release_ms > clock_ms

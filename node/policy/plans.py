@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from msgspec import structs
 
 from node.base.views import CalendarSource, JobSource
-from node.policy.excluded_days import ClosedDays, closed_days
+from node.policy.excluded_days import ExcludedDays, excluded_days
 from node.policy.misfire import Ticks
 from statemachine.model.records import Job, NoopTarget
 
@@ -22,16 +22,16 @@ class Plan:
     job: Job
     ticks: Ticks
     jitter_ms: int
-    closed: ClosedDays | None = None
+    excluded: ExcludedDays | None = None
     """Days on which its ticks are skipped, as its calendars said when the plan was made."""
 
 
-def closed_days_of(calendars: CalendarSource, job: Job) -> ClosedDays | None:
+def excluded_days_of(calendars: CalendarSource, job: Job) -> ExcludedDays | None:
     """The days on which a job does not run, as its calendars are now."""
     if not job.exclude_calendars:
         return None
     found = [calendars.calendar(name) for name in job.exclude_calendars]
-    return closed_days(tuple([calendar for calendar in found if calendar is not None]), job.tz)
+    return excluded_days(tuple([calendar for calendar in found if calendar is not None]), job.tz)
 
 
 class PlanCache:
@@ -59,9 +59,9 @@ class PlanCache:
         """A calendar that was changed counts for every tick that is not fired yet."""
         if not plan.job.exclude_calendars:
             return plan
-        closed = closed_days_of(jobs, plan.job)
-        if plan.closed is not closed:
-            plan = self._plans[plan.job.job_id] = replace(plan, closed=closed)
+        excluded = excluded_days_of(jobs, plan.job)
+        if plan.excluded is not excluded:
+            plan = self._plans[plan.job.job_id] = replace(plan, excluded=excluded)
         return plan
 
     def _keep(self, job_id: str, plan: Plan) -> None:

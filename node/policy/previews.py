@@ -5,7 +5,7 @@ from __future__ import annotations
 from node.cron.schedule import SPECIAL_MS, InvalidSchedule, Schedule, ScheduleSpec, compile_schedule, stable_jitter_ms
 from node.cron.zones import LAST_S
 from node.interface import Invalid, Job, Preview
-from node.policy.excluded_days import ClosedDays
+from node.policy.excluded_days import ExcludedDays
 from node.policy.validation import field_error
 
 UNKNOWN_JOB = "preview"
@@ -18,19 +18,19 @@ def preview(
     from_ms: int,
     count: int,
     job: Job | None = None,
-    closed: ClosedDays | None = None,
+    excluded: ExcludedDays | None = None,
 ) -> Preview:
-    """The next `count` ticks after `from_ms`, without those on `closed` days; with a job, its H fields and jitter.
+    """The next `count` ticks after `from_ms`, without those on `excluded` days; with a job, its H fields and jitter.
     Raises Invalid."""
     try:
         schedule = compile_schedule(spec, UNKNOWN_JOB if job is None else job.job_id)
     except InvalidSchedule as error:
         raise Invalid(errors=[field_error(error)]) from error
     excluded_ms: list[int] = []
-    if closed is None:
+    if excluded is None:
         ticks_ms = list(schedule.between(from_ms, LAST_S * 1000, count))
     else:
-        ticks_ms, excluded_ms = _sorted_out(schedule, closed, from_ms, count)
+        ticks_ms, excluded_ms = _sorted_out(schedule, excluded, from_ms, count)
     return Preview(
         ticks_ms=ticks_ms,
         excluded_ms=excluded_ms,
@@ -40,12 +40,12 @@ def preview(
     )
 
 
-def _sorted_out(schedule: Schedule, closed: ClosedDays, at_ms: int, count: int) -> tuple[list[int], list[int]]:
+def _sorted_out(schedule: Schedule, excluded: ExcludedDays, at_ms: int, count: int) -> tuple[list[int], list[int]]:
     """The next `count` ticks on open days, and the first `count` of those that fall out before the last of them."""
     ticks_ms: list[int] = []
     excluded_ms: list[int] = []
     while len(ticks_ms) < count and (tick_ms := schedule.next(at_ms)) is not None:
-        until_ms = closed.closed_until(tick_ms)
+        until_ms = excluded.excluded_until(tick_ms)
         if until_ms is None:
             ticks_ms.append(tick_ms)
             at_ms = tick_ms

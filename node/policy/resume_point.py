@@ -16,27 +16,27 @@ from statemachine.protocol.commands import FireSkip
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class GoesOn:
+class ResumePoint:
     """The tick that a job stands at next (None: none is to come), and what it passed over."""
 
     first_due_ms: int | None
     skip: FireSkip | None
 
 
-def goes_on_now(ticks: Ticks, before: Before, released_ms: int) -> GoesOn:
+def resume_from_now(ticks: Ticks, before: Before, released_ms: int) -> ResumePoint:
     """A paused job that goes on from now: what was released in the meantime is one skip."""
-    skip = passed_over(ticks, before.unrecorded_ms, released_ms, SkipReason.PAUSED, before.recorded_ms)
-    return GoesOn(first_due_ms=ticks.next(max(released_ms, before.floor_ms)), skip=skip)
+    skip = skipped_range(ticks, before.unrecorded_ms, released_ms, SkipReason.PAUSED, before.recorded_ms)
+    return ResumePoint(first_due_ms=ticks.next(max(released_ms, before.floor_ms)), skip=skip)
 
 
-def goes_on_where_paused(ticks: Ticks, unrecorded_ms: int | None, since_ms: int) -> GoesOn:
+def resume_from_pause(ticks: Ticks, unrecorded_ms: int | None, since_ms: int) -> ResumePoint:
     """A paused job that goes on where it was paused: its misfire policy judges what was due in the meantime."""
     first_ms = ticks.next(since_ms)
     known = [at_ms for at_ms in (first_ms, unrecorded_ms) if at_ms is not None]
-    return GoesOn(first_due_ms=min(known, default=None), skip=None)
+    return ResumePoint(first_due_ms=min(known, default=None), skip=None)
 
 
-def passed_over(
+def skipped_range(
     ticks: Ticks, first_ms: int | None, until_ms: int, reason: SkipReason, recorded_ms: Set[int]
 ) -> FireSkip | None:
     """The ticks from `first_ms` (which is one) to `until_ms` as one range; None if there is none."""

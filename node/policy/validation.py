@@ -12,7 +12,7 @@ from typing import Any, NoReturn
 import msgspec
 
 from executor import check_target
-from node.base.names import identifier_fault, label_fault, name_fault
+from node.base.names import identifier_error, label_error, name_error
 from node.cron.schedule import (
     InvalidSchedule,
     Schedule,
@@ -240,8 +240,8 @@ def _args(args: Any, errors: list[FieldError]) -> bytes:
 
 def _plain_faults(draft: JobRequest) -> list[FieldError]:
     faults = [
-        ("name", name_fault(draft.name, NAME_LENGTH_MAX)),
-        ("team", identifier_fault(draft.team, TEAM_LENGTH_MAX)),
+        ("name", name_error(draft.name, NAME_LENGTH_MAX)),
+        ("team", identifier_error(draft.team, TEAM_LENGTH_MAX)),
     ]
     if len(draft.exclude_calendars) > JOB_CALENDARS_MAX:
         faults.append(("exclude_calendars", f"has more than {JOB_CALENDARS_MAX} calendars"))
@@ -249,15 +249,15 @@ def _plain_faults(draft: JobRequest) -> list[FieldError]:
         faults.append(("exclude_calendars", "names a calendar twice"))
     else:
         names = enumerate(draft.exclude_calendars)
-        faults += [(f"exclude_calendars[{at}]", identifier_fault(name, CALENDAR_NAME_LENGTH_MAX)) for at, name in names]
+        faults += [(f"exclude_calendars[{at}]", identifier_error(name, CALENDAR_NAME_LENGTH_MAX)) for at, name in names]
     if len(draft.labels) > LABELS_MAX:
         faults.append(("labels", f"has more than {LABELS_MAX} labels"))
     else:
-        faults += [(f"labels.{name}", label_fault(name, value)) for name, value in draft.labels.items()]
+        faults += [(f"labels.{name}", label_error(name, value)) for name, value in draft.labels.items()]
     if len(draft.run_on) > RUN_ON_MAX:
         faults.append(("run_on", f"has more than {RUN_ON_MAX} tags"))
     else:
-        faults += [(f"run_on.{name}", label_fault(name, value)) for name, value in draft.run_on.items()]
+        faults += [(f"run_on.{name}", label_error(name, value)) for name, value in draft.run_on.items()]
     return [FieldError(path=path, message=message) for path, message in faults if message is not None]
 
 

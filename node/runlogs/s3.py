@@ -10,8 +10,7 @@ from collections.abc import Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
-from horae.server.settings import LOG_STORE, check_log_store
-from node.base.config import ConfigError
+from node.base.config import LOG_STORE, ConfigError, check_log_store
 from node.runlogs.remote import StoreError
 
 if TYPE_CHECKING:

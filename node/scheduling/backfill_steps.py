@@ -11,7 +11,7 @@ from itertools import zip_longest
 
 from node.base.isolation import contain
 from node.base.views import BackfillView
-from node.policy.misfire import next_open
+from node.policy.misfire import next_allowed
 from node.policy.plans import Plan, PlanCache
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX, BACKFILL_SLICE_MAX
 from statemachine.model.records import Backfill
@@ -31,7 +31,7 @@ POISON_MS = 60_000
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Stepped:
+class BackfillStepResult:
     """What became of a step; None: no answer."""
 
     backfill_id: str
@@ -54,7 +54,7 @@ class BackfillSteps:
         """Until when a backfill is left alone; None: until its step is answered."""
 
     def step(
-        self, now_ms: int, view: BackfillView, owned: Mapping[int, int], events: Sequence[Stepped] = ()
+        self, now_ms: int, view: BackfillView, owned: Mapping[int, int], events: Sequence[BackfillStepResult] = ()
     ) -> list[StepBackfill]:
         """`owned` maps the buckets of this node to their epochs."""
         for event in events:
@@ -131,8 +131,8 @@ class BackfillSteps:
 def ticks_of(plan: Plan, from_ms: int, to_ms: int, count_max: int) -> tuple[list[int], int | None]:
     """The first ticks from `from_ms` to before `to_ms` on open days, and the one after them if there is one."""
     ticks_ms: list[int] = []
-    tick_ms = next_open(plan.ticks, plan.closed, from_ms - 1)
+    tick_ms = next_allowed(plan.ticks, plan.excluded, from_ms - 1)
     while tick_ms is not None and tick_ms < to_ms and len(ticks_ms) < count_max:
         ticks_ms.append(tick_ms)
-        tick_ms = next_open(plan.ticks, plan.closed, tick_ms)
+        tick_ms = next_allowed(plan.ticks, plan.excluded, tick_ms)
     return ticks_ms, tick_ms if tick_ms is not None and tick_ms < to_ms else None

@@ -11,7 +11,7 @@ from node.base.clock import Clock
 from node.base.config import NodeConfig
 from node.base.views import StateSource, StateView
 from node.base.wakeup import Wakeup
-from node.scheduling.backfill_steps import BackfillSteps, Stepped
+from node.scheduling.backfill_steps import BackfillStepResult, BackfillSteps
 from node.scheduling.deadline_watch import DeadlineWatch
 from node.scheduling.ticker import Appeared, Fired, Moved, Released, Ticker, TickerEvent, TickerStep
 from raftlog.base.errors import LogError
@@ -48,7 +48,7 @@ class TickLoop:
         self._session = session
         self._deadlines = DeadlineWatch()
         self._events: list[TickerEvent] = []
-        self._stepped: list[Stepped] = []
+        self._stepped: list[BackfillStepResult] = []
         self._wakeup = Wakeup()
         self._tasks: set[asyncio.Task[None]] = set()
         self._owned: Mapping[int, int] = {}
@@ -148,7 +148,7 @@ class TickLoop:
             code = decode_reply(await self._propose_command(step)).code
         except LogError as error:
             logger.warning("a step of backfill %s: %s", step.backfill_id, error)
-        self._stepped.append(Stepped(backfill_id=step.backfill_id, code=code))
+        self._stepped.append(BackfillStepResult(backfill_id=step.backfill_id, code=code))
         self._wakeup.wake()
 
     async def _propose_command(self, command: Deadline | Fire | Release | StepBackfill, team: str = "") -> bytes:

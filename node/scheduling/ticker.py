@@ -18,7 +18,7 @@ from typing import TypeVar
 from node.base.config import COVER_MS
 from node.base.isolation import contain
 from node.base.views import DueTick, TickerView, TimerDue
-from node.policy.misfire import Account, Closed, Ticks, account_ticks, without_recorded
+from node.policy.misfire import Account, Exclusions, Ticks, account_ticks, without_recorded
 from node.policy.plans import Plan, PlanCache
 from node.scheduling.look_ahead import LookAhead
 from node.scheduling.tick_queue import TickQueue
@@ -90,7 +90,7 @@ class Moved:
     """The buckets were assigned anew: what was passed over may be ours now."""
 
 
-Memo = dict[tuple[object, ...], tuple[Ticks, Closed | None, Account]]
+Memo = dict[tuple[object, ...], tuple[Ticks, Exclusions | None, Account]]
 """What one step has computed. It holds the ticks and days, too, so that their identity in the key stays theirs."""
 
 TickerEvent = Fired | Released | Appeared | Moved
@@ -371,7 +371,7 @@ def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, memo: Memo) ->
     """Jobs that share a schedule and the rules for it share the computation, too."""
     job = plan.job
     rules = (job.misfire_policy, job.misfire_grace_s, job.misfire_window_s)
-    key = (id(plan.ticks), id(plan.closed), due_ms, *rules, plan.jitter_ms)
+    key = (id(plan.ticks), id(plan.excluded), due_ms, *rules, plan.jitter_ms)
     known = memo.get(key)
     if known is not None:
         return known[2]
@@ -383,9 +383,9 @@ def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, memo: Memo) ->
         until_ms=until_ms,
         jitter_ms=plan.jitter_ms,
         runs_max=FIRE_RUNS_MAX,
-        closed=plan.closed,
+        excluded=plan.excluded,
     )
-    memo[key] = (plan.ticks, plan.closed, account)
+    memo[key] = (plan.ticks, plan.excluded, account)
     return account
 
 

@@ -19,8 +19,8 @@ from node.interface import (
     Invalid,
     NotFound,
 )
-from node.policy.excluded_days import ClosedDays
-from node.policy.plans import closed_days_of
+from node.policy.excluded_days import ExcludedDays
+from node.policy.plans import excluded_days_of
 from node.policy.validation import make_plan, parse_args
 from node.service.core.cursors import backfills_of
 from node.service.core.pages import page_of
@@ -51,7 +51,7 @@ class Backfills:
         index = await self._reads.stand_at()
         with self._reads.open_at(index) as (snapshot, _):
             job = live_job(snapshot, job_id)
-            closed = closed_days_of(snapshot, job)
+            closed = excluded_days_of(snapshot, job)
         ticks = make_plan(job).ticks
         count, first_ms, last_part = 0, None, None
         async for begin_ms, end_ms in in_turns(_open_parts(closed, from_ms, to_ms)):
@@ -148,7 +148,7 @@ class Backfills:
             return BackfillView(backfill=found, outstanding=_outstanding(snapshot, backfill_id))
 
 
-def _open_parts(closed: ClosedDays | None, from_ms: int, to_ms: int) -> Iterator[tuple[int, int]]:
+def _open_parts(closed: ExcludedDays | None, from_ms: int, to_ms: int) -> Iterator[tuple[int, int]]:
     """Split a range into half-open parts of at most PLAN_PART_MS that contain no excluded day."""
     excluded = [] if closed is None else closed.spans(from_ms, to_ms)
     for closed_ms, reopened_ms in (*excluded, (to_ms, to_ms)):

@@ -6,7 +6,7 @@ import datetime
 from collections.abc import Sequence
 
 from node.base.clock import Clock
-from node.base.names import identifier_fault
+from node.base.names import identifier_error
 from node.cron.rfc3339 import known_zone
 from node.cron.schedule import InvalidSchedule
 from node.interface import (
@@ -96,9 +96,9 @@ def calendar_of(name: str, draft: CalendarRequest) -> Calendar:
 
 def _faults(name: str, draft: CalendarRequest) -> list[tuple[str, str]]:
     faults = []
-    name_fault = identifier_fault(name, CALENDAR_NAME_LENGTH_MAX)
-    if name_fault is not None:
-        faults.append(("name", name_fault))
+    name_error = identifier_error(name, CALENDAR_NAME_LENGTH_MAX)
+    if name_error is not None:
+        faults.append(("name", name_error))
     if draft.tz is not None:
         try:
             known_zone(draft.tz)

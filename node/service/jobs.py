@@ -27,9 +27,16 @@ from node.interface import (
     RunCancelled,
     Unavailable,
 )
-from node.policy.resume_point import GoesOn, goes_on_now, goes_on_where_paused, passed_over
+from node.policy.resume_point import ResumePoint, resume_from_now, resume_from_pause, skipped_range
 from node.policy.validation import Before, admit, has_same_ticks, make_plan, parse_args, spec_of
-from node.service.core.proposer import Proposing, Sources, expect_ok, other_body, seen_afterwards, unknown_calendar
+from node.service.core.proposer import (
+    Proposing,
+    WriteDependencies,
+    expect_ok,
+    other_body,
+    seen_afterwards,
+    unknown_calendar,
+)
 from node.service.core.reads import Reads, live_job
 from node.service.runs import Cancelling, Completions, Redriving
 from raftlog.base.interface import Lane, Log
@@ -128,7 +135,7 @@ MOVED = ("version_conflict", "not_due")
 class JobChanges(Proposing):
     """Update, pause, resume and delete."""
 
-    def __init__(self, *, log: Log, reads: Reads, sources: Sources) -> None:
+    def __init__(self, *, log: Log, reads: Reads, sources: WriteDependencies) -> None:
         super().__init__(log=log, reads=reads, sources=sources)
         self._effect = Effect(reads=reads, clock=sources.clock)
 
@@ -251,14 +258,14 @@ class JobChanges(Proposing):
         return PutJob(now_ms=now_ms, job=job, expected_version=before.job.version, skip=_passed_by(job, before, now_ms))
 
 
-def _goes_on(before: Before, since: ResumeFrom, now_ms: int) -> GoesOn:
+def _goes_on(before: Before, since: ResumeFrom, now_ms: int) -> ResumePoint:
     if before.job.paused_ms is None:
-        return GoesOn(first_due_ms=None, skip=None)
+        return ResumePoint(first_due_ms=None, skip=None)
     plan = make_plan(before.job)
     if since == "now":
         released_ms = now_ms - plan.jitter_ms
-        return goes_on_now(plan.ticks, before, released_ms)
-    return goes_on_where_paused(plan.ticks, before.unrecorded_ms, before.since_ms(now_ms, plan.jitter_ms))
+        return resume_from_now(plan.ticks, before, released_ms)
+    return resume_from_pause(plan.ticks, before.unrecorded_ms, before.since_ms(now_ms, plan.jitter_ms))
 
 
 def _goes_on_at(command: Command) -> int | None:
@@ -278,7 +285,7 @@ def _passed_by(job: Job, before: Before, now_ms: int) -> FireSkip | None:
     until_ms = (now_ms if paused_ms is None else paused_ms) - plan.jitter_ms
     # A one-off may lie in the past, on one of these ticks. It gets a record of its own.
     recorded_ms = before.recorded_ms if job.run_at_ms is None else before.recorded_ms | {job.run_at_ms}
-    return passed_over(plan.ticks, first_ms, until_ms, SkipReason.SUPERSEDED, recorded_ms)
+    return skipped_range(plan.ticks, first_ms, until_ms, SkipReason.SUPERSEDED, recorded_ms)
 
 
 def _is_same(job: Job, before: Job) -> bool:
@@ -317,13 +324,13 @@ def _digest(*parts: str) -> bytes:
     return blake2b("\0".join(parts).encode(), digest_size=16).digest()
 
 
-__all__ = ["Sources", "Writes"]
+__all__ = ["WriteDependencies", "Writes"]
 
 
 class Writes(JobChanges):
     """The writing half of the scheduler."""
 
-    def __init__(self, *, log: Log, reads: Reads, sources: Sources) -> None:
+    def __init__(self, *, log: Log, reads: Reads, sources: WriteDependencies) -> None:
         super().__init__(log=log, reads=reads, sources=sources)
         self.redriving = Redriving(propose=self.propose, reads=reads, clock=sources.clock)
         self._cancelling = Cancelling(propose=self.propose, reads=reads, clock=sources.clock)

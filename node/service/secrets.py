@@ -8,8 +8,8 @@ import msgspec
 
 from executor.base.secret_refs import NAME_WORDS, is_secret_name
 from node.base.clock import Clock
-from node.base.encryption import NoClusterSecret, Sealer
-from node.base.names import identifier_fault
+from node.base.encryption import NoClusterSecret, SecretCipher
+from node.base.names import identifier_error
 from node.interface import (
     TEAM_LENGTH_MAX,
     Conflict,
@@ -49,7 +49,7 @@ class TeamSecrets:
         writes: Proposing,
         clock: Clock,
         random_bytes: Callable[[int], bytes],
-        sealer: Sealer,
+        sealer: SecretCipher,
     ) -> None:
         self._reads = reads
         self._writes = writes
@@ -75,7 +75,7 @@ class TeamSecrets:
     def _sealed(self, team: str, name: str, version: int, value: str) -> PutSecret:
         secret = Secret(team=team, name=name, version=version + 1, sealed=b"")
         try:
-            sealed = self._sealer.seal(secret, value, self._random_bytes)
+            sealed = self._sealer.encrypt(secret, value, self._random_bytes)
         except NoClusterSecret:
             raise Unavailable("Nothing was done: this node has no cluster secret to seal it with.") from None
         secret = msgspec.structs.replace(secret, sealed=sealed)
@@ -111,7 +111,7 @@ class TeamSecrets:
 
     async def delete(self, name: str, *, team: str | None, expected_version: int | None) -> None:
         team = team or DEFAULT_TEAM
-        if not is_secret_name(name) or identifier_fault(team, TEAM_LENGTH_MAX) is not None:
+        if not is_secret_name(name) or identifier_error(team, TEAM_LENGTH_MAX) is not None:
             raise _no_secret(team, name)
         command = DeleteSecret(now_ms=self._clock.wall_ms(), team=team, name=name, expected_version=expected_version)
         reply = await self._writes.propose(command)
@@ -127,7 +127,7 @@ def check_secret(name: str, team: str, value: str) -> None:
     errors = []
     if not is_secret_name(name):
         errors.append(FieldError(path="name", message=f"must be {NAME_WORDS}"))
-    team_fault = identifier_fault(team, TEAM_LENGTH_MAX)
+    team_fault = identifier_error(team, TEAM_LENGTH_MAX)
     if team_fault is not None:
         errors.append(FieldError(path="team", message=team_fault))
     if len(value) < SECRET_VALUE_CHARS_MIN:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from node.base.clock import Clock
-from node.base.encryption import Sealer
+from node.base.encryption import SecretCipher
 from node.cron.schedule import ScheduleSpec
 from node.interface import (
     ANY_CHANGE,
@@ -63,7 +63,7 @@ from node.interface import (
     Unavailable,
     UpcomingPage,
 )
-from node.policy.plans import closed_days_of
+from node.policy.plans import excluded_days_of
 from node.policy.previews import preview
 from node.policy.validation import spec_of
 from node.runlogs.store import RunLogs, pieces_of
@@ -289,9 +289,9 @@ class Service(Reads, ServiceParts):
             writes=self._writes,
             clock=clock,
             random_bytes=random_bytes,
-            sealer=Sealer(identity.cluster_secret),
+            sealer=SecretCipher(identity.cluster_secret),
         )
-        self._masking = ReportMasking(self, TargetSecrets(ReaderSource(reader), Sealer(identity.cluster_secret)))
+        self._masking = ReportMasking(self, TargetSecrets(ReaderSource(reader), SecretCipher(identity.cluster_secret)))
         self._log = log
         self._logs = logs
         self._run_events = RunEvents(log)
@@ -513,8 +513,8 @@ class Service(Reads, ServiceParts):
         index = await self.stand_at()
         with self.open_at(index) as (snapshot, _):
             job = live_job(snapshot, job_id)
-            closed = closed_days_of(snapshot, job)
-        return preview(_as_of_job(spec, job), from_ms=start_ms, count=count, job=job, closed=closed)
+            excluded = excluded_days_of(snapshot, job)
+        return preview(_as_of_job(spec, job), from_ms=start_ms, count=count, job=job, excluded=excluded)
 
     def _node_views(self, status: LogStatus, snapshot: Snapshot) -> list[NodeView]:
         """Every member, every worker that ever had a session, and the learners that run."""

@@ -6,7 +6,7 @@ import msgspec
 
 from executor.http.signing import MASK
 from node.base.clock import Clock
-from node.base.names import identifier_fault
+from node.base.names import identifier_error
 from node.interface import (
     TEAM_LENGTH_MAX,
     Conflict,
@@ -115,8 +115,8 @@ def faults_of(team: str, draft: TeamRequest, *, allow_link_local: bool) -> list[
     faults += keep_faults(draft.keep_runs, draft.keep_days)
     if draft.target_types and len(set(draft.target_types)) != len(draft.target_types):
         faults.append(FieldError(path="target_types", message="contains a duplicate; list each type once"))
-    name_fault = identifier_fault(team, TEAM_LENGTH_MAX)
-    return faults if name_fault is None else [FieldError(path="team", message=name_fault), *faults]
+    name_error = identifier_error(team, TEAM_LENGTH_MAX)
+    return faults if name_error is None else [FieldError(path="team", message=name_error), *faults]
 
 
 def _view(snapshot: Snapshot, team: str) -> TeamView:

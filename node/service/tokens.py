@@ -6,15 +6,15 @@ from collections.abc import Callable
 
 from node.base.access_keys import (
     SECRET_BYTES,
-    digest_of_token,
-    fence_of,
     is_cluster_token,
-    is_token,
     new_token,
     parse_token,
+    token_digest,
+    token_matches,
+    verify_completion_token,
 )
 from node.base.clock import Clock
-from node.base.names import identifier_fault, name_fault
+from node.base.names import identifier_error, name_error
 from node.cron.rfc3339 import parse_run_at
 from node.cron.schedule import InvalidSchedule
 from node.interface import TEAM_LENGTH_MAX, Conflict, Consistency, FieldError, Invalid, NotFound, Unauthorized
@@ -58,7 +58,7 @@ class Tokens:
             name=draft.name,
             role=draft.role,
             team=draft.team,
-            digest=digest_of_token(text),
+            digest=token_digest(text),
             created_ms=now_ms,
             expires_ms=_checked(draft, now_ms),
         )
@@ -102,7 +102,7 @@ class Tokens:
             return Caller(caller_id=CLUSTER_KEY, name=CLUSTER_KEY, role="admin")
         shown = parse_token(text)
         token = None if shown is None else await self._known(shown.token_id)
-        if token is None or not is_token(text, token.digest):
+        if token is None or not token_matches(text, token.digest):
             raise Unauthorized("The token is not known here: it is mistyped, or was revoked.")
         if token.expires_ms is not None and token.expires_ms <= now_ms:
             raise Unauthorized(f"The token {token.name} has expired.")
@@ -117,17 +117,17 @@ class Tokens:
             return snapshot.token(token_id)
 
     def fence_of(self, run_id: str, text: str) -> int | None:
-        return fence_of(self._cluster_secret, run_id, text)
+        return verify_completion_token(self._cluster_secret, run_id, text)
 
 
 def _checked(draft: TokenRequest, now_ms: int) -> int | None:
     """When it expires. Raises Invalid, naming all that is wrong."""
     errors = []
     expires_ms = None
-    name = name_fault(draft.name, TOKEN_NAME_LENGTH_MAX)
+    name = name_error(draft.name, TOKEN_NAME_LENGTH_MAX)
     if name is not None:
         errors.append(FieldError(path="name", message=name))
-    team = None if draft.team is None else identifier_fault(draft.team, TEAM_LENGTH_MAX)
+    team = None if draft.team is None else identifier_error(draft.team, TEAM_LENGTH_MAX)
     if team is not None:
         errors.append(FieldError(path="team", message=team))
     if draft.expires_at is not None:

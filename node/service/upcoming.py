@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from node.cron.schedule import InvalidSchedule
 from node.interface import Invalid, Malformed, Upcoming
-from node.policy.misfire import next_open
-from node.policy.plans import Plan, closed_days_of
+from node.policy.misfire import next_allowed
+from node.policy.plans import Plan, excluded_days_of
 from node.policy.validation import make_plan
 from node.service.core.scans import in_turns
 from statemachine.model.records import Job, NoopTarget, RunState
@@ -134,11 +134,11 @@ def _plan(snapshot: Snapshot, job: Job) -> Plan | None:
         return None  # written by another version: what it means is not known here
     # Up to JOBS_MAX plans are held at once, so drop the fields that can be large.
     slim = replace(job, target=NoopTarget(), args=b"", labels={}, notify=None)
-    return Plan(job=slim, ticks=plan.ticks, jitter_ms=plan.jitter_ms, closed=closed_days_of(snapshot, job))
+    return Plan(job=slim, ticks=plan.ticks, jitter_ms=plan.jitter_ms, excluded=excluded_days_of(snapshot, job))
 
 
 def _push(heap: list[tuple[int, str, int, Plan]], plan: Plan, after_ms: int, until_ms: int) -> None:
-    tick_ms = next_open(plan.ticks, plan.closed, after_ms)
+    tick_ms = next_allowed(plan.ticks, plan.excluded, after_ms)
     if tick_ms is not None and tick_ms + plan.jitter_ms <= until_ms:
         heapq.heappush(heap, (tick_ms + plan.jitter_ms, plan.job.job_id, tick_ms, plan))
 

@@ -144,7 +144,7 @@ class ClockSkews:
             )
 
 
-class SteadyClock:
+class CorrectedClock:
     """The machine's clocks, but for a wall clock that is far from the others'. Implements Clock."""
 
     def __init__(self, clock: Clock, skews: ClockSkews) -> None:

@@ -67,13 +67,13 @@ class Drain:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Rest:
+class SetDraining:
     """Somebody wants this node to take no claims and own no buckets, or again as ever. It stays otherwise."""
 
     on: bool
 
 
-SessionEvent = Opened | OpenFailed | Renewed | RenewFailed | Ended | Drain | Rest
+SessionEvent = Opened | OpenFailed | Renewed | RenewFailed | Ended | Drain | SetDraining
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -162,7 +162,7 @@ class SessionKeeper:
                 return self._lapse(now_s, "the cluster ended the session")
             case Drain():
                 self.draining = True
-            case Rest():
+            case SetDraining():
                 self._rests = event.on
             case _:
                 pass

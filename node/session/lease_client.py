@@ -23,7 +23,7 @@ logger = logging.getLogger(__name__)
 Tell = Callable[[SessionEvent], None]
 
 
-class SessionCalls:
+class SessionClient:
     """`version`, `tzdata` and how many attempts are `running` are shown to the other nodes. `kinds` are those of the
     targets that it can run, `down` those of them that it cannot run just now. `skews` learns what time it is for the
     others before they give this node any work."""

@@ -25,7 +25,7 @@ PRIORITIES = range(10)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class StateFigures:
+class StateGauges:
     """What is read from the state at a scrape."""
 
     counters: Counters
@@ -54,23 +54,23 @@ class Metrics:
     def __init__(
         self,
         *,
-        figures: Callable[[], StateFigures | None],
+        state_gauges: Callable[[], StateGauges | None],
         log_status: Callable[[], LogStatus],
         running: Callable[[], Mapping[str, int]],
         waiting: Callable[[], int],
         executors_up: Callable[[], Mapping[str, bool]],
         skew_s: Callable[[Collection[str]], float | None],
         loop_lag_s: Callable[[], float],
-        log_figures: Callable[[], LogFigures],
+        run_log_stats: Callable[[], LogFigures],
     ) -> None:
-        self._figures = figures
+        self._figures = state_gauges
         self._log_status = log_status
         self._running = running
         self._waiting = waiting
         self._executors_up = executors_up
         self._skew_s = skew_s
         self._loop_lag_s = loop_lag_s
-        self._log_figures = log_figures
+        self._log_figures = run_log_stats
         self._registry = CollectorRegistry()
         self._delays = Histogram(
             "horae_run_start_delay_seconds",
@@ -163,7 +163,7 @@ def _counted(counters: Counters) -> Iterable[Metric]:
     yield _labelled(CounterMetricFamily, "horae_internal_errors", text, "component", errors)
 
 
-def _state(figures: StateFigures) -> Iterable[Metric]:
+def _state(figures: StateGauges) -> Iterable[Metric]:
     depth = {str(priority): figures.queue_depth.get(priority, 0) for priority in PRIORITIES}
     text = "Queued runs that no node has claimed. Excludes claimed runs that wait on a node (`horae_claims_waiting`)."
     yield _labelled(GaugeMetricFamily, "horae_queue_depth", text, "priority", depth)

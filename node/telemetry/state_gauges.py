@@ -6,7 +6,7 @@ from collections.abc import Callable
 from itertools import islice
 
 from node.policy.pending_reasons import unplaceable
-from node.telemetry.metrics import StateFigures
+from node.telemetry.metrics import StateGauges
 from statemachine.queries.read_view import Snapshot
 from statemachine.reader import StateReader
 
@@ -18,12 +18,12 @@ OVERDUE_AFTER_MS = 10_000
 """Later than this, a tick without a run is not explained by a failover."""
 
 
-def figures_of(reader: StateReader, now_ms: Callable[[], int]) -> StateFigures:
+def read_state_gauges(reader: StateReader, now_ms: Callable[[], int]) -> StateGauges:
     """Read everything from one snapshot."""
     space = reader.space()
     with reader.snapshot() as snapshot:
         now = now_ms()
-        return StateFigures(
+        return StateGauges(
             counters=snapshot.counters(),
             queue_depth=dict(enumerate(snapshot.queue_depth())),
             due_not_queued=_due_before(snapshot, now),

@@ -43,7 +43,7 @@ class Definition:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Work:
+class ClaimedAttempt:
     """A claim that can be started."""
 
     claim: RunClaimed
@@ -85,7 +85,7 @@ class Work:
         )
 
 
-class WorkSource:
+class AttemptBuilder:
     """Turns claims into work. Keeps the definitions of jobs that run often; the oldest are evicted first."""
 
     def __init__(self, api_url: str, *, cluster_secret: bytes = b"") -> None:
@@ -94,14 +94,14 @@ class WorkSource:
         self._definitions: OrderedDict[tuple[str, int], tuple[Definition, int]] = OrderedDict()
         self._cached_bytes = 0
 
-    def work_of(self, view: DefinitionView, claim: RunClaimed) -> Work | None:
+    def build(self, view: DefinitionView, claim: RunClaimed) -> ClaimedAttempt | None:
         """None when the definition is not kept any more: the job was changed very often since."""
         definition = self._definition(view, claim.job_id, claim.job_version)
         if definition is None:
             return None
         args = _own_args(view, claim) or definition.job.args
         team = None if definition.kind == "noop" else view.team(definition.job.team)
-        return Work(
+        return ClaimedAttempt(
             claim=claim,
             definition=definition,
             args=args,

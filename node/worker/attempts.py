@@ -24,7 +24,7 @@ from executor.base.pacing import CURRENT_TEAM
 from executor.base.text import one_line
 from node.base.clock import Clock
 from node.runlogs.live_log import LiveLog
-from node.worker.assignment import Work
+from node.worker.assignment import ClaimedAttempt
 from node.worker.backlog import Backlog
 from node.worker.outcomes import INTERNAL_ERROR
 from node.worker.slots import Slots
@@ -46,11 +46,11 @@ without the runs that were redelivered along with it."""
 class AttemptSink(Protocol):
     """What attempts tell."""
 
-    def commit_start(self, work: Work) -> None:
+    def commit_start(self, work: ClaimedAttempt) -> None:
         """Ask the cluster to commit a start, then call `grant_start` or `drop_pending`."""
         ...
 
-    def started(self, work: Work, started_ms: int) -> None:
+    def started(self, work: ClaimedAttempt, started_ms: int) -> None:
         """An attempt starts now."""
         ...
 
@@ -62,7 +62,7 @@ class AttemptSink(Protocol):
         """An attempt has been running for a while."""
         ...
 
-    def open_log(self, work: Work) -> LiveLog:
+    def open_log(self, work: ClaimedAttempt) -> LiveLog:
         """Where an attempt puts out what it does."""
         ...
 
@@ -71,7 +71,7 @@ class AttemptSink(Protocol):
         ...
 
     def ended(
-        self, work: Work, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
+        self, work: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
     ) -> None:
         """An attempt ended by itself, or was stopped."""
         ...
@@ -81,7 +81,7 @@ class AttemptSink(Protocol):
 class Running:
     """An attempt under way."""
 
-    work: Work
+    work: ClaimedAttempt
     task: asyncio.Task[Outcome]
     started_ms: int
 
@@ -114,10 +114,10 @@ class Attempts:
         self._tracer = tracer
         self._secrets = secrets
         self._missing_grant = missing_grant
-        self._instant: deque[Work] = deque()
+        self._instant: deque[ClaimedAttempt] = deque()
         self._backlog = Backlog(self._slots)
         self._running: dict[ClaimKey, Running] = {}
-        self._pending: dict[ClaimKey, Work] = {}
+        self._pending: dict[ClaimKey, ClaimedAttempt] = {}
         self._granted: deque[ClaimKey] = deque()
         self._isolated: ClaimKey | None = None
         self._awaiting_isolation = Backlog(self._slots)
@@ -138,7 +138,7 @@ class Attempts:
     def running_by_kind(self) -> dict[str, int]:
         return dict.fromkeys(self._executors, 0) | self._slots.used_by_kind
 
-    def take(self, works: Iterable[Work]) -> None:
+    def take(self, works: Iterable[ClaimedAttempt]) -> None:
         """Work whose time has come."""
         for work in works:
             if work.definition.kind in self._instant_executors and not work.claim.commit_start:
@@ -147,12 +147,12 @@ class Attempts:
                 self._backlog.push(work)
             self._note_deadline(work)
 
-    def _note_deadline(self, work: Work) -> None:
+    def _note_deadline(self, work: ClaimedAttempt) -> None:
         start_by_ms = work.claim.start_by_ms
         if start_by_ms is not None and (self._start_by_ms is None or start_by_ms < self._start_by_ms):
             self._start_by_ms = start_by_ms
 
-    def give_up_late(self) -> list[Work]:
+    def give_up_late(self) -> list[ClaimedAttempt]:
         """Take back what waits and must not begin any more: its deadline passed on its way here, or while no slot was
         free."""
         now_ms = self._clock.wall_ms()
@@ -179,7 +179,7 @@ class Attempts:
             self._admit(work)
         self._report_starts()
 
-    def _admit(self, work: Work) -> None:
+    def _admit(self, work: ClaimedAttempt) -> None:
         if work.claim.losses >= ISOLATE_AFTER_LOSSES:
             if self._is_isolating():
                 self._awaiting_isolation.push(work)
@@ -199,7 +199,7 @@ class Attempts:
         """Let the next step start pending work, if it is still pending and the lease still holds."""
         self._granted.append(key)
 
-    def drop_pending(self, key: ClaimKey) -> Work | None:
+    def drop_pending(self, key: ClaimKey) -> ClaimedAttempt | None:
         """Remove pending work and free its slot. Return None if it was given up already."""
         work = self._pending.pop(key, None)
         if work is not None:
@@ -216,7 +216,7 @@ class Attempts:
         """When the next start is to be reported, on the monotonic clock."""
         return self._unreported[0][0] if self._unreported else None
 
-    def give_up(self, matches: Callable[[Work], bool]) -> list[Work]:
+    def give_up(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
         """Take back what waits and matches; it has not started, nor will it."""
         instant = [work for work in self._instant if matches(work)]
         if instant:
@@ -234,7 +234,7 @@ class Attempts:
             attempt.task.cancel()
         return len(victims)
 
-    def stop(self, keys: Set[ClaimKey]) -> list[Work]:
+    def stop(self, keys: Set[ClaimKey]) -> list[ClaimedAttempt]:
         """Kill the attempts of these claims; each is reported as cancelled once it is gone. Returns those that wait
         here, and never start. Repeating it does not disturb an executor that is tidying up."""
         for key in (keys & self._running.keys()) - self._stopping:
@@ -248,14 +248,14 @@ class Attempts:
             await asyncio.wait([attempt.task for attempt in self._running.values()], timeout=timeout_s)
         return not self._running
 
-    def _guarded(self, step: Callable[..., None], work: Work, *arguments: object) -> None:
+    def _guarded(self, step: Callable[..., None], work: ClaimedAttempt, *arguments: object) -> None:
         """Run one step of an attempt. An unexpected error fails that attempt only."""
         try:
             step(work, *arguments)
         except Exception as error:
             self._sink.crashed(work.claim, error)
 
-    def _settle(self, work: Work) -> None:
+    def _settle(self, work: ClaimedAttempt) -> None:
         executor = self._instant_executors[work.definition.kind]
         started_ms = self._clock.wall_ms()
         self._sink.started(work, started_ms)
@@ -266,7 +266,7 @@ class Attempts:
             span.end(outcome, finished_ms)
         self._sink.ended(work, outcome, started_ms, finished_ms)
 
-    def _start(self, work: Work) -> None:
+    def _start(self, work: ClaimedAttempt) -> None:
         started_ms = self._clock.wall_ms()
         self._sink.started(work, started_ms)
         log = self._sink.open_log(work)
@@ -279,11 +279,11 @@ class Attempts:
         self._slots.count(work, 1)
         self._unreported.append((self._clock.monotonic() + self._start_report_after_s, work.key))
 
-    def _begin_span(self, work: Work, started_ms: int) -> AttemptSpan | None:
+    def _begin_span(self, work: ClaimedAttempt, started_ms: int) -> AttemptSpan | None:
         return None if self._tracer is None else self._tracer.begin(work, started_ms)
 
     def _on_done(
-        self, work: Work, task: asyncio.Task[Outcome], log: LiveLog, started_ms: int, span: AttemptSpan | None
+        self, work: ClaimedAttempt, task: asyncio.Task[Outcome], log: LiveLog, started_ms: int, span: AttemptSpan | None
     ) -> None:
         if self._running.pop(work.key, None) is not None:
             self._slots.count(work, -1)
@@ -301,14 +301,16 @@ class Attempts:
         if outcome is not None:
             self._sink.ended(work, outcome, started_ms, finished_ms, log_bytes)
 
-    async def _outcome(self, work: Work, started_ms: int, output: LiveLog, traceparent: str | None) -> Outcome:
+    async def _outcome(
+        self, work: ClaimedAttempt, started_ms: int, output: LiveLog, traceparent: str | None
+    ) -> Outcome:
         executor = self._executors.get(work.definition.kind)
         if executor is None:
             return Outcome(kind=OutcomeKind.FAILED, detail=describe_missing(work.definition.kind))
         if denial := self._missing_grant(work.definition.job):
             return Outcome(kind=OutcomeKind.FAILED, detail=denial)
         try:
-            given = self._secrets.given(work.definition.job.team, work.definition.target)
+            given = self._secrets.resolve(work.definition.job.team, work.definition.target)
         except (SecretMissing, ValueError) as error:
             return Outcome(kind=OutcomeKind.FAILED, detail=one_line(str(error)))
         assignment = replace(work.assignment(started_ms), target=given.target, traceparent=traceparent)

@@ -11,10 +11,10 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from itertools import count
 
-from node.worker.assignment import Work
+from node.worker.assignment import ClaimedAttempt
 from node.worker.slots import Slots
 
-Entry = tuple[int, int, str, int, Work]
+Entry = tuple[int, int, str, int, ClaimedAttempt]
 
 
 class Backlog:
@@ -32,18 +32,18 @@ class Backlog:
     def __len__(self) -> int:
         return self._length
 
-    def __iter__(self) -> Iterator[Work]:
+    def __iter__(self) -> Iterator[ClaimedAttempt]:
         """Yield all waiting work, in no particular order."""
         return (entry[-1] for teams in self._heaps.values() for heap in teams.values() for entry in heap)
 
-    def push(self, work: Work) -> None:
+    def push(self, work: ClaimedAttempt) -> None:
         claim, team = work.claim, work.definition.job.team
         heap = self._heaps.setdefault(work.definition.kind, OrderedDict()).setdefault(team, [])
         heapq.heappush(heap, (-claim.priority, claim.release_ms, claim.run_id, claim.token, work))
         self._turns.setdefault(team, next(self._sequence))
         self._length += 1
 
-    def pop(self) -> Work | None:
+    def pop(self) -> ClaimedAttempt | None:
         """Remove and return the next work that the slots admit, or None. The caller occupies the slot."""
         best = min(self._candidates(), default=None)
         if best is None:
@@ -57,7 +57,7 @@ class Backlog:
         self._drop_if_empty(work.definition.kind, team)
         return work
 
-    def take_out(self, matches: Callable[[Work], bool]) -> list[Work]:
+    def take_out(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
         """Remove and return the work that matches."""
         taken = [work for work in self if matches(work)]
         for kind, team in {(work.definition.kind, work.definition.job.team) for work in taken}:

@@ -20,7 +20,7 @@ from opentelemetry.sdk.trace.id_generator import IdGenerator, RandomIdGenerator
 from opentelemetry.trace import Span, SpanKind, Status, StatusCode
 
 from executor.base.interface import Outcome, OutcomeKind
-from node.worker.assignment import Work
+from node.worker.assignment import ClaimedAttempt
 
 TRACES_PATH = "/v1/traces"
 SPANS_WAITING_MAX = 16_384
@@ -63,7 +63,7 @@ class OtelTracer:
         self._tracer = provider.get_tracer("horae")
         self._node = node
 
-    def begin(self, work: Work, started_ms: int) -> OtelSpan:
+    def begin(self, work: ClaimedAttempt, started_ms: int) -> OtelSpan:
         claim, job, kind = work.claim, work.definition.job, work.definition.kind
         self._trace_ids.run_id = claim.run_id
         span = self._tracer.start_span(

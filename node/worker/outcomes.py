@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from executor.base.interface import Outcome, OutcomeKind
 from node.policy.retry import backoff_s, retry_at_ms
-from node.worker.assignment import Work
+from node.worker.assignment import ClaimedAttempt
 from statemachine.model.limits import DETAIL_LENGTH_MAX
 from statemachine.model.records import AttemptOutcome
 from statemachine.protocol.commands import Detach, Finish
@@ -23,7 +23,7 @@ _OUTCOMES = {
 
 
 def finish_of(
-    work: Work,
+    work: ClaimedAttempt,
     outcome: Outcome,
     *,
     started_ms: int,
@@ -70,7 +70,7 @@ def internal_error_report(claim: RunClaimed, now_ms: int) -> Finish:
 
 
 def report_of(
-    work: Work,
+    work: ClaimedAttempt,
     outcome: Outcome,
     *,
     started_ms: int,
@@ -84,7 +84,7 @@ def report_of(
 
 
 def detach_of(
-    work: Work,
+    work: ClaimedAttempt,
     outcome: Outcome,
     *,
     started_ms: int,

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from executor.http.executor import CONNECTIONS_MAX
 from executor.process.container import CONTAINERS_MAX
-from node.worker.assignment import Work
+from node.worker.assignment import ClaimedAttempt
 from statemachine.model.headroom import admits
 
 _EXECUTOR_LIMITS = {"http": CONNECTIONS_MAX, "container": CONTAINERS_MAX}
@@ -28,7 +28,7 @@ class Slots:
         self._held: Counter[tuple[str, str | None]] = Counter()
         """By (team, kind); the kind None is the team's total."""
 
-    def count(self, work: Work, change: int) -> None:
+    def count(self, work: ClaimedAttempt, change: int) -> None:
         """Occupy (+1) or release (-1) a slot."""
         team, kind = work.definition.job.team, work.definition.kind
         self._used += change
@@ -42,7 +42,7 @@ class Slots:
         """Return whether a slot for this kind is free, reserved or not."""
         return self._used < self._total and self.used_by_kind[kind] < self._limits.get(kind, self._total)
 
-    def admit(self, work: Work) -> bool:
+    def admit(self, work: ClaimedAttempt) -> bool:
         """Return whether the work's team may start another attempt of its kind."""
         team, kind = work.definition.job.team, work.definition.kind
         if not admits(self._total, self._used, self._held[team, None], work.weight):

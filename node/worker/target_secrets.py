@@ -13,7 +13,7 @@ from typing import Any, Protocol
 from executor.base.interface import Outcome, OutputSink
 from executor.base.masking import MaskedOutput, masked_paced
 from executor.base.secret_refs import filled, needs_filling
-from node.base.encryption import CannotOpen, NoClusterSecret, Sealer
+from node.base.encryption import DecryptionError, NoClusterSecret, SecretCipher
 from node.base.views import SecretsView
 from statemachine.model.records import Secret
 
@@ -58,11 +58,11 @@ class Given:
 class TargetSecrets:
     """Fills targets."""
 
-    def __init__(self, source: SecretsSource, sealer: Sealer) -> None:
+    def __init__(self, source: SecretsSource, sealer: SecretCipher) -> None:
         self._source = source
         self._sealer = sealer
 
-    def given(self, team: str, target: Mapping[str, Any]) -> Given:
+    def resolve(self, team: str, target: Mapping[str, Any]) -> Given:
         """The target as the executor gets it. Raises SecretMissing; ValueError for one that admission would refuse."""
         if not needs_filling(target):
             return Given(target=target)
@@ -94,8 +94,8 @@ class TargetSecrets:
         if secret is None:
             raise SecretMissing(f"team {team} has no secret {name}: set it (`horae secret set {name} --team {team}`)")
         try:
-            return self._sealer.open(secret)
-        except CannotOpen:
+            return self._sealer.decrypt(secret)
+        except DecryptionError:
             raise SecretMissing(
                 f"secret {name} of team {team} was set in a cluster with another secret: set it (`horae secret set`)"
             ) from None

@@ -8,9 +8,8 @@ from __future__ import annotations
 from typing import Protocol
 
 from executor.base.interface import Outcome
-from horae.server.settings import check_otel_endpoint
-from node.base.config import ConfigError
-from node.worker.assignment import Work
+from node.base.config import ConfigError, check_otel_endpoint
+from node.worker.assignment import ClaimedAttempt
 
 
 class AttemptSpan(Protocol):
@@ -29,7 +28,7 @@ class AttemptSpan(Protocol):
 class AttemptTracer(Protocol):
     """Costs some 50 µs a span, never waits and never raises, whether anybody takes the spans or not."""
 
-    def begin(self, work: Work, started_ms: int) -> AttemptSpan:
+    def begin(self, work: ClaimedAttempt, started_ms: int) -> AttemptSpan:
         """An attempt starts now."""
         ...
 

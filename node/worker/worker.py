@@ -14,16 +14,16 @@ from typing import TypeVar
 from executor.base.interface import Executor, Outcome
 from node.base.clock import Clock
 from node.base.config import NodeConfig
-from node.base.encryption import Sealer
+from node.base.encryption import SecretCipher
 from node.base.isolation import contain
 from node.base.views import StateSource
 from node.base.wakeup import Wakeup
 from node.runlogs.live_log import LiveLog
 from node.runlogs.store import RunLogs
 from node.session.lease import Drain, Ended, KillAll, Open, Renew, SessionEvent, SessionKeeper
-from node.session.lease_client import SessionCalls
+from node.session.lease_client import SessionClient
 from node.telemetry.metrics import Metrics
-from node.worker.assignment import Work, WorkSource
+from node.worker.assignment import AttemptBuilder, ClaimedAttempt
 from node.worker.attempts import Attempts
 from node.worker.outcomes import internal_error_report, report_of
 from node.worker.reconciliation import Reconciliation
@@ -76,7 +76,7 @@ class Worker:
         clock: Clock,
         random: Callable[[], float],
         metrics: Metrics,
-        session_calls: SessionCalls,
+        session_calls: SessionClient,
         tracer: AttemptTracer | None = None,
     ) -> None:
         self._config = config
@@ -88,7 +88,7 @@ class Worker:
         self._calls = session_calls
         self._keeper = SessionKeeper(config.cluster)
         self._timers = ReleaseTimers()
-        self._works = WorkSource(config.api_url, cluster_secret=config.cluster_secret)
+        self._works = AttemptBuilder(config.api_url, cluster_secret=config.cluster_secret)
         self._reporter = Reporter(log, timeout_s=config.propose_timeout_s)
         self.attempts = Attempts(
             slots=config.slots,
@@ -98,7 +98,7 @@ class Worker:
             executors=executors,
             sink=self,
             may_start=self._may_start_and_report,
-            secrets=TargetSecrets(source, Sealer(config.cluster_secret)),
+            secrets=TargetSecrets(source, SecretCipher(config.cluster_secret)),
             missing_grant=self._missing_grant,
             tracer=tracer,
         )
@@ -223,12 +223,12 @@ class Worker:
     def _take(self, claims: Sequence[RunClaimed]) -> None:
         if not claims:
             return
-        works: list[Work] = []
+        works: list[ClaimedAttempt] = []
         lost: list[RunClaimed] = []
         with self._source.view() as view:
             for claim in claims:
                 try:
-                    work = self._works.work_of(view, claim)
+                    work = self._works.build(view, claim)
                 except Exception as error:
                     self.crashed(claim, error)
                     continue
@@ -267,19 +267,19 @@ class Worker:
 
     # --- what attempts tell ------------------------------------------------------------------------------------------
 
-    def commit_start(self, work: Work) -> None:
+    def commit_start(self, work: ClaimedAttempt) -> None:
         now_ms, claim = self._clock.wall_ms(), work.claim
         intent = Start(now_ms=now_ms, run_id=claim.run_id, token=claim.token, started_ms=now_ms, intent=True)
         self._reporter.request_start(intent, claim.team, lambda _, reply: self._on_start_decided(work, reply))
 
-    def _on_start_decided(self, work: Work, reply: AnyReply) -> None:
+    def _on_start_decided(self, work: ClaimedAttempt, reply: AnyReply) -> None:
         if reply.code == "ok":
             self.attempts.grant_start(work.key)
         elif self.attempts.drop_pending(work.key):
             self._withdraw([work.claim], SkipReason.SUPERSEDED if reply.code == "stale_version" else None)
         self._wakeup.wake()
 
-    def started(self, work: Work, started_ms: int) -> None:
+    def started(self, work: ClaimedAttempt, started_ms: int) -> None:
         if logger.isEnabledFor(logging.DEBUG):
             said, late_ms = "attempt %d of run %s starts, %d ms late", started_ms - work.claim.release_ms
             logger.debug(said, work.claim.attempt, work.claim.run_id, late_ms, extra=work.log_fields)
@@ -294,14 +294,14 @@ class Worker:
     def lasting(self, team: str, start: Start) -> None:
         self._reporter.report(start, self._on_answered, team)
 
-    def open_log(self, work: Work) -> LiveLog:
+    def open_log(self, work: ClaimedAttempt) -> LiveLog:
         return self._logs.open(work.claim.run_id, work.claim.attempt, work.definition.job.team)
 
     def close_log(self, log: LiveLog) -> int | None:
         return self._logs.close(log)
 
     def ended(
-        self, work: Work, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
+        self, work: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
     ) -> None:
         if logger.isEnabledFor(logging.DEBUG):
             fields = work.log_fields | {"outcome": outcome.kind.value, "duration_ms": finished_ms - started_ms}

@@ -16,7 +16,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from executor import WebhookSender
 from httpapi.app import build_app
 from node.base.config import NodeConfig
-from node.composition import Surroundings, compose
+from node.composition import NodeDependencies, compose
 from node.interface import Attempt, AttemptOutcome, HttpTarget, JobRequest, Run, Scheduler
 from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
@@ -77,7 +77,7 @@ def _service(directory: Path, stack: AsyncExitStack) -> Scheduler:
     """The real service over the real state machine; nothing runs, for its runtime is not started."""
     environment = open_environment(str(directory / "db"))
     stack.callback(environment.close)
-    around = Surroundings(
+    around = NodeDependencies(
         log=DirectLog(environment, node="n1"),
         reader=StateReader(environment),
         executors={},

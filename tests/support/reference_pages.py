@@ -17,7 +17,7 @@ from node.interface import ARGS_BYTES_MAX, LABELS_MAX
 from node.runlogs.archiver import ArchiveFigures
 from node.runlogs.store import LogFigures
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
-from node.telemetry.metrics import Metrics, StateFigures
+from node.telemetry.metrics import Metrics, StateGauges
 from raftlog.base.interface import LogStatus, Role
 from statemachine.model.limits import JOB_CALENDARS_MAX, RUN_ON_MAX
 from statemachine.model.records import Counters
@@ -134,14 +134,14 @@ def sample_exposition() -> str:
         disk_free_bytes=1,
     )
     metrics = Metrics(
-        figures=lambda: StateFigures(counters=Counters()),
+        state_gauges=lambda: StateGauges(counters=Counters()),
         log_status=lambda: status,
         running=lambda: {"http": 0},
         waiting=lambda: 0,
         executors_up=lambda: {"http": True},
         skew_s=lambda nodes: 0.0,
         loop_lag_s=lambda: 0.0,
-        log_figures=lambda: LogFigures(disk_bytes=0, archive=ArchiveFigures()),
+        run_log_stats=lambda: LogFigures(disk_bytes=0, archive=ArchiveFigures()),
     )
     metrics.observe_start(5, 0.0)
     expiry = CertificateExpiry(lambda: 0)

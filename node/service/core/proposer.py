@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from node.base.clock import Clock
-from node.base.shared_limit import SharedLimit
 from node.interface import (
     AuditVerb,
     Conflict,
@@ -25,6 +24,7 @@ from node.interface import (
 )
 from node.interface.access import CALLER
 from node.interface.errors import TargetNotGranted
+from node.interface.shared_limit import SharedLimit
 from node.service.core.audit import with_caller
 from node.service.core.reads import Reads
 from raftlog.base import errors as log_errors
@@ -38,7 +38,7 @@ CLIENT_BYTES_MAX = 512 * 1024
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Sources:
+class WriteDependencies:
     """What writes take from outside."""
 
     clock: Clock
@@ -51,7 +51,7 @@ class Sources:
 class Proposing:
     """What every writing part of the scheduler stands on."""
 
-    def __init__(self, *, log: Log, reads: Reads, sources: Sources) -> None:
+    def __init__(self, *, log: Log, reads: Reads, sources: WriteDependencies) -> None:
         self._log = log
         self._reads = reads
         self._sources = sources

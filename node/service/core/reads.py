@@ -11,7 +11,6 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 
 from node.base.isolation import contain
-from node.base.shared_limit import SharedLimit
 from node.interface import (
     ANONYMOUS,
     ANY_JOB,
@@ -28,9 +27,10 @@ from node.interface import (
     Unauthorized,
     Unavailable,
 )
-from node.policy.misfire import next_open
-from node.policy.pending_reasons import explained
-from node.policy.plans import closed_days_of
+from node.interface.shared_limit import SharedLimit
+from node.policy.misfire import next_allowed
+from node.policy.pending_reasons import with_pending_reason
+from node.policy.plans import excluded_days_of
 from node.policy.validation import make_plan
 from node.service.core.cursors import dead_of, decode_cursor, encode_cursor, runs_of
 from node.service.core.job_listing import cursor_of, find_jobs, place_of
@@ -99,7 +99,7 @@ class Reads:
             run = snapshot.run(run_id)
             if run is None:
                 raise NotFound(f"There is no run {run_id}.")
-            return explained(snapshot, run), read
+            return with_pending_reason(snapshot, run), read
 
     async def runs_of_job(
         self,
@@ -119,7 +119,7 @@ class Reads:
             if snapshot.job(job_id) is None:
                 raise NotFound(f"There is no job {job_id}.")
             page = _truncated(snapshot.runs_of_job(job_id, states, from_ms, to_ms, before, limit))
-            items = [explained(snapshot, run) for run in page.items]
+            items = [with_pending_reason(snapshot, run) for run in page.items]
         more = None if page.next_key is None else encode_cursor(runs_of(job_id), page.next_key)
         return RunPage(items=items, next_cursor=more, read=read)
 
@@ -198,4 +198,4 @@ def _next_run_ms(snapshot: Snapshot, job: Job) -> int | None:
     next_ms = None if job.deleted_ms is not None else snapshot.upcoming_ms(job)
     if next_ms is None or not job.exclude_calendars:
         return next_ms
-    return next_open(make_plan(job).ticks, closed_days_of(snapshot, job), next_ms - 1)
+    return next_allowed(make_plan(job).ticks, excluded_days_of(snapshot, job), next_ms - 1)

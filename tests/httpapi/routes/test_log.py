@@ -11,8 +11,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from httpapi.routes.logs import LOG_READS_MAX
-from node.base import shared_limit
-from node.interface import RunLog
+from node.interface import RunLog, shared_limit
 from tests.httpapi.conftest import Pair
 
 

@@ -19,7 +19,7 @@ from httpapi.middleware.request_limits import BODY_MEMORY_BYTES, bounded
 from httpapi.middleware.time_slices import TimeSlices
 from httpapi.server.listener import ACCEPTS_MAX, Listener
 from httpapi.server.server import HEAD_BYTES_MAX, PIPELINED_MAX, serving
-from node.base import shared_limit
+from node.interface import shared_limit
 
 MIB = 1024 * 1024
 SHARE = BODY_MEMORY_BYTES * 7 // 16 // MIB

@@ -8,10 +8,10 @@ from node.base.access_keys import (
     CLUSTER_TOKEN_S_MAX,
     cluster_token,
     completion_token,
-    fence_of,
     is_cluster_token,
     new_token,
     parse_token,
+    verify_completion_token,
 )
 
 SECRET, OTHER = b"s" * 32, b"t" * 32
@@ -41,21 +41,21 @@ def test_an_expiry_that_was_changed_does_not_count() -> None:
 
 def test_without_a_secret_nobody_is_let_in() -> None:
     assert not is_cluster_token(b"", cluster_token(b"", NOW_S + 1), NOW_S)
-    assert fence_of(b"", "r", completion_token(b"", "r", 1)) is None
+    assert verify_completion_token(b"", "r", completion_token(b"", "r", 1)) is None
 
 
 def test_a_target_reports_of_its_own_attempt_only() -> None:
     text = completion_token(SECRET, "r", 1)
-    assert fence_of(SECRET, "r", text) == 1
-    assert fence_of(SECRET, "r", text.replace("hrc_1_", "hrc_2_")) is None
-    assert fence_of(SECRET, "s", text) is None
-    assert fence_of(OTHER, "r", text) is None
+    assert verify_completion_token(SECRET, "r", text) == 1
+    assert verify_completion_token(SECRET, "r", text.replace("hrc_1_", "hrc_2_")) is None
+    assert verify_completion_token(SECRET, "s", text) is None
+    assert verify_completion_token(OTHER, "r", text) is None
     assert not is_cluster_token(SECRET, f"hor_cluster_{NOW_S + 9}_{text.rpartition('_')[2]}", NOW_S)
 
 
 @pytest.mark.parametrize("text", ["", "hrc", "hrc_1", "hrc_x_y", "hrc_1_ä", "hrc_\u0661_x", "hor_1_x"])
 def test_what_looks_like_an_attempts_token_is_none(text: str) -> None:
-    assert fence_of(SECRET, "r", text) is None
+    assert verify_completion_token(SECRET, "r", text) is None
 
 
 def test_a_token_says_its_id() -> None:

@@ -9,21 +9,21 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.base.encryption import CannotOpen, NoClusterSecret, Sealer
+from node.base.encryption import DecryptionError, NoClusterSecret, SecretCipher
 from statemachine.model.limits import SECRET_SEALED_BYTES_MAX
 from statemachine.model.records import Secret
 
-SEALER = Sealer(b"s" * 32)
+SEALER = SecretCipher(b"s" * 32)
 PLACE = Secret(team="red", name="key", version=3, sealed=b"")
 
 
-def sealed(value: str = "hunter2", sealer: Sealer = SEALER) -> Secret:
-    return msgspec.structs.replace(PLACE, sealed=sealer.seal(PLACE, value, os.urandom))
+def sealed(value: str = "hunter2", sealer: SecretCipher = SEALER) -> Secret:
+    return msgspec.structs.replace(PLACE, sealed=sealer.encrypt(PLACE, value, os.urandom))
 
 
 @given(st.text(max_size=200))
 def test_what_is_sealed_opens(value: str) -> None:
-    assert SEALER.open(sealed(value)) == value
+    assert SEALER.decrypt(sealed(value)) == value
 
 
 def test_the_sealed_bytes_hold_nothing_of_it_and_are_never_the_same() -> None:
@@ -35,14 +35,14 @@ def test_the_sealed_bytes_hold_nothing_of_it_and_are_never_the_same() -> None:
 
 @pytest.mark.parametrize("moved", [{"team": "blue"}, {"name": "other"}, {"version": 4}, {"team": "redk", "name": "ey"}])
 def test_moved_to_another_place_it_opens_no_more(moved: dict[str, object]) -> None:
-    with pytest.raises(CannotOpen):
-        SEALER.open(msgspec.structs.replace(sealed(), **moved))
+    with pytest.raises(DecryptionError):
+        SEALER.decrypt(msgspec.structs.replace(sealed(), **moved))
 
 
 def test_whoever_has_another_clusters_secret_opens_nothing() -> None:
-    with pytest.raises(CannotOpen):
-        Sealer(b"t" * 32).open(sealed())
-    assert Sealer(b"s" * 32).open(sealed()) == "hunter2"
+    with pytest.raises(DecryptionError):
+        SecretCipher(b"t" * 32).decrypt(sealed())
+    assert SecretCipher(b"s" * 32).decrypt(sealed()) == "hunter2"
 
 
 @given(st.data())
@@ -51,15 +51,15 @@ def test_damaged_it_opens_no_more(data: st.DataObject) -> None:
     at = data.draw(st.integers(0, len(whole) - 1))
     bent = whole[:at] + bytes([whole[at] ^ data.draw(st.integers(1, 255))]) + whole[at + 1 :]
     for damaged in (bent, whole[:at]):
-        with pytest.raises(CannotOpen):
-            SEALER.open(msgspec.structs.replace(PLACE, sealed=damaged))
+        with pytest.raises(DecryptionError):
+            SEALER.decrypt(msgspec.structs.replace(PLACE, sealed=damaged))
 
 
 def test_without_a_clusters_secret_there_is_no_key() -> None:
     with pytest.raises(NoClusterSecret):
-        sealed(sealer=Sealer(b""))
+        sealed(sealer=SecretCipher(b""))
     with pytest.raises(NoClusterSecret):
-        Sealer(b"").open(sealed())
+        SecretCipher(b"").decrypt(sealed())
 
 
 def test_the_longest_value_fits_the_state() -> None:

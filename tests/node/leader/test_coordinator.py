@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from node.base.config import ClusterSettings
-from node.leader.coordinator import BALANCED_AGAIN_AFTER_S, DUTY_AGAIN_AFTER_S, Duty, DutyDone, LeaderDuties
+from node.leader.coordinator import BALANCED_AGAIN_AFTER_S, DUTY_AGAIN_AFTER_S, Action, ActionDone, Coordinator
 from statemachine.model.limits import CLOCK_OFF_MS
 from statemachine.model.records import BucketOwner, Session
 from statemachine.protocol.commands import AssignBuckets, ExpireSession, SuspectSession
@@ -74,10 +74,10 @@ def cluster() -> Cluster:
 
 
 def watch(
-    duties: LeaderDuties, cluster: Cluster, *, from_s: float, until_s: float, renewing: tuple[str, ...]
-) -> list[tuple[float, Duty]]:
+    duties: Coordinator, cluster: Cluster, *, from_s: float, until_s: float, renewing: tuple[str, ...]
+) -> list[tuple[float, Action]]:
     """Step through a span of time in which these nodes renew."""
-    proposed: list[tuple[float, Duty]] = []
+    proposed: list[tuple[float, Action]] = []
     steps = round((until_s - from_s) / STEP_S)
     for number in range(steps + 1):
         now_s = from_s + number * STEP_S
@@ -88,14 +88,14 @@ def watch(
 
 
 def test_a_healthy_balanced_cluster_needs_nothing(cluster: Cluster) -> None:
-    assert watch(LeaderDuties(CLUSTER), cluster, from_s=0, until_s=30, renewing=("n1", "n2", "n3")) == []
+    assert watch(Coordinator(CLUSTER), cluster, from_s=0, until_s=30, renewing=("n1", "n2", "n3")) == []
     assert cluster.looks <= 1 + 30 / BALANCED_AGAIN_AFTER_S, "all buckets are read when they moved, or now and then"
 
 
 @pytest.mark.parametrize("told", [True, False])
 def test_buckets_that_others_moved_are_given_back(cluster: Cluster, told: bool) -> None:
     """By a deposed leader's last order, say: at once if the word of it came, and soon if it was lost."""
-    duties = LeaderDuties(CLUSTER)
+    duties = Coordinator(CLUSTER)
     everybody = ("n1", "n2", "n3")
     watch(duties, cluster, from_s=0, until_s=0, renewing=everybody)
     cluster.owners[1] = BucketOwner(node="n1", epoch=2)
@@ -107,7 +107,7 @@ def test_buckets_that_others_moved_are_given_back(cluster: Cluster, told: bool) 
 
 
 def test_a_silent_node_loses_its_buckets_when_suspect_and_its_claims_after_the_ttl(cluster: Cluster) -> None:
-    proposed = watch(LeaderDuties(CLUSTER), cluster, from_s=0, until_s=6.25, renewing=("n1", "n2"))
+    proposed = watch(Coordinator(CLUSTER), cluster, from_s=0, until_s=6.25, renewing=("n1", "n2"))
     (suspected_s, suspicion), (moved_s, move) = proposed[:2]
     assert suspicion.command == SuspectSession(now_ms=2000, node="n3", incarnation=1, renewal=0)
     assert suspected_s == CLUSTER.suspect_after_s
@@ -120,29 +120,29 @@ def test_a_silent_node_loses_its_buckets_when_suspect_and_its_claims_after_the_t
 
 
 def test_a_new_leader_grants_everybody_a_full_ttl(cluster: Cluster) -> None:
-    duties = LeaderDuties(CLUSTER)
+    duties = Coordinator(CLUSTER)
     watch(duties, cluster, from_s=0, until_s=1, renewing=("n1", "n2"))
-    duties.stand_down()
+    duties.step_down()
     proposed = watch(duties, cluster, from_s=5, until_s=5 + CLUSTER.session_ttl_s - STEP_S, renewing=("n1", "n2"))
     assert not [duty for _, duty in proposed if isinstance(duty.command, ExpireSession)]
     assert proposed[0][0] == 5 + CLUSTER.suspect_after_s
 
 
 def test_a_leader_that_stalled_grants_it_too(cluster: Cluster) -> None:
-    duties = LeaderDuties(CLUSTER)
+    duties = Coordinator(CLUSTER)
     watch(duties, cluster, from_s=0, until_s=5.75, renewing=("n1", "n2"))
     assert duties.step(40.0, 40_000, cluster) == []
     assert duties.silent_s(40.0, "n3") == 0
 
 
 def test_a_renewal_in_time_clears_the_suspicion(cluster: Cluster) -> None:
-    duties = LeaderDuties(CLUSTER)
+    duties = Coordinator(CLUSTER)
     watch(duties, cluster, from_s=0, until_s=1.75, renewing=("n1", "n2"))
     assert watch(duties, cluster, from_s=2, until_s=3, renewing=("n1", "n2", "n3")) == []
 
 
 def test_a_new_incarnation_is_a_sign_of_life(cluster: Cluster) -> None:
-    duties = LeaderDuties(CLUSTER)
+    duties = Coordinator(CLUSTER)
     watch(duties, cluster, from_s=0, until_s=1.75, renewing=("n1", "n2"))
     cluster.nodes["n3"] = session("n3", incarnation=2)
     assert duties.step(2.0, 2000, cluster) == []
@@ -150,7 +150,7 @@ def test_a_new_incarnation_is_a_sign_of_life(cluster: Cluster) -> None:
 
 def test_a_draining_node_hands_over_its_buckets(cluster: Cluster) -> None:
     cluster.nodes["n1"] = session("n1", draining=True)
-    (duty,) = LeaderDuties(CLUSTER).step(0.0, 0, cluster)
+    (duty,) = Coordinator(CLUSTER).step(0.0, 0, cluster)
     assert isinstance(duty.command, AssignBuckets)
     assert {move.node for move in duty.command.moves} == {"n2", "n3"}
 
@@ -158,9 +158,9 @@ def test_a_draining_node_hands_over_its_buckets(cluster: Cluster) -> None:
 def test_a_node_that_takes_no_buckets_gets_none(cluster: Cluster) -> None:
     """A worker-only node runs what others fired (M25)."""
     cluster.nodes["w1"] = msgspec.structs.replace(session("w1"), takes_buckets=False)
-    assert LeaderDuties(CLUSTER).step(0.0, 0, cluster) == []
+    assert Coordinator(CLUSTER).step(0.0, 0, cluster) == []
     cluster.nodes["n1"] = session("n1", draining=True)
-    (duty,) = LeaderDuties(CLUSTER).step(0.0, 0, cluster)
+    (duty,) = Coordinator(CLUSTER).step(0.0, 0, cluster)
     assert isinstance(duty.command, AssignBuckets)
     assert {move.node for move in duty.command.moves} == {"n2", "n3"}
 
@@ -168,26 +168,26 @@ def test_a_node_that_takes_no_buckets_gets_none(cluster: Cluster) -> None:
 def test_ended_sessions_are_reaped_until_nothing_remains(cluster: Cluster) -> None:
     cluster.ended = [("n3", 1)]
     cluster.nodes["n3"] = session("n3", incarnation=2)
-    duties = LeaderDuties(CLUSTER)
+    duties = Coordinator(CLUSTER)
     (duty,) = duties.step(0.0, 0, cluster)
     assert duty.command == ExpireSession(now_ms=0, node="n3", incarnation=1, renewal=0)
-    assert duties.step(0.25, 250, cluster, [DutyDone(duty=duty.name)]) == [
+    assert duties.step(0.25, 250, cluster, [ActionDone(duty=duty.name)]) == [
         replace(duty, command=ExpireSession(now_ms=250, node="n3", incarnation=1, renewal=0))
     ]
 
 
 def test_a_duty_is_proposed_once_until_its_result_or_for_a_while(cluster: Cluster) -> None:
     cluster.nodes["n1"] = session("n1", live=False)
-    duties = LeaderDuties(CLUSTER)
+    duties = Coordinator(CLUSTER)
     (duty,) = duties.step(0.0, 0, cluster)
     assert duties.step(0.25, 250, cluster) == []
-    assert duties.step(0.5, 500, cluster, [DutyDone(duty=duty.name)]) != []
+    assert duties.step(0.5, 500, cluster, [ActionDone(duty=duty.name)]) != []
     proposed = watch(duties, cluster, from_s=0.75, until_s=5, renewing=("n2", "n3"))
     assert proposed[0][0] == 0.5 + DUTY_AGAIN_AFTER_S
 
 
 def test_a_suspicion_is_said_until_it_is_applied(cluster: Cluster) -> None:
-    duties = LeaderDuties(CLUSTER)
+    duties = Coordinator(CLUSTER)
     everybody_else = ("n1", "n2")
 
     def suspicions(from_s: float, until_s: float) -> int:
@@ -208,7 +208,7 @@ def set_clock(cluster: Cluster, node: str, by_ms: int) -> None:
 
 @pytest.mark.parametrize("by_ms", [-CLOCK_OFF_MS - 1, CLOCK_OFF_MS + 1])
 def test_a_node_whose_clock_is_off_loses_its_buckets_and_keeps_its_session(cluster: Cluster, by_ms: int) -> None:
-    duties, everybody = LeaderDuties(CLUSTER), ("n1", "n2", "n3")
+    duties, everybody = Coordinator(CLUSTER), ("n1", "n2", "n3")
     watch(duties, cluster, from_s=0, until_s=1, renewing=everybody)
     set_clock(cluster, "n3", by_ms)
     proposed = watch(duties, cluster, from_s=1.25, until_s=12, renewing=everybody)
@@ -220,7 +220,7 @@ def test_a_node_whose_clock_is_off_loses_its_buckets_and_keeps_its_session(clust
 
 
 def test_its_buckets_come_back_when_it_is_right_again(cluster: Cluster) -> None:
-    duties, everybody = LeaderDuties(CLUSTER), ("n1", "n2", "n3")
+    duties, everybody = Coordinator(CLUSTER), ("n1", "n2", "n3")
     cluster.owners = [BucketOwner(node="n1", epoch=1)] * 3 + [BucketOwner(node="n2", epoch=1)] * 3
     set_clock(cluster, "n3", CLOCK_OFF_MS + 1)
     watch(duties, cluster, from_s=0, until_s=1.75, renewing=everybody)
@@ -233,7 +233,7 @@ def test_its_buckets_come_back_when_it_is_right_again(cluster: Cluster) -> None:
 
 def test_the_first_to_renew_after_an_outage_does_not_look_like_a_wrong_clock(cluster: Cluster) -> None:
     """The cluster's clock is still of before."""
-    duties, everybody = LeaderDuties(CLUSTER), ("n1", "n2", "n3")
+    duties, everybody = Coordinator(CLUSTER), ("n1", "n2", "n3")
     watch(duties, cluster, from_s=0, until_s=1, renewing=everybody)
     set_clock(cluster, "n1", 3_600_000)
     assert watch(duties, cluster, from_s=1.25, until_s=2.5, renewing=everybody) == []

@@ -13,7 +13,7 @@ import pytest
 
 from node.base.config import NodeConfig
 from node.base.isolation import error_counts
-from node.leader.notifier import DELIVERIES_MAX, RECEIVER_MAX, DeliveryLoop
+from node.leader.notifier import DELIVERIES_MAX, RECEIVER_MAX, Notifier
 from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
 from raftlog.base.interface import Role
@@ -49,12 +49,12 @@ class Receiver:
         return [headers["webhook-id"] for _, _, headers in self.messages]
 
 
-def loop_of(idle: LiveNode, receiver: Receiver, config: NodeConfig = CONFIG) -> DeliveryLoop:
+def loop_of(idle: LiveNode, receiver: Receiver, config: NodeConfig = CONFIG) -> Notifier:
     source = ReaderSource(idle.reader)
-    return DeliveryLoop(config=config, log=idle.log, source=source, clock=idle.clock, sender=receiver)
+    return Notifier(config=config, log=idle.log, source=source, clock=idle.clock, sender=receiver)
 
 
-async def turn(loop: DeliveryLoop) -> None:
+async def turn(loop: Notifier) -> None:
     loop.turn()
     await loop.wait_idle()
 

@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from node.leader.loop import DutyLoop
+from node.leader.loop import LeaderLoop
 from node.state_view import ReaderSource
 from raftlog.base.errors import OutcomeUnknown
 from raftlog.base.interface import Role
@@ -32,11 +32,11 @@ def open_session(node: str, incarnation: int = 1, slots: int = 10_000, now_ms: i
     )
 
 
-def loop_of(idle: LiveNode) -> DutyLoop:
-    return DutyLoop(config=CONFIG, log=idle.log, source=ReaderSource(idle.reader), clock=idle.clock)
+def loop_of(idle: LiveNode) -> LeaderLoop:
+    return LeaderLoop(config=CONFIG, log=idle.log, source=ReaderSource(idle.reader), clock=idle.clock)
 
 
-async def turn(loop: DutyLoop) -> None:
+async def turn(loop: LeaderLoop) -> None:
     loop.turn()
     await loop.wait_answered()
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from node.leader.loop import DutyLoop
+from node.leader.loop import LeaderLoop
 from node.leader.repair import (
     AGAIN_AFTER_S,
     GRANT_S,
@@ -16,8 +16,8 @@ from node.leader.repair import (
     STALLED_S,
     STEP_EVERY_S,
     SUGGESTED_MAX,
-    HealAnswered,
-    Healer,
+    Repairer,
+    RepairFinished,
 )
 from raftlog.base.errors import OutcomeUnknown
 from raftlog.base.interface import Role
@@ -46,7 +46,7 @@ NOW_MS = 10**9
 
 @dataclass
 class Tables:
-    """Implements HealingView over keys in memory."""
+    """Implements RepairView over keys in memory."""
 
     keys: dict[str, list[bytes]] = field(default_factory=dict)
     ill: set[bytes] = field(default_factory=set)
@@ -75,7 +75,7 @@ def key_of(number: int, at_ms: int = 0) -> bytes:
     return U64.pack(at_ms) + b"%06d" % number
 
 
-def led(healer: Healer, view: Tables, now_s: float = 0.0) -> float:
+def led(healer: Repairer, view: Tables, now_s: float = 0.0) -> float:
     """Let the healer lead until it looks; the time at which it will."""
     for second in range(0, round(GRANT_S), 30):
         assert healer.step(now_s + second, NOW_MS, view) is None
@@ -83,7 +83,10 @@ def led(healer: Healer, view: Tables, now_s: float = 0.0) -> float:
 
 
 def test_every_row_of_every_table_is_come_by_in_a_bounded_number_of_steps() -> None:
-    view, healer = Tables({place: [key_of(number, 2 * NOW_MS) for number in range(1050)] for place in PLACES}), Healer()
+    view, healer = (
+        Tables({place: [key_of(number, 2 * NOW_MS) for number in range(1050)] for place in PLACES}),
+        Repairer(),
+    )
     now_s = led(healer, view)
     assert view.looked_at == []
     for step in range(11):
@@ -94,7 +97,7 @@ def test_every_row_of_every_table_is_come_by_in_a_bounded_number_of_steps() -> N
 
 
 def test_a_small_table_comes_round_again_and_again_beside_a_large_one() -> None:
-    view, healer = Tables({"claims": [key_of(1)], "jobs": [key_of(number) for number in range(10_000)]}), Healer()
+    view, healer = Tables({"claims": [key_of(1)], "jobs": [key_of(number) for number in range(10_000)]}), Repairer()
     now_s = led(healer, view)
     for step in range(10):
         healer.step(now_s + step * STEP_EVERY_S, NOW_MS, view)
@@ -102,7 +105,7 @@ def test_a_small_table_comes_round_again_and_again_beside_a_large_one() -> None:
 
 
 def test_what_is_overdue_is_found_at_the_front_while_the_way_through_the_table_is_long() -> None:
-    view, healer = Tables({"timers": [key_of(number, 2 * NOW_MS) for number in range(10_000)]}), Healer()
+    view, healer = Tables({"timers": [key_of(number, 2 * NOW_MS) for number in range(10_000)]}), Repairer()
     now_s = led(healer, view)
     assert healer.step(now_s, NOW_MS, view) is None
     late = key_of(0, NOW_MS - HEAL_AFTER_MS)
@@ -113,55 +116,55 @@ def test_what_is_overdue_is_found_at_the_front_while_the_way_through_the_table_i
 
 
 def test_a_suggestion_takes_so_many_and_the_next_waits_for_its_answer() -> None:
-    view, healer = Tables({"parked": [key_of(number) for number in range(100)]}), Healer()
+    view, healer = Tables({"parked": [key_of(number) for number in range(100)]}), Repairer()
     view.ill = set(view.keys["parked"])
     now_s = led(healer, view)
     first = healer.step(now_s, NOW_MS, view)
     assert first is not None and len(first.items) == HEALED_MAX
     assert healer.step(now_s + 1, NOW_MS, view) is None
-    second = healer.step(now_s + 2, NOW_MS, view, [HealAnswered()])
+    second = healer.step(now_s + 2, NOW_MS, view, [RepairFinished()])
     assert second is not None and {item.key for item in (*first.items, *second.items)} == view.ill
 
 
 def test_what_was_suggested_is_left_alone_for_a_while() -> None:
-    view, healer = Tables({"claims": [key_of(1)]}, ill={key_of(1)}), Healer()
+    view, healer = Tables({"claims": [key_of(1)]}, ill={key_of(1)}), Repairer()
     now_s = led(healer, view)
     assert healer.step(now_s, NOW_MS, view) is not None
     looks = [now_s + second for second in range(1, round(AGAIN_AFTER_S) + 1)]
-    found = [at_s for at_s in looks if healer.step(at_s, NOW_MS, view, [HealAnswered()]) is not None]
+    found = [at_s for at_s in looks if healer.step(at_s, NOW_MS, view, [RepairFinished()]) is not None]
     assert found == [now_s + AGAIN_AFTER_S]
 
 
 def test_no_more_is_suggested_than_can_be_remembered() -> None:
-    view, healer = Tables({"parked": [key_of(number) for number in range(6_000)]}), Healer()
+    view, healer = Tables({"parked": [key_of(number) for number in range(6_000)]}), Repairer()
     view.ill = set(view.keys["parked"])
     now_s = led(healer, view)
     suggested = 0
     for second in range(200):
-        heal = healer.step(now_s + second, NOW_MS, view, [HealAnswered()])
+        heal = healer.step(now_s + second, NOW_MS, view, [RepairFinished()])
         suggested += 0 if heal is None else len(heal.items)
     assert suggested == SUGGESTED_MAX
 
 
 @pytest.mark.parametrize("is_deposed", [True, False], ids=["another led", "it stalled"])
 def test_a_leader_that_was_away_gives_everybody_time_again(is_deposed: bool) -> None:
-    view, healer = Tables({"claims": [key_of(1)]}, ill={key_of(1)}), Healer()
+    view, healer = Tables({"claims": [key_of(1)]}, ill={key_of(1)}), Repairer()
     now_s = led(healer, view)
     if is_deposed:
-        healer.stand_down()
+        healer.step_down()
     again_s = led(healer, view, now_s + (0 if is_deposed else STALLED_S + 1))
     assert healer.step(again_s, NOW_MS, view) is not None
 
 
 def test_before_the_cluster_has_a_clock_there_is_nothing_to_look_at() -> None:
-    view, healer = Tables({"claims": [key_of(1)]}, ill={key_of(1)}, clock=None), Healer()
+    view, healer = Tables({"claims": [key_of(1)]}, ill={key_of(1)}, clock=None), Repairer()
     assert healer.step(led(healer, view), NOW_MS, view) is None
 
 
 # --- on a real state machine, behind a log in memory
 
 
-async def lead_for(loop: DutyLoop, idle: LiveNode, seconds: float, *, draining: bool = False) -> None:
+async def lead_for(loop: LeaderLoop, idle: LiveNode, seconds: float, *, draining: bool = False) -> None:
     """Let the node lead, and its session be renewed, for so long."""
     for _ in range(round(seconds / 5)):
         idle.clock.ahead_s += 5.0

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 
 from node.interface import NoopTarget
 from node.leader import retention as sweep
-from node.leader.retention import RetentionLoop, Sweep
+from node.leader.retention import RetentionLoop, RetentionScan
 from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import Role
@@ -58,7 +58,7 @@ class Listed:
         return Forgettable(PruneItem(job_id=job.job_id, version=1, run_ids=("r",) * count), count)
 
 
-def steps_of(sweep: Sweep, view: Listed) -> list[dict[str, int]]:
+def steps_of(sweep: RetentionScan, view: Listed) -> list[dict[str, int]]:
     """How many runs of which jobs each step asks for."""
     steps = []
     while not sweep.is_over:
@@ -68,26 +68,26 @@ def steps_of(sweep: Sweep, view: Listed) -> list[dict[str, int]]:
 
 def test_every_job_is_come_by_once_deleted_ones_too() -> None:
     view = Listed([job(f"J{number:03d}") for number in range(130)], deleted=[job("D1"), job("D2")])
-    steps_of(Sweep(keep_days=90), view)
+    steps_of(RetentionScan(keep_days=90), view)
     assert [job_id for job_id, _ in view.asked] == [*(f"J{number:03d}" for number in range(130)), "D1", "D2"]
 
 
 def test_a_long_history_takes_several_commands_and_the_next_job_waits_for_its_turn() -> None:
     view = Listed([job("A"), job("B")], runs={"A": 1200, "B": 5})
-    steps = steps_of(Sweep(keep_days=90), view)
+    steps = steps_of(RetentionScan(keep_days=90), view)
     assert [step for step in steps if step] == [{"A": 512}, {"A": 512}, {"A": 176, "B": 5}]
 
 
 def test_a_step_is_bounded_however_little_it_finds() -> None:
     view = Listed([job(f"J{number:03d}") for number in range(130)])
-    Sweep(keep_days=90).step(view)
+    RetentionScan(keep_days=90).step(view)
     assert len(view.asked) == sweep.STEP_COST_MAX // sweep.JOB_COST
 
 
 def test_the_jobs_own_word_counts_else_its_teams_else_the_clusters() -> None:
     jobs = [job("A"), job("B", team="u"), job("C", team="u", keep_days=2.5, keep_runs=7), job("D", keep_runs=9)]
     view = Listed(jobs, teams={"u": Team(team="u", keep_days=30, keep_runs=100), "t": Team(team="t")})
-    steps_of(Sweep(keep_days=90), view)
+    steps_of(RetentionScan(keep_days=90), view)
     assert [keep for _, keep in view.asked] == [
         Keep(after_ms=NOW_MS - 90 * DAY_MS, runs=None),
         Keep(after_ms=NOW_MS - 30 * DAY_MS, runs=100),
@@ -98,7 +98,7 @@ def test_the_jobs_own_word_counts_else_its_teams_else_the_clusters() -> None:
 
 def test_while_nobody_knows_the_time_nothing_is_asked_for() -> None:
     view = Listed([job("A")], runs={"A": 1}, now_ms=None)
-    assert Sweep(keep_days=90).step(view) == []
+    assert RetentionScan(keep_days=90).step(view) == []
     assert view.asked == []
 
 

@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.cron.schedule import Schedule, ScheduleSpec, compile_schedule
-from node.policy.excluded_days import ClosedDays, closed_days
+from node.policy.excluded_days import ExcludedDays, excluded_days
 from node.policy.misfire import CATCH_UP_SLICE_MAX, Account, account_ticks
 from node.policy.validation import make_plan
 from statemachine.model.records import Calendar, Job, MisfirePolicy, NoopTarget, SkipReason
@@ -57,7 +57,7 @@ def account(
     now_ms: int,
     until_ms: int,
     runs_max: int = FIRE_RUNS_MAX,
-    closed: ClosedDays | None = None,
+    excluded: ExcludedDays | None = None,
 ) -> Account:
     plan = make_plan(job)
     return account_ticks(
@@ -68,7 +68,7 @@ def account(
         until_ms=until_ms,
         jitter_ms=plan.jitter_ms,
         runs_max=runs_max,
-        closed=closed,
+        excluded=excluded,
     )
 
 
@@ -159,7 +159,9 @@ def test_what_is_too_old_to_catch_up_is_one_record() -> None:
 
 def test_excluded_days_are_not_caught_up() -> None:
     job, now_ms = job_of("@every 6h", misfire="catch_up"), BEGIN_MS + 3 * DAY_MS
-    given_ = account(job, expected_ms=BEGIN_MS + 4 * HOUR_MS, now_ms=now_ms, until_ms=now_ms, closed=closed_on((1, 1)))
+    given_ = account(
+        job, expected_ms=BEGIN_MS + 4 * HOUR_MS, now_ms=now_ms, until_ms=now_ms, excluded=closed_on((1, 1))
+    )
     assert [skip.reason for skip in given_.skips] == [SkipReason.CALENDAR]
     assert all(run.catch_up for run in given_.runs[:-1])
 
@@ -192,10 +194,10 @@ FIRST_DAY = datetime.date(2026, 11, 30).toordinal()
 """The day that BEGIN_MS is on, at two in the morning (UTC)."""
 
 
-def closed_on(*spans: tuple[int, int], tz: str = "UTC") -> ClosedDays:
+def closed_on(*spans: tuple[int, int], tz: str = "UTC") -> ExcludedDays:
     """Closed from so many days after the first to so many."""
     days = tuple((FIRST_DAY + first, FIRST_DAY + last) for first, last in spans)
-    return closed_days((Calendar(name="x", spans=days),), tz)
+    return excluded_days((Calendar(name="x", spans=days),), tz)
 
 
 def test_a_tick_on_an_excluded_day_is_a_recorded_skip() -> None:
@@ -205,7 +207,7 @@ def test_a_tick_on_an_excluded_day_is_a_recorded_skip() -> None:
         expected_ms=BEGIN_MS + 4 * HOUR_MS,
         now_ms=BEGIN_MS,
         until_ms=BEGIN_MS + 3 * DAY_MS,
-        closed=closed_on((1, 1)),
+        excluded=closed_on((1, 1)),
     )
     tomorrow_ms = BEGIN_MS + 22 * HOUR_MS
     excluded_ms = range(tomorrow_ms, tomorrow_ms + DAY_MS, 6 * HOUR_MS)
@@ -229,7 +231,7 @@ def test_of_missed_ticks_the_latest_on_an_open_day_runs(
     job = job_of("@every 24h", misfire="run_once")
     first_ms = BEGIN_MS - 2 * HOUR_MS
     now_ms = first_ms + 10 * DAY_MS + HOUR_MS
-    given_ = account(job, expected_ms=first_ms, now_ms=now_ms - DAY_MS, until_ms=first_ms, closed=closed_on(*spans))
+    given_ = account(job, expected_ms=first_ms, now_ms=now_ms - DAY_MS, until_ms=first_ms, excluded=closed_on(*spans))
     ran = None if ran_days_ago is None else first_ms + (10 - ran_days_ago) * DAY_MS
     assert [run.due_ms for run in given_.runs] == ([] if ran is None else [ran])
     assert [skip.reason for skip in given_.skips] == reasons
@@ -242,7 +244,7 @@ def test_missed_ticks_of_which_some_were_excluded_are_one_record() -> None:
         expected_ms=BEGIN_MS,
         now_ms=BEGIN_MS + 3 * DAY_MS,
         until_ms=BEGIN_MS,
-        closed=closed_on((1, 1)),
+        excluded=closed_on((1, 1)),
     )
     assert [skip.reason for skip in given_.skips] == [SkipReason.MISFIRE]
 

@@ -6,8 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from horae.server.settings import check_log_store
-from node.base.config import ConfigError
+from node.base.config import ConfigError, check_log_store
 from node.runlogs.remote import LogStore, StoreError
 from node.runlogs.s3 import open_store
 from tests.support.node.object_stores import ACCESS_KEY, BUCKET, SECRET_KEY, MemoryStore, s3_server

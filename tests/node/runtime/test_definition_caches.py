@@ -24,14 +24,14 @@ async def test_cache_memory_is_bounded(idle: LiveNode, monkeypatch: pytest.Monke
     job_ids = [(await idle.service.create_job(one)).job_id for one in drafts]
     for job_id in job_ids:
         await idle.service.run_now(job_id)
-    works, plans = assignment.WorkSource(""), PlanCache(make_plan)
+    works, plans = assignment.AttemptBuilder(""), PlanCache(make_plan)
     tracemalloc.start()
     try:
         with idle.snapshot() as snapshot:
             view = SnapshotView(snapshot)
             for job_id in job_ids:
                 run = snapshot.runs_of_job(job_id).items[0]
-                assert works.work_of(view, claim_event(replace(run, session=1))) is not None
+                assert works.build(view, claim_event(replace(run, session=1))) is not None
                 assert plans.plan(view, job_id, 1) is not None
         retained_bytes, _ = tracemalloc.get_traced_memory()
     finally:

@@ -22,8 +22,8 @@ from tests.support.planted_bugs import SECRET, plant_bug
 pytestmark = [pytest.mark.plants_bug, pytest.mark.slow]
 
 EXECUTION_PATH = (
-    "node.worker.assignment.WorkSource.work_of",
-    "node.worker.assignment.Work.assignment",
+    "node.worker.assignment.AttemptBuilder.build",
+    "node.worker.assignment.ClaimedAttempt.assignment",
     "node.worker.worker.Worker.started",
     "node.worker.worker.Worker.open_log",
     "node.worker.outcomes.report_of",
@@ -109,7 +109,9 @@ def test_a_bug_in_the_worker_fails_only_that_attempt(
     assert SECRET not in caplog.text
 
 
-@pytest.mark.parametrize("name", ["statemachine.history.retention.forgettable", "node.leader.retention.Sweep.step"])
+@pytest.mark.parametrize(
+    "name", ["statemachine.history.retention.forgettable", "node.leader.retention.RetentionScan.step"]
+)
 def test_a_bug_in_retention_does_not_stop_the_leader(
     tmp_path: Path, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

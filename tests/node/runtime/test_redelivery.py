@@ -14,7 +14,7 @@ import pytest
 from chaos.fuzz.cluster import MemoryNode
 from executor.base.interface import Outcome, OutcomeKind
 from node.interface import HttpTarget, JobRequest, Run
-from node.session.lease import Rest
+from node.session.lease import SetDraining
 from node.worker.attempts import ISOLATE_AFTER_LOSSES
 from raftlog.base.errors import OutcomeUnknown
 from statemachine.model.limits import LOSSES_MAX
@@ -76,7 +76,7 @@ def test_a_run_that_kills_its_nodes_dies_alone(cluster: MemoryCluster) -> None:
     for name in NAMES[1:]:
         node = cluster.nodes[name].node
         assert node is not None
-        node.runtime.worker.on_session_event(Rest(on=True))
+        node.runtime.worker.on_session_event(SetDraining(on=True))
     cluster.run(2)
     innocent = [create(cluster, 20_000, name=f"innocent-{number}", max_runs=1) for number in range(3)]
     culprit = create(cluster, 20_000, name="culprit", max_runs=1)

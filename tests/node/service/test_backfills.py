@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from node.interface import CalendarRequest, Conflict, Invalid, RunKind, RunState
 from node.policy.plans import PlanCache
 from node.policy.validation import make_plan
-from node.scheduling.backfill_steps import BACKLOG_MS, LOOK_EVERY_MS, POISON_MS, BackfillSteps, Stepped
+from node.scheduling.backfill_steps import BACKLOG_MS, LOOK_EVERY_MS, POISON_MS, BackfillStepResult, BackfillSteps
 from node.state_view import SnapshotView
-from node.worker.assignment import WorkSource
+from node.worker.assignment import AttemptBuilder
 from statemachine.dispatch.dispatcher import claim_event
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX
 from statemachine.model.records import Backfill, Calendar, Job, NoopTarget
@@ -97,14 +97,14 @@ def test_one_step_at_a_time_and_a_refused_one_not_at_once() -> None:
     now_ms += LOOK_EVERY_MS
     assert stepper.step(now_ms, state, OWNED) == []
     now_ms += LOOK_EVERY_MS
-    assert len(stepper.step(now_ms, state, OWNED, [Stepped(backfill_id="b", code="ok")])) == 1
+    assert len(stepper.step(now_ms, state, OWNED, [BackfillStepResult(backfill_id="b", code="ok")])) == 1
     now_ms += LOOK_EVERY_MS
     for code in ("backlog", None):
-        assert stepper.step(now_ms, state, OWNED, [Stepped(backfill_id="b", code=code)]) == []
+        assert stepper.step(now_ms, state, OWNED, [BackfillStepResult(backfill_id="b", code=code)]) == []
         now_ms += BACKLOG_MS + LOOK_EVERY_MS
         assert len(stepper.step(now_ms, state, OWNED)) == 1
         now_ms += LOOK_EVERY_MS
-    assert stepper.step(now_ms, state, OWNED, [Stepped(backfill_id="b", code="backlog")]) == []
+    assert stepper.step(now_ms, state, OWNED, [BackfillStepResult(backfill_id="b", code="backlog")]) == []
     assert len(stepper.step(now_ms - 10**9, state, OWNED)) == 1, "the clock was set back"
 
 
@@ -139,7 +139,7 @@ async def test_each_tick_of_a_range_gets_one_run(live: LiveNode) -> None:
     assert sorted(run.due_ms for run in runs) == list(range(from_ms, to_ms, 60_000))
     assert {(run.state, run.args) for run in runs} == {(RunState.SUCCEEDED, None)}, "args are not copied into runs"
     with live.snapshot() as snapshot:
-        work = WorkSource("").work_of(SnapshotView(snapshot), claim_event(replace(runs[0], session=1)))
+        work = AttemptBuilder("").build(SnapshotView(snapshot), claim_event(replace(runs[0], session=1)))
     assert work is not None and work.args == b'{"b":2}'
     with pytest.raises(Conflict):
         await live.service.cancel_backfill(started.backfill.backfill_id)

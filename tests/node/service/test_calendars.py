@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from node.cron.schedule import ScheduleSpec, compile_schedule
 from node.interface import CalendarRequest, Conflict, Invalid, NotFound, PreconditionFailed, RunState
-from node.policy.excluded_days import ClosedDays
-from node.policy.misfire import last_open, next_open
+from node.policy.excluded_days import ExcludedDays
+from node.policy.misfire import last_allowed, next_allowed
 from node.policy.plans import PlanCache
 from node.policy.validation import make_plan
 from node.service.calendars import calendar_of
@@ -51,33 +51,33 @@ def test_a_calendar_is_refused_with_all_that_is_wrong_with_it(monkeypatch: pytes
 
 def test_a_day_is_that_of_the_calendars_zone_or_else_of_the_jobs() -> None:
     spans = ((datetime.date(2026, 12, 25).toordinal(),) * 2,)
-    tokyo = ClosedDays([Calendar(name="x", tz="Asia/Tokyo", spans=spans)], "America/New_York")
-    assert tokyo.closed_until(ms("2026-12-25T00:00:00+09:00")) == ms("2026-12-26T00:00:00+09:00")
-    assert tokyo.closed_until(ms("2026-12-26T00:00:00+09:00")) is None
-    own = ClosedDays([Calendar(name="x", spans=spans)], "America/New_York")
-    assert own.closed_from(ms("2026-12-25T23:59:59-05:00")) == ms("2026-12-25T00:00:00-05:00")
-    assert own.closed_until(ms("2026-12-24T23:59:59-05:00")) is None
+    tokyo = ExcludedDays([Calendar(name="x", tz="Asia/Tokyo", spans=spans)], "America/New_York")
+    assert tokyo.excluded_until(ms("2026-12-25T00:00:00+09:00")) == ms("2026-12-26T00:00:00+09:00")
+    assert tokyo.excluded_until(ms("2026-12-26T00:00:00+09:00")) is None
+    own = ExcludedDays([Calendar(name="x", spans=spans)], "America/New_York")
+    assert own.excluded_from(ms("2026-12-25T23:59:59-05:00")) == ms("2026-12-25T00:00:00-05:00")
+    assert own.excluded_until(ms("2026-12-24T23:59:59-05:00")) is None
 
 
 def test_a_day_that_begins_in_a_gap_begins_with_it() -> None:
     """Cuba's clocks go forward at midnight."""
     day = datetime.date(2026, 3, 8).toordinal()
-    closed = ClosedDays([Calendar(name="x", spans=((day, day),))], "America/Havana")
+    excluded = ExcludedDays([Calendar(name="x", spans=((day, day),))], "America/Havana")
     first_ms = ms("2026-03-08T01:00:00-04:00")
-    assert closed.closed_from(first_ms + 1) == first_ms
-    assert closed.closed_until(first_ms - 1) is None
+    assert excluded.excluded_from(first_ms + 1) == first_ms
+    assert excluded.excluded_until(first_ms - 1) is None
 
 
 @pytest.mark.parametrize("tz", ["UTC", "Pacific/Kiritimati", "Pacific/Pago_Pago"])
 @pytest.mark.parametrize("days", ["2026-12-25/9999-12-31", "0001-01-01/9999-12-31", "0001-01-01/2026-12-25"])
 def test_days_may_be_closed_for_ever(days: str, tz: str) -> None:
     """A search for the end of such days went on for ever, and a node with it."""
-    closed = ClosedDays([calendar_of("x", CalendarRequest(days=[days]))], tz)
+    excluded = ExcludedDays([calendar_of("x", CalendarRequest(days=[days]))], tz)
     every_day = compile_schedule(ScheduleSpec(expressions=("0 0 * * *",), tz=tz), "job")
     christmas_ms = ms("2026-12-25T09:00:00Z")
-    following_ms = next_open(every_day, closed, christmas_ms)
+    following_ms = next_allowed(every_day, excluded, christmas_ms)
     assert (following_ms is None) == days.endswith("9999-12-31")
-    before_ms = last_open(every_day, closed, 0, christmas_ms)
+    before_ms = last_allowed(every_day, excluded, 0, christmas_ms)
     assert (before_ms is None) == days.startswith("0001-01-01")
 
 
@@ -96,12 +96,12 @@ def test_an_instant_is_closed_if_its_day_is(spans: list[tuple[int, int]], tz: st
         for half in (0, 1)
     ]
     calendars = [calendar_of("x", CalendarRequest(days=part)) for part in texts]
-    closed = ClosedDays(calendars, tz)
+    excluded = ExcludedDays(calendars, tz)
     at = datetime.datetime(2026, 3, 1, tzinfo=datetime.UTC) + datetime.timedelta(hours=hour)
     at_ms = round(at.timestamp() * 1000)
     zone = zoneinfo.ZoneInfo(tz)
     is_closed = at.astimezone(zone).toordinal() in days
-    from_ms, until_ms = closed.closed_from(at_ms), closed.closed_until(at_ms)
+    from_ms, until_ms = excluded.excluded_from(at_ms), excluded.excluded_until(at_ms)
     assert (from_ms is not None, until_ms is not None) == (is_closed, is_closed)
     if from_ms is not None and until_ms is not None:
         assert from_ms <= at_ms < until_ms
@@ -202,5 +202,5 @@ def test_a_plan_is_kept_until_a_calendar_changes() -> None:
     assert first is not None and plans.plan(source, "A", 1) is first
     source.calendars = {"x": Calendar(name="x", version=2, spans=((1, 2),))}
     second = plans.plan(source, "A", 1)
-    assert second is not None and second.closed is not first.closed and second.ticks is first.ticks
+    assert second is not None and second.excluded is not first.excluded and second.ticks is first.ticks
     assert source.asked == 1

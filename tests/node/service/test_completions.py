@@ -23,7 +23,7 @@ from node.interface import (
     RunState,
 )
 from node.runlogs.local import LogFolder
-from node.worker.assignment import Definition, Work
+from node.worker.assignment import ClaimedAttempt, Definition
 from node.worker.outcomes import report_of
 from statemachine.model.records import HttpTarget, Job
 from statemachine.protocol.codec import encode_command
@@ -199,7 +199,7 @@ def test_what_is_left_of_the_timeout_is_the_targets() -> None:
         updated_ms=0,
     )
     definition = Definition(job=job, target=target)
-    work = Work(claim=claim("r"), definition=definition, args=b"null", api_url="")
+    work = ClaimedAttempt(claim=claim("r"), definition=definition, args=b"null", api_url="")
     accepted = Outcome(kind=OutcomeKind.ACCEPTED, status=202)
     report = report_of(work, accepted, started_ms=1000, finished_ms=3500, log_bytes=4, random=lambda: 0.5)
     assert isinstance(report, Detach)

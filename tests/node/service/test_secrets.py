@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from node.base.encryption import CannotOpen, Sealer
+from node.base.encryption import DecryptionError, SecretCipher
 from node.interface import Conflict, Invalid, OutcomeUnknown, PreconditionFailed, SecretRequest, Unavailable
 from node.service.backup import restore
 from node.state_view import ReaderSource
@@ -35,7 +35,7 @@ def opened(node: LiveNode, team: str = "default") -> str:
     with node.snapshot() as snapshot:
         secret = snapshot.secret(team, "key")
     assert secret is not None
-    return Sealer(CLUSTER_SECRET).open(secret)
+    return SecretCipher(CLUSTER_SECRET).decrypt(secret)
 
 
 async def test_what_is_set_opens_and_what_is_proposed_holds_nothing_of_it(node: LiveNode) -> None:
@@ -116,7 +116,7 @@ async def test_a_sealed_value_that_was_moved_is_not_taken_for_another(node: Live
     assert stolen is not None
     moved = Secret(team="default", name="key", sealed=stolen.sealed)
     node.log.apply([encode_command(PutSecret(now_ms=1, secret=moved, expected_version=0))])
-    with pytest.raises(CannotOpen):
+    with pytest.raises(DecryptionError):
         opened(node)
 
 
@@ -130,8 +130,8 @@ async def test_a_backup_has_it_sealed_and_a_cluster_with_another_secret_says_so(
     reader = StateReader(str(database_path(tmp_path / "n1")))
     target = {"type": "http", "url": "https://a.example/${secret:key}"}
     source = ReaderSource(reader)
-    same = TargetSecrets(source, Sealer(CLUSTER_SECRET)).given("default", target)
+    same = TargetSecrets(source, SecretCipher(CLUSTER_SECRET)).resolve("default", target)
     assert same.target["url"] == f"https://a.example/{VALUE}"
     with pytest.raises(SecretMissing, match="key of team default was set in a cluster with another secret: set it"):
-        TargetSecrets(source, Sealer(b"t" * 32)).given("default", target)
+        TargetSecrets(source, SecretCipher(b"t" * 32)).resolve("default", target)
     reader.close()

@@ -7,7 +7,7 @@ import logging
 import msgspec
 import pytest
 
-from node.base.access_keys import digest_of_token
+from node.base.access_keys import token_digest
 from node.interface import ANONYMOUS, CALLER, Caller, Conflict, Invalid, NotFound, TokenRequest, Unauthorized
 from node.service import tokens
 from statemachine.protocol.codec import encode_command
@@ -24,7 +24,7 @@ async def test_a_token_lets_its_holder_in_as_it_says(idle: LiveNode) -> None:
 async def test_only_a_digest_of_it_is_kept(idle: LiveNode) -> None:
     made = await idle.service.create_token(TokenRequest(name="ci", role="viewer"))
     page = await idle.service.tokens()
-    assert page.items[0].digest == digest_of_token(made.text)
+    assert page.items[0].digest == token_digest(made.text)
     assert made.text not in repr(made)
 
 

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.interface import JobRequest, NoopTarget, RunState
-from node.session.clock_skew import HEARD_FOR_S, HEARD_KEPT, TRUSTED_MS, ClockSkews, SteadyClock
+from node.session.clock_skew import HEARD_FOR_S, HEARD_KEPT, TRUSTED_MS, ClockSkews, CorrectedClock
 from tests.support.node.fixtures import LiveNode
 
 EPOCH_MS = 1_796_004_000_000
@@ -75,7 +75,7 @@ def test_only_live_nodes_that_were_heard_are_compared(clock: SetClock, skews: Cl
 @pytest.mark.parametrize("jump_ms", JUMPS_MS)
 def test_a_node_goes_by_the_others_clocks_when_its_own_jumps(clock: SetClock, skews: ClockSkews, jump_ms: int) -> None:
     """At once, not at its next renewal; and until it is right again."""
-    steady = SteadyClock(clock, skews)
+    steady = CorrectedClock(clock, skews)
     renew(skews, clock, n1=0, n2=0, n3=0)
     clock.off_ms = jump_ms
     followed = abs(jump_ms) <= TRUSTED_MS

@@ -21,8 +21,8 @@ from node.session.lease import (
     Renew,
     Renewed,
     RenewFailed,
-    Rest,
     SessionKeeper,
+    SetDraining,
 )
 
 CLUSTER = ClusterSettings()
@@ -146,10 +146,10 @@ def test_draining_is_said_at_once_and_no_new_session_is_opened_afterwards() -> N
 def test_resting_is_said_at_once_and_taken_back_and_sessions_go_on() -> None:
     keeper = SessionKeeper(CLUSTER)
     opened(keeper, 0.0)
-    assert keeper.step(0.2, [Rest(on=True)]) == [Renew(incarnation=1, renewal=1, draining=True)]
-    assert keeper.step(0.3, [Rest(on=True)]) == []
-    assert keeper.step(0.4, [Rest(on=False)]) == [Renew(incarnation=1, renewal=2, draining=False)]
-    keeper.step(0.5, [Rest(on=True)])
+    assert keeper.step(0.2, [SetDraining(on=True)]) == [Renew(incarnation=1, renewal=1, draining=True)]
+    assert keeper.step(0.3, [SetDraining(on=True)]) == []
+    assert keeper.step(0.4, [SetDraining(on=False)]) == [Renew(incarnation=1, renewal=2, draining=False)]
+    keeper.step(0.5, [SetDraining(on=True)])
     keeper.step(1.0, [Ended(incarnation=1)])
     opened(keeper, 5.0, incarnation=2)
     assert keeper.step(7.0) == [Renew(incarnation=2, renewal=1, draining=True)]

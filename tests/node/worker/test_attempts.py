@@ -11,10 +11,10 @@ import pytest
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.noop import NoopExecutor
-from node.base.encryption import Sealer
+from node.base.encryption import SecretCipher
 from node.runlogs.live_files import LiveFiles
 from node.runlogs.live_log import LiveLog
-from node.worker.assignment import Definition, Work, rfc3339
+from node.worker.assignment import ClaimedAttempt, Definition, rfc3339
 from node.worker.attempts import Attempts
 from node.worker.target_secrets import TargetSecrets
 from statemachine.model.records import ContainerTarget, HttpTarget, Job, NoopTarget, Target
@@ -23,7 +23,7 @@ from statemachine.protocol.events import RunClaimed
 from tests.node.worker.test_timers import claim
 from tests.support.node.kept_secrets import KeptSecrets
 
-NO_SECRETS = TargetSecrets(KeptSecrets(), Sealer(b""))
+NO_SECRETS = TargetSecrets(KeptSecrets(), SecretCipher(b""))
 DONE = Outcome(kind=OutcomeKind.SUCCEEDED)
 
 
@@ -38,10 +38,10 @@ class Told:
     outputs: list[tuple[str, bytes]] = field(default_factory=list)
     log_bytes: list[int | None] = field(default_factory=list)
 
-    def commit_start(self, work: Work) -> None:
+    def commit_start(self, work: ClaimedAttempt) -> None:
         self.intents.append(work.claim.run_id)
 
-    def started(self, work: Work, started_ms: int) -> None:
+    def started(self, work: ClaimedAttempt, started_ms: int) -> None:
         self.began.append(work.claim.run_id)
 
     def crashed(self, claim: RunClaimed, error: Exception) -> None:
@@ -50,7 +50,7 @@ class Told:
     def lasting(self, team: str, start: Start) -> None:
         self.lasted.append(start)
 
-    def open_log(self, work: Work) -> LiveLog:
+    def open_log(self, work: ClaimedAttempt) -> LiveLog:
         return LiveLog(work.claim.run_id, work.claim.attempt, LiveFiles(Path("/nowhere"), "x"))
 
     def close_log(self, log: LiveLog) -> int | None:
@@ -59,7 +59,7 @@ class Told:
         return log.total_bytes or None
 
     def ended(
-        self, work: Work, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
+        self, work: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
     ) -> None:
         self.finished.append((work.claim.run_id, outcome.kind))
         self.log_bytes.append(log_bytes)
@@ -111,14 +111,16 @@ async def settle() -> None:
         await asyncio.sleep(0)
 
 
-def work(run_id: str, target: Target | None = None, *, priority: int = 5, session: int = 1) -> Work:
+def work(run_id: str, target: Target | None = None, *, priority: int = 5, session: int = 1) -> ClaimedAttempt:
     job = Job(job_id="j", name="a", team="t", target=target or HttpTarget(url="http://a/"), created_ms=0, updated_ms=0)
     kind = str((target or HttpTarget(url="http://a/")).__struct_config__.tag)
     one = claim(run_id, priority=priority, session=session)
-    return Work(claim=one, definition=Definition(job=job, target={"type": kind}), args=b"null", api_url="http://n1")
+    return ClaimedAttempt(
+        claim=one, definition=Definition(job=job, target={"type": kind}), args=b"null", api_url="http://n1"
+    )
 
 
-def limited(one: Work, start_by_ms: int) -> Work:
+def limited(one: ClaimedAttempt, start_by_ms: int) -> ClaimedAttempt:
     return replace(one, claim=msgspec.structs.replace(one.claim, start_by_ms=start_by_ms))
 
 

@@ -8,14 +8,14 @@ from dataclasses import replace
 import pytest
 from msgspec.structs import replace as replaced
 
-from node.worker.assignment import Work
+from node.worker.assignment import ClaimedAttempt
 from node.worker.backlog import Backlog
 from node.worker.slots import Slots
 from statemachine.model.records import ContainerTarget
 from tests.node.worker.test_attempts import work
 
 
-def of_team(run_id: str, team: str, *, release_ms: int = 0, priority: int = 5) -> Work:
+def of_team(run_id: str, team: str, *, release_ms: int = 0, priority: int = 5) -> ClaimedAttempt:
     one = work(run_id, priority=priority)
     job = replaced(one.definition.job, team=team)
     return replace(one, claim=replaced(one.claim, release_ms=release_ms), definition=replace(one.definition, job=job))
@@ -50,7 +50,7 @@ def test_teams_take_turns_and_priority_counts_within_a_team() -> None:
     assert not len(backlog)
 
 
-def start_all(backlog: Backlog, slots: Slots) -> list[Work]:
+def start_all(backlog: Backlog, slots: Slots) -> list[ClaimedAttempt]:
     started = []
     while (one := backlog.pop()) is not None:
         slots.count(one, 1)
@@ -74,7 +74,7 @@ def test_greedy_teams_leave_headroom(total: int, by_kind: dict[str, int], shares
 
 def test_freed_slots_converge_on_weighted_shares() -> None:
     slots = Slots(32, {})
-    backlog, running = Backlog(slots), deque[Work]()
+    backlog, running = Backlog(slots), deque[ClaimedAttempt]()
     for team, weight, priority in (("first", 1, 9), ("late", 3, 0)):
         for number in range(200):
             backlog.push(replace(of_team(f"{team}{number}", team, priority=priority), weight=weight))

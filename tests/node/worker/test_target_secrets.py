@@ -17,7 +17,7 @@ from aiohttp.test_utils import TestServer
 
 from executor import build_executors
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
-from node.base.encryption import Sealer
+from node.base.encryption import SecretCipher
 from node.interface import (
     CommandTarget,
     Completion,
@@ -35,7 +35,7 @@ from tests.support.node.fixtures import CONFIG, LiveNode, made_node
 from tests.support.node.kept_secrets import KeptSecrets
 
 CLUSTER_SECRET = b"s" * 32
-SEALER = Sealer(CLUSTER_SECRET)
+SEALER = SecretCipher(CLUSTER_SECRET)
 VALUE = 'hunter2 "&/?'
 URL = {"type": "http", "url": "https://a.example/x"}
 
@@ -44,23 +44,23 @@ def kept(*places: tuple[str, str]) -> KeptSecrets:
     secrets = [Secret(team=team, name=name, sealed=b"") for team, name in places]
     nonce = b"n" * 12
     return KeptSecrets(
-        *(msgspec.structs.replace(one, sealed=SEALER.seal(one, VALUE, lambda size: nonce)) for one in secrets)
+        *(msgspec.structs.replace(one, sealed=SEALER.encrypt(one, VALUE, lambda size: nonce)) for one in secrets)
     )
 
 
 def test_a_target_is_given_the_secrets_of_its_own_team() -> None:
     secrets = TargetSecrets(kept(("red", "key")), SEALER)
-    given = secrets.given("red", URL | {"body": "${secret:key} ${secret:key}"})
+    given = secrets.resolve("red", URL | {"body": "${secret:key} ${secret:key}"})
     assert (given.target["body"], given.values) == (f"{VALUE} {VALUE}", (VALUE,))
     assert "hunter2" not in repr(given)
     with pytest.raises(
         SecretMissing, match=r"team blue has no secret key: set it \(`horae secret set key --team blue`\)"
     ):
-        secrets.given("blue", URL | {"body": "${secret:key}"})
+        secrets.resolve("blue", URL | {"body": "${secret:key}"})
 
 
 async def test_a_target_without_references_is_the_same() -> None:
-    given = TargetSecrets(kept(), Sealer(b"")).given("red", URL)
+    given = TargetSecrets(kept(), SecretCipher(b"")).resolve("red", URL)
     assert given.target is URL and given.values == ()
     outcome = Outcome(kind=OutcomeKind.FAILED, detail="hunter2")
     assert (await given.outcome(outcome)) is outcome
@@ -70,9 +70,9 @@ async def test_a_target_without_references_is_the_same() -> None:
     ("secret", "message"), [(b"t" * 32, "a cluster with another secret"), (b"", "no cluster secret")]
 )
 def test_what_does_not_open_says_why(secret: bytes, message: str) -> None:
-    secrets = TargetSecrets(kept(("red", "key")), Sealer(secret))
+    secrets = TargetSecrets(kept(("red", "key")), SecretCipher(secret))
     with pytest.raises(SecretMissing, match=f"key of team red.*{message}|{message}.*key of team red"):
-        secrets.given("red", URL | {"body": "${secret:key}"})
+        secrets.resolve("red", URL | {"body": "${secret:key}"})
 
 
 def test_what_is_moved_to_another_name_does_not_open() -> None:
@@ -80,11 +80,11 @@ def test_what_is_moved_to_another_name_does_not_open() -> None:
     moved = msgspec.structs.replace(source.kept["red", "other"], sealed=source.kept["red", "key"].sealed)
     source.kept["red", "other"] = moved
     with pytest.raises(SecretMissing):
-        TargetSecrets(source, SEALER).given("red", URL | {"body": "${secret:other}"})
+        TargetSecrets(source, SEALER).resolve("red", URL | {"body": "${secret:other}"})
 
 
 async def test_what_is_said_of_an_outcome_holds_no_value() -> None:
-    given = TargetSecrets(kept(("red", "key")), SEALER).given("red", URL | {"body": "${secret:key}"})
+    given = TargetSecrets(kept(("red", "key")), SEALER).resolve("red", URL | {"body": "${secret:key}"})
     told = await given.outcome(Outcome(kind=OutcomeKind.FAILED, status=500, detail=f"it said {VALUE}"))
     assert (told.status, told.detail) == (500, "it said ***")
     assert (await given.outcome(Outcome(kind=OutcomeKind.SUCCEEDED))).detail is None

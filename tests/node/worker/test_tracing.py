@@ -24,7 +24,7 @@ from horae.server.settings import ServeSettings
 from node.base.config import ConfigError
 from node.interface import HttpTarget, JobRequest, NoopTarget, Run, RunState
 from node.worker import otel_traces
-from node.worker.assignment import Work
+from node.worker.assignment import ClaimedAttempt
 from node.worker.attempts import Attempts
 from node.worker.otel_traces import EXPORTER_LOGGER, HEADERS_LOGGER, SAY_AGAIN_S, trace_id_of
 from node.worker.tracing import AttemptSpan, open_tracer
@@ -211,7 +211,7 @@ class Notes:
 
     ends: list[tuple[str, OutcomeKind | None, int]] = field(default_factory=list)
 
-    def begin(self, work: Work, started_ms: int) -> AttemptSpan:
+    def begin(self, work: ClaimedAttempt, started_ms: int) -> AttemptSpan:
         return NotedSpan(self, work.claim.run_id)
 
     def close(self) -> None:

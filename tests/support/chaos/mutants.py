@@ -110,7 +110,7 @@ MUTANTS: dict[str, Mutant] = {
     "max-runs-counts-skips": Mutant("statemachine.runs.lifecycle:change", "refund(work, new)", "pass"),
     "max-runs-ignored": Mutant("statemachine.jobs.fire:_move_on", "job.max_runs is not None", "False"),
     "misfire-not-recorded": Mutant("statemachine.jobs.fire:_move_on", "record_skip(work, job, ticks, row)", "pass"),
-    "calendar-ignored": Mutant("node.policy.plans:closed_days_of", "not job.exclude_calendars", "True"),
+    "calendar-ignored": Mutant("node.policy.plans:excluded_days_of", "not job.exclude_calendars", "True"),
     "overlap-off-by-one": Mutant("statemachine.runs.overlap:_may_go", "< limit", "<= limit"),
     "catch-up-runs-in-parallel": Mutant("statemachine.runs.overlap:_may_go", "not standing.active", "True"),
     "pause-on-failure-ignored": Mutant("statemachine.jobs.post_run:follow", "job.pause_on_failure is None", "True"),

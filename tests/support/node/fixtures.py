@@ -16,7 +16,7 @@ from executor import WebhookSender, build_executors
 from executor.base.interface import Executor
 from node.base.clock import SystemClock
 from node.base.config import NodeConfig
-from node.composition import Node, Surroundings, compose
+from node.composition import Node, NodeDependencies, compose
 from node.interface import Run, RunState
 from node.runlogs.local import LogFolder
 from node.runlogs.remote import LogStore
@@ -131,7 +131,7 @@ async def made_node(
     reader = StateReader(environment)
     executors = build_executors() if executors is None else executors
     sender = WebhookSender()
-    around = Surroundings(
+    around = NodeDependencies(
         log=log,
         reader=reader,
         executors=executors,

@@ -7,8 +7,7 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from node.base import shared_limit
-from node.interface import TENANT, Overloaded, SharedLimit, Tenant
+from node.interface import TENANT, Overloaded, SharedLimit, Tenant, shared_limit
 
 
 def fill(limit: SharedLimit, tenant: Tenant, stack: ExitStack) -> int:
