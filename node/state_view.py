@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from node.base.views import DueTick, TimerDue
 from node.scheduling.ticker import BUCKET_AFTER_ALL
-from statemachine.history.retention import Forgettable, Keep
+from statemachine.history.retention import ExpiredRecords, Keep
 from statemachine.model.records import (
     BUCKETS,
     Backfill,
@@ -21,8 +21,8 @@ from statemachine.model.records import (
     Team,
 )
 from statemachine.protocol.commands import Place
-from statemachine.queries.read_view import Snapshot
-from statemachine.queries.repair import Looked
+from statemachine.queries.read_view import ReadView
+from statemachine.queries.repair import RepairScan
 from statemachine.reader import StateReader
 
 SAMPLED_BUCKETS = 16
@@ -33,7 +33,7 @@ their order: from the first ones a burst that is fired in part would look like o
 class SnapshotView:
     """Implements views.StateView."""
 
-    def __init__(self, snapshot: Snapshot) -> None:
+    def __init__(self, snapshot: ReadView) -> None:
         self.snapshot = snapshot
 
     @property
@@ -115,8 +115,8 @@ class SnapshotView:
     def deleted_jobs(self, after_id: str, limit: int) -> Sequence[Job]:
         return self.snapshot.deleted_jobs(after_id=after_id, limit=limit)
 
-    def forgettable(self, job: Job, keep: Keep, now_ms: int, runs_max: int) -> Forgettable:
-        return self.snapshot.forgettable(job, keep, now_ms, runs_max)
+    def find_expired(self, job: Job, keep: Keep, now_ms: int, runs_max: int) -> ExpiredRecords:
+        return self.snapshot.find_expired(job, keep, now_ms, runs_max)
 
     def notifications_until(self, horizon_ms: int) -> Iterator[Notification]:
         return self.snapshot.notifications_until(horizon_ms)
@@ -139,10 +139,10 @@ class SnapshotView:
     def ended_sessions(self) -> Sequence[tuple[str, int]]:
         return self.snapshot.ended_sessions()
 
-    def resting(
+    def find_stuck(
         self, place: Place, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
-    ) -> Looked:
-        return self.snapshot.resting(place, after_key, rows_max=rows_max, keys_max=keys_max, until_ms=until_ms)
+    ) -> RepairScan:
+        return self.snapshot.find_stuck(place, after_key, rows_max=rows_max, keys_max=keys_max, until_ms=until_ms)
 
     def bucket_owners(self) -> Sequence[BucketOwner]:
         return self.snapshot.buckets()
@@ -159,5 +159,5 @@ class ReaderSource:
 
     @contextmanager
     def view(self) -> Iterator[SnapshotView]:
-        with self._reader.snapshot() as snapshot:
+        with self._reader.read_view() as snapshot:
             yield SnapshotView(snapshot)

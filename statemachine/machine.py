@@ -38,7 +38,7 @@ from statemachine.runs.deadlines import deadline
 from statemachine.runs.overlap import promote_freed
 from statemachine.runs.redrive import redrive
 from statemachine.runs.release import release, run_now
-from statemachine.store.apply_context import NO_TIME, Event, Step, Work
+from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step
 from statemachine.store.dedupe import (
     Proposal,
     keep_result,
@@ -56,11 +56,11 @@ _MALFORMED = encode_reply(c.PlainReply(code="malformed", detail=c.REFUSALS["malf
 _REJECTED_IN_QUARANTINE = frozenset({c.PutJob, c.PauseJob, c.ResumeJob, c.RunNow, c.StartBackfill, c.Redrive})
 
 
-def _handle(work: Work, command: c.Command) -> c.Reply:
-    work.subject = subject = _subject_of(command)
-    if type(command) in _REJECTED_IN_QUARANTINE and subject is not None and work.is_quarantined(subject):
+def _handle(ctx: ApplyContext, command: c.Command) -> c.Reply:
+    ctx.subject = subject = _subject_of(command)
+    if type(command) in _REJECTED_IN_QUARANTINE and subject is not None and ctx.is_quarantined(subject):
         return c.PlainReply(code=QUARANTINED)
-    return _HANDLERS[type(command)](work, command)
+    return _HANDLERS[type(command)](ctx, command)
 
 
 def _subject_of(command: c.Command) -> str | None:
@@ -70,7 +70,7 @@ def _subject_of(command: c.Command) -> str | None:
     return getattr(command, "run_id", None) or getattr(command, "job_id", None)
 
 
-_HANDLERS: dict[type, Callable[[Work, Any], c.Reply]] = {
+_HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.PutJob: put_job,
     c.DeleteJob: delete_job,
     c.PauseJob: pause_job,
@@ -102,12 +102,12 @@ _HANDLERS: dict[type, Callable[[Work, Any], c.Reply]] = {
     c.DeleteTeam: delete_team,
     c.ReportNotification: report_notification,
     c.PruneRuns: prune_runs,
-    c.Heal: heal,
+    c.Repair: heal,
     c.CreateToken: create_token,
     c.RevokeToken: revoke_token,
     c.PutSecret: put_secret,
     c.DeleteSecret: delete_secret,
-    c.Audited: lambda work, command: audited(work, command, _handle),
+    c.Audited: lambda ctx, command: audited(ctx, command, _handle),
     c.NoteAction: note_action,
 }
 
@@ -201,9 +201,9 @@ class Machine:
         return clear_tables(transaction, self._state.beside(transaction))
 
 
-def _apply_commands(work: Work, commands: Sequence[c.Command | None]) -> list[bytes]:
-    replies = [_MALFORMED if command is None else _execute(work, command) for command in commands]
-    _dispatch(work)
+def _apply_commands(ctx: ApplyContext, commands: Sequence[c.Command | None]) -> list[bytes]:
+    replies = [_MALFORMED if command is None else _execute(ctx, command) for command in commands]
+    _dispatch(ctx)
     return replies
 
 
@@ -235,20 +235,20 @@ def _decode(data: bytes) -> c.Command | None:
         return None
 
 
-def _execute(work: Work, command: c.Command) -> bytes:
-    work.hear(command.now_ms)
-    reply = _handle(work, command)
-    promote_freed(work)
-    work.subject = None
+def _execute(ctx: ApplyContext, command: c.Command) -> bytes:
+    ctx.hear(command.now_ms)
+    reply = _handle(ctx, command)
+    promote_freed(ctx)
+    ctx.subject = None
     return encode_reply(reply)
 
 
-def _maintain(work: Work, step: Step) -> None:
-    step(work)
-    promote_freed(work)
+def _maintain(ctx: ApplyContext, step: Step) -> None:
+    step(ctx)
+    promote_freed(ctx)
 
 
-def _dispatch(work: Work) -> None:
-    if work.now_ms != NO_TIME:
-        hand_out(work)
-        promote_freed(work)
+def _dispatch(ctx: ApplyContext) -> None:
+    if ctx.now_ms != NO_TIME:
+        hand_out(ctx)
+        promote_freed(ctx)

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import lmdb
 
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 from statemachine.store.snapshot import StateCopy
 from statemachine.store.tables import open_environment, open_state
 
@@ -43,13 +43,13 @@ class StateReader:
             raise StateMissing(f"no state in {source}") from error
 
     @contextmanager
-    def snapshot(self) -> Iterator[Snapshot]:
+    def read_view(self) -> Iterator[ReadView]:
         """A view of what is committed now. Which generation counts is read inside the transaction that reads the rest:
         it may be exchanged for another node's at any moment."""
         with self._environment.begin() as transaction:
-            yield Snapshot(transaction, self._state.tables(transaction))
+            yield ReadView(transaction, self._state.tables(transaction))
 
-    def copy(self) -> StateCopy:
+    def open_snapshot(self) -> StateCopy:
         """The whole state as it is committed now, to be read in chunks. To be closed."""
         return StateCopy(self._environment, self._state)
 

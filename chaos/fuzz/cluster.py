@@ -27,7 +27,7 @@ from raftlog.base.errors import NoQuorum, OutcomeUnknown
 from raftlog.base.interface import EVERY_NODE, EventListener, Lane, LogStatus, Proposal, Role, StatusListener
 from raftlog.storage.disk import LmdbDisk
 from statemachine.machine import Machine
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 
 NAMES = ("n1", "n2", "n3")
@@ -101,8 +101,8 @@ class MemoryCluster:
             self.run(0.001)
         return task.result() if task.done() else None
 
-    def snapshot(self) -> AbstractContextManager[Snapshot]:
-        return self.reader.snapshot()
+    def read_view(self) -> AbstractContextManager[ReadView]:
+        return self.reader.read_view()
 
     def table(self, name: str) -> dict[bytes, bytes]:
         """The raw rows of a table."""

@@ -7,17 +7,17 @@ from contextlib import AbstractContextManager
 from typing import Protocol
 
 from statemachine.model.records import FINAL_STATES, JobStats, Run, RunState
-from statemachine.model.stats import with_ending
+from statemachine.model.stats import with_rollup_entry
 from statemachine.protocol.codec import (
     decode_backfill,
-    decode_ending,
     decode_job,
+    decode_rollup_entry,
     decode_run,
     decode_session,
     decode_stats,
     decode_timer,
 )
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import (
     KINDS,
     LANE_SLOW,
@@ -40,7 +40,7 @@ class Driver(Protocol):
 
     def table(self, name: str) -> dict[bytes, bytes]: ...
 
-    def snapshot(self) -> AbstractContextManager[Snapshot]: ...
+    def read_view(self) -> AbstractContextManager[ReadView]: ...
 
 
 def is_held(run: Run) -> bool:
@@ -107,7 +107,7 @@ def counts_equal_what_they_count(driver: Driver, runs: dict[str, Run]) -> None:
         session = decode_session(value)
         assert session.held_due == claims[session.node, session.incarnation, False] <= session.slots
         assert session.held_ahead == claims[session.node, session.incarnation, True] <= session.ahead
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         depth, counters = snapshot.queue_depth(), snapshot.counters()
     waiting = Counter(run.priority for run in runs.values() if run.state is RunState.QUEUED and not run.parked)
     assert depth == [waiting[priority] for priority in range(10)]
@@ -133,7 +133,7 @@ def uses_equal_a_recount(driver: Driver, runs: dict[str, Run]) -> None:
             mine = session.node, session.incarnation
             assert session.kinds_due.get(kind, 0) == kinds[*mine, False, kind] <= most
             assert session.kinds_ahead.get(kind, 0) == kinds[*mine, True, kind] <= most
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         uses = {key.decode(): snapshot.team_use(key.decode()) for key in driver.table("team_use")}
     counted = {name: (use.jobs, use.held, use.held_ahead) for name, use in uses.items()}
     assert counted == {team: (jobs[team], held[team], ahead[team]) for team in {*jobs, *held}}
@@ -155,7 +155,7 @@ def each_job_stands_at_one_tick(driver: Driver) -> None:
     ticks = {job_id: due_ms for due_ms, _, job_id in places}
     assert len(ticks) == len(places)
     assert all(bucket == bucket_of(job_id) for _, bucket, job_id in places)
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         jobs = snapshot.jobs(limit=10_000)
         assert {job.job_id: snapshot.next_run_ms(job.job_id) for job in jobs} == {
             job.job_id: ticks.get(job.job_id) for job in jobs
@@ -200,11 +200,11 @@ def histories_add_up(driver: Driver, runs: dict[str, Run]) -> None:
     """Each job's history, with what is not settled yet, equals a recount over all of its runs."""
     stats = {key.decode(): decode_stats(value) for key, value in driver.table("job_stats").items()}
     for value in driver.table("ended").values():
-        ending = decode_ending(value)
+        ending = decode_rollup_entry(value)
         key = parse_run_id(ending.run_id)
         assert key is not None
-        stats[key.job_id] = with_ending(stats.get(key.job_id, JobStats()), ending)
-    with driver.snapshot() as snapshot:
+        stats[key.job_id] = with_rollup_entry(stats.get(key.job_id, JobStats()), ending)
+    with driver.read_view() as snapshot:
         pruned = snapshot.counters().runs_pruned
     for job_id, found in stats.items():
         states = Counter(run.state for run in runs.values() if run.job_id == job_id)

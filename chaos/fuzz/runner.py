@@ -25,7 +25,7 @@ from chaos.sim.campaign import MEMORY_DISK
 from chaos.sim.seed_workers import worker_pool
 from chaos.sim.shrinking import shrink
 from node.base.isolation import error_counts
-from statemachine.protocol.commands import Place
+from statemachine.protocol.commands import RepairTable
 
 CHECK_EVERY_STEPS = 4
 SHRINK_TRIES_MAX = 150
@@ -109,10 +109,14 @@ def _check_state(cluster: MemoryCluster) -> Iterator[Finding]:
         invariants.check(cluster)
     except AssertionError as error:
         yield Finding("tables", _describe(error))
-    with cluster.snapshot() as snapshot:
+    with cluster.read_view() as snapshot:
         counters = snapshot.counters()
         # The healer starts after ten minutes, later than most scenarios end, so ask what it would repair.
-        broken = [place for place in get_args(Place) if snapshot.resting(place, None, rows_max=10**6, keys_max=1).keys]
+        broken = [
+            place
+            for place in get_args(RepairTable)
+            if snapshot.find_stuck(place, None, rows_max=10**6, keys_max=1).keys
+        ]
     if counters.healed or broken:
         yield Finding("healer", f"repaired {counters.healed}, would repair {broken}")
     if counters.commands_failed:

@@ -270,7 +270,7 @@ class LiveCluster:
         reader = self._replicas[name].state()
         if reader is None:
             return 0
-        with reader.snapshot() as snapshot:
+        with reader.read_view() as snapshot:
             return snapshot.applied_index()
 
     def applied_max(self) -> int:

@@ -215,7 +215,7 @@ class LiveRun:
         reader = self._cluster.replica(next(iter(self._cluster.nodes))).state()
         if reader is None:
             return False
-        with reader.snapshot() as snapshot:
+        with reader.read_view() as snapshot:
             return self._leftovers.are_gone(snapshot, self._job_ids(), before_ms)
 
     def _job_ids(self) -> set[str]:
@@ -239,7 +239,7 @@ class LiveRun:
             if reader is None:
                 cluster.broken.append(f"{name} has no state at the end")
                 continue
-            with reader.snapshot() as snapshot:
+            with reader.read_view() as snapshot:
                 states.append(final_state(name, snapshot, job_ids))
         return states
 

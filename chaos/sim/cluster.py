@@ -34,7 +34,7 @@ from chaos.workload.workload import Client
 from executor.base.interface import Assignment
 from node.base.isolation import error_counts
 from raftlog.base.interface import LogStatus
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 
 CLIENTS = 2
 READERS = 1
@@ -154,7 +154,7 @@ class SimulatedCluster:
             return False
         if any(operation.ended_s == float("inf") for client in self.clients for operation in client.operations):
             return False
-        states = [node.look(Snapshot.applied_index) for node in present]
+        states = [node.look(ReadView.applied_index) for node in present]
         before_ms = self.plan.epoch_ms + round(1000 * (self._healed_s or 0.0) + 1000 * RECOVERED_S)
         are_gone = partial(self._leftovers.are_gone, job_ids=self._job_ids(), released_before_ms=before_ms)
         return len(set(states)) == 1 and present[0].look(are_gone)

@@ -29,7 +29,7 @@ from raftlog.base.interface import Lane, LogStatus, Role
 from raftlog.ipc.client import LogClient
 from raftlog.replica.node import Message
 from raftlog.storage.meta import MetaStore
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 
 CLIENT = Caller(caller_id="chaos", name="chaos", role="admin")
@@ -383,10 +383,10 @@ class SimulatedNode:
     def leads(self) -> bool:
         return self.status is not None and self.status.role is Role.LEADER
 
-    def look(self, see: Callable[[Snapshot], Any]) -> Any:
+    def look(self, see: Callable[[ReadView], Any]) -> Any:
         """Something of its committed state."""
         assert self.log is not None
-        with self.log.reader.snapshot() as snapshot:
+        with self.log.reader.read_view() as snapshot:
             return see(snapshot)
 
     # --- the network's side ------------------------------------------------------------------------------------------

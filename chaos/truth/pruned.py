@@ -14,7 +14,7 @@ from statemachine.machine import Machine
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_command, decode_event
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 
 TAG = b"prune_runs"
 """In the bytes of each command that may forget something: the others need not be decoded once more."""
@@ -32,11 +32,11 @@ class Forgotten:
         for content in () if proposal is None else proposal.commands:
             command = decode_command(content) if TAG in content else None
             if isinstance(command, c.PruneRuns):
-                snapshot = Snapshot(transaction, machine.tables(transaction))
+                snapshot = ReadView(transaction, machine.tables(transaction))
                 for item in command.items:
                     self._note(snapshot, item)
 
-    def _note(self, snapshot: Snapshot, item: c.PruneItem) -> None:
+    def _note(self, snapshot: ReadView, item: c.PruneItem) -> None:
         job = snapshot.job(item.job_id)
         if job is not None and job.deleted_ms is not None:
             self._jobs[job.job_id] = job

@@ -32,7 +32,7 @@ class Replica:
         if not self._open():
             return
         assert self._log is not None and self._state is not None
-        with self._state.snapshot() as snapshot:
+        with self._state.read_view() as snapshot:
             applied = snapshot.applied_index()
         committed = self._log.committed(self.next_index, entries_max=ENTRIES_A_LOOK)
         for entry in committed.entries:

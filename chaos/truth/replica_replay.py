@@ -45,7 +45,7 @@ def _replayed(shared: SharedLog, disk: LmdbDisk, marks: set[int]) -> Replayed:
         machine.apply(disk.transaction, index=index, proposal=entry.proposal)
         if index in marks:
             disk.commit()
-            with reader.snapshot() as snapshot:
+            with reader.read_view() as snapshot:
                 digests[index] = snapshot.digest()
         elif index % COMMIT_EVERY == 0:
             disk.commit()

@@ -8,7 +8,7 @@ from typing import Protocol
 
 from chaos.history.events import HOSTILE_TEAM, FinalState
 from node.interface import FINAL_STATES, Job, Run
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 
 JOBS_MAX = 10_000
 RUNS_A_PAGE = 1000
@@ -17,10 +17,10 @@ RUNS_A_PAGE = 1000
 class ApplierView(Protocol):
     """statemachine.reader.StateReader, by shape."""
 
-    def snapshot(self) -> AbstractContextManager[Snapshot]: ...
+    def read_view(self) -> AbstractContextManager[ReadView]: ...
 
 
-def final_state(node: str, snapshot: Snapshot, job_ids: Iterable[str]) -> FinalState:
+def final_state(node: str, snapshot: ReadView, job_ids: Iterable[str]) -> FinalState:
     """`job_ids`: jobs to look for besides those that live: deleted ones are in no list."""
     known = _judged_jobs(snapshot, job_ids)
     jobs: Mapping[str, Job] = {job_id: job for job_id in known if (job := snapshot.job(job_id)) is not None}
@@ -37,11 +37,11 @@ def final_state(node: str, snapshot: Snapshot, job_ids: Iterable[str]) -> FinalS
     )
 
 
-def _judged_jobs(snapshot: Snapshot, job_ids: Iterable[str]) -> list[str]:
+def _judged_jobs(snapshot: ReadView, job_ids: Iterable[str]) -> list[str]:
     return sorted({*job_ids, *(job.job_id for job in snapshot.jobs(limit=JOBS_MAX) if job.team != HOSTILE_TEAM)})
 
 
-def runs_of(snapshot: Snapshot, job_id: str) -> list[Run]:
+def runs_of(snapshot: ReadView, job_id: str) -> list[Run]:
     runs: list[Run] = []
     page = snapshot.runs_of_job(job_id, limit=RUNS_A_PAGE)
     while page.items or page.next_key:
@@ -52,7 +52,7 @@ def runs_of(snapshot: Snapshot, job_id: str) -> list[Run]:
     return runs
 
 
-def _unfinished(snapshot: Snapshot, job_ids: Iterable[str], released_before_ms: int) -> Iterator[Run]:
+def _unfinished(snapshot: ReadView, job_ids: Iterable[str], released_before_ms: int) -> Iterator[Run]:
     """The runs that were released before then and are not final."""
     for job_id in _judged_jobs(snapshot, job_ids):
         yield from (run for run in runs_of(snapshot, job_id) if _is_unfinished(run, released_before_ms))
@@ -68,7 +68,7 @@ class Leftovers:
     def __init__(self) -> None:
         self._found: Run | None = None
 
-    def are_gone(self, snapshot: Snapshot, job_ids: Iterable[str], released_before_ms: int) -> bool:
+    def are_gone(self, snapshot: ReadView, job_ids: Iterable[str], released_before_ms: int) -> bool:
         """Whether every run that was released before then is final, and no backfill makes runs still."""
         if any(snapshot.active_backfills()):
             return False

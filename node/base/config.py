@@ -13,7 +13,7 @@ from pathlib import Path
 
 from node.base.names import label_error
 from raftlog.transport.auth import SECRET_BYTES_MIN
-from statemachine.model.limits import CLOCK_OFF_MS, FIRE_AHEAD_MAX_MS, TAGS_MAX
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS, FIRE_AHEAD_MAX_MS, TAGS_MAX
 
 SLOTS_DEFAULT = 256
 """Attempts that run on a node at once: enough to keep callbacks of 100 ms at 2,500 a second."""
@@ -103,7 +103,7 @@ class ClusterSettings:
                 "grant_after_stall_s: must be shorter than suspect_after_s, or a stalled leader suspects the healthy",
             ),
             (
-                self.look_ahead_max_s * 1000 + COVER_MS + CLOCK_OFF_MS <= FIRE_AHEAD_MAX_MS,
+                self.look_ahead_max_s * 1000 + COVER_MS + CLOCK_SKEW_MAX_MS <= FIRE_AHEAD_MAX_MS,
                 "look_ahead_max_s: the cluster refuses what is fired so long before it is due",
             ),
             (self.look_ahead_s <= self.look_ahead_max_s, "look_ahead_max_s: must not be shorter than look_ahead_s"),

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Literal, get_args
 
-from statemachine.recovery.errors import is_local_fault
+from statemachine.recovery.errors import is_local_error
 
 Component = Literal["apply", "schedule", "backfill", "attempt", "notification", "retention", "run_logs", "reaper"]
 
@@ -28,7 +28,7 @@ def contain(component: Component, subject: str, error: Exception) -> None:
 
     An OSError is contained too: in this process it comes from a socket or a run log, never from the replicated state.
     """
-    if is_local_fault(error) and not isinstance(error, OSError):
+    if is_local_error(error) and not isinstance(error, OSError):
         raise error
     error_counts[component] += 1
     count = error_counts[component]

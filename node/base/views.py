@@ -6,10 +6,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import NamedTuple, Protocol
 
-from statemachine.history.retention import Forgettable, Keep
+from statemachine.history.retention import ExpiredRecords, RetentionRule
 from statemachine.model.records import Backfill, BucketOwner, Calendar, Job, Notification, Run, Secret, Session, Team
-from statemachine.protocol.commands import Place
-from statemachine.queries.repair import Looked
+from statemachine.protocol.commands import RepairTable
+from statemachine.queries.repair import RepairScan
 
 
 class CalendarSource(Protocol):
@@ -94,9 +94,9 @@ class RepairView(Protocol):
 
     def clock_ms(self) -> int | None: ...
 
-    def resting(
-        self, place: Place, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
-    ) -> Looked:
+    def find_stuck(
+        self, place: RepairTable, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
+    ) -> RepairScan:
         """What is to be healed among the next rows of a table."""
         ...
 
@@ -116,7 +116,7 @@ class RetentionView(Protocol):
         """As they were last; in order of id, after this one."""
         ...
 
-    def forgettable(self, job: Job, keep: Keep, now_ms: int, runs_max: int) -> Forgettable: ...
+    def find_expired(self, job: Job, keep: RetentionRule, now_ms: int, runs_max: int) -> ExpiredRecords: ...
 
 
 class SecretsView(Protocol):

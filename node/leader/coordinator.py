@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from node.base.config import ClusterSettings
 from node.base.views import CoordinatorView
 from node.leader.rebalance import plan_moves
-from statemachine.model.clock import is_off
+from statemachine.model.clock import is_clock_skewed
 from statemachine.model.records import Session
 from statemachine.protocol.commands import AssignBuckets, ExpireSession, SuspectSession
 
@@ -99,7 +99,7 @@ class Coordinator:
                 self._sightings[session.node] = _Sighting(session.incarnation, session.renewal, now_s)
 
     def _compare_clocks(self, now_s: float, live: Sequence[Session], clock_ms: int | None) -> None:
-        off = [session.node for session in live if is_off(session.wall_ms, clock_ms)]
+        off = [session.node for session in live if is_clock_skewed(session.wall_ms, clock_ms)]
         self._off_since_s = {node: self._off_since_s.get(node, now_s) for node in off}
 
     def buckets_moved(self) -> None:

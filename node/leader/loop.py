@@ -17,7 +17,7 @@ from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, LogStatus, Role
 from statemachine.cluster.stuck import subject_of
 from statemachine.protocol.codec import decode_reply, encode_command
-from statemachine.protocol.commands import HEALTHY, AnyReply, Command, Heal, HealReply, SessionReply
+from statemachine.protocol.commands import HEALTHY, AnyReply, Command, Repair, RepairReply, SessionReply
 from statemachine.runs.indexes import RUN_ID_AT
 
 logger = logging.getLogger(__name__)
@@ -82,13 +82,13 @@ class LeaderLoop:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _heal(self, heal: Heal) -> None:
+    async def _heal(self, heal: Repair) -> None:
         try:
             reply = await self._propose_once(heal, Lane.WORK)
         except LogError as error:
             logger.warning("what rests past its deadline was not healed: %s", error)
         else:
-            codes = reply.codes if isinstance(reply, HealReply) else ()
+            codes = reply.codes if isinstance(reply, RepairReply) else ()
             for item, code in zip(heal.items, codes, strict=False):
                 if code != HEALTHY:
                     subject = subject_of(item.place, item.key)

@@ -15,8 +15,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from node.base.views import RepairView
-from statemachine.model.limits import HEAL_AFTER_MS, HEALED_MAX
-from statemachine.protocol.commands import Heal, HealItem, Place
+from statemachine.model.limits import REPAIR_AFTER_MS, REPAIR_ITEMS_MAX
+from statemachine.protocol.commands import Repair, RepairItem, RepairTable
 
 STEP_EVERY_S = 1.0
 GRANT_S = 600.0
@@ -42,15 +42,15 @@ class RepairFinished:
 class _Walk:
     """A way through a table, and where it stands. `rows_max` a step; `only_overdue`: no farther than what is."""
 
-    place: Place
+    place: RepairTable
     rows_max: int = ROWS_MAX
     only_overdue: bool = False
     last_key: bytes | None = None
 
 
 def _walks() -> list[_Walk]:
-    places: tuple[Place, ...] = ("timers", "deadlines", "due")
-    others: tuple[Place, ...] = (
+    places: tuple[RepairTable, ...] = ("timers", "deadlines", "due")
+    others: tuple[RepairTable, ...] = (
         *("stops", "claims", "parked", "active_by_job", "backfill_runs", "ended_sessions", "jobs"),
     )
     overdue = [_Walk(place, only_overdue=True) for place in places]
@@ -67,7 +67,7 @@ class Repairer:
     _last_s: float = 0.0
     _next_s: float = 0.0
     _is_answered: bool = True
-    _suggested: dict[HealItem, float] = field(default_factory=dict)
+    _suggested: dict[RepairItem, float] = field(default_factory=dict)
     """Until when each is not suggested again."""
 
     def step_down(self) -> None:
@@ -75,7 +75,7 @@ class Repairer:
         self._from_s = None
         self._is_answered = True
 
-    def step(self, now_s: float, now_ms: int, view: RepairView, events: Sequence[RepairFinished] = ()) -> Heal | None:
+    def step(self, now_s: float, now_ms: int, view: RepairView, events: Sequence[RepairFinished] = ()) -> Repair | None:
         """`now_s` is CLOCK_BOOTTIME, `now_ms` the wall clock, for the stamp. One suggestion at a time."""
         if events:
             self._is_answered = True
@@ -90,14 +90,14 @@ class Repairer:
         if not items:
             return None
         self._is_answered = False
-        return Heal(now_ms=now_ms, items=tuple(items))
+        return Repair(now_ms=now_ms, items=tuple(items))
 
-    def _look(self, now_s: float, clock_ms: int, view: RepairView) -> list[HealItem]:
+    def _look(self, now_s: float, clock_ms: int, view: RepairView) -> list[RepairItem]:
         """The next rows of every table."""
         self._suggested = {item: until_s for item, until_s in self._suggested.items() if now_s < until_s}
-        items: list[HealItem] = []
+        items: list[RepairItem] = []
         for walk in self.walks:
-            room = min(SUGGESTED_MAX - len(self._suggested), HEALED_MAX - len(items))
+            room = min(SUGGESTED_MAX - len(self._suggested), REPAIR_ITEMS_MAX - len(items))
             if room <= 0:
                 break  # the walks behind it wait where they stand
             found = self._walk_on(walk, room, clock_ms, view)
@@ -105,9 +105,9 @@ class Repairer:
             items += found
         return items
 
-    def _walk_on(self, walk: _Walk, room: int, clock_ms: int, view: RepairView) -> list[HealItem]:
-        until_ms = clock_ms - HEAL_AFTER_MS if walk.only_overdue else None
-        looked = view.resting(walk.place, walk.last_key, rows_max=walk.rows_max, keys_max=room, until_ms=until_ms)
+    def _walk_on(self, walk: _Walk, room: int, clock_ms: int, view: RepairView) -> list[RepairItem]:
+        until_ms = clock_ms - REPAIR_AFTER_MS if walk.only_overdue else None
+        looked = view.find_stuck(walk.place, walk.last_key, rows_max=walk.rows_max, keys_max=room, until_ms=until_ms)
         walk.last_key = looked.last_key
-        found = [HealItem(place=walk.place, key=key) for key in looked.keys]
+        found = [RepairItem(place=walk.place, key=key) for key in looked.keys]
         return [item for item in found if item not in self._suggested]

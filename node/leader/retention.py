@@ -12,7 +12,7 @@ from node.base.isolation import contain
 from node.base.views import RetentionView, StateSource
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, Role
-from statemachine.history.retention import Forgettable, Keep
+from statemachine.history.retention import ExpiredRecords, RetentionRule
 from statemachine.model.limits import DAY_S, PRUNED_RUNS_MAX
 from statemachine.model.records import Job
 from statemachine.protocol.codec import decode_reply, encode_command
@@ -54,12 +54,12 @@ class RetentionScan:
                     break
         return items
 
-    def _prunable(self, view: RetentionView, job: Job, now_ms: int, room: int) -> Forgettable:
+    def _prunable(self, view: RetentionView, job: Job, now_ms: int, room: int) -> ExpiredRecords:
         try:
-            return view.forgettable(job, self._keep_of(view, job, now_ms), now_ms, room)
+            return view.find_expired(job, self._keep_of(view, job, now_ms), now_ms, room)
         except Exception as error:
             contain("retention", f"job {job.job_id}", error)
-            return Forgettable(None, 0)
+            return ExpiredRecords(None, 0)
 
     def _next_jobs(self, view: RetentionView) -> Sequence[Job]:
         read = view.deleted_jobs if self._among_deleted else view.live_jobs
@@ -68,7 +68,7 @@ class RetentionScan:
             self.is_over, self._among_deleted, self._after_id = self._among_deleted, True, ""
         return jobs
 
-    def _keep_of(self, view: RetentionView, job: Job, now_ms: int) -> Keep:
+    def _keep_of(self, view: RetentionView, job: Job, now_ms: int) -> RetentionRule:
         """The job's own word, else its team's, else the cluster's."""
         team = view.team(job.team)
         days, runs = job.keep_days, job.keep_runs
@@ -76,7 +76,7 @@ class RetentionScan:
             days = team.keep_days if days is None else days
             runs = team.keep_runs if runs is None else runs
         days = self._keep_days if days is None else days
-        return Keep(after_ms=now_ms - round(days * DAY_S * 1000), runs=runs)
+        return RetentionRule(after_ms=now_ms - round(days * DAY_S * 1000), runs=runs)
 
 
 # Retention, beside the log's leader: asks for what is old enough to be forgotten.  It reads a part at a time and

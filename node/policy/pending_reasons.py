@@ -7,10 +7,10 @@ from itertools import islice
 
 import msgspec
 
-from statemachine.dispatch.capacity import Rooms, spare_fraction
+from statemachine.dispatch.capacity import Capacity, spare_fraction
 from statemachine.model.records import Run, RunState, Session
-from statemachine.queries.read_view import Snapshot
-from statemachine.store.apply_context import Seat
+from statemachine.queries.read_view import ReadView
+from statemachine.store.apply_context import NodeState
 from statemachine.store.keys import KIND_MASK, KINDS, LANE_SLOW, kind_of_lane
 
 UNPLACEABLE_COUNTED_MAX = 10_000
@@ -21,7 +21,7 @@ START_REPORTED_MS = 2_000
 _HEADROOM = "free slots are headroom for teams that hold fewer"
 
 
-def with_pending_reason(snapshot: Snapshot, run: Run) -> Run:
+def with_pending_reason(snapshot: ReadView, run: Run) -> Run:
     """The run, with a `reason` if it is past its time and waits for more than its turn."""
     clock_ms = snapshot.clock_ms()
     is_early = clock_ms is not None and run.release_ms > clock_ms
@@ -38,7 +38,7 @@ def with_pending_reason(snapshot: Snapshot, run: Run) -> Run:
     return run if why is None else msgspec.structs.replace(run, reason=f"waits: {why}")
 
 
-def unplaceable(snapshot: Snapshot) -> int:
+def unplaceable(snapshot: ReadView) -> int:
     """How many runs wait that no live node can run, whatever room it has."""
     live = _live(snapshot)
     count = snapshot.unmatched_depth(UNPLACEABLE_COUNTED_MAX)
@@ -48,7 +48,7 @@ def unplaceable(snapshot: Snapshot) -> int:
     return count
 
 
-def _live(snapshot: Snapshot) -> list[Session]:
+def _live(snapshot: ReadView) -> list[Session]:
     return [session for session in snapshot.sessions() if session.live]
 
 
@@ -66,16 +66,16 @@ def _unfit(live: Sequence[Session], run: Run) -> str | None:
     return None
 
 
-def _quota(snapshot: Snapshot, run: Run) -> str | None:
+def _quota(snapshot: ReadView, run: Run) -> str | None:
     team = snapshot.team(run.team)
     if team is None or team.max_concurrent is None or snapshot.team_use(run.team).held < team.max_concurrent:
         return None
     return f"team {run.team} has its max_concurrent of {team.max_concurrent} runs under way"
 
 
-def _headroom(snapshot: Snapshot, live: Sequence[Session], run: Run) -> str | None:
-    seats = [Seat(session) for session in live if run.run_on.items() <= session.tags.items()]
-    rooms = Rooms((seat for seat in seats if seat.takes_claims), run.lane[1] & KIND_MASK)
+def _headroom(snapshot: ReadView, live: Sequence[Session], run: Run) -> str | None:
+    seats = [NodeState(session) for session in live if run.run_on.items() <= session.tags.items()]
+    rooms = Capacity((seat for seat in seats if seat.takes_claims), run.lane[1] & KIND_MASK)
     use, team = snapshot.team_use(run.team), snapshot.team(run.team)
     weight = 1 if team is None else team.weight
     if run.parked or not rooms.has_free(ahead=False) or rooms.admit(use, weight, ahead=False):
@@ -83,12 +83,12 @@ def _headroom(snapshot: Snapshot, live: Sequence[Session], run: Run) -> str | No
     return f"team {run.team} holds {rooms.held_by(use, ahead=False)} slots; {_HEADROOM}"
 
 
-def _node_queue(snapshot: Snapshot, run: Run) -> str | None:
+def _node_queue(snapshot: ReadView, run: Run) -> str | None:
     """Explain an overdue claim on a node that has more claims than unreserved slots. The node's own queue is not
     replicated, so this is inferred from the counts."""
     session = None if run.node is None else snapshot.session(run.node)
     code = run.lane[1] & KIND_MASK
-    if session is None or not code or spare_fraction(Seat(session), KINDS[code]) >= 0:
+    if session is None or not code or spare_fraction(NodeState(session), KINDS[code]) >= 0:
         return None
     return f"node {run.node} has no slot for team {run.team}; {_HEADROOM}"
 

@@ -22,7 +22,7 @@ from node.policy.misfire import Account, Exclusions, Ticks, account_ticks, witho
 from node.policy.plans import Plan, PlanCache
 from node.scheduling.look_ahead import LookAhead
 from node.scheduling.tick_queue import TickQueue
-from statemachine.model.clock import is_off
+from statemachine.model.clock import is_clock_skewed
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, FireItem, Release
 from statemachine.store.keys import parse_run_id
 
@@ -160,7 +160,7 @@ class Ticker:
         for event in events:
             self._take(now_ms, event)
         clock_ms = view.clock_ms()
-        if is_off(now_ms, clock_ms):
+        if is_clock_skewed(now_ms, clock_ms):
             # This clock is wrong, or the state is of before an outage. Either way the cluster would refuse all of it.
             return TickerStep(fires=(), releases=(), wake_ms=None, more=False)
         self._past_ms = now_ms if clock_ms is None else min(now_ms, clock_ms)

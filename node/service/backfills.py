@@ -30,7 +30,7 @@ from node.service.core.scans import in_turns
 from statemachine.model.limits import BACKFILLS_ACTIVE_MAX
 from statemachine.model.records import OverlapPolicy
 from statemachine.protocol.commands import BackfillReply, CancelBackfill, StartBackfill
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 
 PLAN_PART_MS = 366 * 86_400_000
 """The time span that a dry run counts without yielding."""
@@ -115,7 +115,7 @@ class Backfills:
         return await seen_afterwards("The backfill is cancelled", self._backfill(backfill_id))
 
     async def of_job(self, job_id: str, *, limit: int, cursor: str | None, consistency: Consistency) -> BackfillPage:
-        def views_after(snapshot: Snapshot, after: str | None) -> Iterator[BackfillView]:
+        def views_after(snapshot: ReadView, after: str | None) -> Iterator[BackfillView]:
             if snapshot.job(job_id) is None:
                 raise NotFound(f"There is no job {job_id}.")
             for one in snapshot.backfills_of(job_id, after):
@@ -157,7 +157,7 @@ def _open_parts(closed: ExcludedDays | None, from_ms: int, to_ms: int) -> Iterat
         from_ms = reopened_ms
 
 
-def _outstanding(snapshot: Snapshot, backfill_id: str) -> int:
+def _outstanding(snapshot: ReadView, backfill_id: str) -> int:
     return snapshot.backfill_outstanding(backfill_id)
 
 

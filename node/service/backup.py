@@ -69,7 +69,7 @@ class Backups:
         if self._under_way:
             raise Overloaded("Another backup is being read from this node; try again later, or another node.")
         self._under_way = True
-        copy = reader.copy()
+        copy = reader.open_snapshot()
         try:
             header = BackupHeader(
                 format=FORMAT_VERSION,

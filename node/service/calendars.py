@@ -27,7 +27,7 @@ from node.service.core.reads import Reads
 from statemachine.model.limits import CALENDAR_NAME_LENGTH_MAX, CALENDAR_SPANS_MAX, CALENDARS_MAX
 from statemachine.model.records import Calendar
 from statemachine.protocol.commands import DeleteCalendar, PutCalendar
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 
 Span = tuple[int, int]
 
@@ -52,7 +52,7 @@ class Calendars:
         return await page_of(
             self._reads,
             CALENDARS,
-            Snapshot.calendars,
+            ReadView.calendars,
             lambda calendar: calendar.name,
             limit=limit,
             cursor=cursor,

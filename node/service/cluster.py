@@ -14,7 +14,7 @@ from node.service.jobs import Writes
 from raftlog.base.errors import LogError, MembershipChangeRejected
 from raftlog.base.interface import Log, LogStatus
 from statemachine.model.records import Session
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 
 
 class Membership:
@@ -100,16 +100,16 @@ class Draining:
                     await self._log.transfer_leadership()
             await self._wait(HANDED_OVER_S, lambda snapshot: self._node not in {one.node for one in snapshot.buckets()})
 
-    def _has_others(self, snapshot: Snapshot) -> bool:
+    def _has_others(self, snapshot: ReadView) -> bool:
         """Whether another node could take its buckets."""
         takers = (one for one in snapshot.sessions() if one.live and one.takes_buckets and not one.draining)
         return any(one.node != self._node for one in takers)
 
-    def _is_draining(self, snapshot: Snapshot) -> bool:
+    def _is_draining(self, snapshot: ReadView) -> bool:
         session = snapshot.session(self._node)
         return session is not None and session.live and session.draining
 
-    async def _wait(self, seconds: float, is_so: Callable[[Snapshot], bool]) -> bool:
+    async def _wait(self, seconds: float, is_so: Callable[[ReadView], bool]) -> bool:
         """Whether it is so, by this node's own copy, in time."""
         loop = asyncio.get_running_loop()
         until_s = loop.time() + seconds

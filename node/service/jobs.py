@@ -236,7 +236,7 @@ class JobChanges(Proposing):
                 job=job,
                 unrecorded_ms=first_ms,
                 recorded_ms=frozenset() if first_ms is None else snapshot.recorded_ticks(job_id, first_ms),
-                settled_ms=None if refused_ms is None else snapshot.settled_until_ms(job_id, refused_ms),
+                settled_ms=None if refused_ms is None else snapshot.skipped_until_ms(job_id, refused_ms),
             )
 
     async def _changed(self, job_id: str, version: int) -> JobChanged:

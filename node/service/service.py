@@ -88,7 +88,7 @@ from node.telemetry.metrics import Metrics
 from node.worker.target_secrets import TargetSecrets
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Log, LogStatus
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 
 # The parts of the scheduler that need nothing of the rest: backfills, calendars, teams, tokens, secrets, members.
@@ -516,7 +516,7 @@ class Service(Reads, ServiceParts):
             excluded = excluded_days_of(snapshot, job)
         return preview(_as_of_job(spec, job), from_ms=start_ms, count=count, job=job, excluded=excluded)
 
-    def _node_views(self, status: LogStatus, snapshot: Snapshot) -> list[NodeView]:
+    def _node_views(self, status: LogStatus, snapshot: ReadView) -> list[NodeView]:
         """Every member, every worker that ever had a session, and the learners that run."""
         sessions = {
             one.node: one for one in snapshot.sessions() if one.node in status.members or one.live or not one.raft

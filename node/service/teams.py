@@ -29,7 +29,7 @@ from node.service.jobs import Writes
 from statemachine.model.limits import INT_MAX, TEAMS_MAX, WEIGHT_MAX
 from statemachine.model.records import Team
 from statemachine.protocol.commands import DeleteTeam, PutTeam
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 
 
 class Teams:
@@ -119,6 +119,6 @@ def faults_of(team: str, draft: TeamRequest, *, allow_link_local: bool) -> list[
     return faults if name_error is None else [FieldError(path="team", message=name_error), *faults]
 
 
-def _view(snapshot: Snapshot, team: str) -> TeamView:
+def _view(snapshot: ReadView, team: str) -> TeamView:
     record, use = snapshot.team(team), snapshot.team_use(team)
     return TeamView(team=record or Team(team=team, version=0), jobs=use.jobs, held=use.held)

@@ -15,7 +15,7 @@ from node.policy.plans import Plan, excluded_days_of
 from node.policy.validation import make_plan
 from node.service.core.scans import in_turns
 from statemachine.model.records import Job, NoopTarget, RunState
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 
 UPCOMING = "upcoming"
 """The name of the list that a cursor is of."""
@@ -44,7 +44,7 @@ def place_of(item: Upcoming) -> str:
 
 
 async def upcoming(
-    snapshot: Snapshot, *, now_ms: int, until_ms: int, team: str | None, after: Key | None, limit: int
+    snapshot: ReadView, *, now_ms: int, until_ms: int, team: str | None, after: Key | None, limit: int
 ) -> list[Upcoming]:
     """What starts after `now_ms` until `until_ms`, in order, behind `after`. Raises Invalid when too many jobs have
     ticks in that time."""
@@ -62,7 +62,7 @@ async def upcoming(
     return [*found, *runs][:limit]
 
 
-async def _runs(snapshot: Snapshot, since_ms: int, until_ms: int, team: str | None) -> AsyncIterator[Upcoming]:
+async def _runs(snapshot: ReadView, since_ms: int, until_ms: int, team: str | None) -> AsyncIterator[Upcoming]:
     names: dict[str, str] = {}
     async for run_id in in_turns(dict.fromkeys(_made(snapshot, until_ms))):
         run = snapshot.run(run_id)
@@ -78,7 +78,7 @@ async def _runs(snapshot: Snapshot, since_ms: int, until_ms: int, team: str | No
             )
 
 
-def _made(snapshot: Snapshot, until_ms: int) -> Iterator[str]:
+def _made(snapshot: ReadView, until_ms: int) -> Iterator[str]:
     """Runs that may not have started; each of these stands in one of three places."""
     yield from (run_id for _, _, run_id, _ in snapshot.timers_until(until_ms, RUNS_MAX))
     live = [session for session in snapshot.sessions() if session.live]
@@ -87,7 +87,7 @@ def _made(snapshot: Snapshot, until_ms: int) -> Iterator[str]:
     yield from islice(snapshot.waiting_run_ids(), RUNS_MAX)
 
 
-async def _ticks(snapshot: Snapshot, since_ms: int, until_ms: int, team: str | None) -> AsyncIterator[Upcoming]:
+async def _ticks(snapshot: ReadView, since_ms: int, until_ms: int, team: str | None) -> AsyncIterator[Upcoming]:
     """Ticks that have no run yet, in order of when their runs would start. A job is looked into only when its next tick
     comes before what is shown so far."""
     heap: list[tuple[int, str, int, Plan]] = []
@@ -108,7 +108,7 @@ async def _ticks(snapshot: Snapshot, since_ms: int, until_ms: int, team: str | N
         yield tick
 
 
-async def _jobs(snapshot: Snapshot, until_ms: int, team: str | None) -> AsyncIterator[tuple[int, Job]]:
+async def _jobs(snapshot: ReadView, until_ms: int, team: str | None) -> AsyncIterator[tuple[int, Job]]:
     """(next tick, job), in order of the tick."""
     if team is None:
         async for due_ms, _, job_id, _ in in_turns(snapshot.due_until(until_ms)):
@@ -127,7 +127,7 @@ async def _jobs(snapshot: Snapshot, until_ms: int, team: str | None) -> AsyncIte
         yield next_ms, job
 
 
-def _plan(snapshot: Snapshot, job: Job) -> Plan | None:
+def _plan(snapshot: ReadView, job: Job) -> Plan | None:
     try:
         plan = make_plan(job)
     except InvalidSchedule:

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from statistics import median
 
 from node.base.clock import Clock
-from statemachine.model.clock import is_off, median_ms, nearest_ms
-from statemachine.model.limits import CLOCK_OFF_MS
+from statemachine.model.clock import is_clock_skewed, median_ms, nearest_ms
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 
 TRUSTED_MS = 2_000
 """How far this node's wall clock may be from the cluster's to be followed. What is ever started too early, by a wrong
@@ -113,17 +113,17 @@ class ClockSkews:
     def _cluster_offset_ms(self, offsets_ms: Collection[int]) -> int:
         offset_ms = median_ms(offsets_ms, self._agreed_ms, NEAR_MS)
         assert offset_ms is not None, "there are readings"
-        if self._agreed_ms is None or not is_off(offset_ms, self._agreed_ms):
+        if self._agreed_ms is None or not is_clock_skewed(offset_ms, self._agreed_ms):
             return offset_ms
         # This majority may include a stale reading. While any clock disputes the jump, wait for the state machine.
         steady_ms = nearest_ms(offsets_ms, self._agreed_ms)
-        return offset_ms if is_off(steady_ms, self._agreed_ms) else steady_ms
+        return offset_ms if is_clock_skewed(steady_ms, self._agreed_ms) else steady_ms
 
     def _remembered_ms(self, own_ms: int, boot_ms: int) -> int:
         """Until another node is heard, a second or two after a start, only the state says what time it is for the
         others. It lags, after an outage by all of that, so a clock that is further ahead may be right. If it is not,
         the state machine gives this node nothing."""
-        if self._agreed_ms is None or abs(own_ms - boot_ms - self._agreed_ms) > CLOCK_OFF_MS + DELAY_MAX_MS:
+        if self._agreed_ms is None or abs(own_ms - boot_ms - self._agreed_ms) > CLOCK_SKEW_MAX_MS + DELAY_MAX_MS:
             return own_ms
         return boot_ms + self._agreed_ms
 

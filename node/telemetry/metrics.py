@@ -16,7 +16,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from node.base.isolation import error_counts
 from node.runlogs.store import LogFigures
 from raftlog.base.interface import LogStatus, Role
-from statemachine.cluster.stuck import Fault
+from statemachine.cluster.stuck import Defect
 from statemachine.model.records import Counters
 
 START_DELAY_BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 300.0)
@@ -151,7 +151,7 @@ def _counted(counters: Counters) -> Iterable[Metric]:
     ):
         yield CounterMetricFamily(name, text, value=value)
     text = "What rested past its deadline and was healed."
-    healed = {fault.value: counters.healed.get(fault.value, 0) for fault in Fault}  # an alert needs the zeros, too
+    healed = {fault.value: counters.healed.get(fault.value, 0) for fault in Defect}  # an alert needs the zeros, too
     yield _labelled(CounterMetricFamily, "horae_runs_healed", text, "what", healed)
     dead = counters.dead_by_team
     yield _labelled(CounterMetricFamily, "horae_dead_runs", "Runs that failed permanently.", "team", dead)

@@ -7,7 +7,7 @@ from itertools import islice
 
 from node.policy.pending_reasons import unplaceable
 from node.telemetry.metrics import StateGauges
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 
 DUE_COUNTED_MAX = 10_000
@@ -21,7 +21,7 @@ OVERDUE_AFTER_MS = 10_000
 def read_state_gauges(reader: StateReader, now_ms: Callable[[], int]) -> StateGauges:
     """Read everything from one snapshot."""
     space = reader.space()
-    with reader.snapshot() as snapshot:
+    with reader.read_view() as snapshot:
         now = now_ms()
         return StateGauges(
             counters=snapshot.counters(),
@@ -38,10 +38,10 @@ def read_state_gauges(reader: StateReader, now_ms: Callable[[], int]) -> StateGa
         )
 
 
-def _team_claims(snapshot: Snapshot) -> dict[str, int]:
+def _team_claims(snapshot: ReadView) -> dict[str, int]:
     with_settings = (name for name in snapshot.team_names() if snapshot.team(name) is not None)
     return {name: snapshot.team_use(name).held for name in islice(with_settings, TEAMS_SHOWN_MAX)}
 
 
-def _due_before(snapshot: Snapshot, time_ms: int) -> int:
+def _due_before(snapshot: ReadView, time_ms: int) -> int:
     return sum(1 for _ in islice(snapshot.due_until(time_ms), DUE_COUNTED_MAX))

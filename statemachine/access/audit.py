@@ -32,11 +32,11 @@ from statemachine.protocol.codec import (
     decode_token,
     encode,
 )
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64, team_prefix
 from statemachine.store.team_counts import add_to_count, count_of
 
-Handle = Callable[[Work, c.Command], c.Reply]
+Handle = Callable[[ApplyContext, c.Command], c.Reply]
 
 
 class _Subject(NamedTuple):
@@ -48,7 +48,7 @@ class _Subject(NamedTuple):
     version: int | None = None
 
 
-def audited(work: Work, command: c.Audited, handle: Handle) -> c.Reply:
+def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
     """Apply the command inside, and record what came of it."""
     try:
         inner = decode_command(command.command)
@@ -56,15 +56,15 @@ def audited(work: Work, command: c.Audited, handle: Handle) -> c.Reply:
         inner = command
     if isinstance(inner, c.Audited):
         return c.PlainReply(code="malformed", detail=c.REFUSALS["malformed"])
-    if command.caller_id == ANONYMOUS and requires_tokens(work.transaction, work.tables):
+    if command.caller_id == ANONYMOUS and requires_tokens(ctx.transaction, ctx.tables):
         # The proposing node had not yet applied the entry that turned authentication on.
         return c.PlainReply(code="token_required")
-    before = _subject(work, inner)
-    reply = handle(work, inner)
-    after = _subject(work, inner)
+    before = _subject(ctx, inner)
+    reply = handle(ctx, inner)
+    after = _subject(ctx, inner)
     entry = AuditEntry(
-        number=_next_number(work),
-        at_ms=work.now_ms,
+        number=_next_number(ctx),
+        at_ms=ctx.now_ms,
         caller_id=command.caller_id,
         caller=command.caller,
         address=command.address,
@@ -77,14 +77,14 @@ def audited(work: Work, command: c.Audited, handle: Handle) -> c.Reply:
         code=reply.code,
         caller_team=command.caller_team,
     )
-    work.transaction.put(U64.pack(entry.number), encode(entry), db=work.tables.audit, append=True)
-    work.transaction.put(_team_key(entry), b"", db=work.tables.audit_by_team)
-    add_to_count(work, work.tables.audit_counts, entry.caller_team, 1)
-    _prune(work, entry.caller_team)
+    ctx.transaction.put(U64.pack(entry.number), encode(entry), db=ctx.tables.audit, append=True)
+    ctx.transaction.put(_team_key(entry), b"", db=ctx.tables.audit_by_team)
+    add_to_count(ctx, ctx.tables.audit_counts, entry.caller_team, 1)
+    _prune(ctx, entry.caller_team)
     return reply
 
 
-def note_action(work: Work, command: c.NoteAction) -> c.PlainReply:
+def note_action(ctx: ApplyContext, command: c.NoteAction) -> c.PlainReply:
     """What it tells is recorded by the Audited around it."""
     return c.PlainReply()
 
@@ -96,75 +96,75 @@ def _made(reply: c.Reply) -> str | None:
     return reply.run_id if isinstance(reply, c.RunReply) else None
 
 
-def _subject(work: Work, command: c.Command) -> _Subject:
+def _subject(ctx: ApplyContext, command: c.Command) -> _Subject:
     match command:
         case c.PutJob():
-            return _job(work, command.job.job_id, name=command.job.name, team=command.job.team)
+            return _job(ctx, command.job.job_id, name=command.job.name, team=command.job.team)
         case c.DeleteJob() | c.PauseJob() | c.ResumeJob() | c.ReleaseQuarantine() | c.RunNow():
-            return _job(work, command.job_id)
+            return _job(ctx, command.job_id)
         case c.StartBackfill():
-            return _job(work, command.job_id)._replace(about=command.backfill_id)
+            return _job(ctx, command.job_id)._replace(about=command.backfill_id)
         case c.CancelBackfill():
-            return _backfill(work, command.backfill_id)
+            return _backfill(ctx, command.backfill_id)
         case c.CancelRun() | c.Redrive():
-            run = work.run(command.run_id)
+            run = ctx.run(command.run_id)
             return _Subject(command.run_id, team=None if run is None else run.team)
         case c.PutTeam():
-            return _team(work, command.team.team)
+            return _team(ctx, command.team.team)
         case c.DeleteTeam():
-            return _team(work, command.team)
+            return _team(ctx, command.team)
         case c.PutCalendar():
-            return _calendar(work, command.calendar.name)
+            return _calendar(ctx, command.calendar.name)
         case c.DeleteCalendar():
-            return _calendar(work, command.name)
+            return _calendar(ctx, command.name)
         case c.CreateToken():
             return _Subject(command.token.token_id, command.token.name, command.token.team)
         case c.RevokeToken():
-            return _token(work, command.token_id)
+            return _token(ctx, command.token_id)
         case c.PutSecret():
-            return _secret(work, command.secret.team, command.secret.name)
+            return _secret(ctx, command.secret.team, command.secret.name)
         case c.DeleteSecret():
-            return _secret(work, command.team, command.name)
+            return _secret(ctx, command.team, command.name)
         case c.NoteAction():
             return _Subject(command.about)
         case _:
             return _Subject()
 
 
-def _job(work: Work, job_id: str, *, name: str | None = None, team: str | None = None) -> _Subject:
-    job = work.job(job_id) if 1 <= len(job_id) <= JOB_ID_LENGTH_MAX else None
+def _job(ctx: ApplyContext, job_id: str, *, name: str | None = None, team: str | None = None) -> _Subject:
+    job = ctx.job(job_id) if 1 <= len(job_id) <= JOB_ID_LENGTH_MAX else None
     return _Subject(job_id, name, team) if job is None else _Subject(job_id, job.name, job.team, job.version)
 
 
-def _team(work: Work, team: str) -> _Subject:
-    record = work.team_record(team) if 1 <= len(team) <= TEAM_LENGTH_MAX else None
+def _team(ctx: ApplyContext, team: str) -> _Subject:
+    record = ctx.team_record(team) if 1 <= len(team) <= TEAM_LENGTH_MAX else None
     return _Subject(team, team=team, version=None if record is None else record.version)
 
 
-def _calendar(work: Work, name: str) -> _Subject:
+def _calendar(ctx: ApplyContext, name: str) -> _Subject:
     if not 1 <= len(name) <= CALENDAR_NAME_LENGTH_MAX:
         return _Subject()
-    value = work.transaction.get(name.encode(), db=work.tables.calendars)
+    value = ctx.transaction.get(name.encode(), db=ctx.tables.calendars)
     return _Subject(name, version=None if value is None else decode_calendar(value).version)
 
 
-def _backfill(work: Work, backfill_id: str) -> _Subject:
-    value = work.transaction.get(backfill_id.encode(), db=work.tables.backfills)
+def _backfill(ctx: ApplyContext, backfill_id: str) -> _Subject:
+    value = ctx.transaction.get(backfill_id.encode(), db=ctx.tables.backfills)
     return _Subject(backfill_id, team=None if value is None else decode_backfill(value).team)
 
 
-def _token(work: Work, token_id: str) -> _Subject:
-    value = work.transaction.get(token_id.encode(), db=work.tables.tokens)
+def _token(ctx: ApplyContext, token_id: str) -> _Subject:
+    value = ctx.transaction.get(token_id.encode(), db=ctx.tables.tokens)
     if value is None:
         return _Subject(token_id)
     token = decode_token(value)
     return _Subject(token_id, token.name, token.team)
 
 
-def _secret(work: Work, team: str, name: str) -> _Subject:
+def _secret(ctx: ApplyContext, team: str, name: str) -> _Subject:
     if not (1 <= len(team) <= TEAM_LENGTH_MAX and 1 <= len(name) <= SECRET_NAME_LENGTH_MAX):
         return _Subject(name, team=team)
-    secret = secret_of(work, team, name)
+    secret = secret_of(ctx, team, name)
     return _Subject(name, team=team, version=None if secret is None else secret.version)
 
 
@@ -173,8 +173,8 @@ def _cut(text: str) -> str:
     return text[:NAME_LENGTH_MAX]
 
 
-def _next_number(work: Work) -> int:
-    cursor = work.transaction.cursor(db=work.tables.audit)
+def _next_number(ctx: ApplyContext) -> int:
+    cursor = ctx.transaction.cursor(db=ctx.tables.audit)
     return int(U64.unpack(cursor.key())[0]) + 1 if cursor.last() else 1
 
 
@@ -182,29 +182,29 @@ def _team_key(entry: AuditEntry) -> bytes:
     return team_prefix(entry.caller_team or "") + U64.pack(entry.number)
 
 
-def _prune(work: Work, team: str | None) -> None:
+def _prune(ctx: ApplyContext, team: str | None) -> None:
     """Remove old entries after `team` added one. The newest is never one of them."""
     for _ in range(AUDIT_PRUNE_MAX):
-        entry = _next_to_prune(work, team)
+        entry = _next_to_prune(ctx, team)
         if entry is None:
             return
-        work.transaction.delete(U64.pack(entry.number), db=work.tables.audit)
-        work.transaction.delete(_team_key(entry), db=work.tables.audit_by_team)
-        add_to_count(work, work.tables.audit_counts, entry.caller_team, -1)
+        ctx.transaction.delete(U64.pack(entry.number), db=ctx.tables.audit)
+        ctx.transaction.delete(_team_key(entry), db=ctx.tables.audit_by_team)
+        add_to_count(ctx, ctx.tables.audit_counts, entry.caller_team, -1)
 
 
-def _next_to_prune(work: Work, team: str | None) -> AuditEntry | None:
+def _next_to_prune(ctx: ApplyContext, team: str | None) -> AuditEntry | None:
     """A team over its share overwrites its own entries, so that it cannot erase the history of others."""
-    cursor = work.transaction.cursor(db=work.tables.audit)
+    cursor = ctx.transaction.cursor(db=ctx.tables.audit)
     cursor.first()
     oldest = decode_audit_entry(cursor.value())
-    if oldest.at_ms <= work.now_ms - AUDIT_KEPT_MS:
+    if oldest.at_ms <= ctx.now_ms - AUDIT_KEPT_MS:
         return oldest
-    held, used = count_of(work, work.tables.audit_counts, team), work.transaction.stat(work.tables.audit)["entries"]
+    held, used = count_of(ctx, ctx.tables.audit_counts, team), ctx.transaction.stat(ctx.tables.audit)["entries"]
     if held <= AUDIT_TEAM_MIN or within_share(
         held=held, used=used, capacity=AUDIT_ENTRIES_MAX, use_reserve=team is None
     ):
         return oldest if used > AUDIT_ENTRIES_MAX else None
-    own = work.transaction.cursor(db=work.tables.audit_by_team)
+    own = ctx.transaction.cursor(db=ctx.tables.audit_by_team)
     own.set_range(team_prefix(team or ""))
-    return decode_audit_entry(work.transaction.get(own.key()[-U64.size :], db=work.tables.audit))
+    return decode_audit_entry(ctx.transaction.get(own.key()[-U64.size :], db=ctx.tables.audit))

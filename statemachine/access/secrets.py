@@ -18,53 +18,53 @@ from statemachine.model.records import Secret
 from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_secret, encode
 from statemachine.protocol.commands import DeleteSecret, PutSecret, SecretReply
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import secret_key, team_prefix
 
 
-def put_secret(work: Work, command: PutSecret) -> SecretReply:
+def put_secret(ctx: ApplyContext, command: PutSecret) -> SecretReply:
     """Set a secret. Attempts that begin from now on are given it."""
     secret = command.secret
     flaw = next((field for field, is_right in _CHECKS if not is_right(secret)), None)
     if flaw is not None:
         return SecretReply(code="malformed", detail=f"secret.{flaw} is out of its limits")
-    before = secret_of(work, secret.team, secret.name)
+    before = secret_of(ctx, secret.team, secret.name)
     version = 0 if before is None else before.version
     if command.expected_version != version:
         return SecretReply(code="version_conflict", version=version)
-    full = None if before is not None else _full(work, secret.team)
+    full = None if before is not None else _full(ctx, secret.team)
     if full is not None:
         return SecretReply(code="secrets_limit", detail=full)
-    created_ms = work.now_ms if before is None else before.created_ms
-    stored = msgspec.structs.replace(secret, version=version + 1, created_ms=created_ms, updated_ms=work.now_ms)
-    work.transaction.put(secret_key(secret.team, secret.name), encode(stored), db=work.tables.secrets)
+    created_ms = ctx.now_ms if before is None else before.created_ms
+    stored = msgspec.structs.replace(secret, version=version + 1, created_ms=created_ms, updated_ms=ctx.now_ms)
+    ctx.transaction.put(secret_key(secret.team, secret.name), encode(stored), db=ctx.tables.secrets)
     return SecretReply(version=stored.version)
 
 
-def delete_secret(work: Work, command: DeleteSecret) -> SecretReply:
+def delete_secret(ctx: ApplyContext, command: DeleteSecret) -> SecretReply:
     """Take a secret away. Jobs may name it all the same: their attempts fail until there is one again."""
-    before = secret_of(work, command.team, command.name)
+    before = secret_of(ctx, command.team, command.name)
     if before is None:
         return SecretReply(code="unknown_secret")
     if command.expected_version not in (None, before.version):
         return SecretReply(code="version_conflict", version=before.version)
-    work.transaction.delete(secret_key(command.team, command.name), db=work.tables.secrets)
+    ctx.transaction.delete(secret_key(command.team, command.name), db=ctx.tables.secrets)
     return SecretReply(version=before.version)
 
 
-def secret_of(work: Work, team: str, name: str) -> Secret | None:
+def secret_of(ctx: ApplyContext, team: str, name: str) -> Secret | None:
     """A team's secret; None if it has none of that name."""
-    value = work.transaction.get(secret_key(team, name), db=work.tables.secrets)
+    value = ctx.transaction.get(secret_key(team, name), db=ctx.tables.secrets)
     return None if value is None else decode_secret(value)
 
 
-def _full(work: Work, team: str) -> str | None:
+def _full(ctx: ApplyContext, team: str) -> str | None:
     """Why there cannot be one more."""
     prefix = team_prefix(team)
-    cursor = work.transaction.cursor(db=work.tables.secrets)
+    cursor = ctx.transaction.cursor(db=ctx.tables.secrets)
     keys = list(islice(cursor.iternext(values=False), SECRETS_TEAM_MAX)) if cursor.set_range(prefix) else []
     own = sum(1 for key in keys if key.startswith(prefix))
-    if not within_share(held=own, used=work.transaction.stat(work.tables.secrets)["entries"], capacity=SECRETS_MAX):
+    if not within_share(held=own, used=ctx.transaction.stat(ctx.tables.secrets)["entries"], capacity=SECRETS_MAX):
         return f"team {team} has used its share of the cluster's {SECRETS_MAX} secrets"
     return f"team {team} has {SECRETS_TEAM_MAX} secrets" if own == SECRETS_TEAM_MAX else None
 

@@ -11,37 +11,37 @@ from statemachine.model.records import Team
 from statemachine.model.validation import is_keep, is_notify
 from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import DeleteTeam, PutTeam, TeamReply
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import KINDS
 
 
-def put_team(work: Work, command: PutTeam) -> TeamReply:
+def put_team(ctx: ApplyContext, command: PutTeam) -> TeamReply:
     """Set or change what a team may use. A quota that is lowered drains: it takes back nothing."""
     flaw = _flaw_of(command.team)
     if flaw is not None:
         return TeamReply(code="malformed", detail=flaw)
     name = command.team.team
-    before = work.team_record(name)
+    before = ctx.team_record(name)
     version = 0 if before is None else before.version
     if command.expected_version not in (None, version):
         return TeamReply(code="version_conflict", version=version)
-    if before is None and work.transaction.stat(work.tables.teams)["entries"] >= TEAMS_MAX:
+    if before is None and ctx.transaction.stat(ctx.tables.teams)["entries"] >= TEAMS_MAX:
         return TeamReply(code="teams_limit")
-    team = msgspec.structs.replace(command.team, version=version + 1, updated_ms=work.now_ms)
-    work.transaction.put(name.encode(), encode(team), db=work.tables.teams)
-    work.forget_team(name)
+    team = msgspec.structs.replace(command.team, version=version + 1, updated_ms=ctx.now_ms)
+    ctx.transaction.put(name.encode(), encode(team), db=ctx.tables.teams)
+    ctx.forget_team(name)
     return TeamReply(version=team.version)
 
 
-def delete_team(work: Work, command: DeleteTeam) -> TeamReply:
+def delete_team(ctx: ApplyContext, command: DeleteTeam) -> TeamReply:
     """Back to the defaults."""
-    before = work.team_record(command.team)
+    before = ctx.team_record(command.team)
     if before is None:
         return TeamReply(code="unknown_team")
     if command.expected_version not in (None, before.version):
         return TeamReply(code="version_conflict", version=before.version)
-    work.transaction.delete(command.team.encode(), db=work.tables.teams)
-    work.forget_team(command.team)
+    ctx.transaction.delete(command.team.encode(), db=ctx.tables.teams)
+    ctx.forget_team(command.team)
     return TeamReply(version=before.version)
 
 

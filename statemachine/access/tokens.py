@@ -18,43 +18,43 @@ from statemachine.model.records import Token
 from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_token, encode
 from statemachine.protocol.commands import CreateToken, RevokeToken, TokenReply
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import pair_prefix
 from statemachine.store.team_counts import add_to_count, count_of
 
 
-def create_token(work: Work, command: CreateToken) -> TokenReply:
+def create_token(ctx: ApplyContext, command: CreateToken) -> TokenReply:
     """Names are unique, so that a person who reads one knows which token is meant."""
     token = command.token
     flaw = _flaw_of(token)
     if flaw is not None:
         return TokenReply(code="malformed", detail=flaw)
-    tables, name_key = work.tables, pair_prefix(token.name)
-    if work.transaction.get(name_key, db=tables.token_names) is not None or _token(work, token.token_id) is not None:
+    tables, name_key = ctx.tables, pair_prefix(token.name)
+    if ctx.transaction.get(name_key, db=tables.token_names) is not None or _token(ctx, token.token_id) is not None:
         return TokenReply(code="token_name_taken")
-    held, used = count_of(work, tables.token_counts, token.team), work.transaction.stat(tables.tokens)["entries"]
+    held, used = count_of(ctx, tables.token_counts, token.team), ctx.transaction.stat(tables.tokens)["entries"]
     if not within_share(held=held, used=used, capacity=TOKENS_MAX, use_reserve=token.team is None):
         return TokenReply(code="tokens_limit")
-    add_to_count(work, tables.token_counts, token.team, 1)
-    stored = msgspec.structs.replace(token, created_ms=work.now_ms)
-    work.transaction.put(token.token_id.encode(), encode(stored), db=tables.tokens)
-    work.transaction.put(name_key, token.token_id.encode(), db=tables.token_names)
+    add_to_count(ctx, tables.token_counts, token.team, 1)
+    stored = msgspec.structs.replace(token, created_ms=ctx.now_ms)
+    ctx.transaction.put(token.token_id.encode(), encode(stored), db=tables.tokens)
+    ctx.transaction.put(name_key, token.token_id.encode(), db=tables.token_names)
     return TokenReply()
 
 
-def revoke_token(work: Work, command: RevokeToken) -> TokenReply:
+def revoke_token(ctx: ApplyContext, command: RevokeToken) -> TokenReply:
     """From the next command on it is as if it had never been."""
-    token = _token(work, command.token_id)
+    token = _token(ctx, command.token_id)
     if token is None or command.team not in (None, token.team):
         return TokenReply(code="unknown_token")
-    add_to_count(work, work.tables.token_counts, token.team, -1)
-    work.transaction.delete(command.token_id.encode(), db=work.tables.tokens)
-    work.transaction.delete(pair_prefix(token.name), db=work.tables.token_names)
+    add_to_count(ctx, ctx.tables.token_counts, token.team, -1)
+    ctx.transaction.delete(command.token_id.encode(), db=ctx.tables.tokens)
+    ctx.transaction.delete(pair_prefix(token.name), db=ctx.tables.token_names)
     return TokenReply()
 
 
-def _token(work: Work, token_id: str) -> Token | None:
-    value = work.transaction.get(token_id.encode(), db=work.tables.tokens)
+def _token(ctx: ApplyContext, token_id: str) -> Token | None:
+    value = ctx.transaction.get(token_id.encode(), db=ctx.tables.tokens)
     return None if value is None else decode_token(value)
 
 

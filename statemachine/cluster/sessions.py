@@ -29,35 +29,35 @@ from statemachine.protocol.commands import (
 from statemachine.protocol.events import SessionEnded, SessionRenewed
 from statemachine.recovery.quarantine import abort_run
 from statemachine.runs.losses import lose
-from statemachine.store.apply_context import EVERY_NODE, Seat, Work
+from statemachine.store.apply_context import EVERY_NODE, ApplyContext, NodeState
 from statemachine.store.keys import session_prefix
 
 
-def open_session(work: Work, command: OpenSession) -> Reply:
+def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:
     """Begin a node's newer session; an older one that still lives ends at once."""
-    seat = work.seats.get(command.node)
+    seat = ctx.seats.get(command.node)
     if seat is not None:
         if command.incarnation <= seat.session.incarnation:
             return PlainReply(code="stale_incarnation", detail=f"incarnation {seat.session.incarnation} was opened")
         if seat.session.live:
-            _end(work, seat)
+            _end(ctx, seat)
     if command.requires_tokens:
-        require_tokens(work.transaction, work.tables)
-    work.open_seat(_session_of(work, command))
-    _announce(work, command, 0)
+        require_tokens(ctx.transaction, ctx.tables)
+    ctx.open_seat(_session_of(ctx, command))
+    _announce(ctx, command, 0)
     return SessionReply()
 
 
-def renew_session(work: Work, command: RenewSession) -> Reply:
+def renew_session(ctx: ApplyContext, command: RenewSession) -> Reply:
     """Renew a live session. A repeat of the last renewal is granted; an older one was overtaken."""
-    seat = work.seats.get(command.node)
+    seat = ctx.seats.get(command.node)
     if seat is not None and command.incarnation < seat.session.incarnation:
         return PlainReply(code="stale_incarnation")
     if seat is None or command.incarnation != seat.session.incarnation or not seat.session.live:
         return PlainReply(code="unknown_session")
     if command.renewal < seat.session.renewal:
         return PlainReply(code="renewed")
-    has_company = any(other is not seat and other.session.live for other in work.seats.values())
+    has_company = any(other is not seat and other.session.live for other in ctx.seats.values())
     seat.session = msgspec.structs.replace(
         seat.session,
         renewal=command.renewal,
@@ -68,98 +68,98 @@ def renew_session(work: Work, command: RenewSession) -> Reply:
         running=command.running,
         down=command.down,
         suspect=False,
-        off_at_ms=work.off_at_ms(command.now_ms),
+        off_at_ms=ctx.off_at_ms(command.now_ms),
     )
     seat.wall_ms = command.now_ms
-    work.reread_clocks()
-    _run_maintenance(work)
-    _announce(work, command, command.renewal)
+    ctx.reread_clocks()
+    _run_maintenance(ctx)
+    _announce(ctx, command, command.renewal)
     return SessionReply()
 
 
-def _run_maintenance(work: Work) -> None:
+def _run_maintenance(ctx: ApplyContext) -> None:
     """Do the periodic work that renewals drive. A bug in it must not fail the renewal and expire the session."""
-    if work.deferred is None:
-        settle(work, SETTLED_MAX)
-        note_late(work)
+    if ctx.deferred is None:
+        settle(ctx, SETTLED_MAX)
+        note_late(ctx)
     else:
         slices = [partial(settle, limit=RECOVERY_SETTLED_MAX)] * (SETTLED_MAX // RECOVERY_SETTLED_MAX)
-        work.deferred += [*slices, note_late]
+        ctx.deferred += [*slices, note_late]
 
 
-def suspect_session(work: Work, command: SuspectSession) -> Reply:
+def suspect_session(ctx: ApplyContext, command: SuspectSession) -> Reply:
     """Give a session no further claims until its next renewal."""
-    seat = work.seats.get(command.node)
+    seat = ctx.seats.get(command.node)
     if seat is None or command.incarnation != seat.session.incarnation or not seat.session.live:
         return PlainReply(code="unknown_session")
     if command.renewal < seat.session.renewal:
         return PlainReply(code="renewed")
     seat.session = msgspec.structs.replace(seat.session, suspect=True)
-    work.reread_clocks()
+    ctx.reread_clocks()
     return SessionReply()
 
 
-def expire_session(work: Work, command: ExpireSession) -> Reply:
+def expire_session(ctx: ApplyContext, command: ExpireSession) -> Reply:
     """End a session, and give back a slice of its claims; also for one that has ended before."""
-    seat = work.seats.get(command.node)
+    seat = ctx.seats.get(command.node)
     if seat is None or command.incarnation > seat.session.incarnation:
         return PlainReply(code="unknown_session")
     if command.incarnation == seat.session.incarnation and seat.session.live:
         if command.renewal < seat.session.renewal:
             return PlainReply(code="renewed")
         if not seat.session.draining:
-            work.count("sessions_expired")
-        _end(work, seat)
-    return SessionReply(remaining=reap(work, command.node, command.incarnation))
+            ctx.count("sessions_expired")
+        _end(ctx, seat)
+    return SessionReply(remaining=reap(ctx, command.node, command.incarnation))
 
 
-def _end(work: Work, seat: Seat) -> None:
+def _end(ctx: ApplyContext, seat: NodeState) -> None:
     session = seat.session
     seat.session = msgspec.structs.replace(session, live=False)
-    work.reread_clocks()
+    ctx.reread_clocks()
     if seat.held_due or seat.held_ahead:
         key = session_prefix(session.node, session.incarnation)
-        work.transaction.put(key, b"", db=work.tables.ended_sessions)
-    work.emit(EVERY_NODE, SessionEnded(node=session.node, incarnation=session.incarnation))
+        ctx.transaction.put(key, b"", db=ctx.tables.ended_sessions)
+    ctx.emit(EVERY_NODE, SessionEnded(node=session.node, incarnation=session.incarnation))
 
 
-def reap(work: Work, node: str, incarnation: int) -> bool:
+def reap(ctx: ApplyContext, node: str, incarnation: int) -> bool:
     """Take back the next claims of an ended session; whether there are more."""
     prefix = session_prefix(node, incarnation)
-    if work.transaction.get(prefix, db=work.tables.ended_sessions) is None:
+    if ctx.transaction.get(prefix, db=ctx.tables.ended_sessions) is None:
         return False
-    run_ids = _claimed_run_ids(work, prefix)
-    for run_id in work.each(run_ids[:REAP_SLICE_MAX]):
-        if work.is_quarantined(run_id):
-            work.transaction.delete(prefix + run_id.encode(), db=work.tables.claims)
-            abort_run(work, run_id)
+    run_ids = _claimed_run_ids(ctx, prefix)
+    for run_id in ctx.each(run_ids[:REAP_SLICE_MAX]):
+        if ctx.is_quarantined(run_id):
+            ctx.transaction.delete(prefix + run_id.encode(), db=ctx.tables.claims)
+            abort_run(ctx, run_id)
             continue
-        run = work.run(run_id)
+        run = ctx.run(run_id)
         assert run is not None, "a claim must have its run"
-        lose(work, run)
+        lose(ctx, run)
     if len(run_ids) > REAP_SLICE_MAX:
         return True
-    work.transaction.delete(prefix, db=work.tables.ended_sessions)
+    ctx.transaction.delete(prefix, db=ctx.tables.ended_sessions)
     return False
 
 
-def _claimed_run_ids(work: Work, prefix: bytes) -> list[str]:
+def _claimed_run_ids(ctx: ApplyContext, prefix: bytes) -> list[str]:
     """The session's first claims, one more than a slice. They are listed before any is moved."""
-    cursor = work.transaction.cursor(db=work.tables.claims)
+    cursor = ctx.transaction.cursor(db=ctx.tables.claims)
     if not cursor.set_range(prefix):
         return []
     keys = islice(cursor.iternext(keys=True, values=False), REAP_SLICE_MAX + 1)
     return [key[len(prefix) :].decode() for key in keys if key.startswith(prefix)]
 
 
-def _announce(work: Work, command: OpenSession | RenewSession, renewal: int) -> None:
+def _announce(ctx: ApplyContext, command: OpenSession | RenewSession, renewal: int) -> None:
     renewed = SessionRenewed(
         node=command.node, incarnation=command.incarnation, renewal=renewal, wall_ms=command.now_ms
     )
-    work.emit(EVERY_NODE, renewed)
+    ctx.emit(EVERY_NODE, renewed)
 
 
-def _session_of(work: Work, command: OpenSession) -> Session:
+def _session_of(ctx: ApplyContext, command: OpenSession) -> Session:
     return Session(
         node=command.node,
         incarnation=command.incarnation,
@@ -169,7 +169,7 @@ def _session_of(work: Work, command: OpenSession) -> Session:
         ahead=command.ahead,
         wall_ms=command.now_ms,
         opened_ms=command.now_ms,
-        off_at_ms=work.off_at_ms(command.now_ms),
+        off_at_ms=ctx.off_at_ms(command.now_ms),
         version=command.version,
         tzdata=command.tzdata,
         kind_slots=command.kind_slots,

@@ -13,10 +13,10 @@ from enum import StrEnum
 from typing import Any
 
 from statemachine.model.limits import (
-    HEAL_AFTER_MS,
     HEAL_HELD_AFTER_MS,
     HEAL_STOPPED_AFTER_MS,
     HEAL_UNFIRED_AFTER_MS,
+    REPAIR_AFTER_MS,
 )
 from statemachine.model.records import BucketOwner, Job, Run, Session
 from statemachine.protocol.codec import decode_job
@@ -37,7 +37,7 @@ from statemachine.store.schedule_cursor import next_tick, tick_row
 from statemachine.store.tables import Tables
 
 
-class Fault(StrEnum):
+class Defect(StrEnum):
     """What is healed, and how it is counted."""
 
     TIMER = "timer"  # nobody proposed Release: the run is released
@@ -82,7 +82,7 @@ class Sight:
         return session is not None and session.live and incarnation in (None, session.incarnation)
 
 
-def fault_at(sight: Sight, place: str, key: bytes) -> Fault | None:
+def fault_at(sight: Sight, place: str, key: bytes) -> Defect | None:
     """What is wrong with what stands in this row; None: nothing, or there is no such row."""
     if not sight.has(place, key):
         return None
@@ -93,38 +93,38 @@ def fault_at(sight: Sight, place: str, key: bytes) -> Fault | None:
     return _FAULTS[place](sight, key)
 
 
-def _fault_of_row(sight: Sight, place: str, key: bytes) -> Fault | None:
+def _fault_of_row(sight: Sight, place: str, key: bytes) -> Defect | None:
     run = sight.run(RUN_ID_AT[place](key))
     if run is None or not any((place, key) == (other, its_key) for other, its_key, _ in rows_of(run)):
-        return Fault.STRAY
+        return Defect.STRAY
     return _OVERDUE[place](sight, run)
 
 
-def _overdue_timer(sight: Sight, run: Run) -> Fault | None:
-    return Fault.TIMER if sight.is_past(max(timer_ms(run), run.created_ms), HEAL_AFTER_MS) else None
+def _overdue_timer(sight: Sight, run: Run) -> Defect | None:
+    return Defect.TIMER if sight.is_past(max(timer_ms(run), run.created_ms), REPAIR_AFTER_MS) else None
 
 
-def _overdue_deadline(sight: Sight, run: Run) -> Fault | None:
+def _overdue_deadline(sight: Sight, run: Run) -> Defect | None:
     at_ms = deadline_ms(run)
     assert at_ms is not None, "it stands in deadlines"
     if run.stop is not None:
-        return Fault.STOP if sight.is_past(at_ms, HEAL_STOPPED_AFTER_MS) else None
-    return Fault.DEADLINE if sight.is_past(max(at_ms, run.created_ms), HEAL_AFTER_MS) else None
+        return Defect.STOP if sight.is_past(at_ms, HEAL_STOPPED_AFTER_MS) else None
+    return Defect.DEADLINE if sight.is_past(max(at_ms, run.created_ms), REPAIR_AFTER_MS) else None
 
 
-def _unstopped(sight: Sight, run: Run) -> Fault | None:
-    return Fault.STOP if _is_forsaken(sight, run) else None
+def _unstopped(sight: Sight, run: Run) -> Defect | None:
+    return Defect.STOP if _is_forsaken(sight, run) else None
 
 
-def _overdue_claim(sight: Sight, run: Run) -> Fault | None:
+def _overdue_claim(sight: Sight, run: Run) -> Defect | None:
     assert run.node is not None
     if not sight.is_live(run.node, run.session):
-        return Fault.CLAIM if _is_forsaken(sight, run) else None
+        return Defect.CLAIM if _is_forsaken(sight, run) else None
     job = _definition_of(sight, run)
     begun_ms = run.started_ms if run.started_ms is not None and run.started_ms <= sight.clock_ms else 0
     since_ms = max(run.claimed_ms or 0, run.release_ms, begun_ms)
     timeout_ms = 0 if job is None else round(job.timeout_s * 1000)
-    return Fault.CLAIM if sight.is_past(since_ms + timeout_ms, HEAL_HELD_AFTER_MS) else None
+    return Defect.CLAIM if sight.is_past(since_ms + timeout_ms, HEAL_HELD_AFTER_MS) else None
 
 
 def _is_forsaken(sight: Sight, run: Run) -> bool:
@@ -142,18 +142,18 @@ def _definition_of(sight: Sight, run: Run) -> Job | None:
     return None if value is None else decode_job(value)
 
 
-def _forgotten(sight: Sight, run: Run) -> Fault | None:
+def _forgotten(sight: Sight, run: Run) -> Defect | None:
     cursor, prefix = sight.transaction.cursor(db=sight.tables.active_by_job), parked_prefix(run.job_id)
     is_held_back = cursor.set_range(prefix) and cursor.key().startswith(prefix)
-    return None if is_held_back else Fault.PARKED
+    return None if is_held_back else Defect.PARKED
 
 
-def _is_in_order(sight: Sight, run: Run) -> Fault | None:
+def _is_in_order(sight: Sight, run: Run) -> Defect | None:
     """What ends the run is another row's matter."""
     return None
 
 
-_OVERDUE: dict[str, Callable[[Sight, Run], Fault | None]] = {
+_OVERDUE: dict[str, Callable[[Sight, Run], Defect | None]] = {
     "timers": _overdue_timer,
     "deadlines": _overdue_deadline,
     "stops": _unstopped,
@@ -164,28 +164,28 @@ _OVERDUE: dict[str, Callable[[Sight, Run], Fault | None]] = {
 }
 
 
-def _fault_of_session(sight: Sight, key: bytes) -> Fault | None:
+def _fault_of_session(sight: Sight, key: bytes) -> Defect | None:
     node, incarnation = split_session_key(key)
     session = sight.session(node)
     if session is None:
-        return Fault.SESSION
+        return Defect.SESSION
     if sight.is_live(node, incarnation):
-        return Fault.STRAY
+        return Defect.STRAY
     ended_ms = session.wall_ms if session.incarnation == incarnation else session.opened_ms
-    return Fault.SESSION if sight.is_past(ended_ms, HEAL_AFTER_MS) else None
+    return Defect.SESSION if sight.is_past(ended_ms, REPAIR_AFTER_MS) else None
 
 
-def _fault_of_tick(sight: Sight, key: bytes) -> Fault | None:
+def _fault_of_tick(sight: Sight, key: bytes) -> Defect | None:
     due_ms, bucket, job_id = split_due_key(key)
     job = sight.job(job_id)
     if job is None or tick_key(sight, job) != key:
-        return Fault.STRAY
+        return Defect.STRAY
     is_served = sight.is_live(sight.owner(bucket).node)
-    patience_ms = HEAL_UNFIRED_AFTER_MS if is_served else HEAL_AFTER_MS
+    patience_ms = HEAL_UNFIRED_AFTER_MS if is_served else REPAIR_AFTER_MS
     if not sight.is_past(due_ms, patience_ms) or not sight.is_past(_moved_ms(sight, job), patience_ms):
         return None
     # Missed ticks that are made good wait for the parked ones before them.
-    return None if _has_parked(sight, job_id) else Fault.BUCKET
+    return None if _has_parked(sight, job_id) else Defect.BUCKET
 
 
 def _moved_ms(sight: Sight, job: Job) -> int:
@@ -200,19 +200,19 @@ def _has_parked(sight: Sight, job_id: str) -> bool:
     return bool(cursor.set_range(prefix)) and bool(cursor.key().startswith(prefix))
 
 
-def _fault_of_job(sight: Sight, key: bytes) -> Fault | None:
+def _fault_of_job(sight: Sight, key: bytes) -> Defect | None:
     job = sight.job(key.decode())
     place = None if job is None else tick_key(sight, job)
-    return None if place is None or sight.has("due", place) else Fault.MISSING
+    return None if place is None or sight.has("due", place) else Defect.MISSING
 
 
-def _fault_of_run(sight: Sight, key: bytes) -> Fault | None:
+def _fault_of_run(sight: Sight, key: bytes) -> Defect | None:
     run = sight.run(key.decode())
     rows = () if run is None else rows_of(run)
-    return None if all(sight.has(place, its_key) for place, its_key, _ in rows) else Fault.MISSING
+    return None if all(sight.has(place, its_key) for place, its_key, _ in rows) else Defect.MISSING
 
 
-_FAULTS: dict[str, Callable[[Sight, bytes], Fault | None]] = {
+_FAULTS: dict[str, Callable[[Sight, bytes], Defect | None]] = {
     "ended_sessions": _fault_of_session,
     "due": _fault_of_tick,
     "jobs": _fault_of_job,

@@ -10,20 +10,20 @@ from collections.abc import Iterable
 
 from statemachine.model.headroom import admits, headroom
 from statemachine.model.records import Run
-from statemachine.store.apply_context import Seat, Work
+from statemachine.store.apply_context import ApplyContext, NodeState
 from statemachine.store.keys import KINDS
 from statemachine.store.usage import TeamUse
 
 
-def takes_claims(work: Work, seat: Seat) -> bool:
+def takes_claims(ctx: ApplyContext, seat: NodeState) -> bool:
     """A node whose clock is off would start its runs at the wrong time."""
-    return seat.takes_claims and not work.is_off(seat.wall_ms)
+    return seat.takes_claims and not ctx.is_clock_skewed(seat.wall_ms)
 
 
-class Rooms:
+class Capacity:
     """The sessions among `seats` that can run one kind of target, given by its index in KINDS."""
 
-    def __init__(self, seats: Iterable[Seat], code: int) -> None:
+    def __init__(self, seats: Iterable[NodeState], code: int) -> None:
         self._code = code
         self._kind = kind = KINDS[code]
         self._seats = {
@@ -63,7 +63,7 @@ class Rooms:
                 return node
         return None
 
-    def _admits(self, seat: Seat, use: TeamUse, weight: int, ahead: bool) -> bool:
+    def _admits(self, seat: NodeState, use: TeamUse, weight: int, ahead: bool) -> bool:
         session = seat.session
         capacity, used = (session.ahead, seat.held_ahead) if ahead else (session.slots, seat.held_due)
         limit = session.kind_slots.get(self._kind)
@@ -74,21 +74,21 @@ class Rooms:
             return False
         return limit is None or admits(limit, self._used_of_kind(seat, ahead), held[self._code], weight)
 
-    def _free(self, seat: Seat, ahead: bool) -> int:
+    def _free(self, seat: NodeState, ahead: bool) -> int:
         session = seat.session
         free = session.ahead - seat.held_ahead if ahead else session.slots - seat.held_due
         limit = session.kind_slots.get(self._kind)
         return free if limit is None else min(free, limit - self._used_of_kind(seat, ahead))
 
-    def _spare(self, seat: Seat, ahead: bool) -> float:
+    def _spare(self, seat: NodeState, ahead: bool) -> float:
         """Rank a session by its unused capacity. A noop needs no slot on the node, only room for its claim."""
         return spare_fraction(seat, self._kind) if self._code else self._free(seat, ahead)
 
-    def _used_of_kind(self, seat: Seat, ahead: bool) -> int:
+    def _used_of_kind(self, seat: NodeState, ahead: bool) -> int:
         return (seat.kinds_ahead if ahead else seat.kinds_due).get(self._kind, 0)
 
 
-def spare_fraction(seat: Seat, kind: str) -> float:
+def spare_fraction(seat: NodeState, kind: str) -> float:
     """Return the fraction of a node's slots for this kind that is neither claimed nor reserved; negative if claims
     may queue on the node. Claims of both rooms count, because there they compete for the same slots."""
     spare = _unreserved(seat.session.slots, seat.held_due + seat.held_ahead)

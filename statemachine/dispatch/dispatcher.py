@@ -12,7 +12,7 @@ from heapq import heapify, heappop, heappush
 from itertools import chain, islice
 from typing import NamedTuple
 
-from statemachine.dispatch.capacity import Rooms, takes_claims
+from statemachine.dispatch.capacity import Capacity, takes_claims
 from statemachine.dispatch.queue_scan import QueueScan
 from statemachine.model.limits import AGED_AFTER_MS, HANDOUT_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
 from statemachine.model.records import Run, RunState, SkipReason
@@ -23,7 +23,7 @@ from statemachine.runs.deadlines import end_by_fields, is_late_to_begin
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import change, move_lane, skip
 from statemachine.runs.supersede import is_superseded, supersede
-from statemachine.store.apply_context import Seat, Work
+from statemachine.store.apply_context import ApplyContext, NodeState
 from statemachine.store.keys import (
     KIND_MASK,
     LANE_END,
@@ -40,13 +40,13 @@ _DUE, _AHEAD, _STALE = range(3)
 """Stages of a lane, in the order in which a team serves them. A stale lane was assigned before node tags changed."""
 
 
-def hand_out(work: Work) -> None:
+def hand_out(ctx: ApplyContext) -> None:
     """Dispatch waiting runs. At most HANDOUT_MAX runs are claimed, skipped or moved; the next apply continues."""
-    if not work.waiting:
+    if not ctx.waiting:
         return
-    seats = {node: seat for node, seat in work.seats.items() if takes_claims(work, seat)}
+    seats = {node: seat for node, seat in ctx.seats.items() if takes_claims(ctx, seat)}
     if seats:
-        _Dispatcher(work, seats).run()
+        _Dispatcher(ctx, seats).run()
 
 
 class _Head(NamedTuple):
@@ -59,18 +59,18 @@ class _Head(NamedTuple):
     prefix: bytes
     """The common prefix of the lane's keys."""
     need: bytes
-    rooms: Rooms | None
+    rooms: Capacity | None
 
 
 class _Team:
     """A team's settings and the lanes found for it in this apply."""
 
-    def __init__(self, work: Work, name: str) -> None:
-        record = work.team_record(name)
+    def __init__(self, ctx: ApplyContext, name: str) -> None:
+        record = ctx.team_record(name)
         self.name = name
         self.weight = 1 if record is None else record.weight
         self.quota = None if record is None else record.max_concurrent
-        self.use = work.usage[name]
+        self.use = ctx.usage[name]
         self.heads: list[_Head] = []
         self.blocked: set[bytes] = set()
         """Needs that refused a run. Later runs with the same need must not overtake it."""
@@ -87,14 +87,14 @@ class _Team:
 class _Dispatcher:
     """The dispatch of one apply. `seats` are the sessions that accept claims."""
 
-    def __init__(self, work: Work, seats: dict[str, Seat]) -> None:
-        self._work = work
+    def __init__(self, ctx: ApplyContext, seats: dict[str, NodeState]) -> None:
+        self._work = ctx
         self._seats = seats
-        self._now_ms = work.now_ms
+        self._now_ms = ctx.now_ms
         self._slow_limit = max(1, sum(seat.session.slots for seat in seats.values()) // SLOW_SHARE)
         self._runs_left = HANDOUT_MAX
-        self._scan = QueueScan(work)
-        self._rooms: dict[bytes, Rooms | None] = {}
+        self._scan = QueueScan(ctx)
+        self._rooms: dict[bytes, Capacity | None] = {}
         self._queues: set[bytes] = set()
         self._teams: dict[str, _Team] = {}
 
@@ -120,32 +120,32 @@ class _Dispatcher:
 
     def _supersede_redefined(self) -> None:
         """Supersede the newest waiting runs of jobs changed in this apply: the scan may never reach their lanes."""
-        work = self._work
-        job_ids = (job_id for job_id in sorted(work.redefined) if not work.is_quarantined(job_id))
-        run_ids = chain.from_iterable(newest_run_ids(work, job_id, REDEFINED_ROWS_MAX) for job_id in job_ids)
-        for run_id in work.each(list(islice(run_ids, HANDOUT_MAX // 2))):
+        ctx = self._work
+        job_ids = (job_id for job_id in sorted(ctx.redefined) if not ctx.is_quarantined(job_id))
+        run_ids = chain.from_iterable(newest_run_ids(ctx, job_id, REDEFINED_ROWS_MAX) for job_id in job_ids)
+        for run_id in ctx.each(list(islice(run_ids, HANDOUT_MAX // 2))):
             run = self._load(run_id)
-            if run.state is RunState.QUEUED and not run.parked and is_superseded(work, run):
+            if run.state is RunState.QUEUED and not run.parked and is_superseded(ctx, run):
                 self._runs_left -= 1
-                supersede(work, run)
+                supersede(ctx, run)
 
     # --- finding candidates
 
-    def _rooms_for(self, key: bytes) -> Rooms | None:
+    def _rooms_for(self, key: bytes) -> Capacity | None:
         """Return the sessions for the need of a waiting key, or None if its run must leave the lane."""
         need = need_of(key)
         if need in self._rooms:
             return self._rooms[need]
-        work, seats, is_stale = self._work, list(self._seats.values()), False
+        ctx, seats, is_stale = self._work, list(self._seats.values()), False
         if len(need) > 1:
             # All runs of a need resolve to the same nodes, so any one of them can be asked.
             run_id = split_waiting_key(key)[3]
-            if work.is_quarantined(run_id):
+            if ctx.is_quarantined(run_id):
                 return None
-            [placement] = [work.topology.place(self._load(one).run_on) for one in work.each([run_id])]
+            [placement] = [ctx.topology.place(self._load(one).run_on) for one in ctx.each([run_id])]
             seats = [self._seats[node] for node in placement.nodes if node in self._seats]
             is_stale = placement.digest != need[1:]
-        rooms = self._rooms[need] = None if is_stale else Rooms(seats, need[0] & KIND_MASK)
+        rooms = self._rooms[need] = None if is_stale else Capacity(seats, need[0] & KIND_MASK)
         return rooms
 
     def _add_queues(self, keys: Iterable[bytes]) -> None:
@@ -168,7 +168,7 @@ class _Dispatcher:
             heappush(team.heads, self._head(key, prefix, need, self._rooms_for(key)))
             start = prefix + LANE_END
 
-    def _head(self, key: bytes, prefix: bytes, need: bytes, rooms: Rooms | None) -> _Head:
+    def _head(self, key: bytes, prefix: bytes, need: bytes, rooms: Capacity | None) -> _Head:
         position = key[len(prefix) :]
         waited_ms = self._now_ms - U64.unpack_from(position)[0]
         stage = _STALE if rooms is None else _AHEAD if waited_ms < 0 else _DUE
@@ -213,48 +213,48 @@ class _Dispatcher:
 
     def _serve_lane(self, team: _Team, *, alone: bool) -> None:
         """Serve the head of the team's first lane. In a burst without competition, continue down the lane."""
-        work = self._work
+        ctx = self._work
         _, _, position, prefix, need, rooms = heappop(team.heads)
         is_burst = alone and rooms is not None and team.quota is None and not need[0] & LANE_SLOW
-        may_move = rooms is None or bool(need[0] & LANE_SLOW) or work.targets.has_any()
+        may_move = rooms is None or bool(need[0] & LANE_SLOW) or ctx.targets.has_any()
         key, id_start = prefix + position, len(prefix) + U64.size
         while True:
-            work.subject = key[id_start:].decode()
-            has_left = self._serve_run(team, key, work.subject, rooms, may_move=may_move)
-            work.subject = None
-            work.items += 1
+            ctx.subject = key[id_start:].decode()
+            has_left = self._serve_run(team, key, ctx.subject, rooms, may_move=may_move)
+            ctx.subject = None
+            ctx.items += 1
             self._runs_left -= 1
-            key = work.waiting.first_from(key) or b""
+            key = ctx.waiting.first_from(key) or b""
             if not key.startswith(prefix):
                 return
             if not (is_burst and has_left and self._runs_left) or team.heads:
                 heappush(team.heads, self._head(key, prefix, need, self._rooms_for(key)))
                 return
 
-    def _serve_run(self, team: _Team, key: bytes, run_id: str, rooms: Rooms | None, *, may_move: bool) -> bool:
+    def _serve_run(self, team: _Team, key: bytes, run_id: str, rooms: Capacity | None, *, may_move: bool) -> bool:
         """Claim, end or move a run. Return False if it stays because no session admits it."""
-        work = self._work
-        if work.is_quarantined(run_id):
-            work.waiting.discard(key)
-            abort_run(work, run_id)
+        ctx = self._work
+        if ctx.is_quarantined(run_id):
+            ctx.waiting.discard(key)
+            abort_run(ctx, run_id)
             team.discarded += 1
             return True
         run, node = self._load(run_id), None
         if rooms is not None:
             ahead = run.release_ms > self._now_ms
-            node = rooms.choose(run, team.use, team.weight, work.owner_of(run.job_id), ahead=ahead)
+            node = rooms.choose(run, team.use, team.weight, ctx.owner_of(run.job_id), ahead=ahead)
             if node is None:
                 return False
-        if is_superseded(work, run):
-            supersede(work, run)
-        elif is_late_to_begin(work, run):
-            skip(work, run, SkipReason.DEADLINE.value)
-        elif may_move and (lane := waiting_fields(work, run)["lane"]) != run.lane:
+        if is_superseded(ctx, run):
+            supersede(ctx, run)
+        elif is_late_to_begin(ctx, run):
+            skip(ctx, run, SkipReason.DEADLINE.value)
+        elif may_move and (lane := waiting_fields(ctx, run)["lane"]) != run.lane:
             self._move(team, run, lane)
         else:
             assert node is not None, "a run in a stale lane must move"
-            claim(work, run, node)
-            work.usage.count_dispatch(team.use, team.weight)
+            claim(ctx, run, node)
+            ctx.usage.count_dispatch(team.use, team.weight)
             return True
         team.discarded += 1
         return True
@@ -275,21 +275,21 @@ class _Dispatcher:
         return run
 
 
-def claim(work: Work, run: Run, node: str) -> None:
+def claim(ctx: ApplyContext, run: Run, node: str) -> None:
     """Give the run to the node's session, under the next fencing token."""
-    session = work.seats[node].session
+    session = ctx.seats[node].session
     claimed = change(
-        work,
+        ctx,
         run,
         Move.CLAIM,
         node=node,
         session=session.incarnation,
         token=run.token + 1,
-        ahead=run.release_ms > work.now_ms,
-        claimed_ms=work.now_ms,
-        **end_by_fields(work, run),
+        ahead=run.release_ms > ctx.now_ms,
+        claimed_ms=ctx.now_ms,
+        **end_by_fields(ctx, run),
     )
-    work.emit(node, claim_event(claimed))
+    ctx.emit(node, claim_event(claimed))
 
 
 def claim_event(run: Run) -> RunClaimed:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from itertools import chain
 
 from statemachine.model.limits import SCAN_SEEKS_MAX, SCAN_TEAMS_MAX
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import AFTER_SEPARATOR, LANE_END, LANE_UNMATCHED, need_of, queue_of
 
 _NEEDS = b"needs"
@@ -20,8 +20,8 @@ _NEEDS = b"needs"
 class QueueScan:
     """One apply's scan of `waiting`. Callers subtract their own seeks from `budget`."""
 
-    def __init__(self, work: Work) -> None:
-        self._work = work
+    def __init__(self, ctx: ApplyContext) -> None:
+        self._work = ctx
         self.budget = SCAN_SEEKS_MAX
 
     def needs(self) -> Iterator[bytes]:

@@ -22,7 +22,7 @@ from statemachine.model.records import Notification
 from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_notification, encode
 from statemachine.protocol.commands import PlainReply, ReportNotification
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import outbox_key
 from statemachine.store.tables import OUTBOX_KEY, Tables
 from statemachine.store.team_counts import add_to_count, count_of
@@ -30,33 +30,33 @@ from statemachine.store.team_counts import add_to_count, count_of
 _OUTBOX = Struct(">QQ")
 
 
-def owe(work: Work, notification: Notification) -> bool:
+def owe(ctx: ApplyContext, notification: Notification) -> bool:
     """Let a notification leave as soon as possible, under the next number; False if there is no room for it."""
-    number, pending = read_outbox(work.transaction, work.tables)
-    team_pending = count_of(work, work.tables.outbox_counts, notification.team)
+    number, pending = read_outbox(ctx.transaction, ctx.tables)
+    team_pending = count_of(ctx, ctx.tables.outbox_counts, notification.team)
     if team_pending >= OUTBOX_TEAM_MAX or not within_share(held=team_pending, used=pending, capacity=OUTBOX_MAX):
-        work.count("notifications_failed")
+        ctx.count("notifications_failed")
         return False
-    _put(work, replace(notification, number=number, next_ms=work.now_ms))
-    _store_counts(work, notification.team, number + 1, 1)
+    _put(ctx, replace(notification, number=number, next_ms=ctx.now_ms))
+    _store_counts(ctx, notification.team, number + 1, 1)
     return True
 
 
-def report_notification(work: Work, command: ReportNotification) -> PlainReply:
+def report_notification(ctx: ApplyContext, command: ReportNotification) -> PlainReply:
     """A try to deliver has ended: the notification leaves, or is tried again later."""
     key = outbox_key(command.at_ms, command.number)
-    value = work.transaction.get(key, db=work.tables.outbox)
+    value = ctx.transaction.get(key, db=ctx.tables.outbox)
     if value is None:
         return PlainReply(code="unknown_notification")
     notification = decode_notification(value)
-    work.transaction.delete(key, db=work.tables.outbox)
+    ctx.transaction.delete(key, db=ctx.tables.outbox)
     tries = notification.tries + 1
     if command.error is None or tries == NOTIFICATION_TRIES_MAX:
-        work.count("notifications_sent" if command.error is None else "notifications_failed")
-        _store_counts(work, notification.team, read_outbox(work.transaction, work.tables)[0], -1)
+        ctx.count("notifications_sent" if command.error is None else "notifications_failed")
+        _store_counts(ctx, notification.team, read_outbox(ctx.transaction, ctx.tables)[0], -1)
     else:
-        next_ms = work.now_ms + back_off_ms(tries)
-        _put(work, replace(notification, tries=tries, next_ms=next_ms, error=command.error))
+        next_ms = ctx.now_ms + back_off_ms(tries)
+        _put(ctx, replace(notification, tries=tries, next_ms=next_ms, error=command.error))
     return PlainReply()
 
 
@@ -74,12 +74,12 @@ def read_outbox(transaction: Any, tables: Tables) -> tuple[int, int]:
     return int(number), int(pending)
 
 
-def _put(work: Work, notification: Notification) -> None:
+def _put(ctx: ApplyContext, notification: Notification) -> None:
     key = outbox_key(notification.next_ms, notification.number)
-    work.transaction.put(key, encode(notification), db=work.tables.outbox)
+    ctx.transaction.put(key, encode(notification), db=ctx.tables.outbox)
 
 
-def _store_counts(work: Work, team: str, next_number: int, change: int) -> None:
-    _, pending = read_outbox(work.transaction, work.tables)
-    work.transaction.put(OUTBOX_KEY, _OUTBOX.pack(next_number, pending + change), db=work.tables.meta)
-    add_to_count(work, work.tables.outbox_counts, team, change)
+def _store_counts(ctx: ApplyContext, team: str, next_number: int, change: int) -> None:
+    _, pending = read_outbox(ctx.transaction, ctx.tables)
+    ctx.transaction.put(OUTBOX_KEY, _OUTBOX.pack(next_number, pending + change), db=ctx.tables.meta)
+    add_to_count(ctx, ctx.tables.outbox_counts, team, change)

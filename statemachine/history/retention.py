@@ -1,6 +1,6 @@
 """Retention: runs that are over go after a while, and so does what is left of deleted jobs and of old definitions.
 
-A reader beside the leader finds what may go (`forgettable`), a part at a time; PruneRuns asks for it, and apply judges
+A reader beside the leader finds what may go (`find_expired`), a part at a time; PruneRuns asks for it, and apply judges
 all of it again. A row that says where its job stands must stay, and so must those of ticks that the job may come to
 again: without the first it would fall off its schedule, without the second a tick could have two runs, and its tokens
 would begin anew.
@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from statemachine.model.limits import (
     BACKFILLS_KEPT_MS,
     BACKFILLS_SCAN_MAX,
-    CLOCK_OFF_MS,
+    CLOCK_SKEW_MAX_MS,
     FIRE_AHEAD_MAX_MS,
     PRUNE_AFTER_MS,
     PRUNE_SCAN_MAX,
@@ -28,13 +28,13 @@ from statemachine.model.records import FINAL_STATES, Backfill, Job, Run, RunKind
 from statemachine.protocol.codec import decode_backfill, decode_job, decode_run
 from statemachine.protocol.commands import PlainReply, PruneItem, PruneRuns
 from statemachine.protocol.events import RunsPruned
-from statemachine.store.apply_context import EVERY_NODE, Work
+from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import (
     AFTER_SEPARATOR,
     SEPARATOR,
     U64,
     dead_key,
-    pair_of_backfill,
+    job_backfill_key,
     parse_run_id,
     row_due_ms,
     row_key,
@@ -45,14 +45,14 @@ from statemachine.store.schedule_cursor import last_version, rows_before, tick_r
 from statemachine.store.tables import Tables
 
 
-class Keep(NamedTuple):
+class RetentionRule(NamedTuple):
     """How much of a job's history stays: what ended since `after_ms`, and `runs` at most (None: all of that)."""
 
     after_ms: int
     runs: int | None
 
 
-class Forgettable(NamedTuple):
+class ExpiredRecords(NamedTuple):
     """What may go of a job, if anything, and how many rows were looked at to find it."""
 
     item: PruneItem | None
@@ -62,12 +62,12 @@ class Forgettable(NamedTuple):
 # --- asked by a reader
 
 
-def forgettable(
-    transaction: Any, tables: Tables, job: Job, keep: Keep, now_ms: int, runs_max: int = PRUNED_RUNS_MAX
-) -> Forgettable:
+def find_expired(
+    transaction: Any, tables: Tables, job: Job, keep: RetentionRule, now_ms: int, runs_max: int = PRUNED_RUNS_MAX
+) -> ExpiredRecords:
     """What of a job may go now, up to so many runs; `now_ms` is the cluster's clock."""
     if transaction.get(job.job_id.encode(), db=tables.quarantine) is not None:
-        return Forgettable(None, 0)  # keep the history for diagnosis
+        return ExpiredRecords(None, 0)  # keep the history for diagnosis
     needed_ms, latest_ms = _needed_from_ms(transaction, tables, job), now_ms - PRUNE_AFTER_MS
     found: dict[str, None] = {}
     looked_at = 0
@@ -82,7 +82,7 @@ def forgettable(
     backfills = _outdated_backfills(transaction, tables, job, now_ms)
     forget = _is_forgotten(transaction, tables, job, min(keep.after_ms, latest_ms))
     if not (found or versions or backfills or forget):
-        return Forgettable(None, looked_at)
+        return ExpiredRecords(None, looked_at)
     item = PruneItem(
         job_id=job.job_id,
         version=job.version,
@@ -91,10 +91,12 @@ def forgettable(
         job=forget,
         backfills=tuple(backfills),
     )
-    return Forgettable(item, looked_at + len(backfills))
+    return ExpiredRecords(item, looked_at + len(backfills))
 
 
-def _outdated(transaction: Any, tables: Tables, job_id: str, keep: Keep, latest_ms: int) -> Iterator[tuple[str, int]]:
+def _outdated(
+    transaction: Any, tables: Tables, job_id: str, keep: RetentionRule, latest_ms: int
+) -> Iterator[tuple[str, int]]:
     """Runs of which there are newer ones enough, and those that are old enough; each with when it must have ended."""
     aged = ((run_id, keep.after_ms) for run_id in _oldest(transaction, tables, job_id, keep.after_ms))
     if keep.runs is None:
@@ -173,7 +175,7 @@ def _old_versions(transaction: Any, tables: Tables, job: Job) -> Iterator[bytes]
     successors = [one for _, one in archived[1:]] + ([job] if job.deleted_ms is None else [])
     oldest_ms = _oldest_due_ms(transaction, tables, job.job_id)
     for (key, _), successor in zip(archived, successors, strict=False):
-        if oldest_ms is None or oldest_ms > successor.updated_ms + FIRE_AHEAD_MAX_MS + CLOCK_OFF_MS:
+        if oldest_ms is None or oldest_ms > successor.updated_ms + FIRE_AHEAD_MAX_MS + CLOCK_SKEW_MAX_MS:
             yield key
 
 
@@ -199,7 +201,7 @@ def _oldest_due_ms(transaction: Any, tables: Tables, job_id: str) -> int | None:
 
 def _backfills_of(transaction: Any, tables: Tables, job_id: str) -> Iterator[Backfill]:
     """Of a job, the oldest first."""
-    prefix = pair_of_backfill(job_id, "")
+    prefix = job_backfill_key(job_id, "")
     cursor = transaction.cursor(db=tables.job_backfills)
     found = cursor.set_range(prefix)
     while found and cursor.key().startswith(prefix):
@@ -237,59 +239,59 @@ def _is_forgotten(transaction: Any, tables: Tables, job: Job, before_ms: int) ->
 # --- applied
 
 
-def prune_runs(work: Work, command: PruneRuns) -> PlainReply:
+def prune_runs(ctx: ApplyContext, command: PruneRuns) -> PlainReply:
     """Remove what may go of what the command names; the rest stays without a word."""
     if sum(len(item.run_ids) for item in command.items) > PRUNED_RUNS_MAX:
         return PlainReply(code="malformed", detail="too many runs")
-    items = work.each(command.items, attrgetter("job_id"))
-    pruned = [run for item in items if not work.is_quarantined(item.job_id) for run in _prune(work, item)]
+    items = ctx.each(command.items, attrgetter("job_id"))
+    pruned = [run for item in items if not ctx.is_quarantined(item.job_id) for run in _prune(ctx, item)]
     if pruned:
-        work.count("runs_pruned", len(pruned))
-        work.emit(EVERY_NODE, RunsPruned(runs=tuple((run.run_id, run.attempt) for run in pruned), by=work.proposer))
+        ctx.count("runs_pruned", len(pruned))
+        ctx.emit(EVERY_NODE, RunsPruned(runs=tuple((run.run_id, run.attempt) for run in pruned), by=ctx.proposer))
     return PlainReply()
 
 
-def _prune(work: Work, item: PruneItem) -> list[Run]:
-    job = work.job(item.job_id) or last_version(work.transaction, work.tables, item.job_id)
+def _prune(ctx: ApplyContext, item: PruneItem) -> list[Run]:
+    job = ctx.job(item.job_id) or last_version(ctx.transaction, ctx.tables, item.job_id)
     if job is None or job.version != item.version:
         return []
-    pruned = _prune_runs(work, job, item)
+    pruned = _prune_runs(ctx, job, item)
     if item.versions:
-        for key in list(_old_versions(work.transaction, work.tables, job)):
-            work.transaction.delete(key, db=work.tables.job_archive)
-    _prune_backfills(work, job, item)
-    if item.job and _is_forgotten(work.transaction, work.tables, job, work.now_ms - PRUNE_AFTER_MS):
-        for key, _ in list(_archived(work.transaction, work.tables, job.job_id)):
-            work.transaction.delete(key, db=work.tables.job_archive)
-        work.transaction.delete(job.job_id.encode(), db=work.tables.job_stats)
+        for key in list(_old_versions(ctx.transaction, ctx.tables, job)):
+            ctx.transaction.delete(key, db=ctx.tables.job_archive)
+    _prune_backfills(ctx, job, item)
+    if item.job and _is_forgotten(ctx.transaction, ctx.tables, job, ctx.now_ms - PRUNE_AFTER_MS):
+        for key, _ in list(_archived(ctx.transaction, ctx.tables, job.job_id)):
+            ctx.transaction.delete(key, db=ctx.tables.job_archive)
+        ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.job_stats)
     return pruned
 
 
-def _prune_backfills(work: Work, job: Job, item: PruneItem) -> None:
-    before_ms = _backfills_before_ms(work.transaction, work.tables, job, work.now_ms)
+def _prune_backfills(ctx: ApplyContext, job: Job, item: PruneItem) -> None:
+    before_ms = _backfills_before_ms(ctx.transaction, ctx.tables, job, ctx.now_ms)
     for backfill_id in item.backfills:
         key = backfill_id.encode()
-        value = work.transaction.get(key, db=work.tables.backfills)
+        value = ctx.transaction.get(key, db=ctx.tables.backfills)
         backfill = None if value is None else decode_backfill(value)
         if (
             backfill
             and backfill.job_id == job.job_id
-            and _is_outdated(work.transaction, work.tables, backfill, before_ms)
+            and _is_outdated(ctx.transaction, ctx.tables, backfill, before_ms)
         ):
-            work.transaction.delete(key, db=work.tables.backfills)
-            work.transaction.delete(pair_of_backfill(job.job_id, backfill_id), db=work.tables.job_backfills)
+            ctx.transaction.delete(key, db=ctx.tables.backfills)
+            ctx.transaction.delete(job_backfill_key(job.job_id, backfill_id), db=ctx.tables.job_backfills)
 
 
-def _prune_runs(work: Work, job: Job, item: PruneItem) -> list[Run]:
-    needed_ms, latest_ms = _needed_from_ms(work.transaction, work.tables, job), work.now_ms - PRUNE_AFTER_MS
+def _prune_runs(ctx: ApplyContext, job: Job, item: PruneItem) -> list[Run]:
+    needed_ms, latest_ms = _needed_from_ms(ctx.transaction, ctx.tables, job), ctx.now_ms - PRUNE_AFTER_MS
     pruned = []
     for run_id in item.run_ids:
-        key, run = parse_run_id(run_id), work.run(run_id)
+        key, run = parse_run_id(run_id), ctx.run(run_id)
         if key is None or run is None or run.job_id != job.job_id or not _may_go(run, needed_ms, latest_ms):
             continue
-        work.drop_run(run_id)
+        ctx.drop_run(run_id)
         if run.state is RunState.DEAD:
-            work.transaction.delete(dead_key(run.team, run_id), db=work.tables.dead_runs)
-        work.transaction.delete(row_key(key), db=work.tables.job_runs)
+            ctx.transaction.delete(dead_key(run.team, run_id), db=ctx.tables.dead_runs)
+        ctx.transaction.delete(row_key(key), db=ctx.tables.job_runs)
         pruned.append(run)
     return pruned

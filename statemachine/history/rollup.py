@@ -17,24 +17,24 @@ from msgspec.structs import replace
 from statemachine.history.outbox import owe
 from statemachine.jobs.post_run import follow
 from statemachine.model.notification_rules import events_of, with_told
-from statemachine.model.records import Ending, Job, JobStats, Notification, Notify, NotifyEvent, RunState
-from statemachine.model.stats import with_ending
-from statemachine.protocol.codec import decode_ending, decode_stats, encode
+from statemachine.model.records import Job, JobStats, Notification, Notify, NotifyEvent, RollupEntry, RunState
+from statemachine.model.stats import with_rollup_entry
+from statemachine.protocol.codec import decode_rollup_entry, decode_stats, encode
 from statemachine.recovery.errors import best_effort
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import job_id_of
 from statemachine.store.schedule_cursor import last_version
 from statemachine.store.tables import Tables
 
 
-def settle(work: Work, limit: int) -> None:
+def settle(ctx: ApplyContext, limit: int) -> None:
     """Settle the oldest ends, `limit` at most."""
-    endings = sorted(_take(work, limit), key=_job_of)
-    for job_id, group in work.each(groupby(endings, key=_job_of), itemgetter(0)):
-        if work.is_quarantined(job_id):
-            _update_stats_only(work, job_id, group)
+    endings = sorted(_take(ctx, limit), key=_job_of)
+    for job_id, group in ctx.each(groupby(endings, key=_job_of), itemgetter(0)):
+        if ctx.is_quarantined(job_id):
+            _update_stats_only(ctx, job_id, group)
         else:
-            _settle_job(work, job_id, group)
+            _settle_job(ctx, job_id, group)
 
 
 def read_stats(transaction: Any, tables: Tables, job_id: str) -> JobStats:
@@ -43,49 +43,49 @@ def read_stats(transaction: Any, tables: Tables, job_id: str) -> JobStats:
     return JobStats() if value is None else decode_stats(value)
 
 
-def _settle_job(work: Work, job_id: str, endings: Iterable[Ending]) -> None:
-    live_job = work.job(job_id)
-    job = live_job or last_version(work.transaction, work.tables, job_id)
+def _settle_job(ctx: ApplyContext, job_id: str, endings: Iterable[RollupEntry]) -> None:
+    live_job = ctx.job(job_id)
+    job = live_job or last_version(ctx.transaction, ctx.tables, job_id)
     if job is None:
         return  # it was deleted long ago, and is forgotten with its history
-    stats = read_stats(work.transaction, work.tables, job_id)
-    notify = notify_of(work, job)
+    stats = read_stats(ctx.transaction, ctx.tables, job_id)
+    notify = notify_of(ctx, job)
     for ending in endings:
-        stats = with_ending(stats, ending)
+        stats = with_rollup_entry(stats, ending)
         if notify is not None:
-            stats = _tell(work, job, notify, stats, ending)
+            stats = _tell(ctx, job, notify, stats, ending)
     if live_job is not None:
-        stats = follow(work, live_job, stats)
-    work.transaction.put(job_id.encode(), encode(stats), db=work.tables.job_stats)
+        stats = follow(ctx, live_job, stats)
+    ctx.transaction.put(job_id.encode(), encode(stats), db=ctx.tables.job_stats)
 
 
-def _update_stats_only(work: Work, job_id: str, endings: Iterable[Ending]) -> None:
+def _update_stats_only(ctx: ApplyContext, job_id: str, endings: Iterable[RollupEntry]) -> None:
     """Count the results of a quarantined job, without notifications, automatic pause or automatic deletion."""
-    stats = read_stats(work.transaction, work.tables, job_id)
+    stats = read_stats(ctx.transaction, ctx.tables, job_id)
     with best_effort():
-        value = encode(reduce(with_ending, endings, stats))
-        work.transaction.put(job_id.encode(), value, db=work.tables.job_stats)
+        value = encode(reduce(with_rollup_entry, endings, stats))
+        ctx.transaction.put(job_id.encode(), value, db=ctx.tables.job_stats)
 
 
-def notify_of(work: Work, job: Job) -> Notify | None:
+def notify_of(ctx: ApplyContext, job: Job) -> Notify | None:
     """Whom the job tells: its own word counts, else that of its team."""
     if job.notify is not None:
         return job.notify
-    team = work.team_record(job.team)
+    team = ctx.team_record(job.team)
     return None if team is None else team.notify
 
 
-def _tell(work: Work, job: Job, notify: Notify, stats: JobStats, ending: Ending) -> JobStats:
+def _tell(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, ending: RollupEntry) -> JobStats:
     """Owe what the ending gives cause for, and remember it; what found no room counts as not told."""
-    for event in list(events_of(notify, stats, ending, work.now_ms)):
-        if owe(work, _notification(job, notify, event, stats, ending)):
-            stats = with_told(stats, event, work.now_ms)
+    for event in list(events_of(notify, stats, ending, ctx.now_ms)):
+        if owe(ctx, _notification(job, notify, event, stats, ending)):
+            stats = with_told(stats, event, ctx.now_ms)
     if ending.kind == "ended" and ending.state is RunState.SUCCEEDED:
         return replace(stats, told_failing=False)
     return stats
 
 
-def _notification(job: Job, notify: Notify, event: NotifyEvent, stats: JobStats, ending: Ending) -> Notification:
+def _notification(job: Job, notify: Notify, event: NotifyEvent, stats: JobStats, ending: RollupEntry) -> Notification:
     return Notification(
         event=event,
         url=notify.url,
@@ -103,14 +103,14 @@ def _notification(job: Job, notify: Notify, event: NotifyEvent, stats: JobStats,
     )
 
 
-def _take(work: Work, limit: int) -> Iterable[Ending]:
-    cursor = work.transaction.cursor(db=work.tables.ended)
+def _take(ctx: ApplyContext, limit: int) -> Iterable[RollupEntry]:
+    cursor = ctx.transaction.cursor(db=ctx.tables.ended)
     for _ in range(limit):
         if not cursor.first():
             return
-        yield decode_ending(cursor.value())
+        yield decode_rollup_entry(cursor.value())
         cursor.delete()
 
 
-def _job_of(ending: Ending) -> str:
+def _job_of(ending: RollupEntry) -> str:
     return job_id_of(ending.run_id)

@@ -23,49 +23,49 @@ from statemachine.recovery.quarantine import QUARANTINED
 from statemachine.runs.cancel import CANCELLED, stop
 from statemachine.runs.lifecycle import attempt_policy, create
 from statemachine.runs.overlap import judge
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.idempotency import entry_of, remember
-from statemachine.store.keys import NONCE_PATTERN, SEPARATOR, RunKey, pair_of_backfill, row_key, run_id_of
+from statemachine.store.keys import NONCE_PATTERN, SEPARATOR, RunKey, job_backfill_key, row_key, run_id_of
 
 _ID = re.compile(NONCE_PATTERN, re.ASCII)
 
 
-def start_backfill(work: Work, command: StartBackfill) -> BackfillReply:
+def start_backfill(ctx: ApplyContext, command: StartBackfill) -> BackfillReply:
     """Begin a backfill; the owner of the bucket finds it and makes its runs."""
     if _ID.fullmatch(command.backfill_id) is None or command.from_ms >= command.to_ms:
         detail = "an id is made of letters, digits, '_' and '-'; from is before to"
         return BackfillReply(code="malformed", detail=detail)
-    job = work.job(command.job_id)
+    job = ctx.job(command.job_id)
     if job is None:
         return BackfillReply(code="unknown_job")
-    entry = entry_of(work, job.team, command.idempotency_key)
+    entry = entry_of(ctx, job.team, command.idempotency_key)
     if entry is not None:
         code = "existing" if entry.digest == command.body_digest else "idempotency_conflict"
         return BackfillReply(code=code, backfill_id=entry.run_id)
-    if denial := missing_grant(work.transaction, work.tables, job):
+    if denial := missing_grant(ctx.transaction, ctx.tables, job):
         return BackfillReply(code="target_not_granted", detail=denial)
-    if command.to_ms > work.now_ms:
+    if command.to_ms > ctx.now_ms:
         return BackfillReply(code="clock_off", detail="what is to come is the schedule's")
-    if _backfill(work, command.backfill_id) is None:
-        teams = [team for _, team in work.transaction.cursor(db=work.tables.active_backfills)]
+    if _backfill(ctx, command.backfill_id) is None:
+        teams = [team for _, team in ctx.transaction.cursor(db=ctx.tables.active_backfills)]
         if not within_share(held=teams.count(job.team.encode()), used=len(teams), capacity=BACKFILLS_ACTIVE_MAX):
             return BackfillReply(code="backfills_limit")
-        _begin(work, job, command)
+        _begin(ctx, job, command)
     return BackfillReply(backfill_id=command.backfill_id)
 
 
-def step_backfill(work: Work, command: StepBackfill) -> BackfillReply:
+def step_backfill(ctx: ApplyContext, command: StepBackfill) -> BackfillReply:
     """Make the runs of the next ticks, or find that all are over."""
-    backfill = _backfill(work, command.backfill_id)
+    backfill = _backfill(ctx, command.backfill_id)
     if backfill is None or backfill.state != "running" or backfill.next_ms != command.expected_ms:
         return BackfillReply(code="not_due")
-    work.subject = backfill.job_id
-    owner = work.owner(backfill.job_id)
+    ctx.subject = backfill.job_id
+    owner = ctx.owner(backfill.job_id)
     if (owner.node, owner.epoch) != (command.node, command.epoch):
         return BackfillReply(code="stale_epoch")
-    job = work.job(backfill.job_id)
+    job = ctx.job(backfill.job_id)
     if job is None:
-        _end(work, backfill, "cancelled", "the job was deleted")
+        _end(ctx, backfill, "cancelled", "the job was deleted")
         return BackfillReply()
     if job.quarantine is not None:
         return BackfillReply(code=QUARANTINED)
@@ -73,39 +73,39 @@ def step_backfill(work: Work, command: StepBackfill) -> BackfillReply:
         return BackfillReply(code="stale_version")
     if not _is_wellformed(backfill, command):
         return BackfillReply(code="malformed")
-    if len(command.due_ms) > _room(work, backfill):
+    if len(command.due_ms) > _room(ctx, backfill):
         return BackfillReply(code="backlog")
     for due_ms in command.due_ms:
-        _make_run(work, job, backfill, due_ms)
+        _make_run(ctx, job, backfill, due_ms)
     backfill = msgspec.structs.replace(backfill, next_ms=command.next_ms, made=backfill.made + len(command.due_ms))
-    if backfill.next_ms is None and not outstanding(work, backfill.backfill_id, 1):
-        _end(work, backfill, "completed", None)
+    if backfill.next_ms is None and not outstanding(ctx, backfill.backfill_id, 1):
+        _end(ctx, backfill, "completed", None)
     else:
-        _put(work, backfill)
+        _put(ctx, backfill)
     return BackfillReply(backfill_id=backfill.backfill_id)
 
 
-def cancel_backfill(work: Work, command: CancelBackfill) -> BackfillReply:
+def cancel_backfill(ctx: ApplyContext, command: CancelBackfill) -> BackfillReply:
     """End a backfill and what it has under way; a repeat changes nothing."""
-    backfill = _backfill(work, command.backfill_id)
+    backfill = _backfill(ctx, command.backfill_id)
     if backfill is None:
         return BackfillReply(code="unknown_backfill")
     if backfill.state == "completed":
         return BackfillReply(code="illegal_state", detail=backfill.state)
     if backfill.state == "running":
-        work.subject = backfill.job_id
-        _end(work, backfill, "cancelled", command.reason)
-        for run_id in outstanding(work, backfill.backfill_id, BACKFILL_OUTSTANDING_MAX):
-            run = work.run(run_id)
+        ctx.subject = backfill.job_id
+        _end(ctx, backfill, "cancelled", command.reason)
+        for run_id in outstanding(ctx, backfill.backfill_id, BACKFILL_OUTSTANDING_MAX):
+            run = ctx.run(run_id)
             assert run is not None, "what is outstanding exists"
-            stop(work, run, f"{CANCELLED}: its backfill was cancelled")
+            stop(ctx, run, f"{CANCELLED}: its backfill was cancelled")
     return BackfillReply(backfill_id=backfill.backfill_id)
 
 
-def outstanding(work: Work, backfill_id: str, count_max: int) -> list[str]:
+def outstanding(ctx: ApplyContext, backfill_id: str, count_max: int) -> list[str]:
     """The first runs of a backfill that are not over, so many at most."""
     prefix = backfill_id.encode() + SEPARATOR
-    cursor = work.transaction.cursor(db=work.tables.backfill_runs)
+    cursor = ctx.transaction.cursor(db=ctx.tables.backfill_runs)
     found = cursor.set_range(prefix)
     run_ids: list[str] = []
     while found and len(run_ids) < count_max and cursor.key().startswith(prefix):
@@ -114,7 +114,7 @@ def outstanding(work: Work, backfill_id: str, count_max: int) -> list[str]:
     return run_ids
 
 
-def _begin(work: Work, job: Job, command: StartBackfill) -> None:
+def _begin(ctx: ApplyContext, job: Job, command: StartBackfill) -> None:
     backfill = Backfill(
         backfill_id=command.backfill_id,
         job_id=job.job_id,
@@ -124,31 +124,31 @@ def _begin(work: Work, job: Job, command: StartBackfill) -> None:
         args=command.args,
         overlap_policy=command.overlap_policy,
         next_ms=command.from_ms,
-        created_ms=work.now_ms,
+        created_ms=ctx.now_ms,
     )
-    _put(work, backfill)
-    work.transaction.put(pair_of_backfill(backfill.job_id, backfill.backfill_id), b"", db=work.tables.job_backfills)
-    work.transaction.put(backfill.backfill_id.encode(), backfill.team.encode(), db=work.tables.active_backfills)
+    _put(ctx, backfill)
+    ctx.transaction.put(job_backfill_key(backfill.job_id, backfill.backfill_id), b"", db=ctx.tables.job_backfills)
+    ctx.transaction.put(backfill.backfill_id.encode(), backfill.team.encode(), db=ctx.tables.active_backfills)
     made = IdempotencyEntry(
-        digest=command.body_digest, job_id=job.job_id, created_ms=work.now_ms, run_id=backfill.backfill_id
+        digest=command.body_digest, job_id=job.job_id, created_ms=ctx.now_ms, run_id=backfill.backfill_id
     )
-    remember(work, job.team, command.idempotency_key, made)
+    remember(ctx, job.team, command.idempotency_key, made)
 
 
-def _end(work: Work, backfill: Backfill, state: BackfillState, reason: str | None) -> None:
-    _put(work, msgspec.structs.replace(backfill, state=state, reason=reason, finished_ms=work.now_ms))
-    work.transaction.delete(backfill.backfill_id.encode(), db=work.tables.active_backfills)
-    job = work.job(backfill.job_id)
+def _end(ctx: ApplyContext, backfill: Backfill, state: BackfillState, reason: str | None) -> None:
+    _put(ctx, msgspec.structs.replace(backfill, state=state, reason=reason, finished_ms=ctx.now_ms))
+    ctx.transaction.delete(backfill.backfill_id.encode(), db=ctx.tables.active_backfills)
+    job = ctx.job(backfill.job_id)
     if job is not None:
-        maybe_remove(work, job)
+        maybe_remove(ctx, job)
 
 
-def _room(work: Work, backfill: Backfill) -> int:
+def _room(ctx: ApplyContext, backfill: Backfill) -> int:
     """How many runs it may make now."""
-    return BACKFILL_OUTSTANDING_MAX - len(outstanding(work, backfill.backfill_id, BACKFILL_OUTSTANDING_MAX))
+    return BACKFILL_OUTSTANDING_MAX - len(outstanding(ctx, backfill.backfill_id, BACKFILL_OUTSTANDING_MAX))
 
 
-def _make_run(work: Work, job: Job, backfill: Backfill, due_ms: int) -> None:
+def _make_run(ctx: ApplyContext, job: Job, backfill: Backfill, due_ms: int) -> None:
     key = RunKey(due_ms, job.job_id, RunKind.BACKFILL, backfill.backfill_id)
     run = Run(
         run_id=run_id_of(job.job_id, due_ms, RunKind.BACKFILL, backfill.backfill_id),
@@ -157,16 +157,16 @@ def _make_run(work: Work, job: Job, backfill: Backfill, due_ms: int) -> None:
         team=job.team,
         kind=RunKind.BACKFILL,
         due_ms=due_ms,
-        release_ms=work.now_ms,
+        release_ms=ctx.now_ms,
         priority=job.priority,
         state=RunState.SCHEDULED,
         **attempt_policy(job),
         overlap_policy=backfill.overlap_policy or (None if job.overlap_policy == "allow" else "queue_all"),
-        created_ms=work.now_ms,
+        created_ms=ctx.now_ms,
         run_on=job.run_on,
     )
-    work.transaction.put(row_key(key), b"", db=work.tables.job_runs)
-    judge(work, create(work, run))
+    ctx.transaction.put(row_key(key), b"", db=ctx.tables.job_runs)
+    judge(ctx, create(ctx, run))
 
 
 def _is_wellformed(backfill: Backfill, command: StepBackfill) -> bool:
@@ -179,10 +179,10 @@ def _is_wellformed(backfill: Backfill, command: StepBackfill) -> bool:
     return in_order and places[-1] < end_ms <= backfill.to_ms
 
 
-def _backfill(work: Work, backfill_id: str) -> Backfill | None:
-    value = work.transaction.get(backfill_id.encode(), db=work.tables.backfills)
+def _backfill(ctx: ApplyContext, backfill_id: str) -> Backfill | None:
+    value = ctx.transaction.get(backfill_id.encode(), db=ctx.tables.backfills)
     return None if value is None else decode_backfill(value)
 
 
-def _put(work: Work, backfill: Backfill) -> None:
-    work.transaction.put(backfill.backfill_id.encode(), encode(backfill), db=work.tables.backfills)
+def _put(ctx: ApplyContext, backfill: Backfill) -> None:
+    ctx.transaction.put(backfill.backfill_id.encode(), encode(backfill), db=ctx.tables.backfills)

@@ -17,65 +17,65 @@ from statemachine.model.limits import (
 from statemachine.model.records import Calendar, Job
 from statemachine.protocol.codec import decode_calendar, encode
 from statemachine.protocol.commands import CalendarReply, DeleteCalendar, PutCalendar
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import SEPARATOR
 
 
-def put_calendar(work: Work, command: PutCalendar) -> CalendarReply:
+def put_calendar(ctx: ApplyContext, command: PutCalendar) -> CalendarReply:
     """Set the days of a calendar. It counts for every tick that is not fired yet."""
     name = command.calendar.name
     if not _is_wellformed(command.calendar):
         return CalendarReply(code="malformed", detail="the calendar is out of its limits")
-    before = _calendar(work, name)
+    before = _calendar(ctx, name)
     version = 0 if before is None else before.version
     if command.expected_version not in (None, version):
         return CalendarReply(code="version_conflict", version=version)
-    if before is None and work.transaction.stat(work.tables.calendars)["entries"] >= CALENDARS_MAX:
+    if before is None and ctx.transaction.stat(ctx.tables.calendars)["entries"] >= CALENDARS_MAX:
         return CalendarReply(code="calendars_limit")
-    calendar = msgspec.structs.replace(command.calendar, version=version + 1, updated_ms=work.now_ms)
-    work.transaction.put(name.encode(), encode(calendar), db=work.tables.calendars)
+    calendar = msgspec.structs.replace(command.calendar, version=version + 1, updated_ms=ctx.now_ms)
+    ctx.transaction.put(name.encode(), encode(calendar), db=ctx.tables.calendars)
     return CalendarReply(version=calendar.version)
 
 
-def delete_calendar(work: Work, command: DeleteCalendar) -> CalendarReply:
+def delete_calendar(ctx: ApplyContext, command: DeleteCalendar) -> CalendarReply:
     """Take a calendar away that no job names."""
-    before = _calendar(work, command.name)
+    before = _calendar(ctx, command.name)
     if before is None:
         return CalendarReply(code="unknown_calendar")
     if command.expected_version not in (None, before.version):
         return CalendarReply(code="version_conflict", version=before.version)
-    job_id = _first_user(work, command.name)
+    job_id = _first_user(ctx, command.name)
     if job_id is not None:
         return CalendarReply(code="calendar_in_use", detail=job_id)
-    work.transaction.delete(command.name.encode(), db=work.tables.calendars)
+    ctx.transaction.delete(command.name.encode(), db=ctx.tables.calendars)
     return CalendarReply(version=before.version)
 
 
-def unknown_calendar(work: Work, job: Job) -> str | None:
+def unknown_calendar(ctx: ApplyContext, job: Job) -> str | None:
     """The first calendar that the job names and that does not exist."""
-    return next((name for name in job.exclude_calendars if _calendar(work, name) is None), None)
+    return next((name for name in job.exclude_calendars if _calendar(ctx, name) is None), None)
 
 
-def enlist(work: Work, job: Job) -> None:
+def enlist(ctx: ApplyContext, job: Job) -> None:
     """A job names its calendars from now on."""
     for name in job.exclude_calendars:
-        work.transaction.put(_use_key(name, job.job_id), b"", db=work.tables.calendar_jobs)
+        ctx.transaction.put(_use_key(name, job.job_id), b"", db=ctx.tables.calendar_jobs)
 
 
-def discharge(work: Work, job: Job) -> None:
+def discharge(ctx: ApplyContext, job: Job) -> None:
     """A definition that named them is gone."""
     for name in job.exclude_calendars:
-        work.transaction.delete(_use_key(name, job.job_id), db=work.tables.calendar_jobs)
+        ctx.transaction.delete(_use_key(name, job.job_id), db=ctx.tables.calendar_jobs)
 
 
-def _calendar(work: Work, name: str) -> Calendar | None:
-    value = work.transaction.get(name.encode(), db=work.tables.calendars)
+def _calendar(ctx: ApplyContext, name: str) -> Calendar | None:
+    value = ctx.transaction.get(name.encode(), db=ctx.tables.calendars)
     return None if value is None else decode_calendar(value)
 
 
-def _first_user(work: Work, name: str) -> str | None:
+def _first_user(ctx: ApplyContext, name: str) -> str | None:
     prefix = _use_key(name, "")
-    cursor = work.transaction.cursor(db=work.tables.calendar_jobs)
+    cursor = ctx.transaction.cursor(db=ctx.tables.calendar_jobs)
     if not cursor.set_range(prefix) or not cursor.key().startswith(prefix):
         return None
     return str(cursor.key()[len(prefix) :].decode())

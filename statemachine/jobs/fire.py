@@ -28,40 +28,40 @@ from statemachine.runs.max_runs import fire_within_limit
 from statemachine.runs.overlap import parked_ids
 from statemachine.runs.skips import collides, is_skip, record_skip
 from statemachine.runs.supersede import is_rearmed_by, rearm, scheduled_run
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import bucket_of, due_key, pack_row, run_id_of, tick_row_key
 from statemachine.store.schedule_cursor import stand_at
 
 
-def fire(work: Work, command: Fire) -> FireReply:
+def fire(ctx: ApplyContext, command: Fire) -> FireReply:
     """Apply a Fire: one verdict an item."""
-    items = work.each(command.items, attrgetter("job_id"))
-    return FireReply(codes=tuple([_fire_item(work, command, item) for item in items]))
+    items = ctx.each(command.items, attrgetter("job_id"))
+    return FireReply(codes=tuple([_fire_item(ctx, command, item) for item in items]))
 
 
-def _fire_item(work: Work, command: Fire, item: FireItem) -> str:
+def _fire_item(ctx: ApplyContext, command: Fire, item: FireItem) -> str:
     if not _is_wellformed(item):
         return "malformed"
     bucket = bucket_of(item.job_id)
-    if work.is_quarantined(item.job_id):
-        work.transaction.delete(due_key(item.expected_ms, bucket, item.job_id), db=work.tables.due)
+    if ctx.is_quarantined(item.job_id):
+        ctx.transaction.delete(due_key(item.expected_ms, bucket, item.job_id), db=ctx.tables.due)
         return QUARANTINED
-    owner = work.bucket(bucket)
+    owner = ctx.bucket(bucket)
     if owner.epoch != item.epoch or owner.node != command.node:
         return "stale_epoch"
-    job = work.job(item.job_id)
+    job = ctx.job(item.job_id)
     if job is not None and job.version != item.version:
         return "stale_version"
-    if _is_ahead_of(work.clock_ms, item):
+    if _is_ahead_of(ctx.clock_ms, item):
         return "clock_off"
-    if any(run.catch_up for run in item.runs) and _is_backlogged(work, item.job_id):
+    if any(run.catch_up for run in item.runs) and _is_backlogged(ctx, item.job_id):
         return "backlog"
-    if item.skips and any(collides(work, item.job_id, ticks) for ticks in item.skips):
+    if item.skips and any(collides(ctx, item.job_id, ticks) for ticks in item.skips):
         return "not_due"
-    if not work.transaction.delete(due_key(item.expected_ms, bucket, item.job_id), db=work.tables.due):
+    if not ctx.transaction.delete(due_key(item.expected_ms, bucket, item.job_id), db=ctx.tables.due):
         return "not_due"
     assert job is not None, "only live jobs stand in the due index"
-    _move_on(work, job, item)
+    _move_on(ctx, job, item)
     return "ok"
 
 
@@ -78,51 +78,51 @@ def _is_ahead_of(clock_ms: int | None, item: FireItem) -> bool:
     )
 
 
-def _is_backlogged(work: Work, job_id: str) -> bool:
+def _is_backlogged(ctx: ApplyContext, job_id: str) -> bool:
     """Whether enough runs of the job wait for one another: missed ticks are made good slice by slice."""
-    return sum(1 for _ in islice(parked_ids(work, job_id), CATCH_UP_PARKED_MAX + 1)) > CATCH_UP_PARKED_MAX
+    return sum(1 for _ in islice(parked_ids(ctx, job_id), CATCH_UP_PARKED_MAX + 1)) > CATCH_UP_PARKED_MAX
 
 
-def _move_on(work: Work, job: Job, item: FireItem) -> None:
+def _move_on(ctx: ApplyContext, job: Job, item: FireItem) -> None:
     if job.max_runs is not None:
-        item = fire_within_limit(work, job, item, _make_run)
+        item = fire_within_limit(ctx, job, item, _make_run)
     else:
         for run in item.runs:
-            _make_run(work, job, run)
+            _make_run(ctx, job, run)
     row = pack_row(job.version, item.next_ms)
     for run in item.runs:
-        work.transaction.put(tick_row_key(job.job_id, run.due_ms), row, db=work.tables.job_runs)
+        ctx.transaction.put(tick_row_key(job.job_id, run.due_ms), row, db=ctx.tables.job_runs)
     for ticks in item.skips:
-        record_skip(work, job, ticks, row)
+        record_skip(ctx, job, ticks, row)
     if not item.runs and all(ticks.recorded == ticks.count for ticks in item.skips):
         # No row was written, so the job itself has to store its next tick.
-        work.put_job(replace(job, first_due_ms=item.next_ms))
+        ctx.put_job(replace(job, first_due_ms=item.next_ms))
     if item.next_ms is not None:
-        stand_at(work, job, item.next_ms)
+        stand_at(ctx, job, item.next_ms)
     else:
-        _end(work, job.job_id)
+        _end(ctx, job.job_id)
 
 
-def _end(work: Work, job_id: str) -> None:
+def _end(ctx: ApplyContext, job_id: str) -> None:
     """No tick is to come. Usually the job is over when its last run is; if that is over already (it was cancelled ahead
     of its time, and the job changed), nothing will end any more that could tell."""
-    job = work.job(job_id)
+    job = ctx.job(job_id)
     assert job is not None, "what was fired lives"
-    maybe_remove(work, job)
+    maybe_remove(ctx, job)
 
 
-def _make_run(work: Work, job: Job, tick: FireRun) -> None:
+def _make_run(ctx: ApplyContext, job: Job, tick: FireRun) -> None:
     run_id = run_id_of(job.job_id, tick.due_ms)
-    run = scheduled_run(work, job, run_id, tick.due_ms, tick.release_ms, catch_up=tick.catch_up)
-    before = work.run(run_id)
+    run = scheduled_run(ctx, job, run_id, tick.due_ms, tick.release_ms, catch_up=tick.catch_up)
+    before = ctx.run(run_id)
     if before is None:
-        create(work, run)
+        create(ctx, run)
     elif is_rearmed_by(before, job):
-        rearmed = rearm(work, before, run)
+        rearmed = rearm(ctx, before, run)
         if run.state is RunState.QUEUED:
-            change(work, rearmed, Move.RELEASE)
+            change(ctx, rearmed, Move.RELEASE)
     elif is_held(before):
-        work.put_run(replace(before, rearm_release_ms=tick.release_ms))
+        ctx.put_run(replace(before, rearm_release_ms=tick.release_ms))
 
 
 # --- the shape of an item

@@ -15,81 +15,81 @@ from statemachine.protocol.commands import JobReply, PauseJob, ResumeJob
 from statemachine.protocol.events import JobUpdated
 from statemachine.runs.finished_queue import maybe_note_spent
 from statemachine.runs.skips import collides, is_settled, is_whole_skip, record_skip
-from statemachine.store.apply_context import EVERY_NODE, Work
+from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import pack_row
 from statemachine.store.schedule_cursor import leave_tick, next_tick, stand_at, tell_owner
 
 
-def pause_job(work: Work, command: PauseJob) -> JobReply:
+def pause_job(ctx: ApplyContext, command: PauseJob) -> JobReply:
     """Stop a job's schedule; one that is paused stays so."""
-    job = work.job(command.job_id)
+    job = ctx.job(command.job_id)
     if job is None:
         return JobReply(code="unknown_job")
-    answer = repeated(work, job.team, command)
+    answer = repeated(ctx, job.team, command)
     if answer is not None:
         return answer
     if command.expected_version not in (None, job.version):
         return JobReply(code="version_conflict", job_id=job.job_id, version=job.version)
     if job.paused_ms is None:
-        job = pause(work, job, command.reason)
-    remember_job(work, job, command)
+        job = pause(ctx, job, command.reason)
+    remember_job(ctx, job, command)
     return JobReply(job_id=job.job_id, version=job.version)
 
 
-def resume_job(work: Work, command: ResumeJob) -> JobReply:
+def resume_job(ctx: ApplyContext, command: ResumeJob) -> JobReply:
     """Let a job's schedule go on; one that is not paused stays as it is."""
-    job = work.job(command.job_id)
+    job = ctx.job(command.job_id)
     if job is None:
         return JobReply(code="unknown_job")
-    answer = repeated(work, job.team, command)
+    answer = repeated(ctx, job.team, command)
     if answer is not None:
         return answer
     if command.expected_version != job.version:
         return JobReply(code="version_conflict", job_id=job.job_id, version=job.version)
     if job.paused_ms is not None:
-        if denial := missing_grant(work.transaction, work.tables, job):
+        if denial := missing_grant(ctx.transaction, ctx.tables, job):
             return JobReply(code="target_not_granted", detail=denial)
         if not _is_accounted_for(job, command):
             if job.max_runs is not None:  # a refund may have moved the job's position since the proposer read it
                 return JobReply(code="not_due", job_id=job.job_id, version=job.version)
             return JobReply(code="malformed", detail="the ticks of the pause must be accounted for")
-        if is_settled(work, job, command.first_due_ms) or collides(work, job.job_id, command.skip):
+        if is_settled(ctx, job, command.first_due_ms) or collides(ctx, job.job_id, command.skip):
             return JobReply(code="not_due", job_id=job.job_id, version=job.version)
-        if work.is_off(command.now_ms):
+        if ctx.is_clock_skewed(command.now_ms):
             # The tick that it goes on at was computed by that clock.
             return JobReply(code="clock_off")
-        job = _resume(work, job, command)
-    remember_job(work, job, command)
-    next_ms = next_tick(work.transaction, work.tables, job)
+        job = _resume(ctx, job, command)
+    remember_job(ctx, job, command)
+    next_ms = next_tick(ctx.transaction, ctx.tables, job)
     return JobReply(job_id=job.job_id, version=job.version, next_ms=next_ms)
 
 
-def pause(work: Work, job: Job, reason: str | None) -> Job:
+def pause(ctx: ApplyContext, job: Job, reason: str | None) -> Job:
     """What pausing a job that is not paused is, whoever wished it; the paused job."""
-    stands_at_ms = next_tick(work.transaction, work.tables, job)
-    leave_tick(work, job)
+    stands_at_ms = next_tick(ctx.transaction, ctx.tables, job)
+    leave_tick(ctx, job)
     return _put_next(
-        work, job, paused_ms=work.now_ms, pause_reason=reason, first_due_ms=stands_at_ms, updated_ms=work.now_ms
+        ctx, job, paused_ms=ctx.now_ms, pause_reason=reason, first_due_ms=stands_at_ms, updated_ms=ctx.now_ms
     )
 
 
-def _resume(work: Work, job: Job, command: ResumeJob) -> Job:
+def _resume(ctx: ApplyContext, job: Job, command: ResumeJob) -> Job:
     due_ms = command.first_due_ms
-    resumed = _put_next(work, job, paused_ms=None, pause_reason=None, first_due_ms=due_ms, updated_ms=work.now_ms)
+    resumed = _put_next(ctx, job, paused_ms=None, pause_reason=None, first_due_ms=due_ms, updated_ms=ctx.now_ms)
     if command.skip is not None:
-        record_skip(work, resumed, command.skip, pack_row(resumed.version, due_ms))
+        record_skip(ctx, resumed, command.skip, pack_row(resumed.version, due_ms))
     if due_ms is not None:
-        stand_at(work, resumed, due_ms)
-        tell_owner(work, job.job_id, due_ms)
-    maybe_note_spent(work, resumed)
+        stand_at(ctx, resumed, due_ms)
+        tell_owner(ctx, job.job_id, due_ms)
+    maybe_note_spent(ctx, resumed)
     return resumed
 
 
-def _put_next(work: Work, job: Job, **fields: str | int | None) -> Job:
-    archive(work, job)
+def _put_next(ctx: ApplyContext, job: Job, **fields: str | int | None) -> Job:
+    archive(ctx, job)
     changed = msgspec.structs.replace(job, version=job.version + 1, **fields)
-    work.put_job(changed)
-    work.emit(EVERY_NODE, JobUpdated(job_id=job.job_id, version=changed.version))
+    ctx.put_job(changed)
+    ctx.emit(EVERY_NODE, JobUpdated(job_id=job.job_id, version=changed.version))
     return changed
 
 

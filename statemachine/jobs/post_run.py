@@ -13,54 +13,54 @@ from statemachine.jobs.pause import pause
 from statemachine.model.limits import COMPLETED_SCAN_MAX
 from statemachine.model.records import FINAL_STATES, Job, JobStats
 from statemachine.runs.finished_queue import request_completion_check
-from statemachine.store.apply_context import Work
-from statemachine.store.keys import pair_of_backfill
+from statemachine.store.apply_context import ApplyContext
+from statemachine.store.keys import job_backfill_key
 from statemachine.store.recent_runs import is_over_budget, newest_runs
 from statemachine.store.schedule_cursor import next_tick
 
 
-def follow(work: Work, job: Job, stats: JobStats) -> JobStats:
+def follow(ctx: ApplyContext, job: Job, stats: JobStats) -> JobStats:
     """Something of the live job has ended; its definition may ask for more than that it is counted."""
-    if maybe_remove(work, job):
+    if maybe_remove(ctx, job):
         return stats
-    return stats if job.pause_on_failure is None else _maybe_pause(work, job, job.pause_on_failure, stats)
+    return stats if job.pause_on_failure is None else _maybe_pause(ctx, job, job.pause_on_failure, stats)
 
 
-def maybe_remove(work: Work, job: Job) -> bool:
+def maybe_remove(ctx: ApplyContext, job: Job) -> bool:
     """Delete the live job, if it is over and wants that; whether it was."""
-    if job.after_completion != "delete" or not _is_completed(work, job):
+    if job.after_completion != "delete" or not _is_completed(ctx, job):
         return False
-    remove_job(work, job)
+    remove_job(ctx, job)
     return True
 
 
-def _maybe_pause(work: Work, job: Job, failures_max: int, stats: JobStats) -> JobStats:
+def _maybe_pause(ctx: ApplyContext, job: Job, failures_max: int, stats: JobStats) -> JobStats:
     """Pause a job after so many dead runs in a row; after a resume, as many anew. Those that die while it is paused are
     no reason to pause it again."""
     if job.paused_ms is None:
         if stats.consecutive_failures - stats.failures_answered < failures_max:
             return stats
-        pause(work, job, f"pause_on_failure: {stats.consecutive_failures} dead runs in a row")
+        pause(ctx, job, f"pause_on_failure: {stats.consecutive_failures} dead runs in a row")
     return replace(stats, failures_answered=stats.consecutive_failures)
 
 
-def _is_completed(work: Work, job: Job) -> bool:
+def _is_completed(ctx: ApplyContext, job: Job) -> bool:
     """Whether the job has no tick to come, no backfill under way and no run that is not over, as far as its newest
     runs say. Never while it is paused: a resume may take up last ticks that the pause withdrew."""
     if job.paused_ms is not None or job.quarantine is not None:
         return False
-    if next_tick(work.transaction, work.tables, job) is not None or _is_backfilled(work, job):
+    if next_tick(ctx.transaction, ctx.tables, job) is not None or _is_backfilled(ctx, job):
         return False
-    if is_over_budget(work, job.team):
-        request_completion_check(work, job)
+    if is_over_budget(ctx, job.team):
+        request_completion_check(ctx, job)
         return False
-    return all(run.state in FINAL_STATES for run in newest_runs(work, job, COMPLETED_SCAN_MAX))
+    return all(run.state in FINAL_STATES for run in newest_runs(ctx, job, COMPLETED_SCAN_MAX))
 
 
-def _is_backfilled(work: Work, job: Job) -> bool:
+def _is_backfilled(ctx: ApplyContext, job: Job) -> bool:
     """Return whether a backfill of the job is running. One seek for a job that never had any."""
-    prefix = pair_of_backfill(job.job_id, "")
-    own = work.transaction.cursor(db=work.tables.job_backfills)
+    prefix = job_backfill_key(job.job_id, "")
+    own = ctx.transaction.cursor(db=ctx.tables.job_backfills)
     if not (own.set_range(prefix) and own.key().startswith(prefix)):
         return False
-    return any(own.set_key(prefix + key) for key, _ in work.transaction.cursor(db=work.tables.active_backfills))
+    return any(own.set_key(prefix + key) for key, _ in ctx.transaction.cursor(db=ctx.tables.active_backfills))

@@ -2,14 +2,20 @@
 
 Each session's clock is read from its renewals and from whatever else its node proposes, so the reading is a little old:
 it lags behind a right clock by a second or two, by a TTL at worst while nodes die, and by a whole outage until a
-majority has proposed something again. What a proposer's clock decides is therefore judged with CLOCK_OFF_MS of room.
+majority has proposed something again. What a proposer's clock decides is therefore judged with CLOCK_SKEW_MAX_MS of room.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from statemachine.model.limits import ALONE_OFF_MS, ALONE_RENEWALS, CLOCK_OFF_MS, LEFT_ALONE_RENEWALS, READING_FRESH_MS
+from statemachine.model.limits import (
+    ALONE_OFF_MS,
+    ALONE_RENEWALS,
+    CLOCK_SKEW_MAX_MS,
+    LEFT_ALONE_RENEWALS,
+    READING_FRESH_MS,
+)
 from statemachine.model.records import Session
 
 
@@ -17,10 +23,10 @@ def cluster_clock_ms(sessions: Collection[Session], last_ms: int | None) -> int 
     """The clock by the last session of every node; `last_ms` is what it was before. None: nobody has said a time."""
     live = [session for session in sessions if session.live]
     clock_ms = median_ms([session.wall_ms for session in live], last_ms)
-    if last_ms is not None and is_off(clock_ms, last_ms) and _is_unconfirmed(live, clock_ms, last_ms):
+    if last_ms is not None and is_clock_skewed(clock_ms, last_ms) and _is_unconfirmed(live, clock_ms, last_ms):
         steady_ms = nearest_ms([session.wall_ms for session in live], last_ms)
-        clock_ms = last_ms if is_off(steady_ms, last_ms) else steady_ms
-    if len(live) == 1 < len(sessions) and _must_wait(live[0]) and is_off(clock_ms, last_ms, ALONE_OFF_MS):
+        clock_ms = last_ms if is_clock_skewed(steady_ms, last_ms) else steady_ms
+    if len(live) == 1 < len(sessions) and _must_wait(live[0]) and is_clock_skewed(clock_ms, last_ms, ALONE_OFF_MS):
         # The cluster was down, and this node is the first one back; or the others restart one after another. If it is
         # the one whose clock is wrong, the others must be heard before it skips a tick.
         return last_ms
@@ -29,8 +35,8 @@ def cluster_clock_ms(sessions: Collection[Session], last_ms: int | None) -> int 
 
 def _is_unconfirmed(live: Collection[Session], clock_ms: int | None, last_ms: int) -> bool:
     """Whether a jump lacks a fresh majority while some reading is stale: that clock may have been corrected since."""
-    fresh = [one for one in live if not one.suspect and not is_off(one.off_at_ms, last_ms, READING_FRESH_MS)]
-    return len(fresh) < len(live) and 2 * sum(not is_off(one.wall_ms, clock_ms) for one in fresh) <= len(live)
+    fresh = [one for one in live if not one.suspect and not is_clock_skewed(one.off_at_ms, last_ms, READING_FRESH_MS)]
+    return len(fresh) < len(live) and 2 * sum(not is_clock_skewed(one.wall_ms, clock_ms) for one in fresh) <= len(live)
 
 
 def _must_wait(session: Session) -> bool:
@@ -39,7 +45,7 @@ def _must_wait(session: Session) -> bool:
     return session.alone < (ALONE_RENEWALS if always_was else LEFT_ALONE_RENEWALS)
 
 
-def median_ms(readings_ms: Collection[int], last_ms: int | None, near_ms: int = CLOCK_OFF_MS) -> int | None:
+def median_ms(readings_ms: Collection[int], last_ms: int | None, near_ms: int = CLOCK_SKEW_MAX_MS) -> int | None:
     """The median of the readings that belong to a majority within `near_ms`; of an even number of them, the one of the
     middle two that is nearer to what was agreed before: of two that are ten seconds apart that one is right. Whoever
     stands apart has no say, or a clock that is a year off would make the less wrong one of the others the median. If no
@@ -71,6 +77,6 @@ def _agreeing(ordered_ms: Sequence[int], near_ms: int) -> Sequence[int]:
     return ordered_ms[agree[0] : agree[-1] + others + 1] if agree else ()
 
 
-def is_off(wall_ms: int | None, clock_ms: int | None, most_ms: int = CLOCK_OFF_MS) -> bool:
+def is_clock_skewed(wall_ms: int | None, clock_ms: int | None, most_ms: int = CLOCK_SKEW_MAX_MS) -> bool:
     """Whether a wall clock is too far from the cluster's; not if either is unknown."""
     return wall_ms is not None and clock_ms is not None and abs(wall_ms - clock_ms) > most_ms

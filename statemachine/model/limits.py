@@ -87,7 +87,7 @@ DURATION_S_MAX = 400.0 * DAY_S
 MULTIPLIER_MAX = 100.0
 SLOTS_MAX = 1_000_000
 
-CLOCK_OFF_MS = 15_000
+CLOCK_SKEW_MAX_MS = 15_000
 """How far a node's wall clock may be from the cluster's: more than a clock that is set by the network ever is, and more
 than the cluster's reading lags behind a right one while sessions are renewed (a TTL and an election)."""
 READING_FRESH_MS = 2_000
@@ -97,7 +97,7 @@ ALONE_OFF_MS = 4_000
 log's delays."""
 FIRE_AHEAD_MAX_MS = 90_000
 """How far beyond the cluster's clock a tick may be fired: the longest look-ahead, what a job is accounted for beyond
-that, and CLOCK_OFF_MS."""
+that, and CLOCK_SKEW_MAX_MS."""
 ALONE_RENEWALS = 2
 """Renewals after which the one session that is open speaks for the cluster, if its clock says that much time passed."""
 LEFT_ALONE_RENEWALS = 20
@@ -152,11 +152,11 @@ HEADROOM_DIVISOR, HEADROOM_MIN, HEADROOM_MAX = 8, 4, 1024
 """An eighth of each pool of slots is reserved, within these bounds. Four slots outlast three greedy teams."""
 AGED_AFTER_MS = 5 * 60 * 1000
 """How long after its release a run that still waits counts one class higher."""
-HEALED_MAX = 64
+REPAIR_ITEMS_MAX = 64
 """Places that one Heal names."""
 HEAL_KEY_BYTES_MAX = 511
 """Of LMDB."""
-HEAL_AFTER_MS = 10 * 60 * 1000
+REPAIR_AFTER_MS = 10 * 60 * 1000
 """How long after its time a timer, a deadline, an ended session or a tick without an owner is healed. Whoever it is up
 to acts within seconds, within a minute under load and after a failover: what rests for so long, rests by a fault."""
 HEAL_STOPPED_AFTER_MS = 3600 * 1000

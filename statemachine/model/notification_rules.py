@@ -11,13 +11,13 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from statemachine.model.records import Ending, JobStats, Notify, NotifyEvent, RunState, SkipReason
+from statemachine.model.records import JobStats, Notify, NotifyEvent, RollupEntry, RunState, SkipReason
 
 SKIPS_TOLD = frozenset(reason.value for reason in (SkipReason.OVERLAP, SkipReason.MISFIRE, SkipReason.DEADLINE))
 """Skips that nobody asked for. A pause, an update and a calendar are somebody's wish."""
 
 
-def events_of(notify: Notify, stats: JobStats, ending: Ending, now_ms: int) -> Iterator[NotifyEvent]:
+def events_of(notify: Notify, stats: JobStats, ending: RollupEntry, now_ms: int) -> Iterator[NotifyEvent]:
     """What is to be told of this ending; `stats` count it already."""
     for event in _events(notify, stats, ending):
         if event in notify.on and not _is_silenced(notify, stats, event, now_ms):
@@ -30,7 +30,7 @@ def with_told(stats: JobStats, event: NotifyEvent, now_ms: int) -> JobStats:
     return replace(stats, told_ms=stats.told_ms | {event: now_ms}, told_failing=failing)
 
 
-def _events(notify: Notify, stats: JobStats, ending: Ending) -> Iterator[NotifyEvent]:
+def _events(notify: Notify, stats: JobStats, ending: RollupEntry) -> Iterator[NotifyEvent]:
     if ending.late_ms is not None and ending.late_ms >= notify.late_s * 1000:
         yield "late"
     if ending.kind == "retried" and stats.failed_attempts >= notify.threshold:
@@ -39,7 +39,7 @@ def _events(notify: Notify, stats: JobStats, ending: Ending) -> Iterator[NotifyE
         yield from _end_events(notify, stats, ending)
 
 
-def _end_events(notify: Notify, stats: JobStats, ending: Ending) -> Iterator[NotifyEvent]:
+def _end_events(notify: Notify, stats: JobStats, ending: RollupEntry) -> Iterator[NotifyEvent]:
     if ending.state is RunState.SUCCEEDED and stats.told_failing:
         yield "recovered"
     elif ending.state is RunState.SKIPPED and (ending.reason or "").partition(":")[0] in SKIPS_TOLD:

@@ -552,15 +552,15 @@ class Proposer(Record, frozen=True, kw_only=True):
     acknowledged: int
 
 
-EndingKind = Literal["ended", "reopened", "retried", "started", "waiting", "spent"]
+RollupKind = Literal["ended", "reopened", "retried", "started", "waiting", "spent"]
 
 
-class Ending(Record, frozen=True, kw_only=True):
+class RollupEntry(Record, frozen=True, kw_only=True):
     """One entry of `ended`: what happened to a run, with all that settling it needs. The run itself may be changed
     or pruned by then."""
 
     run_id: str
-    kind: EndingKind
+    kind: RollupKind
     """ended: it became final. reopened: it was final, in `state`, and is not any more. retried: an attempt failed and
     there are more. started: late, and lasting. waiting: late, and not begun. spent: a change left the job no tick;
     this is of no run, and `run_id` only names the job."""

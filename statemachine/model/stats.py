@@ -6,10 +6,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from statemachine.model.records import Ending, JobStats, RunState
+from statemachine.model.records import JobStats, RollupEntry, RunState
 
 
-def with_ending(stats: JobStats, ending: Ending) -> JobStats:
+def with_rollup_entry(stats: JobStats, ending: RollupEntry) -> JobStats:
     """The history with one more entry of `ended`."""
     if ending.kind == "ended":
         return replace(stats, **_ended(stats, ending))
@@ -20,7 +20,7 @@ def with_ending(stats: JobStats, ending: Ending) -> JobStats:
     return stats
 
 
-def _ended(stats: JobStats, ending: Ending) -> dict[str, Any]:
+def _ended(stats: JobStats, ending: RollupEntry) -> dict[str, Any]:
     counted = _counted(stats, ending, 1)
     if ending.state is RunState.SKIPPED:
         return counted
@@ -28,7 +28,7 @@ def _ended(stats: JobStats, ending: Ending) -> dict[str, Any]:
     return counted | last | _success_or_failure(stats, ending)
 
 
-def _success_or_failure(stats: JobStats, ending: Ending) -> dict[str, Any]:
+def _success_or_failure(stats: JobStats, ending: RollupEntry) -> dict[str, Any]:
     if ending.state is RunState.SUCCEEDED:
         return {
             "consecutive_failures": 0,
@@ -47,7 +47,7 @@ def _success_or_failure(stats: JobStats, ending: Ending) -> dict[str, Any]:
     return {}
 
 
-def _counted(stats: JobStats, ending: Ending, change: int) -> dict[str, Any]:
+def _counted(stats: JobStats, ending: RollupEntry, change: int) -> dict[str, Any]:
     name = ending.state.value
     counted = {name: getattr(stats, name) + change}
     if ending.state is RunState.SKIPPED:

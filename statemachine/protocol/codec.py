@@ -15,12 +15,12 @@ from statemachine.model.records import (
     Calendar,
     Counters,
     DueEntry,
-    Ending,
     IdempotencyEntry,
     Job,
     JobStats,
     Notification,
     Proposer,
+    RollupEntry,
     Run,
     Secret,
     Session,
@@ -94,7 +94,7 @@ decode_timer: Callable[[bytes], TimerEntry] = decoder_of(TimerEntry)
 decode_counters: Callable[[bytes], Counters] = decoder_of(Counters)
 decode_idempotency: Callable[[bytes], IdempotencyEntry] = decoder_of(IdempotencyEntry)
 decode_proposer: Callable[[bytes], Proposer] = decoder_of(Proposer)
-decode_ending: Callable[[bytes], Ending] = decoder_of(Ending)
+decode_rollup_entry: Callable[[bytes], RollupEntry] = decoder_of(RollupEntry)
 decode_stats: Callable[[bytes], JobStats] = decoder_of(JobStats)
 decode_notification: Callable[[bytes], Notification] = decoder_of(Notification)
 decode_replies: Callable[[bytes], Sequence[bytes]] = decoder_of(tuple[bytes, ...])

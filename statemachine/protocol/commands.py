@@ -20,7 +20,6 @@ from statemachine.model.limits import (
     DETAIL_LENGTH_MAX,
     DIGEST_BYTES_MAX,
     HEAL_KEY_BYTES_MAX,
-    HEALED_MAX,
     IDEMPOTENCY_KEY_LENGTH_MAX,
     INT_MAX,
     JOB_ID_LENGTH_MAX,
@@ -32,6 +31,7 @@ from statemachine.model.limits import (
     NONCE_LENGTH_MAX,
     PRUNED_BACKFILLS_MAX,
     PRUNED_RUNS_MAX,
+    REPAIR_ITEMS_MAX,
     RUN_ID_LENGTH_MAX,
     SECRET_NAME_LENGTH_MAX,
     SLOTS_MAX,
@@ -379,7 +379,7 @@ class TokenReply(Reply, frozen=True, kw_only=True, tag="token"):
 
 HEALTHY = "healthy"
 
-Place = Literal[
+RepairTable = Literal[
     "timers",
     "deadlines",
     "stops",
@@ -395,20 +395,20 @@ Place = Literal[
 """The tables that are gone through."""
 
 
-class HealItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+class RepairItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
     """A row, of whatever should have been moved on from there long ago."""
 
-    place: Place
+    place: RepairTable
     key: Annotated[bytes, Meta(min_length=1, max_length=HEAL_KEY_BYTES_MAX)]
 
 
-class Heal(Command, frozen=True, kw_only=True, tag="heal"):
-    """Heal what rests at these places; each is judged again. Verdict an item in HealReply.codes."""
+class Repair(Command, frozen=True, kw_only=True, tag="heal"):
+    """Heal what rests at these places; each is judged again. Verdict an item in RepairReply.codes."""
 
-    items: Annotated[tuple[HealItem, ...], Meta(max_length=HEALED_MAX)]
+    items: Annotated[tuple[RepairItem, ...], Meta(max_length=REPAIR_ITEMS_MAX)]
 
 
-class HealReply(Reply, frozen=True, kw_only=True, tag="heal"):
+class RepairReply(Reply, frozen=True, kw_only=True, tag="heal"):
     """codes: one an item: a Fault that was healed (resting.py), or `healthy`: nothing was changed."""
 
     codes: tuple[str, ...] = ()
@@ -621,7 +621,7 @@ AnyCommand = (
     | DeleteTeam
     | ReportNotification
     | PruneRuns
-    | Heal
+    | Repair
     | CreateToken
     | RevokeToken
     | PutSecret
@@ -688,7 +688,7 @@ AnyReply = (
     | FireReply
     | SessionReply
     | AssignReply
-    | HealReply
+    | RepairReply
     | TokenReply
     | SecretReply
 )

@@ -7,7 +7,7 @@ from itertools import islice
 from typing import Any
 
 from statemachine.history.outbox import read_outbox
-from statemachine.history.retention import Forgettable, Keep, deleted_jobs, forgettable
+from statemachine.history.retention import ExpiredRecords, RetentionRule, deleted_jobs, find_expired
 from statemachine.history.rollup import read_stats
 from statemachine.model.limits import PRUNED_RUNS_MAX
 from statemachine.model.records import Job, JobStats, Notification
@@ -42,6 +42,8 @@ class HistoryQueries:
         """Deleted jobs as they were last, in order of id, after `after_id`."""
         return list(islice(deleted_jobs(self._transaction, self._tables, after_id), limit))
 
-    def forgettable(self, job: Job, keep: Keep, now_ms: int, runs_max: int = PRUNED_RUNS_MAX) -> Forgettable:
+    def find_expired(
+        self, job: Job, keep: RetentionRule, now_ms: int, runs_max: int = PRUNED_RUNS_MAX
+    ) -> ExpiredRecords:
         """What of the job may go, if `keep` is how much of it stays; `now_ms` is the cluster's clock."""
-        return forgettable(self._transaction, self._tables, job, keep, now_ms, runs_max)
+        return find_expired(self._transaction, self._tables, job, keep, now_ms, runs_max)

@@ -57,8 +57,8 @@ from statemachine.store.keys import (
     U64,
     archive_key,
     due_key,
+    job_backfill_key,
     pair_key,
-    pair_of_backfill,
     parse_run_id,
     place_of,
     row_prefix,
@@ -89,7 +89,7 @@ class RunsPage(NamedTuple):
     next_key: str | None
 
 
-class Snapshot(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
+class ReadView(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
     """Queries on one transaction. Valid until the transaction ends; ids that cannot exist are simply not found."""
 
     def applied_index(self) -> int:
@@ -136,7 +136,7 @@ class Snapshot(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
             return None
         return first_unrecorded(self._transaction, self._tables, job)
 
-    def settled_until_ms(self, job_id: str, from_ms: int) -> int | None:
+    def skipped_until_ms(self, job_id: str, from_ms: int) -> int | None:
         """The end of the job's last range of skipped ticks, if that is not before `from_ms`: it cannot go on there."""
         return settled_until(self._transaction, self._tables, self.run, job_id, from_ms)
 
@@ -152,7 +152,7 @@ class Snapshot(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
 
     def backfills_of(self, job_id: str, after: str | None = None) -> Iterator[Backfill]:
         """The job's backfills, oldest first, after this one."""
-        prefix = pair_of_backfill(job_id[:JOB_ID_LENGTH_MAX], "")
+        prefix = job_backfill_key(job_id[:JOB_ID_LENGTH_MAX], "")
         start = prefix if after is None else prefix + after[:NONCE_LENGTH_MAX].encode() + SEPARATOR
         for key, _ in self._under(self._tables.job_backfills, prefix, start):
             found = self.backfill(key[len(prefix) :].decode())

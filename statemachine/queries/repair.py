@@ -7,14 +7,14 @@ from typing import Any, NamedTuple
 from statemachine.cluster.stuck import Sight, fault_at
 from statemachine.model.records import FINAL_STATES, BucketOwner, Job, Record, Run, RunKind, RunState, Session
 from statemachine.protocol.codec import decode_bucket, decode_job, decode_run, decode_session, decoder_of
-from statemachine.protocol.commands import Place
-from statemachine.recovery.errors import is_local_fault
+from statemachine.protocol.commands import RepairTable
+from statemachine.recovery.errors import is_local_error
 from statemachine.store.apply_context import NOBODY, read_clock_ms
 from statemachine.store.keys import U16, U64
 from statemachine.store.tables import Tables
 
 
-class Looked(NamedTuple):
+class RepairScan(NamedTuple):
     """Rows that were looked at: the keys of those that are to be healed, and the last key; None: there are no more."""
 
     keys: list[bytes]
@@ -44,9 +44,9 @@ class HealingQueries:
     _transaction: Any
     _tables: Tables
 
-    def resting(
-        self, place: Place, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
-    ) -> Looked:
+    def find_stuck(
+        self, place: RepairTable, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
+    ) -> RepairScan:
         """What is not as it should be among the next rows of a table, after this key; at most so many. `until_ms`: of a
         table in order of time, only what is older."""
         clock_ms = read_clock_ms(self._transaction, self._tables)
@@ -54,19 +54,19 @@ class HealingQueries:
         keys: list[bytes] = []
         last_key = None
         if clock_ms is None:
-            return Looked(keys, None)
+            return RepairScan(keys, None)
         sight = self._sight(clock_ms)
         found = cursor.set_range(b"" if after_key is None else after_key + b"\0")
         for _ in range(rows_max):
             if not found or (until_ms is not None and U64.unpack_from(cursor.key())[0] > until_ms):
-                return Looked(keys, None)
+                return RepairScan(keys, None)
             last_key = cursor.key()
             if _is_resting(sight, place, last_key, cursor.value()):
                 keys.append(last_key)
                 if len(keys) == keys_max:
                     break
             found = cursor.next()
-        return Looked(keys, last_key)
+        return RepairScan(keys, last_key)
 
     def _sight(self, clock_ms: int) -> Sight:
         def get(table: Any, key: bytes) -> Any:
@@ -100,12 +100,12 @@ class HealingQueries:
         )
 
 
-def _is_resting(sight: Sight, place: Place, key: bytes, value: bytes) -> bool:
+def _is_resting(sight: Sight, place: RepairTable, key: bytes, value: bytes) -> bool:
     if place == "runs" and _decode_head(value).state in FINAL_STATES:
         return False
     try:
         return fault_at(sight, place, key) is not None
     except Exception as error:
-        if is_local_fault(error):
+        if is_local_error(error):
             raise
         return True  # Heal repeats the check during apply, where the same exception quarantines the job.

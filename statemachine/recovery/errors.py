@@ -10,7 +10,7 @@ import lmdb
 from statemachine.protocol.codec import Undecodable
 
 
-def is_local_fault(error: BaseException) -> bool:
+def is_local_error(error: BaseException) -> bool:
     """Return whether the error comes from this machine (I/O, memory, corruption), so other replicas may not see it."""
     if isinstance(error, lmdb.BadValsizeError):  # an empty or oversized key fails on every replica
         return False
@@ -23,5 +23,5 @@ def best_effort() -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        if is_local_fault(error):
+        if is_local_error(error):
             raise

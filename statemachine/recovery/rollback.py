@@ -14,10 +14,10 @@ from typing import Any, NamedTuple, TypeVar
 
 from statemachine.model.limits import FAILED_ENTRIES_KEPT_MAX, RECOVERY_ITEMS_MAX, RECOVERY_STEP_ITEMS
 from statemachine.protocol.codec import decode_session
-from statemachine.recovery.errors import is_local_fault
+from statemachine.recovery.errors import is_local_error
 from statemachine.recovery.quarantine import abort_run, quarantine_job, unschedule
 from statemachine.runs.overlap import abort_parked
-from statemachine.store.apply_context import NO_TIME, Event, Step, Work, read_counters
+from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step, read_counters
 from statemachine.store.keys import U64, job_id_of
 from statemachine.store.tables import Tables
 
@@ -54,18 +54,18 @@ class Entry:
         self.index = index
         self.events: list[Event] = []
 
-    def run(self, step: Callable[[Work], T]) -> T:
+    def run(self, step: Callable[[ApplyContext], T]) -> T:
         """Run a step atomically. Raise StepFailed for a bug; local faults propagate unchanged."""
         with self._environment.begin(write=True, parent=self._transaction) as transaction:
-            work = Work(transaction, self._tables, self._proposer)
+            ctx = ApplyContext(transaction, self._tables, self._proposer)
             try:
-                result = step(work)
-                work.flush()
+                result = step(ctx)
+                ctx.flush()
             except Exception as error:
-                if is_local_fault(error):
+                if is_local_error(error):
                     raise
-                raise StepFailed(error, work.subject, work.items) from error
-        self.events += work.events
+                raise StepFailed(error, ctx.subject, ctx.items) from error
+        self.events += ctx.events
         return result
 
 
@@ -81,7 +81,7 @@ class Recovery:
         self.deferred: list[Step] = []
         """Maintenance steps that the committed commands requested."""
 
-    def run(self, operation: str, step: Callable[[Work], T]) -> T | None:
+    def run(self, operation: str, step: Callable[[ApplyContext], T]) -> T | None:
         """Run a step, quarantining each job that makes it fail. Return None if it could not be completed.
 
         Every step gets one retry. Further retries share the entry's budget; later entries continue the work."""
@@ -101,13 +101,13 @@ class Recovery:
             self._note("apply", None, first)
         self._entry.run(partial(_record_failures, index=self._entry.index, count=len(self.failures)))
 
-    def _run_once(self, step: Callable[[Work], T]) -> T:
+    def _run_once(self, step: Callable[[ApplyContext], T]) -> T:
         deferred: list[Step] = []
 
-        def prepared(work: Work) -> T:
-            work.deferred = deferred
-            work.hear(self.proposer_ms)
-            return step(work)
+        def prepared(ctx: ApplyContext) -> T:
+            ctx.deferred = deferred
+            ctx.hear(self.proposer_ms)
+            return step(ctx)
 
         result = self._entry.run(prepared)
         self.deferred += deferred
@@ -129,7 +129,7 @@ class Recovery:
         self._try(partial(abort_run, run_id=failed.subject))
         return False
 
-    def _try(self, step: Callable[[Work], T]) -> T | None:
+    def _try(self, step: Callable[[ApplyContext], T]) -> T | None:
         try:
             return self._run_once(step)
         except StepFailed as failed:
@@ -140,13 +140,13 @@ class Recovery:
         self.failures.append(ApplyFailure(self._entry.index, operation, job_id, failed.error))
 
 
-def _record_failures(work: Work, *, index: int, count: int) -> None:
-    table = work.tables.failed_entries
-    before = read_counters(work.transaction, work.tables).commands_failed
-    work.transaction.put(U64.pack(index), U64.pack(before), db=table)
-    work.count("commands_failed", count)
-    if work.transaction.stat(table)["entries"] > FAILED_ENTRIES_KEPT_MAX:
-        cursor = work.transaction.cursor(db=table)
+def _record_failures(ctx: ApplyContext, *, index: int, count: int) -> None:
+    table = ctx.tables.failed_entries
+    before = read_counters(ctx.transaction, ctx.tables).commands_failed
+    ctx.transaction.put(U64.pack(index), U64.pack(before), db=table)
+    ctx.count("commands_failed", count)
+    if ctx.transaction.stat(table)["entries"] > FAILED_ENTRIES_KEPT_MAX:
+        cursor = ctx.transaction.cursor(db=table)
         cursor.first()
         cursor.delete()
 

@@ -18,83 +18,83 @@ from statemachine.protocol.commands import Complete, Detach, Heartbeat, LeaseRep
 from statemachine.runs.attempts import OK, as_may_be, end_attempt, held_run, retry_at_ms
 from statemachine.runs.cancel import end_stopped
 from statemachine.runs.lifecycle import change
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 
 COMPLETIONS = (AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED)
 
 
-def detach(work: Work, command: Detach) -> Reply:
+def detach(ctx: ApplyContext, command: Detach) -> Reply:
     """The holder lets go; a repeat changes nothing."""
-    run = held_run(work, command, Move.DETACH)
+    run = held_run(ctx, command, Move.DETACH)
     if isinstance(run, Reply):
         return run
-    fields = {"started_ms": as_may_be(work, run, command.started_ms), "log_bytes": command.log_bytes}
+    fields = {"started_ms": as_may_be(ctx, run, command.started_ms), "log_bytes": command.log_bytes}
     if run.stop is not None:
-        end_stopped(work, run, is_under_way=True, finished_ms=work.now_ms, **fields)
+        end_stopped(ctx, run, is_under_way=True, finished_ms=ctx.now_ms, **fields)
     elif run.lease is None:
-        ends_ms = min(work.now_ms + command.left_ms, TIME_MS_MAX)
+        ends_ms = min(ctx.now_ms + command.left_ms, TIME_MS_MAX)
         lease = Lease(
-            until_ms=min(work.now_ms + command.heartbeat_ms, ends_ms),
+            until_ms=min(ctx.now_ms + command.heartbeat_ms, ends_ms),
             ends_ms=ends_ms,
             heartbeat_ms=command.heartbeat_ms,
             backoff_ms=command.backoff_ms,
         )
-        change(work, run, Move.DETACH, lease=lease, session=None, ahead=False, **fields)
+        change(ctx, run, Move.DETACH, lease=lease, session=None, ahead=False, **fields)
     return OK
 
 
-def heartbeat(work: Work, command: Heartbeat) -> Reply:
+def heartbeat(ctx: ApplyContext, command: Heartbeat) -> Reply:
     """Extend the lease; never shorten it, whatever the sender's clock."""
-    run = _attempted_run(work, command)
+    run = _attempted_run(ctx, command)
     if isinstance(run, Reply):
         return run
     if run.lease is None:
         return LeaseReply()
     lease = run.lease
-    until_ms = max(lease.until_ms, min(work.now_ms + lease.heartbeat_ms, lease.ends_ms))
+    until_ms = max(lease.until_ms, min(ctx.now_ms + lease.heartbeat_ms, lease.ends_ms))
     progress = lease.progress if command.progress is None else command.progress[:DETAIL_LENGTH_MAX]
-    change(work, run, Move.EXTEND, lease=msgspec.structs.replace(lease, until_ms=until_ms, progress=progress))
+    change(ctx, run, Move.EXTEND, lease=msgspec.structs.replace(lease, until_ms=until_ms, progress=progress))
     return LeaseReply(until_ms=until_ms)
 
 
-def complete(work: Work, command: Complete) -> Reply:
+def complete(ctx: ApplyContext, command: Complete) -> Reply:
     """The attempt's end, from whoever was called with its token."""
     if command.outcome not in COMPLETIONS:
         return PlainReply(code="malformed", detail="a target completes an attempt as succeeded or failed")
-    before = work.run(command.run_id)
+    before = ctx.run(command.run_id)
     if before is not None and _is_repeat(before, command):
         return OK
-    run = _attempted_run(work, command)
+    run = _attempted_run(ctx, command)
     if isinstance(run, Reply):
         return run
     detail = None if command.detail is None else command.detail[:DETAIL_LENGTH_MAX]
-    attempt = _attempt_of(work, run, command.outcome, detail, token=command.token, log_node=command.log_node)
+    attempt = _attempt_of(ctx, run, command.outcome, detail, token=command.token, log_node=command.log_node)
     log_bytes = run.log_bytes if command.log_bytes is None else command.log_bytes
-    end_attempt(work, run, attempt, retry_at_ms=retry_at_ms(work, command), log_bytes=log_bytes)
+    end_attempt(ctx, run, attempt, retry_at_ms=retry_at_ms(ctx, command), log_bytes=log_bytes)
     return OK
 
 
-def lapse(work: Work, run: Run) -> Reply:
+def lapse(ctx: ApplyContext, run: Run) -> Reply:
     """End the attempt of a target that has not been heard in time, or has used up its timeout."""
-    lease, clock_ms = run.lease, work.clock_ms
+    lease, clock_ms = run.lease, ctx.clock_ms
     assert lease is not None and clock_ms is not None, "a lease began in a session, whose clock is known"
     if clock_ms < lease.until_ms:
         return PlainReply(code="leased")
     detail = "no heartbeat in time" if lease.until_ms < lease.ends_ms else "not completed within timeout_s"
-    attempt = _attempt_of(work, run, AttemptOutcome.TIMED_OUT, detail)
-    end_attempt(work, run, attempt, retry_at_ms=min(work.now_ms + lease.backoff_ms, TIME_MS_MAX))
+    attempt = _attempt_of(ctx, run, AttemptOutcome.TIMED_OUT, detail)
+    end_attempt(ctx, run, attempt, retry_at_ms=min(ctx.now_ms + lease.backoff_ms, TIME_MS_MAX))
     return OK
 
 
-def _attempted_run(work: Work, command: Heartbeat | Complete) -> Run | Reply:
+def _attempted_run(ctx: ApplyContext, command: Heartbeat | Complete) -> Run | Reply:
     """The run, if the token's attempt is under way; else the refusal. Whatever comes from an attempt that is over is
     fenced (I3), and so is what comes before it began."""
-    run = work.run(command.run_id)
+    run = ctx.run(command.run_id)
     if run is None:
         return PlainReply(code="unknown_run")
-    is_begun = run.state is RunState.RUNNING or (run.state is RunState.CLAIMED and run.release_ms <= work.now_ms)
+    is_begun = run.state is RunState.RUNNING or (run.state is RunState.CLAIMED and run.release_ms <= ctx.now_ms)
     if run.token != command.token or not is_begun:
-        work.count("fenced_writes")
+        ctx.count("fenced_writes")
         return PlainReply(code="fenced", detail=run.state.value)
     return run
 
@@ -104,7 +104,7 @@ def _is_repeat(run: Run, command: Complete) -> bool:
 
 
 def _attempt_of(
-    work: Work,
+    ctx: ApplyContext,
     run: Run,
     outcome: AttemptOutcome,
     detail: str | None,
@@ -119,7 +119,7 @@ def _attempt_of(
         outcome=outcome,
         detail=detail,
         started_ms=run.started_ms,
-        finished_ms=work.now_ms,
+        finished_ms=ctx.now_ms,
         token=token,
         log_node=log_node,
     )

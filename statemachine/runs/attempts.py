@@ -11,7 +11,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from statemachine.model.limits import (
-    CLOCK_OFF_MS,
+    CLOCK_SKEW_MAX_MS,
     DETAIL_LENGTH_MAX,
     IN_TIME_POINTS,
     LASTING_MS,
@@ -28,7 +28,7 @@ from statemachine.runs.deadlines import is_out_of_time, must_not_begin
 from statemachine.runs.lifecycle import allows, change, reason_word, requeue, skip, with_attempt
 from statemachine.runs.skips import SKIP_REASONS
 from statemachine.runs.supersede import definition_at, is_superseded, supersede
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import KIND_MASK
 from statemachine.store.schedule_cursor import tell_owner
 from statemachine.store.slow_targets import target_name
@@ -36,138 +36,138 @@ from statemachine.store.slow_targets import target_name
 OK = PlainReply()
 
 
-def start(work: Work, command: Start) -> Reply:
+def start(ctx: ApplyContext, command: Start) -> Reply:
     """Note that an attempt has started; a repeat changes nothing."""
-    run = held_run(work, command, Move.START)
+    run = held_run(ctx, command, Move.START)
     if isinstance(run, Reply):
         return run
     if command.intent:
-        return _commit_start(work, run, command)
+        return _commit_start(ctx, run, command)
     if run.state is RunState.CLAIMED:
-        change(work, run, Move.START, started_ms=as_may_be(work, run, command.started_ms))
+        change(ctx, run, Move.START, started_ms=as_may_be(ctx, run, command.started_ms))
     return OK
 
 
-def _commit_start(work: Work, run: Run, command: Start) -> Reply:
+def _commit_start(ctx: ApplyContext, run: Run, command: Start) -> Reply:
     """A refusal changes nothing: it may answer a delayed duplicate of an intent that was granted."""
-    seat = work.seat_of(run)
+    seat = ctx.seat_of(run)
     if seat is None or not seat.session.live:
         return PlainReply(code="unknown_session")
     if run.stop is not None:
         return PlainReply(code="illegal_state", detail="stopping")
-    if is_superseded(work, run):
+    if is_superseded(ctx, run):
         return PlainReply(code="stale_version")
     if run.started_ms is None:
-        work.put_run(replace(run, started_ms=as_may_be(work, run, command.started_ms)))
+        ctx.put_run(replace(run, started_ms=as_may_be(ctx, run, command.started_ms)))
     return OK
 
 
-def finish(work: Work, command: Finish) -> Reply:
+def finish(ctx: ApplyContext, command: Finish) -> Reply:
     """End an attempt: the run is final, or is tried again."""
     if command.outcome is AttemptOutcome.LOST:
         return PlainReply(code="malformed", detail="only the end of a session makes an attempt lost")
-    run = held_run(work, command, Move.SUCCEED)
+    run = held_run(ctx, command, Move.SUCCEED)
     if isinstance(run, Reply):
         return run
-    started_ms = as_may_be(work, run, command.started_ms)
-    finished_ms = as_may_be(work, run, command.finished_ms)
+    started_ms = as_may_be(ctx, run, command.started_ms)
+    finished_ms = as_may_be(ctx, run, command.finished_ms)
     if run.lane[1] & KIND_MASK:  # not a noop, of which there are most and which take no time
-        _score_target(work, run, command.outcome, finished_ms - started_ms)
+        _score_target(ctx, run, command.outcome, finished_ms - started_ms)
     end_attempt(
-        work,
+        ctx,
         run,
         _attempt_of(run, command, started_ms, finished_ms),
-        retry_at_ms=retry_at_ms(work, command),
+        retry_at_ms=retry_at_ms(ctx, command),
         started_ms=started_ms,
         log_bytes=command.log_bytes,
     )
     return OK
 
 
-def as_may_be(work: Work, run: Run, told_ms: int) -> int:
+def as_may_be(ctx: ApplyContext, run: Run, told_ms: int) -> int:
     """When something of the attempt happened, by its node's clock; a wrong one cannot have it long before the claim, or
     after now."""
-    claimed_ms = work.now_ms if run.claimed_ms is None else run.claimed_ms
-    if told_ms < claimed_ms - CLOCK_OFF_MS:
+    claimed_ms = ctx.now_ms if run.claimed_ms is None else run.claimed_ms
+    if told_ms < claimed_ms - CLOCK_SKEW_MAX_MS:
         return claimed_ms
-    return work.now_ms if told_ms > work.now_ms + CLOCK_OFF_MS else told_ms
+    return ctx.now_ms if told_ms > ctx.now_ms + CLOCK_SKEW_MAX_MS else told_ms
 
 
-def _score_target(work: Work, run: Run, outcome: AttemptOutcome, took_ms: int) -> None:
+def _score_target(ctx: ApplyContext, run: Run, outcome: AttemptOutcome, took_ms: int) -> None:
     """Note how long the target held a slot. Most have no score, and get none for being in time."""
     has_timed_out = outcome is AttemptOutcome.TIMED_OUT
-    if not (has_timed_out or took_ms >= LASTING_MS or work.targets.has_any()):
+    if not (has_timed_out or took_ms >= LASTING_MS or ctx.targets.has_any()):
         return
-    job = work.job(run.job_id)
+    job = ctx.job(run.job_id)
     name = None if job is None or job.version != run.job_version else target_name(job.target)
     if job is None or name is None:
         return
     if has_timed_out or took_ms >= max(LASTING_MS, NEARLY_TIMED_OUT * job.timeout_s * 1000):
-        work.targets.add(job.team, name, TIMED_OUT_POINTS if has_timed_out else NEARLY_POINTS)
+        ctx.targets.add(job.team, name, TIMED_OUT_POINTS if has_timed_out else NEARLY_POINTS)
     elif outcome is AttemptOutcome.SUCCEEDED:
-        work.targets.add(job.team, name, IN_TIME_POINTS)
+        ctx.targets.add(job.team, name, IN_TIME_POINTS)
 
 
-def end_attempt(work: Work, run: Run, attempt: Attempt, *, retry_at_ms: int, **fields: Any) -> None:
+def end_attempt(ctx: ApplyContext, run: Run, attempt: Attempt, *, retry_at_ms: int, **fields: Any) -> None:
     """What becomes of a run whose attempt ended so: it is final, or is tried again."""
     fields |= {"attempts": with_attempt(run, attempt), "finished_ms": attempt.finished_ms}
     if run.stop is not None:
-        end_stopped(work, run, **fields)
+        end_stopped(ctx, run, **fields)
     elif attempt.outcome is AttemptOutcome.SUCCEEDED:
-        change(work, run, Move.SUCCEED, **fields)
+        change(ctx, run, Move.SUCCEED, **fields)
     elif attempt.outcome is AttemptOutcome.CANCELLED:
-        change(work, run, Move.CANCEL, reason=attempt.outcome.value, **fields)
+        change(ctx, run, Move.CANCEL, reason=attempt.outcome.value, **fields)
     elif run.attempt < run.attempts_max and is_out_of_time(run, retry_at_ms):
-        change(work, run, Move.EXHAUST, reason=RUN_TIMEOUT, **fields)
+        change(ctx, run, Move.EXHAUST, reason=RUN_TIMEOUT, **fields)
     elif run.attempt < run.attempts_max:
-        work.count("attempts_retried")
-        change(work, run, Move.RETRY, retry_at_ms=retry_at_ms, **fields)
-        tell_owner(work, run.job_id, retry_at_ms)
+        ctx.count("attempts_retried")
+        change(ctx, run, Move.RETRY, retry_at_ms=retry_at_ms, **fields)
+        tell_owner(ctx, run.job_id, retry_at_ms)
     else:
-        change(work, run, Move.EXHAUST, reason=attempt.outcome.value, **fields)
+        change(ctx, run, Move.EXHAUST, reason=attempt.outcome.value, **fields)
 
 
-def withdraw(work: Work, command: Withdraw) -> Reply:
+def withdraw(ctx: ApplyContext, command: Withdraw) -> Reply:
     """Take back a claim that its holder has not started."""
     if command.reason is not None and reason_word(command.reason) not in SKIP_REASONS:
         return PlainReply(code="malformed", detail="a reason begins with the name of a skip reason")
-    run = held_run(work, command, Move.WITHDRAW)
+    run = held_run(ctx, command, Move.WITHDRAW)
     if isinstance(run, Reply):
         return run
     run = replace(run, started_ms=None)  # the holder did not use the start that it may have committed
     if run.stop is not None:
-        end_stopped(work, run, finished_ms=work.now_ms)
-    elif command.reason is None or _may_still_run(work, run, command):
-        requeue(work, _with_kept_definition(work, run), Move.WITHDRAW)
+        end_stopped(ctx, run, finished_ms=ctx.now_ms)
+    elif command.reason is None or _may_still_run(ctx, run, command):
+        requeue(ctx, _with_kept_definition(ctx, run), Move.WITHDRAW)
     elif command.reason == SkipReason.SUPERSEDED:
-        supersede(work, run)
+        supersede(ctx, run)
     else:
-        skip(work, run, command.reason)
+        skip(ctx, run, command.reason)
     return OK
 
 
-def _with_kept_definition(work: Work, run: Run) -> Run:
+def _with_kept_definition(ctx: ApplyContext, run: Run) -> Run:
     """Move a retry to the job's current definition if its own is no longer kept, so that a node can start it."""
-    job = work.job(run.job_id)
-    if job is None or not run.retries or definition_at(work, run.job_id, run.job_version) is not None:
+    job = ctx.job(run.job_id)
+    if job is None or not run.retries or definition_at(ctx, run.job_id, run.job_version) is not None:
         return run
     return replace(run, job_version=job.version)
 
 
-def _may_still_run(work: Work, run: Run, command: Withdraw) -> bool:
+def _may_still_run(ctx: ApplyContext, run: Run, command: Withdraw) -> bool:
     """Whether the holder's reason to skip the run does not apply. A retry outlives a change of its job."""
     if command.reason == SkipReason.SUPERSEDED:
-        return run.retries > 0 and work.job(run.job_id) is not None
-    return command.reason == SkipReason.DEADLINE and not must_not_begin(work, run, command.now_ms)
+        return run.retries > 0 and ctx.job(run.job_id) is not None
+    return command.reason == SkipReason.DEADLINE and not must_not_begin(ctx, run, command.now_ms)
 
 
-def held_run(work: Work, command: Start | Finish | Withdraw | Detach, move: Move) -> Run | Reply:
+def held_run(ctx: ApplyContext, command: Start | Finish | Withdraw | Detach, move: Move) -> Run | Reply:
     """The run, if the command's token is that of its current claim and its state allows the move; else the refusal."""
-    run = work.run(command.run_id)
+    run = ctx.run(command.run_id)
     if run is None:
         return PlainReply(code="unknown_run")
     if run.token != command.token or _is_claim_lapsed(run):
-        work.count("fenced_writes")
+        ctx.count("fenced_writes")
         return PlainReply(code="fenced")
     if not allows(run, move):
         return PlainReply(code="illegal_state", detail=run.state.value)
@@ -183,12 +183,12 @@ def _is_claim_lapsed(run: Run) -> bool:
     return run.attempts[-1].outcome is AttemptOutcome.LOST if run.attempts else run.redelivered
 
 
-def retry_at_ms(work: Work, command: Finish | Complete) -> int:
+def retry_at_ms(ctx: ApplyContext, command: Finish | Complete) -> int:
     """When a failed attempt is to be followed by the next, as its reporter proposes."""
     at_ms = command.now_ms if command.retry_at_ms is None else command.retry_at_ms
-    if work.is_off(command.now_ms):
+    if ctx.is_clock_skewed(command.now_ms):
         # By the delay: an instant of that clock may be years away, or past.
-        at_ms = min(work.now_ms + max(at_ms - command.now_ms, 0), TIME_MS_MAX)
+        at_ms = min(ctx.now_ms + max(at_ms - command.now_ms, 0), TIME_MS_MAX)
     return at_ms
 
 

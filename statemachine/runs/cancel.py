@@ -16,53 +16,53 @@ from statemachine.model.transitions import Move
 from statemachine.protocol.commands import CancelRun, PlainReply, Reply
 from statemachine.protocol.events import StopRequested
 from statemachine.runs.lifecycle import change, claim_key, is_held, with_attempt
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64
 
 CANCELLED = "cancelled"
 RUN_TIMEOUT = "run_timeout"
 
 
-def cancel_run(work: Work, command: CancelRun) -> Reply:
+def cancel_run(ctx: ApplyContext, command: CancelRun) -> Reply:
     """End a run because somebody wishes so; a repeat changes nothing."""
-    run = work.run(command.run_id)
+    run = ctx.run(command.run_id)
     if run is None:
         return PlainReply(code="unknown_run")
     if run.state in FINAL_STATES:
         code = "ok" if run.state is RunState.CANCELLED else "illegal_state"
         return PlainReply(code=code, detail=run.state.value)
-    stop(work, run, CANCELLED if command.reason is None else f"{CANCELLED}: {command.reason}")
+    stop(ctx, run, CANCELLED if command.reason is None else f"{CANCELLED}: {command.reason}")
     return PlainReply()
 
 
-def stop(work: Work, run: Run, why: str) -> None:
+def stop(ctx: ApplyContext, run: Run, why: str) -> None:
     """End a run that is not final, now or as soon as its holder lets go of it. A cancel outranks what was to end it
     before: it was promised to somebody."""
     if not is_held(run):
         stopped = msgspec.structs.replace(run, stop=why)
-        end_stopped(work, stopped, is_under_way=run.lease is not None, finished_ms=work.now_ms)
+        end_stopped(ctx, stopped, is_under_way=run.lease is not None, finished_ms=ctx.now_ms)
         return
     assert run.node is not None
     if run.stop is None:
-        work.transaction.put(claim_key(run), U64.pack(run.token), db=work.tables.stops)
+        ctx.transaction.put(claim_key(run), U64.pack(run.token), db=ctx.tables.stops)
     if run.stop is None or _is_cancel(why) > _is_cancel(run.stop):
-        work.put_run(msgspec.structs.replace(run, stop=why))
-    work.emit(run.node, StopRequested(run_id=run.run_id, token=run.token))
+        ctx.put_run(msgspec.structs.replace(run, stop=why))
+    ctx.emit(run.node, StopRequested(run_id=run.run_id, token=run.token))
 
 
-def end_stopped(work: Work, run: Run, *, is_under_way: bool = False, **fields: Any) -> Run:
+def end_stopped(ctx: ApplyContext, run: Run, *, is_under_way: bool = False, **fields: Any) -> Run:
     """End a run as its mark says, and with it the attempt that its target has under way. One that it waited for was
     none: a redrive begins with its number."""
     move = Move.EXHAUST if run.stop == RUN_TIMEOUT else Move.CANCEL
     attempts = fields.pop("attempts", run.attempts)
     if is_under_way:
-        attempts = with_attempt(run, _attempt_under_way(work, run, fields.get("started_ms", run.started_ms)))
+        attempts = with_attempt(run, _attempt_under_way(ctx, run, fields.get("started_ms", run.started_ms)))
     attempt = attempts[-1].attempt if attempts else run.attempt
     fields |= {"attempts": attempts, "attempt": attempt}
-    return change(work, run, move, reason=run.stop, stop=None, retry_at_ms=None, **fields)
+    return change(ctx, run, move, reason=run.stop, stop=None, retry_at_ms=None, **fields)
 
 
-def _attempt_under_way(work: Work, run: Run, started_ms: int | None) -> Attempt:
+def _attempt_under_way(ctx: ApplyContext, run: Run, started_ms: int | None) -> Attempt:
     """Nobody here can kill it; whatever it reports is fenced."""
     assert run.node is not None
     return Attempt(
@@ -71,7 +71,7 @@ def _attempt_under_way(work: Work, run: Run, started_ms: int | None) -> Attempt:
         outcome=AttemptOutcome.CANCELLED,
         detail=run.stop,
         started_ms=started_ms,
-        finished_ms=work.now_ms,
+        finished_ms=ctx.now_ms,
     )
 
 

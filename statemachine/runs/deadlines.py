@@ -14,40 +14,45 @@ from statemachine.model.records import Job, Run, SkipReason
 from statemachine.protocol.commands import Deadline, PlainReply, Reply
 from statemachine.runs.cancel import RUN_TIMEOUT, stop
 from statemachine.runs.lifecycle import deadline_ms, is_unbegun, skip
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 
 
-def deadline(work: Work, command: Deadline) -> Reply:
+def deadline(ctx: ApplyContext, command: Deadline) -> Reply:
     """End a run whose deadline has passed."""
-    run = work.run(command.run_id)
+    run = ctx.run(command.run_id)
     if run is None:
         return PlainReply(code="unknown_run")
     if deadline_ms(run) != command.at_ms:
         return PlainReply(code="no_deadline")
-    if work.clock_ms is None or work.clock_ms < command.at_ms:
+    if ctx.clock_ms is None or ctx.clock_ms < command.at_ms:
         return PlainReply(code="clock_off")
-    enforce(work, run)
+    enforce(ctx, run)
     return PlainReply()
 
 
-def enforce(work: Work, run: Run) -> None:
+def enforce(ctx: ApplyContext, run: Run) -> None:
     """End a run whose deadline has passed, now or as soon as its holder lets go of it."""
-    if is_late_to_begin(work, run):
-        skip(work, run, SkipReason.DEADLINE.value)
+    if is_late_to_begin(ctx, run):
+        skip(ctx, run, SkipReason.DEADLINE.value)
     else:
-        stop(work, run, RUN_TIMEOUT)
+        stop(ctx, run, RUN_TIMEOUT)
 
 
-def is_late_to_begin(work: Work, run: Run) -> bool:
+def is_late_to_begin(ctx: ApplyContext, run: Run) -> bool:
     """Whether a run that has not begun must not begin any more."""
-    start_by_ms, clock_ms = run.start_by_ms, work.clock_ms
+    start_by_ms, clock_ms = run.start_by_ms, ctx.clock_ms
     return start_by_ms is not None and clock_ms is not None and start_by_ms <= clock_ms and is_unbegun(run)
 
 
-def must_not_begin(work: Work, run: Run, at_ms: int) -> bool:
+def must_not_begin(ctx: ApplyContext, run: Run, at_ms: int) -> bool:
     """Whether its holder is right that the run must not begin any more: the cluster's clock may lag, but a node's that
     is far from it is no judge."""
-    return run.start_by_ms is not None and run.start_by_ms <= at_ms and not run.has_started and not work.is_off(at_ms)
+    return (
+        run.start_by_ms is not None
+        and run.start_by_ms <= at_ms
+        and not run.has_started
+        and not ctx.is_clock_skewed(at_ms)
+    )
 
 
 def is_out_of_time(run: Run, at_ms: int) -> bool:
@@ -60,12 +65,12 @@ def start_by_ms(job: Job, release_ms: int) -> int | None:
     return None if job.start_deadline_s is None else _after(release_ms, job.start_deadline_s)
 
 
-def end_by_fields(work: Work, run: Run) -> dict[str, Any]:
+def end_by_fields(ctx: ApplyContext, run: Run) -> dict[str, Any]:
     """What a claim sets: the time that the run may take begins with its first one, at its release at the earliest."""
-    job = work.job(run.job_id)
+    job = ctx.job(run.job_id)
     if run.end_by_ms is not None or job is None or job.version != run.job_version or job.run_timeout_s is None:
         return {}
-    return {"end_by_ms": _after(max(run.release_ms, work.now_ms), job.run_timeout_s)}
+    return {"end_by_ms": _after(max(run.release_ms, ctx.now_ms), job.run_timeout_s)}
 
 
 def _after(time_ms: int, seconds: float) -> int:

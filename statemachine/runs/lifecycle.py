@@ -18,7 +18,7 @@ from statemachine.protocol.codec import encode
 from statemachine.runs.finished_queue import note_birth, note_change
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.max_runs import refund
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
     SEPARATOR,
     U64,
@@ -52,16 +52,16 @@ CATCHING_UP = b"c"
 """The value in `active_by_job` of a run that makes a missed tick good."""
 
 
-def create(work: Work, run: Run) -> Run:
+def create(ctx: ApplyContext, run: Run) -> Run:
     """Let a run begin, in one of the states that it may begin in."""
     assert run.state in BIRTHS
     if run.state is RunState.QUEUED and not run.lane:
-        run = msgspec.structs.replace(run, **waiting_fields(work, run))
-    _enter(work, run)
-    _set_deadline(work, run, None, deadline_ms(run))
-    note_birth(work, run)
-    work.put_run(run)
-    work.note_moved(run)
+        run = msgspec.structs.replace(run, **waiting_fields(ctx, run))
+    _enter(ctx, run)
+    _set_deadline(ctx, run, None, deadline_ms(run))
+    note_birth(ctx, run)
+    ctx.put_run(run)
+    ctx.note_moved(run)
     return run
 
 
@@ -70,33 +70,33 @@ def allows(run: Run, move: Move) -> bool:
     return (run.state, move) in TRANSITIONS
 
 
-def change(work: Work, run: Run, move: Move, **fields: Any) -> Run:
+def change(ctx: ApplyContext, run: Run, move: Move, **fields: Any) -> Run:
     """Move a run on, setting fields. Its state must allow the move."""
     state = TRANSITIONS.get((run.state, move))
     assert state is not None, f"a {run.state} run does not {move}"
     if run.lease is not None and state is not RunState.RUNNING:
         fields["lease"] = None
     if state is RunState.QUEUED:
-        fields |= waiting_fields(work, run)
+        fields |= waiting_fields(ctx, run)
     if run.parked and state is not RunState.QUEUED:
         fields["parked"] = False
     new = msgspec.structs.replace(run, state=state, **fields)
     if new.budget_id is not None and state in FINAL_STATES and not new.attempts:
-        refund(work, new)
+        refund(ctx, new)
         new = msgspec.structs.replace(new, budget_id=None)
     if not (is_held(new) and is_held(run)):
-        _leave(work, run)
-        _enter(work, new)
-    _set_deadline(work, new, deadline_ms(run), deadline_ms(new))
-    note_change(work, run, new)
-    work.put_run(new)
-    work.note_moved(new)
+        _leave(ctx, run)
+        _enter(ctx, new)
+    _set_deadline(ctx, new, deadline_ms(run), deadline_ms(new))
+    note_change(ctx, run, new)
+    ctx.put_run(new)
+    ctx.note_moved(new)
     return new
 
 
-def requeue(work: Work, run: Run, move: Move, **fields: Any) -> None:
+def requeue(ctx: ApplyContext, run: Run, move: Move, **fields: Any) -> None:
     """Return a held run to the queue. Unless it has started, its `run_timeout_s` counts from the next claim."""
-    change(work, run, move, end_by_ms=run.end_by_ms if run.has_started else None, **UNCLAIMED, **fields)
+    change(ctx, run, move, end_by_ms=run.end_by_ms if run.has_started else None, **UNCLAIMED, **fields)
 
 
 def attempt_policy(job: Job, first_attempt: int = 1) -> dict[str, Any]:
@@ -109,32 +109,32 @@ def attempt_policy(job: Job, first_attempt: int = 1) -> dict[str, Any]:
     }
 
 
-def move_lane(work: Work, run: Run, lane: bytes) -> None:
+def move_lane(ctx: ApplyContext, run: Run, lane: bytes) -> None:
     """Let a waiting run wait elsewhere."""
     moved = msgspec.structs.replace(run, lane=lane)
-    _leave(work, run)
-    _enter(work, moved)
-    work.put_run(moved)
+    _leave(ctx, run)
+    _enter(ctx, moved)
+    ctx.put_run(moved)
 
 
-def skip(work: Work, run: Run, reason: str) -> Run:
+def skip(ctx: ApplyContext, run: Run, reason: str) -> Run:
     """End a run that will not be attempted (again)."""
-    return change(work, run, Move.SKIP, reason=reason, finished_ms=work.now_ms)
+    return change(ctx, run, Move.SKIP, reason=reason, finished_ms=ctx.now_ms)
 
 
-def activate(work: Work, run: Run) -> Run:
+def activate(ctx: ApplyContext, run: Run) -> Run:
     """Show a run to the overlap policy of its job, until it is final."""
     active = msgspec.structs.replace(run, exclusive=True)
-    work.transaction.put(active_key(run), turn_value(run), db=work.tables.active_by_job)
-    work.put_run(active)
+    ctx.transaction.put(active_key(run), turn_value(run), db=ctx.tables.active_by_job)
+    ctx.put_run(active)
     return active
 
 
-def deactivate(work: Work, run: Run) -> None:
+def deactivate(ctx: ApplyContext, run: Run) -> None:
     """Take an active run out of the sight of the overlap policy; others may have waited for that."""
     if run.exclusive:
-        work.freed.add(run.job_id)
-        work.transaction.delete(active_key(run), db=work.tables.active_by_job)
+        ctx.freed.add(run.job_id)
+        ctx.transaction.delete(active_key(run), db=ctx.tables.active_by_job)
 
 
 def with_attempt(run: Run, attempt: Attempt) -> tuple[Attempt, ...]:
@@ -175,15 +175,15 @@ def is_unbegun(run: Run) -> bool:
     return (run.state is RunState.SCHEDULED or run.state is RunState.QUEUED) and not run.has_started
 
 
-def _set_deadline(work: Work, run: Run, before_ms: int | None, at_ms: int | None) -> None:
+def _set_deadline(ctx: ApplyContext, run: Run, before_ms: int | None, at_ms: int | None) -> None:
     if before_ms == at_ms:  # nearly always none
         return
-    bucket, deadlines = bucket_of(run.job_id), work.tables.deadlines
+    bucket, deadlines = bucket_of(run.job_id), ctx.tables.deadlines
     if before_ms is not None:
-        found = work.transaction.delete(due_key(before_ms, bucket, run.run_id), db=deadlines)
+        found = ctx.transaction.delete(due_key(before_ms, bucket, run.run_id), db=deadlines)
         assert found, "a run with a deadline must stand in deadlines"
     if at_ms is not None:
-        work.transaction.put(due_key(at_ms, bucket, run.run_id), b"", db=deadlines)
+        ctx.transaction.put(due_key(at_ms, bucket, run.run_id), b"", db=deadlines)
 
 
 def timer_key(run: Run) -> bytes:
@@ -207,86 +207,86 @@ def claim_key(run: Run) -> bytes:
     return session_prefix(run.node, run.session) + run.run_id.encode()
 
 
-def _enter(work: Work, run: Run) -> None:
+def _enter(ctx: ApplyContext, run: Run) -> None:
     state = run.state
     if run.kind is RunKind.BACKFILL:
-        _list_outstanding(work, run)
+        _list_outstanding(ctx, run)
     if state is RunState.QUEUED:
         if run.parked:
             key = parked_key(run.job_id, run.release_ms, run.run_id)
-            work.transaction.put(key, turn_value(run), db=work.tables.parked)
+            ctx.transaction.put(key, turn_value(run), db=ctx.tables.parked)
         else:
-            work.waiting.add(waiting_key(run.lane, run.team, run.release_ms, run.run_id), run.priority)
+            ctx.waiting.add(waiting_key(run.lane, run.team, run.release_ms, run.run_id), run.priority)
     elif is_held(run):
-        work.transaction.put(claim_key(run), U64.pack(run.token), db=work.tables.claims)
-        hold(work, run, 1)
+        ctx.transaction.put(claim_key(run), U64.pack(run.token), db=ctx.tables.claims)
+        hold(ctx, run, 1)
     elif has_timer(run):
-        work.transaction.put(timer_key(run), timer_value(run), db=work.tables.timers)
-        occupy(work, run, 1)
+        ctx.transaction.put(timer_key(run), timer_value(run), db=ctx.tables.timers)
+        occupy(ctx, run, 1)
     else:
-        _end(work, run)
+        _end(ctx, run)
 
 
-def _list_outstanding(work: Work, run: Run) -> None:
+def _list_outstanding(ctx: ApplyContext, run: Run) -> None:
     """A backfill sees which of its runs are not over."""
     place = outstanding_key(run)
     if run.state in FINAL_STATES:
-        work.transaction.delete(place, db=work.tables.backfill_runs)
+        ctx.transaction.delete(place, db=ctx.tables.backfill_runs)
     else:
-        work.transaction.put(place, b"", db=work.tables.backfill_runs)
+        ctx.transaction.put(place, b"", db=ctx.tables.backfill_runs)
 
 
-def _leave(work: Work, run: Run) -> None:
+def _leave(ctx: ApplyContext, run: Run) -> None:
     state = run.state
     if state is RunState.QUEUED:
-        _stop_waiting(work, run)
+        _stop_waiting(ctx, run)
     elif is_held(run):
-        found = work.transaction.delete(claim_key(run), db=work.tables.claims)
+        found = ctx.transaction.delete(claim_key(run), db=ctx.tables.claims)
         assert found, "a held run must stand in claims"
         if run.stop is not None:
-            work.transaction.delete(claim_key(run), db=work.tables.stops)
-        hold(work, run, -1)
+            ctx.transaction.delete(claim_key(run), db=ctx.tables.stops)
+        hold(ctx, run, -1)
     elif has_timer(run):
-        found = work.transaction.delete(timer_key(run), db=work.tables.timers)
+        found = ctx.transaction.delete(timer_key(run), db=ctx.tables.timers)
         assert found, "a scheduled, retrying or detached run must have its timer"
-        occupy(work, run, -1)
+        occupy(ctx, run, -1)
     elif state is RunState.DEAD:
-        found = work.transaction.delete(dead_key(run.team, run.run_id), db=work.tables.dead_runs)
+        found = ctx.transaction.delete(dead_key(run.team, run.run_id), db=ctx.tables.dead_runs)
         assert found, "a dead run must stand in dead_runs"
 
 
-def occupy(work: Work, run: Run, change: int) -> None:
+def occupy(ctx: ApplyContext, run: Run, change: int) -> None:
     """Nobody holds a detached run, but it is under way: its team's quota counts it on."""
     if run.lease is not None:
-        work.usage[run.team].hold(run, change)
+        ctx.usage[run.team].hold(run, change)
 
 
-def _stop_waiting(work: Work, run: Run) -> None:
+def _stop_waiting(ctx: ApplyContext, run: Run) -> None:
     if not run.parked:
-        work.waiting.remove(waiting_key(run.lane, run.team, run.release_ms, run.run_id), run.priority)
+        ctx.waiting.remove(waiting_key(run.lane, run.team, run.release_ms, run.run_id), run.priority)
         return
-    found = work.transaction.delete(parked_key(run.job_id, run.release_ms, run.run_id), db=work.tables.parked)
+    found = ctx.transaction.delete(parked_key(run.job_id, run.release_ms, run.run_id), db=ctx.tables.parked)
     assert found, "a parked run must stand in parked"
 
 
-def hold(work: Work, run: Run, change: int) -> None:
+def hold(ctx: ApplyContext, run: Run, change: int) -> None:
     """Count a claim that began (+1) or ended (-1)."""
-    work.usage[run.team].hold_claim(run, change)
-    seat = work.seat_of(run)
+    ctx.usage[run.team].hold_claim(run, change)
+    seat = ctx.seat_of(run)
     if seat is not None:
         seat.hold(run, change)
 
 
-def _end(work: Work, run: Run) -> None:
-    deactivate(work, run)
+def _end(ctx: ApplyContext, run: Run) -> None:
+    deactivate(ctx, run)
     if run.state is RunState.DEAD:
-        work.transaction.put(dead_key(run.team, run.run_id), b"", db=work.tables.dead_runs)
-        work.count_dead(run.team)
+        ctx.transaction.put(dead_key(run.team, run.run_id), b"", db=ctx.tables.dead_runs)
+        ctx.count_dead(run.team)
     if run.state is RunState.SKIPPED:
         assert run.reason is not None
-        work.count_skip(reason_word(run.reason), run.count)
+        ctx.count_skip(reason_word(run.reason), run.count)
     else:
-        work.count(f"runs_{run.state.value}")
+        ctx.count(f"runs_{run.state.value}")
 
 
 def is_held(run: Run) -> bool:

@@ -12,7 +12,7 @@ from statemachine.model.records import Attempt, AttemptOutcome, Run, RunState
 from statemachine.model.transitions import Move
 from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped
 from statemachine.runs.lifecycle import change, requeue, with_attempt
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 
 
 class LossCause(StrEnum):
@@ -32,18 +32,18 @@ _EXPLANATIONS = {
 }
 
 
-def lose(work: Work, run: Run) -> None:
+def lose(ctx: ApplyContext, run: Run) -> None:
     """Revoke the claim on a held run, then queue the run for redelivery or end it."""
-    if _may_have_started(work, run):
-        _lose_attempt(work, run)
+    if _may_have_started(ctx, run):
+        _lose_attempt(ctx, run)
     elif _must_stop(run):
-        end_stopped(work, run, finished_ms=work.now_ms)
+        end_stopped(ctx, run, finished_ms=ctx.now_ms)
     else:
-        requeue(work, run, Move.LOSE, stop=None, redelivered=True)
+        requeue(ctx, run, Move.LOSE, stop=None, redelivered=True)
 
 
-def _may_have_started(work: Work, run: Run) -> bool:
-    return run.started_ms is not None or (not run.commit_start and run.release_ms <= work.now_ms)
+def _may_have_started(ctx: ApplyContext, run: Run) -> bool:
+    return run.started_ms is not None or (not run.commit_start and run.release_ms <= ctx.now_ms)
 
 
 def _must_stop(run: Run) -> bool:
@@ -53,24 +53,24 @@ def _must_stop(run: Run) -> bool:
     return run.stop is not None
 
 
-def _lose_attempt(work: Work, run: Run) -> None:
-    cause = _cause(work, run)
+def _lose_attempt(ctx: ApplyContext, run: Run) -> None:
+    cause = _cause(ctx, run)
     losses = run.losses + (cause is not LossCause.NODE_SHUTDOWN)
-    attempts = with_attempt(run, _lost_attempt(work, run, cause))
-    final: dict[str, Any] = {"attempts": attempts, "losses": losses, "finished_ms": work.now_ms}
+    attempts = with_attempt(run, _lost_attempt(ctx, run, cause))
+    final: dict[str, Any] = {"attempts": attempts, "losses": losses, "finished_ms": ctx.now_ms}
     if _must_stop(run):
-        end_stopped(work, run, **final)
+        end_stopped(ctx, run, **final)
     elif run.delivery == "at_most_once" or losses >= LOSSES_MAX:
-        change(work, run, Move.EXHAUST, reason=AttemptOutcome.LOST.value, stop=None, **final)
+        change(ctx, run, Move.EXHAUST, reason=AttemptOutcome.LOST.value, stop=None, **final)
     else:
-        work.count("attempts_retried")
+        ctx.count("attempts_retried")
         numbers = {"attempt": run.attempt + 1, "attempts_max": run.attempts_max + 1}
         lost = replace(run, attempts=attempts, losses=losses)
-        requeue(work, lost, Move.LOSE, stop=None, redelivered=True, commit_start=True, **numbers)
+        requeue(ctx, lost, Move.LOSE, stop=None, redelivered=True, commit_start=True, **numbers)
 
 
-def _cause(work: Work, run: Run) -> LossCause:
-    seat = work.seat_of(run)
+def _cause(ctx: ApplyContext, run: Run) -> LossCause:
+    seat = ctx.seat_of(run)
     if seat is None:
         return LossCause.SESSION_REPLACED
     if seat.session.live:
@@ -78,7 +78,7 @@ def _cause(work: Work, run: Run) -> LossCause:
     return LossCause.NODE_SHUTDOWN if seat.session.draining else LossCause.SESSION_EXPIRED
 
 
-def _lost_attempt(work: Work, run: Run, cause: LossCause) -> Attempt:
+def _lost_attempt(ctx: ApplyContext, run: Run, cause: LossCause) -> Attempt:
     assert run.node is not None
     # A committed start is only an intent. It must not lift the start deadline of a run that is redelivered.
     is_started = run.state is RunState.RUNNING or run.delivery == "at_most_once"
@@ -88,5 +88,5 @@ def _lost_attempt(work: Work, run: Run, cause: LossCause) -> Attempt:
         outcome=AttemptOutcome.LOST,
         detail=f"{cause}: node {run.node} {_EXPLANATIONS[cause]}",
         started_ms=run.started_ms if is_started else None,
-        finished_ms=work.now_ms,
+        finished_ms=ctx.now_ms,
     )

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from statemachine.model.records import FINAL_STATES, Job, Run
 from statemachine.protocol.commands import FireItem, FireRun
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import run_id_of
 from statemachine.store.schedule_cursor import stand_at, tell_owner
 
@@ -34,62 +34,64 @@ class _Budget(NamedTuple):
     stopped_at_ms: int = 0
 
 
-def fire_within_limit(work: Work, job: Job, item: FireItem, make_run: Callable[[Work, Job, FireRun], None]) -> FireItem:
+def fire_within_limit(
+    ctx: ApplyContext, job: Job, item: FireItem, make_run: Callable[[ApplyContext, Job, FireRun], None]
+) -> FireItem:
     """Call `make_run` for each tick that fits the budget. Return the item, cut off where the budget ends."""
     assert job.max_runs is not None
-    used, budget_id, *_ = _read(work, job.job_id) or _Budget(0, job.version)
+    used, budget_id, *_ = _read(ctx, job.job_id) or _Budget(0, job.version)
     next_ms = item.next_ms
     for tick in sorted(item.runs, key=lambda tick: tick.due_ms):
         run_id = run_id_of(job.job_id, tick.due_ms)
-        before = work.run(run_id)
+        before = ctx.run(run_id)
         is_reserved = before is not None and before.budget_id == budget_id
         if used - is_reserved >= job.max_runs:
             next_ms = tick.due_ms
             break
-        make_run(work, job, tick)
-        run = work.run(run_id)
+        make_run(ctx, job, tick)
+        run = ctx.run(run_id)
         if run is not None and not is_reserved and run.state not in FINAL_STATES:
-            work.put_run(replace(run, budget_id=budget_id))
+            ctx.put_run(replace(run, budget_id=budget_id))
             used += 1
     if used < job.max_runs or next_ms is None:
-        _write(work, job.job_id, _Budget(used, budget_id))
+        _write(ctx, job.job_id, _Budget(used, budget_id))
         return item
-    _write(work, job.job_id, _Budget(used, budget_id, job.version, next_ms))
-    work.put_job(replace(job, first_due_ms=None))
+    _write(ctx, job.job_id, _Budget(used, budget_id, job.version, next_ms))
+    ctx.put_job(replace(job, first_due_ms=None))
     runs = tuple([tick for tick in item.runs if tick.due_ms < next_ms])
     skips = tuple([ticks for ticks in item.skips if ticks.until_ms < next_ms])
     return replace(item, runs=runs, skips=skips, next_ms=None)
 
 
-def refund(work: Work, run: Run) -> None:
+def refund(ctx: ApplyContext, run: Run) -> None:
     """Return the unit of a run that ended without executing, and restart the schedule if the limit had stopped it."""
-    budget = _read(work, run.job_id)
+    budget = _read(ctx, run.job_id)
     if budget is None or budget.budget_id != run.budget_id:
         return
-    job = work.job(run.job_id)
+    job = ctx.job(run.job_id)
     assert job is not None and job.max_runs is not None, "a budget is deleted with its limit"
     budget = budget._replace(used=budget.used - 1)
     # A pause raises the version but keeps the job's position. Any other change sets a new position.
     version = job.version if job.paused_ms is None else job.version - 1
     if budget.used < job.max_runs and budget.stopped_version == version:
-        work.put_job(replace(job, first_due_ms=budget.stopped_at_ms))
+        ctx.put_job(replace(job, first_due_ms=budget.stopped_at_ms))
         if job.paused_ms is None and job.quarantine is None:
-            stand_at(work, job, budget.stopped_at_ms)
-            tell_owner(work, job.job_id, budget.stopped_at_ms)
+            stand_at(ctx, job, budget.stopped_at_ms)
+            tell_owner(ctx, job.job_id, budget.stopped_at_ms)
         budget = _Budget(budget.used, budget.budget_id)
-    _write(work, job.job_id, budget)
+    _write(ctx, job.job_id, budget)
 
 
-def forget_runs_made(work: Work, job: Job) -> None:
+def forget_runs_made(ctx: ApplyContext, job: Job) -> None:
     """The job has no limit any more, or is gone."""
     if job.max_runs is not None:
-        work.transaction.delete(job.job_id.encode(), db=work.tables.run_counts)
+        ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.run_counts)
 
 
-def _read(work: Work, job_id: str) -> _Budget | None:
-    value = work.transaction.get(job_id.encode(), db=work.tables.run_counts)
+def _read(ctx: ApplyContext, job_id: str) -> _Budget | None:
+    value = ctx.transaction.get(job_id.encode(), db=ctx.tables.run_counts)
     return None if value is None else _Budget(*_BUDGET.unpack(value))
 
 
-def _write(work: Work, job_id: str, budget: _Budget) -> None:
-    work.transaction.put(job_id.encode(), _BUDGET.pack(*budget), db=work.tables.run_counts)
+def _write(ctx: ApplyContext, job_id: str, budget: _Budget) -> None:
+    ctx.transaction.put(job_id.encode(), _BUDGET.pack(*budget), db=ctx.tables.run_counts)

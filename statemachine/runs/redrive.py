@@ -12,30 +12,30 @@ from statemachine.model.transitions import Move
 from statemachine.protocol.commands import PlainReply, Redrive, Reply
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change
 from statemachine.runs.overlap import is_backlog_full, judge
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 
 
-def redrive(work: Work, command: Redrive) -> Reply:
+def redrive(ctx: ApplyContext, command: Redrive) -> Reply:
     """Let a dead run begin anew, and judge its overlap at once: it waits for others, but is never skipped for them."""
-    run = work.run(command.run_id)
+    run = ctx.run(command.run_id)
     if run is None:
         return PlainReply(code="unknown_run")
     if run.state is not RunState.DEAD:
         return PlainReply(code="illegal_state", detail=run.state.value)
-    job = work.job(run.job_id)
+    job = ctx.job(run.job_id)
     if job is None:
         return PlainReply(code="unknown_job")
-    if denial := missing_grant(work.transaction, work.tables, job):
+    if denial := missing_grant(ctx.transaction, ctx.tables, job):
         return PlainReply(code="target_not_granted", detail=denial)
-    if is_backlog_full(work, job.job_id):
+    if is_backlog_full(ctx, job.job_id):
         return PlainReply(code="backlog")
-    judge(work, _begin_anew(work, run, job))
+    judge(ctx, _begin_anew(ctx, run, job))
     return PlainReply()
 
 
-def _begin_anew(work: Work, run: Run, job: Job) -> Run:
+def _begin_anew(ctx: ApplyContext, run: Run, job: Job) -> Run:
     return change(
-        work,
+        ctx,
         run,
         Move.REDRIVE,
         **UNCLAIMED,
@@ -46,7 +46,7 @@ def _begin_anew(work: Work, run: Run, job: Job) -> Run:
         **attempt_policy(job, run.attempt + 1),
         retries=run.retries + 1,
         losses=0,
-        release_ms=max(run.release_ms, work.now_ms),
+        release_ms=max(run.release_ms, ctx.now_ms),
         finished_ms=None,
         retry_at_ms=None,
         log_bytes=None,

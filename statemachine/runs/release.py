@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from statemachine.access.grants import missing_grant
-from statemachine.model.limits import CLOCK_OFF_MS
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import IdempotencyEntry, Job, Run, RunKind, RunState
 from statemachine.model.transitions import Move
 from statemachine.protocol.commands import PlainReply, Release, Reply, RunNow, RunReply
@@ -13,71 +13,71 @@ from statemachine.runs.async_completion import lapse
 from statemachine.runs.deadlines import start_by_ms
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change, create, timer_ms
 from statemachine.runs.overlap import judge
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.idempotency import entry_of, remember
 from statemachine.store.keys import NONCE_PATTERN, RunKey, row_key, run_id_of
 
 _NONCE = re.compile(NONCE_PATTERN, re.ASCII)
 
 
-def release(work: Work, command: Release) -> Reply:
+def release(ctx: ApplyContext, command: Release) -> Reply:
     """A scheduled run becomes queued or skipped; a retry becomes queued, with the next attempt; the attempt of a target
     that has not been heard in time is over."""
-    run = work.run(command.run_id)
+    run = ctx.run(command.run_id)
     if run is None:
         return PlainReply(code="unknown_run")
     if run.token != command.token:
         return PlainReply(code="fenced")
     if run.lease is not None:
-        return lapse(work, run)
+        return lapse(ctx, run)
     if run.state not in (RunState.RETRYING, RunState.SCHEDULED):
         return PlainReply(code="illegal_state", detail=run.state.value)
-    if work.clock_ms is not None and timer_ms(run) > work.clock_ms + CLOCK_OFF_MS:
+    if ctx.clock_ms is not None and timer_ms(run) > ctx.clock_ms + CLOCK_SKEW_MAX_MS:
         return PlainReply(code="clock_off")
-    begin(work, run)
+    begin(ctx, run)
     return PlainReply()
 
 
-def begin(work: Work, run: Run) -> None:
+def begin(ctx: ApplyContext, run: Run) -> None:
     """The time of a scheduled run or of a retry has come."""
     if run.state is RunState.RETRYING:
-        _retry(work, run)
+        _retry(ctx, run)
     else:
-        judge(work, run)
+        judge(ctx, run)
 
 
-def run_now(work: Work, command: RunNow) -> Reply:
+def run_now(ctx: ApplyContext, command: RunNow) -> Reply:
     """Make a manual run that is due now, and judge its overlap."""
     if _NONCE.fullmatch(command.nonce) is None:
         return PlainReply(code="malformed", detail="a nonce is made of letters, digits, '_' and '-'")
-    job = work.job(command.job_id)
+    job = ctx.job(command.job_id)
     if job is None:
         return PlainReply(code="unknown_job")
-    entry = entry_of(work, job.team, command.idempotency_key)
+    entry = entry_of(ctx, job.team, command.idempotency_key)
     if entry is not None:
         code = "existing" if entry.digest == command.body_digest else "idempotency_conflict"
         return RunReply(code=code, run_id=entry.run_id)
-    if denial := missing_grant(work.transaction, work.tables, job):
+    if denial := missing_grant(ctx.transaction, ctx.tables, job):
         return RunReply(code="target_not_granted", detail=denial)
     run_id = run_id_of(job.job_id, command.now_ms, RunKind.MANUAL, command.nonce)
-    if work.run(run_id) is None:
-        if work.is_off(command.now_ms):
+    if ctx.run(run_id) is None:
+        if ctx.is_clock_skewed(command.now_ms):
             return RunReply(code="clock_off")
         key = RunKey(command.now_ms, job.job_id, RunKind.MANUAL, command.nonce)
-        work.transaction.put(row_key(key), b"", db=work.tables.job_runs)
-        judge(work, create(work, _manual_run(job, run_id, command)))
-        _remember(work, job, run_id, command)
+        ctx.transaction.put(row_key(key), b"", db=ctx.tables.job_runs)
+        judge(ctx, create(ctx, _manual_run(job, run_id, command)))
+        _remember(ctx, job, run_id, command)
     return RunReply(run_id=run_id)
 
 
-def _remember(work: Work, job: Job, run_id: str, command: RunNow) -> None:
-    made = IdempotencyEntry(digest=command.body_digest, job_id=job.job_id, created_ms=work.now_ms, run_id=run_id)
-    remember(work, job.team, command.idempotency_key, made)
+def _remember(ctx: ApplyContext, job: Job, run_id: str, command: RunNow) -> None:
+    made = IdempotencyEntry(digest=command.body_digest, job_id=job.job_id, created_ms=ctx.now_ms, run_id=run_id)
+    remember(ctx, job.team, command.idempotency_key, made)
 
 
-def _retry(work: Work, run: Run) -> None:
+def _retry(ctx: ApplyContext, run: Run) -> None:
     fields = UNCLAIMED | {"attempt": run.attempt + 1, "finished_ms": None, "retry_at_ms": None}
-    change(work, run, Move.RELEASE, retries=run.retries + 1, **fields)
+    change(ctx, run, Move.RELEASE, retries=run.retries + 1, **fields)
 
 
 def _manual_run(job: Job, run_id: str, command: RunNow) -> Run:

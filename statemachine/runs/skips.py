@@ -6,7 +6,7 @@ from statemachine.model.limits import DETAIL_LENGTH_MAX, INT_MAX, TIME_MS_MAX
 from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
 from statemachine.protocol.commands import FireSkip
 from statemachine.runs.lifecycle import create, reason_word
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import run_id_of, tick_row_key
 from statemachine.store.schedule_cursor import first_unrecorded, settled_until
 
@@ -30,34 +30,34 @@ def is_whole_skip(ticks: FireSkip, first_ms: int | None, until_ms: int) -> bool:
     return is_skip(ticks) and 0 <= ticks.from_ms == first_ms and ticks.until_ms <= min(until_ms, TIME_MS_MAX)
 
 
-def is_settled(work: Work, job: Job, first_ms: int | None) -> bool:
+def is_settled(ctx: ApplyContext, job: Job, first_ms: int | None) -> bool:
     """Whether a job that goes on at this tick would come to a range of ticks once more: nobody could say which of them
     the record of the range counts already (I2).
 
     The job's own next tick never is: a one-off time may lie inside a range of the job's previous schedule."""
-    if first_ms is None or first_ms == first_unrecorded(work.transaction, work.tables, job):
+    if first_ms is None or first_ms == first_unrecorded(ctx.transaction, ctx.tables, job):
         return False
-    return settled_until(work.transaction, work.tables, work.run, job.job_id, first_ms) is not None
+    return settled_until(ctx.transaction, ctx.tables, ctx.run, job.job_id, first_ms) is not None
 
 
-def collides(work: Work, job_id: str, ticks: FireSkip | None) -> bool:
+def collides(ctx: ApplyContext, job_id: str, ticks: FireSkip | None) -> bool:
     """Whether storing the range would overwrite a record that its proposer did not see."""
     if ticks is None or ticks.recorded == ticks.count:
         return False
-    return work.run(run_id_of(job_id, ticks.from_ms + ticks.offset_ms)) is not None
+    return ctx.run(run_id_of(job_id, ticks.from_ms + ticks.offset_ms)) is not None
 
 
-def record_skip(work: Work, job: Job, ticks: FireSkip, row: bytes) -> None:
+def record_skip(ctx: ApplyContext, job: Job, ticks: FireSkip, row: bytes) -> None:
     """Store one record, and its `row` in `job_runs`, for the ticks of the range that have no record yet.
 
     Existing records and their rows are not touched. The caller has checked `collides`."""
     from_ms, count = ticks.from_ms + ticks.offset_ms, ticks.count - ticks.recorded
     if count:
-        work.transaction.put(tick_row_key(job.job_id, from_ms), row, db=work.tables.job_runs)
-        create(work, _range_of(work, job, from_ms, count, ticks))
+        ctx.transaction.put(tick_row_key(job.job_id, from_ms), row, db=ctx.tables.job_runs)
+        create(ctx, _range_of(ctx, job, from_ms, count, ticks))
 
 
-def _range_of(work: Work, job: Job, from_ms: int, count: int, ticks: FireSkip) -> Run:
+def _range_of(ctx: ApplyContext, job: Job, from_ms: int, count: int, ticks: FireSkip) -> Run:
     return Run(
         run_id=run_id_of(job.job_id, from_ms),
         job_id=job.job_id,
@@ -69,8 +69,8 @@ def _range_of(work: Work, job: Job, from_ms: int, count: int, ticks: FireSkip) -
         priority=job.priority,
         state=RunState.SKIPPED,
         reason=ticks.reason,
-        created_ms=work.now_ms,
-        finished_ms=work.now_ms,
+        created_ms=ctx.now_ms,
+        finished_ms=ctx.now_ms,
         until_ms=ticks.until_ms,
         count=count,
     )

@@ -20,7 +20,7 @@ from statemachine.protocol.codec import decode_job
 from statemachine.runs.deadlines import start_by_ms
 from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import allows, attempt_policy, change, deactivate, skip
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import archive_key, row_prefix, row_run_id, tick_row_key, unpack_row
 from statemachine.store.schedule_cursor import is_range, rows_before, tell_owner
 
@@ -41,7 +41,9 @@ _tick_settings = attrgetter(
 _KEPT_ON_REARM = ("token", "attempt", "attempts", "losses", "redelivered", "budget_id")
 
 
-def scheduled_run(work: Work, job: Job, run_id: str, due_ms: int, release_ms: int, *, catch_up: bool = False) -> Run:
+def scheduled_run(
+    ctx: ApplyContext, job: Job, run_id: str, due_ms: int, release_ms: int, *, catch_up: bool = False
+) -> Run:
     """A run of a tick, as it begins."""
     must_wait = catch_up or is_judged(job)
     return Run(
@@ -55,49 +57,49 @@ def scheduled_run(work: Work, job: Job, run_id: str, due_ms: int, release_ms: in
         priority=job.priority,
         state=RunState.SCHEDULED if must_wait else RunState.QUEUED,
         **attempt_policy(job),
-        created_ms=work.now_ms,
-        lane=b"" if must_wait else lane_of(work, job),
+        created_ms=ctx.now_ms,
+        lane=b"" if must_wait else lane_of(ctx, job),
         run_on=job.run_on,
         catch_up=catch_up,
         start_by_ms=start_by_ms(job, release_ms),
     )
 
 
-def is_superseded(work: Work, run: Run) -> bool:
+def is_superseded(ctx: ApplyContext, run: Run) -> bool:
     """Whether the job is gone, or has changed and the run is not a retry. A redelivery is not a retry."""
-    job = work.job(run.job_id)
+    job = ctx.job(run.job_id)
     return job is None or (job.version != run.job_version and not run.retries)
 
 
-def supersede(work: Work, run: Run) -> None:
+def supersede(ctx: ApplyContext, run: Run) -> None:
     """End a run of a definition that is gone, unless somebody still counts on it: the new one has come past this tick
     already, or the run was asked for by hand. Then it is made anew. It waits among the timers, since this may happen in
     the middle of a hand-out."""
-    job = work.job(run.job_id)
-    if job is None or not _is_counted_on(work, job, run):
-        skip(work, run, _reason(work, run).value)
+    job = ctx.job(run.job_id)
+    if job is None or not _is_counted_on(ctx, job, run):
+        skip(ctx, run, _reason(ctx, run).value)
         return
     release_ms = run.rearm_release_ms or run.release_ms
-    fresh = scheduled_run(work, job, run.run_id, run.due_ms, release_ms, catch_up=run.catch_up)
-    rearm(work, run, msgspec.structs.replace(fresh, kind=run.kind, args=run.args, overlap_policy=run.overlap_policy))
-    tell_owner(work, run.job_id, release_ms)
+    fresh = scheduled_run(ctx, job, run.run_id, run.due_ms, release_ms, catch_up=run.catch_up)
+    rearm(ctx, run, msgspec.structs.replace(fresh, kind=run.kind, args=run.args, overlap_policy=run.overlap_policy))
+    tell_owner(ctx, run.job_id, release_ms)
 
 
-def supersede_reserved(work: Work, job: Job) -> None:
+def supersede_reserved(ctx: ApplyContext, job: Job) -> None:
     """Supersede an updated job's scheduled runs now, so that the new definition can use their `max_runs` budget."""
-    rows = rows_before(work.transaction, work.tables, row_prefix(job.job_id, scheduled=True), None)
+    rows = rows_before(ctx.transaction, ctx.tables, row_prefix(job.job_id, scheduled=True), None)
     for key, _ in islice(rows, RESERVED_SCAN_MAX):
-        run = work.run(row_run_id(job.job_id, key))
+        run = ctx.run(row_run_id(job.job_id, key))
         if run is not None and run.state is RunState.SCHEDULED and run.budget_id is not None:
-            supersede(work, run)
+            supersede(ctx, run)
 
 
-def definition_at(work: Work, job_id: str, version: int) -> Job | None:
+def definition_at(ctx: ApplyContext, job_id: str, version: int) -> Job | None:
     """Return a version of a live job (the current one for any later version), or None if it is no longer kept."""
-    job = work.job(job_id)
+    job = ctx.job(job_id)
     if job is None or version >= job.version:
         return job
-    value = work.transaction.get(archive_key(job_id, version), db=work.tables.job_archive)
+    value = ctx.transaction.get(archive_key(job_id, version), db=ctx.tables.job_archive)
     return None if value is None else decode_job(value)
 
 
@@ -111,44 +113,44 @@ def is_rearmed_by(run: Run, job: Job) -> bool:
     return run.state in (RunState.SCHEDULED, RunState.QUEUED)
 
 
-def rearm(work: Work, before: Run, run: Run) -> Run:
+def rearm(ctx: ApplyContext, before: Run, run: Run) -> Run:
     """Let `run` take the place of the one before it, as scheduled."""
-    deactivate(work, before)
+    deactivate(ctx, before)
     fields = msgspec.structs.asdict(run) | {name: getattr(before, name) for name in _KEPT_ON_REARM}
     fields["attempts_max"] += before.attempt - 1
     fields["commit_start"] |= bool(before.attempts)
     del fields["state"]
-    return change(work, before, Move.REARM, **fields)
+    return change(ctx, before, Move.REARM, **fields)
 
 
-def _is_counted_on(work: Work, job: Job, run: Run) -> bool:
+def _is_counted_on(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """What was asked for by hand belongs to the job, whatever its definition. A tick belongs to the definition that
     came past it last, as its row says."""
     if run.retries or run.job_version == job.version or not allows(run, Move.REARM):
         return False
     if run.kind is not RunKind.SCHEDULED:
         return True
-    value = work.transaction.get(tick_row_key(job.job_id, run.due_ms), db=work.tables.job_runs)
+    value = ctx.transaction.get(tick_row_key(job.job_id, run.due_ms), db=ctx.tables.job_runs)
     version = run.job_version if value is None else unpack_row(value)[0]
     if version == job.version:
         return True
-    if job.paused_ms is not None or not (run.redelivered or _is_ready_on_same_schedule(work, job, run)):
+    if job.paused_ms is not None or not (run.redelivered or _is_ready_on_same_schedule(ctx, job, run)):
         return False
     # The tick was due before the change, so the new definition does not fire it again.
-    successor = definition_at(work, job.job_id, version + 1) or job
+    successor = definition_at(ctx, job.job_id, version + 1) or job
     return successor.paused_ms is None and run.release_ms <= successor.updated_ms
 
 
-def _is_ready_on_same_schedule(work: Work, job: Job, run: Run) -> bool:
+def _is_ready_on_same_schedule(ctx: ApplyContext, job: Job, run: Run) -> bool:
     """Whether no other run of the job holds this one back, and the update left the job's ticks unchanged."""
-    before = None if run.parked else definition_at(work, job.job_id, run.job_version)
+    before = None if run.parked else definition_at(ctx, job.job_id, run.job_version)
     return before is not None and _tick_settings(before) == _tick_settings(job)
 
 
-def _reason(work: Work, run: Run) -> SkipReason:
+def _reason(ctx: ApplyContext, run: Run) -> SkipReason:
     """The skip reason: the change that followed the run's definition, or the pause that prevents its redelivery."""
-    job = work.job(run.job_id)
+    job = ctx.job(run.job_id)
     if run.redelivered and job is not None and job.paused_ms is not None:
         return SkipReason.PAUSED
-    after = definition_at(work, run.job_id, run.job_version + 1)
+    after = definition_at(ctx, run.job_id, run.job_version + 1)
     return SkipReason.SUPERSEDED if after is None or after.paused_ms is None else SkipReason.PAUSED

@@ -13,8 +13,8 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from statemachine.dispatch.selectors import Topology
-from statemachine.model.clock import cluster_clock_ms, is_off
-from statemachine.model.records import BucketOwner, Counters, Ending, Job, Run, Session, Team
+from statemachine.model.clock import cluster_clock_ms, is_clock_skewed
+from statemachine.model.records import BucketOwner, Counters, Job, RollupEntry, Run, Session, Team
 from statemachine.protocol.codec import (
     decode_bucket,
     decode_counters,
@@ -45,7 +45,7 @@ NO_TIME = -1
 
 
 T = TypeVar("T")
-Step = Callable[["Work"], None]
+Step = Callable[["ApplyContext"], None]
 
 
 class Event(NamedTuple):
@@ -55,7 +55,7 @@ class Event(NamedTuple):
     body: bytes
 
 
-class Seat:
+class NodeState:
     """A node's session with what changes at every run: the counts of what it holds, and what its clock said last."""
 
     __slots__ = ("held_ahead", "held_due", "kinds_ahead", "kinds_due", "session", "wall_ms")
@@ -106,7 +106,7 @@ class Seat:
         )
 
 
-class Work:
+class ApplyContext:
     """Reads and writes of one apply, of a proposal of the node `proposer`."""
 
     def __init__(self, transaction: Any, tables: Tables, proposer: str) -> None:
@@ -140,10 +140,10 @@ class Work:
         self._runs: dict[bytes, Run] = {}
         self._moved: dict[bytes, None] = {}
         self._buckets: dict[int, BucketOwner] = {}
-        self._seats: dict[str, Seat] | None = None
+        self._seats: dict[str, NodeState] | None = None
         self._stored_sessions: dict[str, Session] = {}
         self._topology: Topology | None = None
-        self._endings: list[Ending] = []
+        self._endings: list[RollupEntry] = []
         self._counts: dict[str, int] = {}
         self._ticks_skipped: dict[str, int] = {}
         self._healed: dict[str, int] = {}
@@ -173,7 +173,7 @@ class Work:
         renewal sets the reading back. Nor does it make a clock right that its renewal showed as off: a node that knows
         of its wrong clock stamps everything else with the others' time."""
         seat = self.seats.get(self.proposer)
-        if seat is not None and seat.session.live and not is_off(seat.wall_ms, self._stored_clock_ms):
+        if seat is not None and seat.session.live and not is_clock_skewed(seat.wall_ms, self._stored_clock_ms):
             seat.wall_ms = max(seat.wall_ms, wall_ms)
         if wall_ms > self._heard_ms:
             self._heard_ms = wall_ms
@@ -197,19 +197,19 @@ class Work:
             self._read_clocks()
         return self._now_ms
 
-    def is_off(self, wall_ms: int) -> bool:
+    def is_clock_skewed(self, wall_ms: int) -> bool:
         """Whether this wall clock is too far from the cluster's to decide anything."""
-        return is_off(wall_ms, self.clock_ms)
+        return is_clock_skewed(wall_ms, self.clock_ms)
 
     def off_at_ms(self, wall_ms: int) -> int | None:
         """Return `Session.off_at_ms` for a clock reading that arrives in this apply."""
-        return self._stored_clock_ms if is_off(wall_ms, self._stored_clock_ms) else None
+        return self._stored_clock_ms if is_clock_skewed(wall_ms, self._stored_clock_ms) else None
 
     def _read_clocks(self) -> None:
         self._clocks_changed = False
         clock_ms = cluster_clock_ms([seat.current() for seat in self.seats.values()], self._stored_clock_ms)
         self._clock_ms, self._now_ms = clock_ms, self._heard_ms
-        if clock_ms is not None and (self._heard_ms < clock_ms or is_off(self._heard_ms, clock_ms)):
+        if clock_ms is not None and (self._heard_ms < clock_ms or is_clock_skewed(self._heard_ms, clock_ms)):
             self._now_ms = clock_ms
 
     # --- jobs, runs, buckets
@@ -281,12 +281,12 @@ class Work:
     # --- sessions
 
     @property
-    def seats(self) -> dict[str, Seat]:
+    def seats(self) -> dict[str, NodeState]:
         """Every node's last session, by node, in order of node id."""
         if self._seats is None:
             cursor = self.transaction.cursor(db=self.tables.sessions)
             self._stored_sessions = {key.decode(): decode_session(value) for key, value in cursor}
-            self._seats = {node: Seat(session) for node, session in self._stored_sessions.items()}
+            self._seats = {node: NodeState(session) for node, session in self._stored_sessions.items()}
         return self._seats
 
     @property
@@ -296,14 +296,14 @@ class Work:
             self._topology = Topology({node: seat.session.tags for node, seat in self.seats.items()})
         return self._topology
 
-    def seat_of(self, run: Run) -> Seat | None:
+    def seat_of(self, run: Run) -> NodeState | None:
         """The seat that holds the run's claim; None if a newer incarnation has taken the node's place."""
         assert run.node is not None
         seat = self.seats.get(run.node)
         return seat if seat is not None and seat.session.incarnation == run.session else None
 
     def open_seat(self, session: Session) -> None:
-        self._seats = dict(sorted((self.seats | {session.node: Seat(session)}).items()))
+        self._seats = dict(sorted((self.seats | {session.node: NodeState(session)}).items()))
         self._topology = None
         self.reread_clocks()
 
@@ -339,7 +339,7 @@ class Work:
     def count_healed(self, fault: str) -> None:
         self._healed[fault] = self._healed.get(fault, 0) + 1
 
-    def note_ending(self, ending: Ending) -> None:
+    def note_ending(self, ending: RollupEntry) -> None:
         """Something of a run is over: to be settled by a later apply."""
         self._endings.append(ending)
 

@@ -5,39 +5,39 @@ from __future__ import annotations
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, IDEMPOTENCY_PRUNE_MAX
 from statemachine.model.records import IdempotencyEntry
 from statemachine.protocol.codec import decode_idempotency, encode
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64, pair_key
 
 
-def entry_of(work: Work, team: str, key: str | None) -> IdempotencyEntry | None:
+def entry_of(ctx: ApplyContext, team: str, key: str | None) -> IdempotencyEntry | None:
     """What the key made, unless that is too long ago; None without a key."""
     if key is None:
         return None
-    value = work.transaction.get(pair_key(team, key), db=work.tables.idempotency)
+    value = ctx.transaction.get(pair_key(team, key), db=ctx.tables.idempotency)
     if value is None:
         return None
     entry = decode_idempotency(value)
-    return entry if entry.created_ms + IDEMPOTENCY_KEPT_MS > work.now_ms else None
+    return entry if entry.created_ms + IDEMPOTENCY_KEPT_MS > ctx.now_ms else None
 
 
-def remember(work: Work, team: str, key: str | None, entry: IdempotencyEntry) -> None:
+def remember(ctx: ApplyContext, team: str, key: str | None, entry: IdempotencyEntry) -> None:
     """Keep the key for seven days; later ones remove what is older."""
     if key is None:
         return
-    _prune(work, entry.created_ms)
+    _prune(ctx, entry.created_ms)
     place = pair_key(team, key)
-    before = work.transaction.get(place, db=work.tables.idempotency)
+    before = ctx.transaction.get(place, db=ctx.tables.idempotency)
     if before is not None:
         # Outdated, else it had answered. Its row of times must go, or pruning it would take the new entry along.
         time_key = U64.pack(decode_idempotency(before).created_ms) + place
-        work.transaction.delete(time_key, db=work.tables.idempotency_times)
-    work.transaction.put(place, encode(entry), db=work.tables.idempotency)
-    work.transaction.put(U64.pack(entry.created_ms) + place, b"", db=work.tables.idempotency_times)
+        ctx.transaction.delete(time_key, db=ctx.tables.idempotency_times)
+    ctx.transaction.put(place, encode(entry), db=ctx.tables.idempotency)
+    ctx.transaction.put(U64.pack(entry.created_ms) + place, b"", db=ctx.tables.idempotency_times)
 
 
-def _prune(work: Work, now_ms: int) -> None:
+def _prune(ctx: ApplyContext, now_ms: int) -> None:
     for _ in range(IDEMPOTENCY_PRUNE_MAX):
-        cursor = work.transaction.cursor(db=work.tables.idempotency_times)
+        cursor = ctx.transaction.cursor(db=ctx.tables.idempotency_times)
         if not cursor.first():
             return
         time_key = cursor.key()
@@ -45,4 +45,4 @@ def _prune(work: Work, now_ms: int) -> None:
         if created_ms + IDEMPOTENCY_KEPT_MS > now_ms:
             return
         cursor.delete()
-        work.transaction.delete(time_key[U64.size :], db=work.tables.idempotency)
+        ctx.transaction.delete(time_key[U64.size :], db=ctx.tables.idempotency)

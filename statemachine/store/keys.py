@@ -178,7 +178,7 @@ def archive_key(job_id: str, version: int) -> bytes:
     return job_id.encode() + SEPARATOR + U64.pack(version)
 
 
-def pair_of_backfill(job_id: str, backfill_id: str) -> bytes:
+def job_backfill_key(job_id: str, backfill_id: str) -> bytes:
     """Of `job_backfills`."""
     return job_id.encode() + SEPARATOR + backfill_id.encode()
 

@@ -14,7 +14,7 @@ from statemachine.model.limits import FIRE_AHEAD_MAX_MS
 from statemachine.model.records import DueEntry, Job, Run, SkipReason
 from statemachine.protocol.codec import decode_job, encode
 from statemachine.protocol.events import DueChanged
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import (
     SEPARATOR,
     bucket_of,
@@ -117,23 +117,23 @@ def last_version(transaction: Any, tables: Tables, job_id: str) -> Job | None:
     return decode_job(cursor.value()) if found and cursor.key().startswith(prefix) else None
 
 
-def stand_at(work: Work, job: Job, due_ms: int) -> None:
+def stand_at(ctx: ApplyContext, job: Job, due_ms: int) -> None:
     """Enter the job's next tick into the index."""
     key = due_key(due_ms, bucket_of(job.job_id), job.job_id)
-    work.transaction.put(key, encode(DueEntry(version=job.version, team=job.team)), db=work.tables.due)
+    ctx.transaction.put(key, encode(DueEntry(version=job.version, team=job.team)), db=ctx.tables.due)
 
 
-def leave_tick(work: Work, job: Job) -> None:
+def leave_tick(ctx: ApplyContext, job: Job) -> None:
     """Take the job's next tick out of the index (the job is changed or deleted)."""
-    due_ms = next_tick(work.transaction, work.tables, job)
+    due_ms = next_tick(ctx.transaction, ctx.tables, job)
     if due_ms is not None:
         key = due_key(due_ms, bucket_of(job.job_id), job.job_id)
-        found = work.transaction.delete(key, db=work.tables.due)
+        found = ctx.transaction.delete(key, db=ctx.tables.due)
         assert found, "a job's next tick must stand in the index"
 
 
-def tell_owner(work: Work, job_id: str, at_ms: int) -> None:
+def tell_owner(ctx: ApplyContext, job_id: str, at_ms: int) -> None:
     """A tick or timer appeared outside the usual course: the owner may have looked past it already."""
-    owner = work.owner_of(job_id)
+    owner = ctx.owner_of(job_id)
     if owner is not None:
-        work.emit(owner, DueChanged(at_ms=at_ms))
+        ctx.emit(owner, DueChanged(at_ms=at_ms))

@@ -15,7 +15,7 @@ from node.service.core.cursors import JOBS, decode_cursor, encode_cursor
 from node.service.core.scans import PAGE_BYTES_MAX, in_turns, stored_bytes, take_page
 from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import Job
-from statemachine.queries.read_view import DuePlace, Snapshot
+from statemachine.queries.read_view import DuePlace, ReadView
 
 JOBS_SCAN_MAX = 10_000
 """Jobs that one page looks at before it answers what it has, and where to go on."""
@@ -46,7 +46,7 @@ def cursor_of(sort: JobSort | None, place: str | None) -> str | None:
     return None if place is None else encode_cursor(listing_of(sort), place)
 
 
-async def find_jobs(snapshot: Snapshot, where: JobFilter, sort: JobSort | None, place: str | None, limit: int) -> Found:
+async def find_jobs(snapshot: ReadView, where: JobFilter, sort: JobSort | None, place: str | None, limit: int) -> Found:
     """The next page behind a place. Raises Malformed for a place that is none, Invalid for too many names."""
     if sort == "name":
         return await _by_name(snapshot, where, place, limit)
@@ -71,7 +71,7 @@ async def _take(jobs: Iterable[Job], fits: Callable[[Job], bool], place: Callabl
     return found
 
 
-async def _by_name(snapshot: Snapshot, where: JobFilter, place: str | None, limit: int) -> Found:
+async def _by_name(snapshot: ReadView, where: JobFilter, place: str | None, limit: int) -> Found:
     after = None if place is None else tuple(place.split("\0", 1))
     first: list[tuple[str, str]] = []
     looked_at = 0
@@ -94,7 +94,7 @@ async def _by_name(snapshot: Snapshot, where: JobFilter, place: str | None, limi
     return Found(jobs=[job for job in jobs if job is not None], place=last)
 
 
-async def _by_tick(snapshot: Snapshot, where: JobFilter, place: str | None, limit: int) -> Found:
+async def _by_tick(snapshot: ReadView, where: JobFilter, place: str | None, limit: int) -> Found:
     standing: dict[str, str] = {}
 
     def jobs() -> Iterator[Job]:

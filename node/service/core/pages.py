@@ -9,7 +9,7 @@ from node.interface import Consistency, Page
 from node.service.core.cursors import decode_cursor, encode_cursor
 from node.service.core.reads import Reads
 from node.service.core.scans import take_page
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 
 T = TypeVar("T")
 
@@ -17,7 +17,7 @@ T = TypeVar("T")
 async def page_of(
     reads: Reads,
     listing: str,
-    items_after: Callable[[Snapshot, str | None], Iterator[T]],
+    items_after: Callable[[ReadView, str | None], Iterator[T]],
     place_of: Callable[[T], str],
     *,
     limit: int,

@@ -38,7 +38,7 @@ from node.service.core.scans import in_turns, take_page
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogError
 from statemachine.model.records import Job, Run, RunState
-from statemachine.queries.read_view import RunsPage, Snapshot
+from statemachine.queries.read_view import ReadView, RunsPage
 from statemachine.reader import StateReader
 
 BARRIER_TIMEOUT_S = 5.0
@@ -148,19 +148,19 @@ class Reads:
             raise Unavailable from error
 
     @asynccontextmanager
-    async def scan_at(self, index: int) -> AsyncIterator[tuple[Snapshot, Read]]:
+    async def scan_at(self, index: int) -> AsyncIterator[tuple[ReadView, Read]]:
         """Like `open_at`, for a snapshot that stays open across an await. Also raises Overloaded."""
         async with self._scans.wait_and_hold():
             with self.open_at(index) as opened:
                 yield opened
 
     @contextmanager
-    def open_at(self, index: int) -> Iterator[tuple[Snapshot, Read]]:
+    def open_at(self, index: int) -> Iterator[tuple[ReadView, Read]]:
         """A new snapshot at or past the index, and where it stands. Raises Unavailable once the node has stopped: a
         call may still wait for something then."""
         if self._reader.closed:
             raise Unavailable("This node is stopping; ask another one.")
-        with self._reader.snapshot() as snapshot:
+        with self._reader.read_view() as snapshot:
             applied = snapshot.applied_index()
             assert applied >= index, "a barrier answers only after the commit that it names"
             caller = CALLER.get()
@@ -170,7 +170,7 @@ class Reads:
             yield snapshot, Read(applied_index=applied, stale_s=stale_s)
 
 
-def live_job(snapshot: Snapshot, job_id: str) -> Job:
+def live_job(snapshot: ReadView, job_id: str) -> Job:
     """Raises NotFound for one that was deleted, too."""
     job = snapshot.job(job_id)
     if job is None or job.deleted_ms is not None:
@@ -183,7 +183,7 @@ def _truncated(page: RunsPage) -> RunsPage:
     return RunsPage(items, items[-1].run_id) if more else page
 
 
-def _view(snapshot: Snapshot, job: Job) -> JobView:
+def _view(snapshot: ReadView, job: Job) -> JobView:
     try:
         next_run_ms = _next_run_ms(snapshot, job)
     except Exception as error:  # One broken job must not fail every list that contains it.
@@ -192,7 +192,7 @@ def _view(snapshot: Snapshot, job: Job) -> JobView:
     return JobView(job=job, next_run_ms=next_run_ms, stats=snapshot.job_stats(job.job_id))
 
 
-def _next_run_ms(snapshot: Snapshot, job: Job) -> int | None:
+def _next_run_ms(snapshot: ReadView, job: Job) -> int | None:
     """The first run that has not started, or the tick that the job stands at, or the first after it that its calendars
     let run."""
     next_ms = None if job.deleted_ms is not None else snapshot.upcoming_ms(job)

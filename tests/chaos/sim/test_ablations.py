@@ -65,8 +65,8 @@ def test_owners_that_release_nothing_are_caught_and_an_impatient_healer_makes_up
     for module, name, value in (
         (repair, "GRANT_S", 1.0),
         (repair, "AGAIN_AFTER_S", 5.0),
-        (repair, "HEAL_AFTER_MS", 2000),
-        (stuck, "HEAL_AFTER_MS", 2000),
+        (repair, "REPAIR_AFTER_MS", 2000),
+        (stuck, "REPAIR_AFTER_MS", 2000),
     ):
         monkeypatch.setattr(module, name, value)
     assert what_rests(seed) == []

@@ -14,7 +14,7 @@ def test_leftovers_are_gone_with_the_last_of_them_not_with_the_one_that_was_foun
     driver, leftovers = Driver(tmp_path), Leftovers()
 
     def are_gone(before_ms: int) -> bool:
-        with driver.snapshot() as snapshot:
+        with driver.read_view() as snapshot:
             return leftovers.are_gone(snapshot, (), before_ms)
 
     with closing(driver.environment):

@@ -59,7 +59,7 @@ class Writer:
         self._disk.commit()
 
     def close(self) -> str:
-        with StateReader(self._disk.environment).snapshot() as snapshot:
+        with StateReader(self._disk.environment).read_view() as snapshot:
             digest = snapshot.digest()
         self._disk.close()
         return digest

@@ -42,7 +42,7 @@ async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
 
 async def expire_session(node: LiveNode) -> None:
     """What the leader does with a node that it has not heard of."""
-    with node.snapshot() as snapshot:
+    with node.read_view() as snapshot:
         session = snapshot.session("n1")
     assert session is not None
     renewal = session.renewal + 10

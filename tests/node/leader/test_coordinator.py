@@ -10,7 +10,7 @@ import pytest
 
 from node.base.config import ClusterSettings
 from node.leader.coordinator import BALANCED_AGAIN_AFTER_S, DUTY_AGAIN_AFTER_S, Action, ActionDone, Coordinator
-from statemachine.model.limits import CLOCK_OFF_MS
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import BucketOwner, Session
 from statemachine.protocol.commands import AssignBuckets, ExpireSession, SuspectSession
 
@@ -206,7 +206,7 @@ def set_clock(cluster: Cluster, node: str, by_ms: int) -> None:
     cluster.nodes[node] = msgspec.structs.replace(cluster.nodes[node], wall_ms=by_ms)
 
 
-@pytest.mark.parametrize("by_ms", [-CLOCK_OFF_MS - 1, CLOCK_OFF_MS + 1])
+@pytest.mark.parametrize("by_ms", [-CLOCK_SKEW_MAX_MS - 1, CLOCK_SKEW_MAX_MS + 1])
 def test_a_node_whose_clock_is_off_loses_its_buckets_and_keeps_its_session(cluster: Cluster, by_ms: int) -> None:
     duties, everybody = Coordinator(CLUSTER), ("n1", "n2", "n3")
     watch(duties, cluster, from_s=0, until_s=1, renewing=everybody)
@@ -222,10 +222,10 @@ def test_a_node_whose_clock_is_off_loses_its_buckets_and_keeps_its_session(clust
 def test_its_buckets_come_back_when_it_is_right_again(cluster: Cluster) -> None:
     duties, everybody = Coordinator(CLUSTER), ("n1", "n2", "n3")
     cluster.owners = [BucketOwner(node="n1", epoch=1)] * 3 + [BucketOwner(node="n2", epoch=1)] * 3
-    set_clock(cluster, "n3", CLOCK_OFF_MS + 1)
+    set_clock(cluster, "n3", CLOCK_SKEW_MAX_MS + 1)
     watch(duties, cluster, from_s=0, until_s=1.75, renewing=everybody)
     assert watch(duties, cluster, from_s=2, until_s=4, renewing=everybody) == []
-    set_clock(cluster, "n3", CLOCK_OFF_MS)
+    set_clock(cluster, "n3", CLOCK_SKEW_MAX_MS)
     duties.buckets_moved()
     ((_, move),) = watch(duties, cluster, from_s=4.25, until_s=4.25, renewing=everybody)
     assert isinstance(move.command, AssignBuckets) and {m.node for m in move.command.moves} == {"n3"}

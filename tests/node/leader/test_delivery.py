@@ -61,7 +61,7 @@ async def turn(loop: Notifier) -> None:
 
 def die(idle: LiveNode, *job_ids: str, url: str = URL, secret: str | None = None, team: str = "t") -> None:
     """Jobs whose one run dies, and a renewal that settles it."""
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         session = snapshot.session("n1")
     now_ms, renewal = idle.clock.wall_ms(), 0 if session is None else session.renewal
     room = {"http": "", "raft": "", "slots": 1000, "ahead": 0, "version": "0", "tzdata": "t"}
@@ -119,7 +119,7 @@ async def test_without_a_secret_nothing_is_signed(idle: LiveNode) -> None:
 
 
 def owed(idle: LiveNode) -> list[Notification]:
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         return list(snapshot.notifications_until(2**47 - 1))
 
 

@@ -44,7 +44,7 @@ async def turn(loop: LeaderLoop) -> None:
 async def test_the_leader_gives_every_bucket_an_owner(idle: LiveNode) -> None:
     idle.log.apply([open_session("n1"), open_session("n2")])
     await turn(loop_of(idle))
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         assert Counter(owner.node for owner in snapshot.buckets()) == {"n1": 512, "n2": 512}
 
 
@@ -63,10 +63,10 @@ async def test_however_many_claims_a_dead_session_held_they_come_back_in_one_go(
     runs = [encode_command(RunNow(now_ms=1000, job_id="A", nonce=str(number))) for number in range(count)]
     idle.log.apply([open_session("n2"), encode_command(PutJob(now_ms=1000, job=job)), *runs])
     idle.log.apply([open_session("n2", incarnation=2, slots=0)])
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         assert snapshot.ended_sessions() == [("n2", 1)]
     await turn(loop_of(idle))
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         assert snapshot.ended_sessions() == []
         assert snapshot.queue_depth()[5] == count
 
@@ -78,7 +78,7 @@ async def test_a_duty_without_an_answer_is_taken_up_again(idle: LiveNode) -> Non
     await turn(loop)
     idle.log.cut = None
     await turn(loop)
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         assert {owner.node for owner in snapshot.buckets()} == {"n1"}
 
 
@@ -90,7 +90,7 @@ async def test_a_node_that_is_not_heard_gets_no_further_runs_until_it_is(idle: L
         idle.log.apply([encode_command(command)])
 
     def suspects() -> set[str]:
-        with idle.snapshot() as snapshot:
+        with idle.read_view() as snapshot:
             return {session.node for session in snapshot.sessions() if session.suspect}
 
     def holders(nonce: str) -> dict[str, int]:
@@ -99,7 +99,7 @@ async def test_a_node_that_is_not_heard_gets_no_further_runs_until_it_is(idle: L
             for number in range(8)
         ]
         idle.log.apply(runs)
-        with idle.snapshot() as snapshot:
+        with idle.read_view() as snapshot:
             return {node: len(list(snapshot.claims_of(node, 1))) for node in ("n1", "n2")}
 
     idle.clock.stop()

@@ -21,26 +21,26 @@ from node.leader.repair import (
 )
 from raftlog.base.errors import OutcomeUnknown
 from raftlog.base.interface import Role
-from statemachine.model.limits import HEAL_AFTER_MS, HEALED_MAX
+from statemachine.model.limits import REPAIR_AFTER_MS, REPAIR_ITEMS_MAX
 from statemachine.model.records import BUCKETS, AttemptOutcome, Job, NoopTarget, RunState
 from statemachine.protocol.codec import decode_command, encode_command
 from statemachine.protocol.commands import (
     AssignBuckets,
     BucketMove,
     Finish,
-    Heal,
-    HealItem,
-    Place,
     PutJob,
     RenewSession,
+    Repair,
+    RepairItem,
+    RepairTable,
     RunNow,
 )
-from statemachine.queries.repair import Looked
+from statemachine.queries.repair import RepairScan
 from statemachine.store.keys import U64
 from tests.node.leader.test_loop import loop_of, open_session, turn
 from tests.support.node.fixtures import LiveNode
 
-PLACES: tuple[Place, ...] = Place.__args__
+PLACES: tuple[RepairTable, ...] = RepairTable.__args__
 NOW_MS = 10**9
 
 
@@ -56,19 +56,19 @@ class Tables:
     def clock_ms(self) -> int | None:
         return self.clock
 
-    def resting(
-        self, place: Place, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
-    ) -> Looked:
+    def find_stuck(
+        self, place: RepairTable, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
+    ) -> RepairScan:
         rows = [key for key in self.keys.get(place, []) if after_key is None or key > after_key]
         if until_ms is not None:
             rows = [key for key in rows if U64.unpack_from(key)[0] <= until_ms]
         found: list[bytes] = []
         for number, key in enumerate(rows):
             if number == rows_max or len(found) == keys_max:
-                return Looked(found, rows[number - 1])
+                return RepairScan(found, rows[number - 1])
             self.looked_at.append((place, key))
             found += [key] if key in self.ill else []
-        return Looked(found, None)
+        return RepairScan(found, None)
 
 
 def key_of(number: int, at_ms: int = 0) -> bytes:
@@ -108,11 +108,11 @@ def test_what_is_overdue_is_found_at_the_front_while_the_way_through_the_table_i
     view, healer = Tables({"timers": [key_of(number, 2 * NOW_MS) for number in range(10_000)]}), Repairer()
     now_s = led(healer, view)
     assert healer.step(now_s, NOW_MS, view) is None
-    late = key_of(0, NOW_MS - HEAL_AFTER_MS)
+    late = key_of(0, NOW_MS - REPAIR_AFTER_MS)
     view.keys["timers"].insert(0, late)
     view.ill.add(late)
     heal = healer.step(now_s + STEP_EVERY_S, NOW_MS, view)
-    assert heal == Heal(now_ms=NOW_MS, items=(HealItem(place="timers", key=late),))
+    assert heal == Repair(now_ms=NOW_MS, items=(RepairItem(place="timers", key=late),))
 
 
 def test_a_suggestion_takes_so_many_and_the_next_waits_for_its_answer() -> None:
@@ -120,7 +120,7 @@ def test_a_suggestion_takes_so_many_and_the_next_waits_for_its_answer() -> None:
     view.ill = set(view.keys["parked"])
     now_s = led(healer, view)
     first = healer.step(now_s, NOW_MS, view)
-    assert first is not None and len(first.items) == HEALED_MAX
+    assert first is not None and len(first.items) == REPAIR_ITEMS_MAX
     assert healer.step(now_s + 1, NOW_MS, view) is None
     second = healer.step(now_s + 2, NOW_MS, view, [RepairFinished()])
     assert second is not None and {item.key for item in (*first.items, *second.items)} == view.ill
@@ -173,7 +173,7 @@ async def lead_for(loop: LeaderLoop, idle: LiveNode, seconds: float, *, draining
 
 
 def renew(idle: LiveNode, *, draining: bool = False) -> None:
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         session = snapshot.session("n1")
     assert session is not None
     idle.log.apply(
@@ -192,7 +192,7 @@ def renew(idle: LiveNode, *, draining: bool = False) -> None:
 
 
 def state_of(idle: LiveNode, run_id: str) -> RunState:
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         run = snapshot.run(run_id)
     assert run is not None
     return run.state
@@ -212,7 +212,7 @@ async def failed_run(idle: LiveNode) -> str:
             encode_command(RunNow(now_ms=now_ms, job_id="A", nonce="x")),
         ]
     )
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         [(run_id, token)] = snapshot.claims_of("n1", 1)
     idle.log.apply(
         [
@@ -270,7 +270,7 @@ async def test_a_deadline_that_its_owner_drops_ends_the_run(idle: LiveNode) -> N
     run_id = f"{now_ms:012x}-A-mx"
     loop = loop_of(idle)
     await turn(loop)
-    await lead_for(loop, idle, HEAL_AFTER_MS / 1000 + 30, draining=True)
+    await lead_for(loop, idle, REPAIR_AFTER_MS / 1000 + 30, draining=True)
     assert state_of(idle, run_id) is RunState.QUEUED
     await lead_for(loop, idle, 15, draining=True)
     assert state_of(idle, run_id) is RunState.SKIPPED

@@ -10,7 +10,7 @@ from node.leader.retention import RetentionLoop, RetentionScan
 from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import Role
-from statemachine.history.retention import Forgettable, Keep
+from statemachine.history.retention import ExpiredRecords, RetentionRule
 from statemachine.model.records import Job, Team
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import DeleteJob, PruneItem, RenewSession
@@ -34,7 +34,7 @@ class Listed:
     deleted: list[Job] = field(default_factory=list)
     runs: dict[str, int] = field(default_factory=dict)
     teams: dict[str, Team] = field(default_factory=dict)
-    asked: list[tuple[str, Keep]] = field(default_factory=list)
+    asked: list[tuple[str, RetentionRule]] = field(default_factory=list)
     now_ms: int | None = NOW_MS
 
     def clock_ms(self) -> int | None:
@@ -49,13 +49,13 @@ class Listed:
     def deleted_jobs(self, after_id: str, limit: int) -> list[Job]:
         return [job for job in self.deleted if job.job_id > after_id][:limit]
 
-    def forgettable(self, job: Job, keep: Keep, now_ms: int, runs_max: int) -> Forgettable:
+    def find_expired(self, job: Job, keep: RetentionRule, now_ms: int, runs_max: int) -> ExpiredRecords:
         self.asked.append((job.job_id, keep))
         count = min(self.runs.get(job.job_id, 0), runs_max)
         if not count:
-            return Forgettable(None, 0)
+            return ExpiredRecords(None, 0)
         self.runs[job.job_id] -= count
-        return Forgettable(PruneItem(job_id=job.job_id, version=1, run_ids=("r",) * count), count)
+        return ExpiredRecords(PruneItem(job_id=job.job_id, version=1, run_ids=("r",) * count), count)
 
 
 def steps_of(sweep: RetentionScan, view: Listed) -> list[dict[str, int]]:
@@ -89,10 +89,10 @@ def test_the_jobs_own_word_counts_else_its_teams_else_the_clusters() -> None:
     view = Listed(jobs, teams={"u": Team(team="u", keep_days=30, keep_runs=100), "t": Team(team="t")})
     steps_of(RetentionScan(keep_days=90), view)
     assert [keep for _, keep in view.asked] == [
-        Keep(after_ms=NOW_MS - 90 * DAY_MS, runs=None),
-        Keep(after_ms=NOW_MS - 30 * DAY_MS, runs=100),
-        Keep(after_ms=NOW_MS - 5 * DAY_MS // 2, runs=7),
-        Keep(after_ms=NOW_MS - 90 * DAY_MS, runs=9),
+        RetentionRule(after_ms=NOW_MS - 90 * DAY_MS, runs=None),
+        RetentionRule(after_ms=NOW_MS - 30 * DAY_MS, runs=100),
+        RetentionRule(after_ms=NOW_MS - 5 * DAY_MS // 2, runs=7),
+        RetentionRule(after_ms=NOW_MS - 90 * DAY_MS, runs=9),
     ]
 
 
@@ -127,11 +127,11 @@ async def test_a_deleted_jobs_history_goes_and_then_its_last_definition(idle: Li
     die(idle, "A")
     delete_and_wait(idle, "A")
     await sweep_all(loop)
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         assert snapshot.runs_of_job("A").items == []
         assert snapshot.job("A") is not None
     await sweep_all(loop)
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         assert snapshot.job("A") is None
         assert snapshot.counters().runs_pruned == 1
 
@@ -142,7 +142,7 @@ async def test_only_beside_the_leader_is_anything_asked_for(idle: LiveNode) -> N
     delete_and_wait(idle, "A")
     idle.log.role = Role.FOLLOWER
     assert await loop.step() is False
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         assert len(snapshot.runs_of_job("A").items) == 1
 
 
@@ -154,5 +154,5 @@ async def test_what_could_not_be_asked_for_is_asked_for_the_next_time(idle: Live
     await sweep_all(loop)
     idle.log.cut = None
     await sweep_all(loop)
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         assert snapshot.runs_of_job("A").items == []

@@ -27,7 +27,7 @@ async def test_cache_memory_is_bounded(idle: LiveNode, monkeypatch: pytest.Monke
     works, plans = assignment.AttemptBuilder(""), PlanCache(make_plan)
     tracemalloc.start()
     try:
-        with idle.snapshot() as snapshot:
+        with idle.read_view() as snapshot:
             view = SnapshotView(snapshot)
             for job_id in job_ids:
                 run = snapshot.runs_of_job(job_id).items[0]

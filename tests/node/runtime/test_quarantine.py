@@ -110,7 +110,7 @@ def test_a_bug_in_the_worker_fails_only_that_attempt(
 
 
 @pytest.mark.parametrize(
-    "name", ["statemachine.history.retention.forgettable", "node.leader.retention.RetentionScan.step"]
+    "name", ["statemachine.history.retention.find_expired", "node.leader.retention.RetentionScan.step"]
 )
 def test_a_bug_in_retention_does_not_stop_the_leader(
     tmp_path: Path, name: str, monkeypatch: pytest.MonkeyPatch

@@ -236,7 +236,7 @@ async def test_a_node_that_was_paused_reopens_and_the_results_it_still_reports_a
     created = await live.service.create_job(sink.draft())
     run = await live.service.run_now(created.job_id)
     await sink.arrived.wait()
-    with live.snapshot() as snapshot:
+    with live.read_view() as snapshot:
         session = snapshot.session("n1")
     assert session is not None
     # What the leader does in a pause of 30 s, and what this node cannot hear meanwhile.
@@ -251,7 +251,7 @@ async def test_a_node_that_was_paused_reopens_and_the_results_it_still_reports_a
     run = await live.wait_for_run(run, RunState.SUCCEEDED)
     assert [one.outcome for one in run.attempts] == [AttemptOutcome.LOST, AttemptOutcome.SUCCEEDED]
     assert run.token == 2
-    with live.snapshot() as snapshot:
+    with live.read_view() as snapshot:
         assert snapshot.counters().fenced_writes == 1
 
 
@@ -268,11 +268,11 @@ async def test_a_leader_hears_that_buckets_moved(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(coordinator, "BALANCED_AGAIN_AFTER_S", 1e9)
 
     def given() -> bool | None:
-        with live.snapshot() as snapshot:
+        with live.read_view() as snapshot:
             return {owner.node for owner in snapshot.buckets()} == {"n1"} or None
 
     def renewed() -> bool | None:
-        with live.snapshot() as snapshot:
+        with live.read_view() as snapshot:
             session = snapshot.session("n1")
         return (session is not None and session.renewal > 0) or None
 
@@ -305,7 +305,7 @@ async def test_a_burst_of_noops_starts_together(live: LiveNode) -> None:
     live.log.apply([encode_command(PutJob(now_ms=now_ms, job=job)) for job in jobs])
 
     def all_done() -> bool | None:
-        with live.snapshot() as snapshot:
+        with live.read_view() as snapshot:
             return True if snapshot.counters().runs_succeeded == 100 else None
 
     await live.wait_until(all_done)
@@ -331,12 +331,12 @@ async def test_leaving_gives_everything_back_and_ends_the_session(live: LiveNode
     assert run.state is RunState.SUCCEEDED, "what was running may end"
 
     def ended() -> bool | None:
-        with live.snapshot() as snapshot:
+        with live.read_view() as snapshot:
             session = snapshot.session("n1")
         return True if session is not None and not session.live else None
 
     await live.wait_until(ended)
-    with live.snapshot() as snapshot:
+    with live.read_view() as snapshot:
         states = {run.state for run in snapshot.runs_of_job(ahead.job_id, limit=100).items}
     assert RunState.CLAIMED not in states and RunState.QUEUED in states
     renewals = [command for command in map(decode_command, live.log.commands) if isinstance(command, RenewSession)]
@@ -351,7 +351,7 @@ async def test_a_leaving_node_hands_the_leadership_over_last(idle: LiveNode) -> 
     idle.node.runtime.stop()
     await work
     assert idle.log.transfers == [idle.log.index]
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         session = snapshot.session("n1")
     assert session is not None and not session.live
 

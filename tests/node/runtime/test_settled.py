@@ -18,7 +18,7 @@ async def test_a_job_shows_what_has_become_of_its_runs(live: LiveNode) -> None:
     run = await live.service.run_now(job_id)
 
     def settled() -> JobStats | None:
-        with live.snapshot() as snapshot:
+        with live.read_view() as snapshot:
             return stats if (stats := snapshot.job_stats(job_id)).last_run_id is not None else None
 
     await live.wait_until(settled)
@@ -32,7 +32,7 @@ async def test_a_one_off_that_is_to_go_is_gone_when_its_run_is_over_and_its_hist
     job_id = (await live.service.create_job(draft)).job_id
 
     def gone() -> Job | None:
-        with live.snapshot() as snapshot:
+        with live.read_view() as snapshot:
             job = snapshot.job(job_id)
         return job if job is not None and job.deleted_ms is not None else None
 

@@ -52,7 +52,7 @@ async def test_ticks_in_the_copy_are_fired(live: LiveNode) -> None:
 
 async def test_a_session_that_ended_in_the_copy_is_over_at_once(live: LiveNode) -> None:
     worker = live.node.runtime.worker
-    with live.snapshot() as snapshot:
+    with live.read_view() as snapshot:
         session = snapshot.session("n1")
     assert session is not None and session.incarnation == worker.session
     expired = ExpireSession(

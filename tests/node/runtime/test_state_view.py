@@ -23,7 +23,7 @@ def put(job_id: str, due_ms: int) -> bytes:
 
 async def test_due_ticks_come_in_order_and_go_on_behind_a_place(idle: LiveNode) -> None:
     idle.log.apply([put(f"J{number}", DUE_MS + number % 3) for number in range(30)])
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         view = SnapshotView(snapshot)
         ticks = list(view.due_ticks(None, DUE_MS + 1))
         assert ticks == sorted(ticks) and len(ticks) == 20
@@ -36,7 +36,7 @@ async def test_due_ticks_come_in_order_and_go_on_behind_a_place(idle: LiveNode) 
 async def test_a_burst_is_estimated_from_a_part_of_the_buckets(idle: LiveNode) -> None:
     idle.log.apply([put(f"J{number}", DUE_MS) for number in range(6000)])
     idle.log.apply([put("later", DUE_MS + 1500), put("too-late".replace("-", ""), DUE_MS + 10_000)])
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         view = SnapshotView(snapshot)
         counts = view.due_counts(DUE_MS, DUE_MS + 9_000, window_ms=1000, instants_max=10)
         assert set(counts) == {DUE_MS, DUE_MS + 1000}
@@ -50,6 +50,6 @@ async def test_a_burst_that_is_fired_in_part_is_not_taken_for_over(idle: LiveNod
     """Ticks are fired in the order of their buckets: of this burst, the first half has gone."""
     names = [f"J{number}" for number in range(6000)]
     idle.log.apply([put(name, DUE_MS) for name in names if bucket_of(name) >= BUCKETS // 2])
-    with idle.snapshot() as snapshot:
+    with idle.read_view() as snapshot:
         counts = SnapshotView(snapshot).due_counts(DUE_MS, DUE_MS + 9_000, window_ms=1000, instants_max=10)
         assert counts[DUE_MS] > 3000

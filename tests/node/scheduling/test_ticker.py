@@ -18,7 +18,7 @@ from node.policy.validation import make_plan
 from node.scheduling.backfill_steps import STEPS_IN_FLIGHT_MAX, BackfillSteps
 from node.scheduling.look_ahead import LookAhead
 from node.scheduling.ticker import RETRY_MS, SETTLE_MS, Appeared, Fired, Moved, Released, Ticker, TickerStep
-from statemachine.model.limits import CLOCK_OFF_MS
+from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import Backfill, Calendar, Job, NoopTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, Fire, FireRun, FireSkip
@@ -252,7 +252,7 @@ def test_a_clock_that_is_set_back_stalls_nothing(state: State) -> None:
     assert {job_id for job_id, _ in items_of(later)} >= {"a", "b"}
 
 
-@pytest.mark.parametrize("off_ms", [CLOCK_OFF_MS + 1, -CLOCK_OFF_MS - 1, 31_536_000_000])
+@pytest.mark.parametrize("off_ms", [CLOCK_SKEW_MAX_MS + 1, -CLOCK_SKEW_MAX_MS - 1, 31_536_000_000])
 def test_a_clock_that_is_off_proposes_nothing_and_waits(state: State, off_ms: int) -> None:
     """It would be refused, again and again."""
     state.timers = [TimerDue(BEGIN_MS, 0, "r1", 1)]

@@ -129,7 +129,7 @@ async def test_each_tick_of_a_range_gets_one_run(live: LiveNode) -> None:
     assert started.backfill.state == "running"
 
     def completed() -> Backfill | None:
-        with live.snapshot() as snapshot:
+        with live.read_view() as snapshot:
             found = snapshot.backfill(started.backfill.backfill_id)
         return found if found is not None and found.state == "completed" else None
 
@@ -138,7 +138,7 @@ async def test_each_tick_of_a_range_gets_one_run(live: LiveNode) -> None:
     runs = [run for run in (await live.service.runs_of_job(job_id, limit=500)).items if run.kind is RunKind.BACKFILL]
     assert sorted(run.due_ms for run in runs) == list(range(from_ms, to_ms, 60_000))
     assert {(run.state, run.args) for run in runs} == {(RunState.SUCCEEDED, None)}, "args are not copied into runs"
-    with live.snapshot() as snapshot:
+    with live.read_view() as snapshot:
         work = AttemptBuilder("").build(SnapshotView(snapshot), claim_event(replace(runs[0], session=1)))
     assert work is not None and work.args == b'{"b":2}'
     with pytest.raises(Conflict):

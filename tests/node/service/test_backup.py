@@ -43,7 +43,7 @@ async def test_what_is_restored_is_the_same_state(
     header = restore(file, tmp_path / "made" / "n1")
     assert header.applied_index == idle.log.index
     reader = StateReader(str(database_path(tmp_path / "made" / "n1")))
-    with reader.snapshot() as restored, idle.snapshot() as snapshot:
+    with reader.read_view() as restored, idle.read_view() as snapshot:
         assert restored.applied_index() == header.applied_index
         assert restored.digest() == snapshot.digest()
     reader.close()

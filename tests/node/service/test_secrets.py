@@ -32,7 +32,7 @@ async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
 
 
 def opened(node: LiveNode, team: str = "default") -> str:
-    with node.snapshot() as snapshot:
+    with node.read_view() as snapshot:
         secret = snapshot.secret(team, "key")
     assert secret is not None
     return SecretCipher(CLUSTER_SECRET).decrypt(secret)
@@ -111,7 +111,7 @@ async def test_whether_it_was_set_is_not_guessed(node: LiveNode) -> None:
 
 async def test_a_sealed_value_that_was_moved_is_not_taken_for_another(node: LiveNode) -> None:
     await node.service.put_secret("key", SecretRequest(value=VALUE, team="red"))
-    with node.snapshot() as snapshot:
+    with node.read_view() as snapshot:
         stolen = snapshot.secret("red", "key")
     assert stolen is not None
     moved = Secret(team="default", name="key", sealed=stolen.sealed)

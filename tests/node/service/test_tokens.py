@@ -91,7 +91,7 @@ async def test_an_anonymous_request_is_rejected_once_its_node_catches_up(idle: L
 @pytest.mark.slow
 async def test_a_node_logs_once_that_tokens_are_required(live: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
     def renewals() -> int:
-        with live.snapshot() as snapshot:
+        with live.read_view() as snapshot:
             session = snapshot.session("n1")
         return 0 if session is None else session.renewal
 

@@ -146,7 +146,7 @@ def test_a_clock_that_came_right_unheard_is_no_witness_for_the_next_wrong_one(
     clock.off_ms = jump_ms
     assert skews.time_ms() == clock.right_ms()
     monkeypatch.setattr("node.session.clock_skew.NEAR_MS", YEAR * 9)
-    monkeypatch.setattr("node.session.clock_skew.is_off", lambda *args: False)
+    monkeypatch.setattr("node.session.clock_skew.is_clock_skewed", lambda *args: False)
     assert skews.time_ms() == clock.right_ms() + min(before_ms, jump_ms, key=abs)
 
 
@@ -216,7 +216,7 @@ async def test_a_node_shows_its_skew_and_where_its_state_stands(live: LiveNode) 
     """The answer of GET /v1/cluster has numbers for both, of every node."""
 
     def renewed() -> int | None:
-        with live.snapshot() as snapshot:
+        with live.read_view() as snapshot:
             session = snapshot.session("n1")
         return session.applied_index if session is not None and session.applied_index > 0 else None
 
@@ -232,7 +232,7 @@ async def test_a_claim_ahead_of_its_time_is_not_shown_as_running(live: LiveNode)
     await live.wait_for_runs(job_id, (RunState.SUCCEEDED,), 1)
 
     def held_and_renewed() -> tuple[int, int] | None:
-        with live.snapshot() as snapshot:
+        with live.read_view() as snapshot:
             session = snapshot.session("n1")
         if session is None or session.renewal == 0 or session.held_ahead == 0:
             return None

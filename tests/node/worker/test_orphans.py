@@ -116,7 +116,7 @@ async def test_what_an_engine_that_went_away_would_run_is_offered_no_more_until_
         running = asyncio.create_task(live.node.runtime.run())
 
         def down() -> tuple[str, ...] | None:
-            with live.snapshot() as snapshot:
+            with live.read_view() as snapshot:
                 session = snapshot.session("n1")
             return None if session is None else session.down
 
@@ -142,7 +142,7 @@ async def test_a_session_is_opened_after_the_reaping(engine: Engine, tmp_path: P
         await engine.called.wait()
         for _ in range(20):
             await asyncio.sleep(0)
-        with live.snapshot() as snapshot:
+        with live.read_view() as snapshot:
             assert snapshot.sessions() == []
         engine.may_go_on.set()
         assert await live.wait_for_session() == 1

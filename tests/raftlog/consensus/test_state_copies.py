@@ -67,7 +67,7 @@ class MachineSide(ChainSide):
         return encode_command(PutJob(now_ms=number, job=job, expected_version=0))
 
     def content(self) -> object:
-        with self.reader.snapshot() as snapshot:
+        with self.reader.read_view() as snapshot:
             return snapshot.applied_index(), snapshot.digest(), [job.name for job in snapshot.jobs()]
 
 

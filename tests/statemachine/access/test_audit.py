@@ -20,7 +20,7 @@ def asked(driver: Driver, command: c.Command, *, now_ms: int = NOW_MS) -> Any:
 
 
 def entries(driver: Driver) -> list[AuditEntry]:
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         return list(snapshot.audit_entries())
 
 
@@ -37,7 +37,7 @@ def test_a_change_and_its_record_are_one(driver: Driver) -> None:
     entry = last(driver)
     assert told(entry) == ("put_job", "A", "report", "red", None, 1, "ok")
     assert (entry.caller_id, entry.caller, entry.address, entry.at_ms) == ("T1", "ci", "10.0.0.9", NOW_MS)
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert snapshot.job("A") is not None
 
 
@@ -147,7 +147,7 @@ def test_the_oldest_go_when_they_are_too_old(driver: Driver) -> None:
 def test_entries_are_read_newest_first_from_a_place(driver: Driver) -> None:
     for number in range(4):
         asked(driver, c.NoteAction(now_ms=NOW_MS, verb=f"v{number}"))
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert [entry.number for entry in snapshot.audit_entries(before=3)] == [2, 1]
         assert list(snapshot.audit_entries(before=1)) == []
 

@@ -37,14 +37,14 @@ def grant(driver: Driver, *types: TargetType) -> None:
 
 
 def allowed(driver: Driver, team: str = "t") -> set[str]:
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         return {name for name, target in TARGETS.items() if not snapshot.missing_grant(a_job(team=team, target=target))}
 
 
 def test_a_restart_without_the_flag_keeps_authentication_on(driver: Driver) -> None:
     require_tokens(driver)
     driver.open("n2", 2)
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert snapshot.requires_tokens()
 
 

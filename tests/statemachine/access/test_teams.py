@@ -40,7 +40,7 @@ def test_the_machine_itself_counts_the_versions_and_stamps_them(driver: Driver) 
     """Whatever the proposer wrote there: without an expected version nobody can know the next one."""
     put_team(driver, version=7, updated_ms=3)
     assert put_team(driver, weight=5).version == 2
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert snapshot.team("red") == Team(team="red", weight=5, version=2, updated_ms=NOW_MS)
 
 
@@ -57,7 +57,7 @@ def test_teams_are_listed_once_each_whether_they_have_settings_or_jobs(driver: D
         put_team(driver, name)
     for job_id, team in (("A", "a"), ("B", "b"), ("C", "c")):
         driver.put(job_id, team=team)
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert list(snapshot.team_names()) == ["a", "b", "c", "d"]
         assert list(snapshot.team_names(after="b")) == ["c", "d"]
         assert (snapshot.team("a"), snapshot.team(""), snapshot.team("x" * 600)) == (None, None, None)

@@ -8,12 +8,12 @@ from hypothesis import given, settings
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
-from statemachine.cluster.stuck import Fault
-from statemachine.model.limits import HEAL_AFTER_MS, HEALED_MAX
+from statemachine.cluster.stuck import Defect
+from statemachine.model.limits import REPAIR_AFTER_MS, REPAIR_ITEMS_MAX
 from statemachine.model.records import Run, RunState
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_run, encode, encode_command
-from statemachine.protocol.commands import HEALTHY, HealItem
+from statemachine.protocol.commands import HEALTHY, RepairItem
 from statemachine.store.keys import U64, session_prefix, split_session_key
 from statemachine.store.tables import TABLE_NAMES
 from tests.statemachine.machine.test_model import SLOW, random_history, scratch_driver
@@ -38,7 +38,7 @@ def tables_after(driver: Driver, sent: list[c.Command]) -> dict[str, dict[bytes,
     return found
 
 
-def verdicts(driver: Driver, now_ms: int) -> list[tuple[HealItem, str]]:
+def verdicts(driver: Driver, now_ms: int) -> list[tuple[RepairItem, str]]:
     """Let everything be healed; what was said of each place."""
     sent = heal_everything(driver, now_ms)
     outcome = driver.apply(*sent)
@@ -49,17 +49,17 @@ def verdicts(driver: Driver, now_ms: int) -> list[tuple[HealItem, str]]:
     ]
 
 
-def is_overdue(driver: Driver, item: HealItem, clock_ms: int) -> bool:
+def is_overdue(driver: Driver, item: RepairItem, clock_ms: int) -> bool:
     """Whether ten minutes have passed since the time that the key says; told from the keys and sessions alone."""
     if item.place in ("timers", "deadlines", "due"):
-        return U64.unpack_from(item.key)[0] + HEAL_AFTER_MS < clock_ms
+        return U64.unpack_from(item.key)[0] + REPAIR_AFTER_MS < clock_ms
     if item.place == "ended_sessions":
         node, incarnation = split_session_key(item.key)
-        with driver.snapshot() as snapshot:
+        with driver.read_view() as snapshot:
             session = snapshot.session(node)
         assert session is not None
         ended_ms = session.wall_ms if session.incarnation == incarnation else session.opened_ms
-        return ended_ms + HEAL_AFTER_MS < clock_ms
+        return ended_ms + REPAIR_AFTER_MS < clock_ms
     return False
 
 
@@ -82,14 +82,14 @@ def touches_nothing_in_order(driver: Driver, now_ms: int) -> None:
     sent = heal_everything(driver, now_ms)
     before = tables_after(driver, [replace(heal, items=()) for heal in sent])
     after = tables_after(driver, sent)
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         clock_ms = snapshot.clock_ms() or 0
     if not any(is_overdue(driver, item, max(clock_ms, now_ms)) for heal in sent for item in heal.items):
         assert before == after
 
 
 def heals_what_hours_have_left(driver: Driver, now_ms: int) -> None:
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         live = [session for session in snapshot.sessions() if session.live]
     for hours in range(1, 4):
         at_ms = now_ms + hours * HOUR_MS
@@ -101,23 +101,23 @@ def heals_what_hours_have_left(driver: Driver, now_ms: int) -> None:
                 for one in live
             ]
             driver.apply(*renewals)
-        with driver.snapshot() as snapshot:
+        with driver.read_view() as snapshot:
             clock_ms = snapshot.clock_ms() or 0
         due = {(item.place, item.key): is_overdue(driver, item, clock_ms) for item in items_of(driver, at_ms)}
         for item, code in verdicts(driver, at_ms):
             assert code == HEALTHY or due[item.place, item.key], (code, item)
-            assert code not in (Fault.STRAY, Fault.MISSING, Fault.PARKED)
+            assert code not in (Defect.STRAY, Defect.MISSING, Defect.PARKED)
         invariants.check(driver)
     rests = {place for place in PLACES if any(place == other for other, _ in found(driver))}
     assert rests <= {"due"}, "a tick whose bucket nobody takes is all that can rest on"
 
 
-def items_of(driver: Driver, now_ms: int) -> list[HealItem]:
+def items_of(driver: Driver, now_ms: int) -> list[RepairItem]:
     return [item for heal in heal_everything(driver, now_ms) for item in heal.items]
 
 
 def found(driver: Driver) -> list[tuple[str, str]]:
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         return list(resting(snapshot))
 
 
@@ -147,18 +147,18 @@ def test_before_the_first_session_nothing_is_late(driver: Driver) -> None:
 
 
 def test_a_row_that_is_not_there_is_healthy_and_too_many_are_malformed(owned: Driver) -> None:
-    item = HealItem(place="claims", key=b"n9\0")
-    assert owned.apply(c.Heal(now_ms=NOW_MS, items=(item,))).reply.codes == (HEALTHY,)
-    assert owned.apply(c.Heal(now_ms=NOW_MS, items=(item,) * (HEALED_MAX + 1))).reply.code == "malformed"
+    item = RepairItem(place="claims", key=b"n9\0")
+    assert owned.apply(c.Repair(now_ms=NOW_MS, items=(item,))).reply.codes == (HEALTHY,)
+    assert owned.apply(c.Repair(now_ms=NOW_MS, items=(item,) * (REPAIR_ITEMS_MAX + 1))).reply.code == "malformed"
 
 
 def test_a_look_goes_on_from_where_the_last_one_ended(owned: Driver) -> None:
     for number in range(7):
         put(owned, "active_by_job", b"A\0%d" % number, b"")
-    with owned.snapshot() as snapshot:
-        first = snapshot.resting("active_by_job", None, rows_max=3, keys_max=10)
-        second = snapshot.resting("active_by_job", first.last_key, rows_max=10, keys_max=2)
-        third = snapshot.resting("active_by_job", second.last_key, rows_max=10, keys_max=10)
+    with owned.read_view() as snapshot:
+        first = snapshot.find_stuck("active_by_job", None, rows_max=3, keys_max=10)
+        second = snapshot.find_stuck("active_by_job", first.last_key, rows_max=10, keys_max=2)
+        third = snapshot.find_stuck("active_by_job", second.last_key, rows_max=10, keys_max=10)
     assert [len(first.keys), len(second.keys), len(third.keys)] == [3, 2, 2]
     assert third.last_key is None
 
@@ -166,8 +166,8 @@ def test_a_look_goes_on_from_where_the_last_one_ended(owned: Driver) -> None:
 def test_of_a_table_in_order_of_time_only_the_oldest_may_be_looked_at(owned: Driver) -> None:
     for at_ms in (5, 6, 7):
         put(owned, "timers", U64.pack(at_ms) + b"\0\0r", b"")
-    with owned.snapshot() as snapshot:
-        looked = snapshot.resting("timers", None, rows_max=10, keys_max=10, until_ms=6)
+    with owned.read_view() as snapshot:
+        looked = snapshot.find_stuck("timers", None, rows_max=10, keys_max=10, until_ms=6)
     assert (len(looked.keys), looked.last_key) == (2, None)
 
 
@@ -189,12 +189,12 @@ def test_a_claim_that_was_never_counted_is_counted_when_it_is_put_back(owned: Dr
     owned.apply(fire(tick(NOW_MS)))
     run = run_of(owned, RunState.CLAIMED)
     drop(owned, "claims", run.run_id)
-    with owned.snapshot() as snapshot:
+    with owned.read_view() as snapshot:
         session = snapshot.session("n1")
     assert session is not None
     put(owned, "sessions", b"n1", encode(replace(session, held_due=0)))
     drop(owned, "team_use", "t")
-    assert heal_all(owned) == {HEALTHY, Fault.MISSING}
+    assert heal_all(owned) == {HEALTHY, Defect.MISSING}
     owned.apply(
         c.Finish(
             now_ms=NOW_MS, run_id=run.run_id, token=1, outcome=c.AttemptOutcome.SUCCEEDED, started_ms=1, finished_ms=1
@@ -213,10 +213,10 @@ def test_so_is_one_whose_session_is_gone(owned: Driver, is_counted: bool) -> Non
     if not is_counted:
         drop(owned, "team_use", "t")
     owned.open("n2", slots=0)
-    assert heal_all(owned) == {HEALTHY, Fault.MISSING}
-    assert heal_all(owned) == {HEALTHY, Fault.CLAIM}
+    assert heal_all(owned) == {HEALTHY, Defect.MISSING}
+    assert heal_all(owned) == {HEALTHY, Defect.CLAIM}
     assert owned.run(run.run_id).state is RunState.QUEUED
-    with owned.snapshot() as snapshot:
+    with owned.read_view() as snapshot:
         assert snapshot.team_use("t").held == 0
 
 
@@ -228,7 +228,7 @@ def test_a_waiting_run_that_was_never_counted_is_counted_when_it_is_put_back(dri
     run = run_of(driver, RunState.QUEUED)
     drop(driver, "waiting", run.run_id)
     put(driver, "meta", b"queue_depth", encode([0] * 10))
-    assert heal_all(driver) == {HEALTHY, Fault.MISSING}
+    assert heal_all(driver) == {HEALTHY, Defect.MISSING}
     invariants.check(driver)
     driver.open("n2")
     assert driver.run(run.run_id).state is RunState.CLAIMED
@@ -242,7 +242,7 @@ def test_a_detached_run_is_counted_again_if_nothing_of_its_team_is(owned: Driver
     owned.apply(c.Detach(now_ms=NOW_MS, run_id=run.run_id, token=1, **detach))
     drop(owned, "timers", run.run_id)
     drop(owned, "team_use", "t")
-    assert heal_all(owned) == {HEALTHY, Fault.MISSING}
+    assert heal_all(owned) == {HEALTHY, Defect.MISSING}
     owned.apply(c.CancelRun(now_ms=NOW_MS, run_id=run.run_id))
     assert owned.run(run.run_id).state is RunState.CANCELLED
 
@@ -264,7 +264,7 @@ def test_a_claim_of_a_definition_that_is_forgotten_has_no_timeout(owned: Driver)
 def test_a_session_that_lives_does_not_stand_among_the_ended(owned: Driver) -> None:
     """Damage, again. Its claims are its own."""
     put(owned, "ended_sessions", session_prefix("n1", 1), b"")
-    assert heal_all(owned) == {Fault.STRAY}
+    assert heal_all(owned) == {Defect.STRAY}
     assert owned.table("ended_sessions") == {}
 
 
@@ -280,5 +280,5 @@ def test_what_is_held_back_by_a_run_that_is_healed_is_let_go_by_that(owned: Driv
     for renewal in range(1, 25):
         owned.renew(renewal=renewal, now_ms=NOW_MS + HOUR_MS)
     found_at = {item.place: code for item, code in verdicts(owned, NOW_MS + HOUR_MS)}
-    assert (found_at["timers"], found_at["parked"]) == (Fault.TIMER, HEALTHY)
+    assert (found_at["timers"], found_at["parked"]) == (Defect.TIMER, HEALTHY)
     assert owned.run(second).state is RunState.CLAIMED

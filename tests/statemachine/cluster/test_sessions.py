@@ -18,7 +18,7 @@ from statemachine.protocol.commands import (
     RunNow,
 )
 from statemachine.protocol.events import RunClaimed, SessionEnded, SessionRenewed
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, tick
 
@@ -42,11 +42,11 @@ def holding(driver: Driver, count: int) -> None:
 
 
 def held(driver: Driver, incarnation: int = 1) -> int:
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         return len(list(snapshot.claims_of("n1", incarnation)))
 
 
-def counted(snapshot: Snapshot) -> dict[str, int]:
+def counted(snapshot: ReadView) -> dict[str, int]:
     """How many claims each node's last session has, by its own counts."""
     return {session.node: session.held_due + session.held_ahead for session in snapshot.sessions()}
 
@@ -58,7 +58,7 @@ def test_claims_come_back_in_slices_until_none_remain(driver: Driver) -> None:
     assert first.reply.remaining
     assert first.sent(SessionEnded) == [("*", SessionEnded(node="n1", incarnation=1))]
     assert held(driver) == REAP_SLICE_MAX + 1
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert snapshot.ended_sessions() == [("n1", 1)]
         assert counted(snapshot) == {"n1": REAP_SLICE_MAX + 1}
     second = driver.apply(expire())
@@ -67,7 +67,7 @@ def test_claims_come_back_in_slices_until_none_remain(driver: Driver) -> None:
     third = driver.apply(expire())
     assert not third.reply.remaining
     assert held(driver) == 0
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert snapshot.ended_sessions() == []
         assert snapshot.counters().sessions_expired == 1
         assert snapshot.queue_depth()[5] == 2 * REAP_SLICE_MAX + 1
@@ -87,14 +87,14 @@ def test_neighbours_keep_their_claims(driver: Driver) -> None:
         driver.open(node, slots=1)
         driver.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce=node))
     driver.apply(expire("n1"))
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert counted(snapshot) == {"n": 1, "n1": 0, "n10": 1}
 
 
 def test_a_session_without_claims_leaves_nothing_to_do(driver: Driver) -> None:
     driver.open("n1")
     assert not driver.apply(expire()).reply.remaining
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert snapshot.ended_sessions() == []
 
 
@@ -133,7 +133,7 @@ def test_a_result_that_comes_before_its_claim_is_taken_back_counts(driver: Drive
     assert driver.apply(result).reply.code == "ok"
     assert not driver.apply(expire(incarnation=1)).reply.remaining
     assert driver.run(run_id).state is RunState.SUCCEEDED
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert snapshot.ended_sessions() == []
 
 
@@ -148,7 +148,7 @@ def test_a_claim_that_is_a_moment_ahead_of_its_time_uses_no_attempt(owned: Drive
 def test_renewals_keep_the_wall_clock_of_the_node(driver: Driver) -> None:
     driver.open("n1")
     driver.apply(RenewSession(now_ms=NOW_MS + 77, node="n1", incarnation=1, renewal=3))
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         session = snapshot.session("n1")
     assert session is not None
     assert (session.renewal, session.wall_ms, session.opened_ms, session.live) == (3, NOW_MS + 77, NOW_MS, True)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from statemachine.model.records import AttemptOutcome, HttpTarget, NoopTarget, Run, RunKind, RunState
 from statemachine.protocol.commands import DeleteJob, Release, RenewSession, Withdraw
 from statemachine.runs.lifecycle import create
-from statemachine.store.apply_context import Work
+from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import kind_of_lane, run_id_of
 from tests.statemachine.dispatch.test_dispatcher import SECOND, claims, finish, manual, run_now
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, open_session, tick
@@ -73,7 +73,7 @@ def test_a_kind_is_counted_until_the_claim_ends(driver: Driver) -> None:
     driver.apply(run_now("A", "a"), run_now("A", "b"))
     given_back = Withdraw(now_ms=NOW_MS, run_id=manual("A", "a"), token=1)
     assert claims(driver.apply(given_back)) == [("n1", manual("A", "a"))]
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         session = snapshot.session("n1")
         assert session is not None
         assert (session.kinds_due, session.kinds_ahead, session.held_due) == ({"http": 1}, {}, 1)
@@ -145,7 +145,7 @@ def test_whoever_makes_a_run_that_waits_need_not_know_of_lanes(driver: Driver) -
         created_ms=NOW_MS,
     )
     with driver.environment.begin(write=True) as transaction:
-        made = create(Work(transaction, driver.machine.tables(transaction), "n1"), run)
+        made = create(ApplyContext(transaction, driver.machine.tables(transaction), "n1"), run)
     assert (kind_of_lane(made.lane), made.run_on) == ("http", {"zone": "eu"})
 
 
@@ -155,6 +155,6 @@ def test_what_waits_is_seen_lane_by_lane(driver: Driver) -> None:
     driver.put("B", team="u")
     driver.put("C", target=HTTP, run_on={"zone": "eu"}, priority=9)
     driver.apply(*(run_now(job_id, nonce) for job_id in "ABC" for nonce in "xyz"))
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         [(need, run)] = snapshot.needs_waiting()
         assert (run.job_id, snapshot.need_depth(need, 5), snapshot.unmatched_depth(5)) == ("A", 5, 3)

@@ -46,7 +46,7 @@ def test_a_claim_frees_the_quota_once_however_it_ends(owned: Driver, ending: str
     owned.open_more("n2")
     outcome = owned.apply(*endings[ending])
     assert len(claims(outcome)) == 1
-    with owned.snapshot() as snapshot:
+    with owned.read_view() as snapshot:
         assert snapshot.team_use("t").held == 1
 
 

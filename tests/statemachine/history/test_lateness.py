@@ -39,7 +39,7 @@ def renew(driver: Driver, renewal: int, now_ms: int = MINUTE_LATER_MS) -> None:
 
 
 def told(driver: Driver) -> list[Notification]:
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         return list(snapshot.notifications_until(2**47 - 1))
 
 

@@ -34,7 +34,7 @@ def die(driver: Driver, job_id: str, *, due_ms: int = DUE_MS, team: str = "t", n
 
 
 def owed(driver: Driver) -> list[Notification]:
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         return list(snapshot.notifications_until(2**47 - 1))
 
 
@@ -56,14 +56,14 @@ def test_tries_go_on_for_hours_ever_more_rarely_and_then_it_is_given_up(owned: D
         [notification] = owed(owned)
         waits_ms.append(notification.next_ms - before_ms)
         before_ms = notification.next_ms
-        with owned.snapshot() as snapshot:
+        with owned.read_view() as snapshot:
             assert list(snapshot.notifications_until(notification.next_ms - 1)) == []
         assert report(owned, notification, "connection refused") == "ok"
     assert waits_ms == sorted(waits_ms)
     assert (waits_ms[0], waits_ms[1], waits_ms[-1]) == (0, 5_000, HOUR_MS)
     assert 5 * HOUR_MS < sum(waits_ms) < 8 * HOUR_MS
     assert owed(owned) == []
-    with owned.snapshot() as snapshot:
+    with owned.read_view() as snapshot:
         assert snapshot.counters().notifications_failed == 1
         assert snapshot.notifications_pending() == 0
     assert report(owned, notification) == "unknown_notification"
@@ -76,7 +76,7 @@ def test_a_team_with_a_dead_receiver_fills_its_own_share_only(owned: Driver, mon
     die(owned, "D", team="u")
     renew(owned, 1)
     assert [one.job_id for one in owed(owned)] == ["A", "B", "D"]
-    with owned.snapshot() as snapshot:
+    with owned.read_view() as snapshot:
         assert snapshot.counters().notifications_failed == 1
         # What found no room is not taken for told.
         assert [snapshot.job_stats(job_id).told_failing for job_id in "ABCD"] == [True, True, False, True]

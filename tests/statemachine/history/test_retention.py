@@ -8,7 +8,7 @@ import pytest
 
 from chaos.fuzz import invariants
 from statemachine.history import retention
-from statemachine.history.retention import Keep
+from statemachine.history.retention import RetentionRule
 from statemachine.model.records import AttemptOutcome
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
@@ -45,11 +45,11 @@ def wait(driver: Driver, now_ms: int = LATER_MS) -> None:
         driver.apply(c.RenewSession(now_ms=now_ms, node="n1", incarnation=1, renewal=renewal))
 
 
-def found(driver: Driver, keep: Keep, job_id: str = "A", now_ms: int = LATER_MS) -> c.PruneItem | None:
-    with driver.snapshot() as snapshot:
+def found(driver: Driver, keep: RetentionRule, job_id: str = "A", now_ms: int = LATER_MS) -> c.PruneItem | None:
+    with driver.read_view() as snapshot:
         job = snapshot.job(job_id)
         assert job is not None
-        return snapshot.forgettable(job, keep, now_ms).item
+        return snapshot.find_expired(job, keep, now_ms).item
 
 
 def prune(driver: Driver, *items: c.PruneItem | None, now_ms: int = LATER_MS) -> Outcome:
@@ -59,17 +59,17 @@ def prune(driver: Driver, *items: c.PruneItem | None, now_ms: int = LATER_MS) ->
 
 
 def kept(driver: Driver, job_id: str = "A") -> list[int]:
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         return [run.due_ms for run in reversed(snapshot.runs_of_job(job_id).items)]
 
 
-EVERYTHING = Keep(after_ms=LATER_MS, runs=None)
+EVERYTHING = RetentionRule(after_ms=LATER_MS, runs=None)
 
 
 def test_by_age_go_the_runs_that_ended_before(owned: Driver) -> None:
     grow(owned)
     wait(owned)
-    prune(owned, found(owned, Keep(after_ms=DUES[2], runs=None)))
+    prune(owned, found(owned, RetentionRule(after_ms=DUES[2], runs=None)))
     assert kept(owned) == DUES[2:]
 
 
@@ -79,7 +79,7 @@ def test_by_count_go_the_oldest_whatever_their_kind(owned: Driver) -> None:
     owned.apply(finish(made))
     grow(owned, version=2)
     wait(owned)
-    prune(owned, found(owned, Keep(after_ms=0, runs=4)))
+    prune(owned, found(owned, RetentionRule(after_ms=0, runs=4)))
     assert kept(owned) == DUES[2:]
 
 
@@ -92,7 +92,7 @@ def test_the_row_that_says_where_a_job_stands_stays(owned: Driver) -> None:
     every = c.PruneItem(job_id="A", version=1, run_ids=tuple(map(run_id, DUES)))
     prune(owned, every)
     assert kept(owned) == DUES[-1:]
-    with owned.snapshot() as snapshot:
+    with owned.read_view() as snapshot:
         assert snapshot.next_run_ms("A") == DUES[-1] + SECOND
     assert found(owned, EVERYTHING) is None
 
@@ -104,7 +104,7 @@ def test_so_does_that_of_a_job_whose_schedule_has_ended(owned: Driver) -> None:
     wait(owned)
     prune(owned, found(owned, EVERYTHING))
     assert kept(owned) == [DUES[1]]
-    with owned.snapshot() as snapshot:
+    with owned.read_view() as snapshot:
         assert snapshot.next_run_ms("A") is None
 
 
@@ -160,7 +160,7 @@ def test_the_history_of_a_deleted_job_goes_and_then_the_job(owned: Driver) -> No
         owned.put(job_id, version=2)
     owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="foo"))
     wait(owned)
-    with owned.snapshot() as snapshot:
+    with owned.read_view() as snapshot:
         assert [job.job_id for job in snapshot.deleted_jobs()] == ["foo"]
         assert snapshot.deleted_jobs(after_id="foo") == []
     prune(owned, found(owned, EVERYTHING, "foo"))
@@ -168,7 +168,7 @@ def test_the_history_of_a_deleted_job_goes_and_then_the_job(owned: Driver) -> No
     item = found(owned, EVERYTHING, "foo")
     assert item == c.PruneItem(job_id="foo", version=2, versions=True, job=True)
     prune(owned, item)
-    with owned.snapshot() as snapshot:
+    with owned.read_view() as snapshot:
         assert snapshot.job("foo") is None
         assert snapshot.deleted_jobs() == []
         assert snapshot.job_stats("foo_bar").succeeded == len(DUES)
@@ -182,7 +182,7 @@ def test_a_job_that_was_just_deleted_is_not_forgotten(owned: Driver) -> None:
     owned.apply(c.DeleteJob(now_ms=LATER_MS, job_id="A"))
     assert found(owned, EVERYTHING, now_ms=LATER_MS) is None
     prune(owned, c.PruneItem(job_id="A", version=1, job=True))
-    with owned.snapshot() as snapshot:
+    with owned.read_view() as snapshot:
         assert snapshot.job("A") is not None
 
 
@@ -196,7 +196,7 @@ def test_an_old_definition_stays_while_a_run_of_it_may(owned: Driver) -> None:
     owned.apply(fire(item, now_ms=then_ms))
     owned.apply(finish(run_id(then_ms)))
     wait(owned)
-    assert found(owned, Keep(after_ms=0, runs=None)) is None
+    assert found(owned, RetentionRule(after_ms=0, runs=None)) is None
     prune(owned, c.PruneItem(job_id="A", version=2, versions=True))
     assert len(owned.table("job_archive")) == 1
     prune(owned, found(owned, EVERYTHING))
@@ -217,10 +217,10 @@ def test_an_old_definition_of_a_job_without_runs_goes(owned: Driver) -> None:
 def test_a_command_and_a_look_are_bounded(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     grow(owned)
     wait(owned)
-    with owned.snapshot() as snapshot:
+    with owned.read_view() as snapshot:
         job = snapshot.job("A")
         assert job is not None
-        item = snapshot.forgettable(job, EVERYTHING, LATER_MS, runs_max=2).item
+        item = snapshot.find_expired(job, EVERYTHING, LATER_MS, runs_max=2).item
     assert item is not None and len(item.run_ids) == 2
     monkeypatch.setattr(retention, "PRUNED_RUNS_MAX", 2)
     assert prune(owned, item, item).reply.code == "malformed"
@@ -260,7 +260,7 @@ def backfilled(driver: Driver, *backfill_ids: str, job_id: str = "A") -> None:
 
 
 def backfills(driver: Driver, job_id: str = "A") -> list[str]:
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         return [one.backfill_id for one in snapshot.backfills_of(job_id)]
 
 
@@ -271,7 +271,7 @@ def wait_long(driver: Driver) -> None:
 
 
 def found_later(driver: Driver, now_ms: int = MONTH_LATER_MS) -> c.PruneItem | None:
-    return found(driver, Keep(after_ms=0, runs=None), now_ms=now_ms)
+    return found(driver, RetentionRule(after_ms=0, runs=None), now_ms=now_ms)
 
 
 def test_a_backfill_goes_a_month_after_its_end(owned: Driver) -> None:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from statemachine.cluster import sessions
-from statemachine.model.records import AttemptOutcome, Ending, JobStats, RunState
-from statemachine.model.stats import with_ending
+from statemachine.model.records import AttemptOutcome, JobStats, RollupEntry, RunState
+from statemachine.model.stats import with_rollup_entry
 from statemachine.protocol import commands as c
-from statemachine.protocol.codec import decode_ending
+from statemachine.protocol.codec import decode_rollup_entry
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
 
 DUE_MS = NOW_MS + 1000
@@ -25,12 +25,12 @@ def finish(run_id: str = RUN_ID, *, started_ms: int = DUE_MS, **fields: AttemptO
     return c.Finish(now_ms=now_ms, run_id=run_id, token=1, outcome=outcome, started_ms=started_ms, finished_ms=now_ms)
 
 
-def noted(driver: Driver) -> list[Ending]:
-    return [decode_ending(value) for value in driver.table("ended").values()]
+def noted(driver: Driver) -> list[RollupEntry]:
+    return [decode_rollup_entry(value) for value in driver.table("ended").values()]
 
 
 def stats(driver: Driver, job_id: str = "A") -> JobStats:
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         return snapshot.job_stats(job_id)
 
 
@@ -90,6 +90,6 @@ def test_a_late_start_that_failed_is_not_late_again_when_the_run_ends_between_tw
 
 def test_the_history_of_a_job_without_any_is_empty(driver: Driver) -> None:
     assert stats(driver) == JobStats()
-    cancelled = Ending(run_id=RUN_ID, kind="ended", state=RunState.CANCELLED, at_ms=1)
-    after = with_ending(with_ending(JobStats(), cancelled), cancelled)
+    cancelled = RollupEntry(run_id=RUN_ID, kind="ended", state=RunState.CANCELLED, at_ms=1)
+    after = with_rollup_entry(with_rollup_entry(JobStats(), cancelled), cancelled)
     assert (after.cancelled, after.last_outcome, after.consecutive_failures) == (2, RunState.CANCELLED, 0)

@@ -38,7 +38,7 @@ def test_each_limit_is_refused(driver: Driver, fields: dict[str, object]) -> Non
 def test_calendars_are_read_by_name_and_in_order(driver: Driver) -> None:
     for name in ("b", "a", "c"):
         put(driver, name, spans=((7, 8),))
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         found = snapshot.calendar("b")
         assert found is not None and (found.spans, found.version) == (((7, 8),), 1)
         assert snapshot.calendar("z") is None and snapshot.calendar("") is None

@@ -64,7 +64,7 @@ def test_a_restarted_machine_goes_on_where_the_state_stands(driver: Driver) -> N
     driver.put("A")
     driver.machine = Machine(driver.environment)
     assert driver.put("B").code == "ok"
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert [job.job_id for job in snapshot.jobs()] == ["A", "B"]
 
 

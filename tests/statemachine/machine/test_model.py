@@ -55,7 +55,7 @@ class Promises:
     def within_quota(self, driver: Driver, team: str) -> None:
         """I7: where a claim was accepted, the team is within its quota; counted from the claims, and from the runs that
         nobody holds because their targets complete them."""
-        with driver.snapshot() as snapshot:
+        with driver.read_view() as snapshot:
             settings = snapshot.team(team)
             held = [run_id for node in NODES for number in range(40) for run_id, _ in snapshot.claims_of(node, number)]
         detached = [key.decode() for key, value in driver.table("runs").items() if decode_run(value).lease is not None]
@@ -78,7 +78,7 @@ class Promises:
 
     def is_over(self, driver: Driver, item: c.FireItem, due_ms: int) -> bool:
         """Whether `max_runs` stopped the job before this tick. After a refund, the job continues where it stopped."""
-        with driver.snapshot() as snapshot:
+        with driver.read_view() as snapshot:
             job = snapshot.job_version(item.job_id, item.version)
             next_ms = snapshot.next_run_ms(item.job_id)
         if job is None or job.max_runs is None:
@@ -108,7 +108,7 @@ def compare(driver: Driver, model: Model, promises: Promises, sent: list[c.Comma
 
 
 def state_of(driver: Driver) -> dict[str, Any]:
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         counters = snapshot.counters()
         return {
             "runs": {key.decode(): without_lane(decode_run(value)) for key, value in driver.table("runs").items()},

@@ -17,7 +17,7 @@ import sys
 from statemachine.reader import StateReader
 reader = StateReader(sys.argv[1])
 for line in sys.stdin:
-    with reader.snapshot() as snapshot:
+    with reader.read_view() as snapshot:
         print(snapshot.applied_index(), snapshot.digest(), flush=True)
 reader.close()
 """
@@ -40,18 +40,18 @@ def test_another_process_reads_what_was_committed(driver: Driver, tmp_path: Path
 
 def test_a_snapshot_stands_still(driver: Driver) -> None:
     driver.put("A")
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         driver.put("B")
         assert snapshot.applied_index() == 1
         assert [job.job_id for job in snapshot.jobs()] == ["A"]
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert snapshot.applied_index() == 2
 
 
 def test_what_is_not_committed_is_not_seen(driver: Driver) -> None:
     with driver.environment.begin(write=True) as transaction:
         driver.machine.apply(transaction, index=1, proposal=None)
-        with driver.snapshot() as snapshot:
+        with driver.read_view() as snapshot:
             assert snapshot.applied_index() == 0
 
 
@@ -60,7 +60,7 @@ def test_a_reader_opens_a_path_itself_and_closes_it(tmp_path: Path) -> None:
     Machine(environment)
     environment.close()
     reader = StateReader(str(tmp_path))
-    with reader.snapshot() as snapshot:
+    with reader.read_view() as snapshot:
         assert snapshot.applied_index() == 0
     reader.close()
     open_environment(str(tmp_path)).close()
@@ -84,12 +84,12 @@ def test_a_directory_without_a_state_is_said_to_be_one(tmp_path: Path) -> None:
 
 def test_a_reader_that_began_before_a_copy_was_installed_sees_the_old_state(driver: Driver) -> None:
     driver.put("A")
-    with driver.snapshot() as before:
+    with driver.read_view() as before:
         with driver.environment.begin(write=True) as transaction:
             assert driver.machine.install(transaction, index=0), "nothing was received, so it stands at 0"
         assert before.applied_index() == 1
         assert [job.job_id for job in before.jobs()] == ["A"]
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert snapshot.applied_index() == 0
         assert snapshot.jobs() == []
 
@@ -113,7 +113,7 @@ def test_the_space_in_use_grows_within_the_map(driver: Driver) -> None:
 def test_a_reader_copies_the_whole_state(driver: Driver, tmp_path: Path) -> None:
     driver.put("A")
     reader = StateReader(driver.environment)
-    copy = reader.copy()
+    copy = reader.open_snapshot()
     driver.put("B")
     environment = open_environment(str(tmp_path / "copy"))
     machine = Machine(environment)
@@ -123,6 +123,6 @@ def test_a_reader_copies_the_whole_state(driver: Driver, tmp_path: Path) -> None
         assert machine.install(transaction, index=copy.index)
         assert machine.newest_incarnation(transaction) == 1
     copy.close()
-    with StateReader(environment).snapshot() as snapshot:
+    with StateReader(environment).read_view() as snapshot:
         assert [job.job_id for job in snapshot.jobs()] == ["A"]
     environment.close()

@@ -13,7 +13,7 @@ from chaos.fuzz import invariants
 from statemachine.model.records import AttemptOutcome, Job, Team
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_reply, encode_command
-from statemachine.protocol.commands import Place
+from statemachine.protocol.commands import RepairTable
 from statemachine.store.keys import bucket_of, due_key
 from tests.statemachine.machine.test_model import SLOW, scratch_driver
 from tests.statemachine.protocol.test_codec import COMMANDS
@@ -159,10 +159,12 @@ EDGY: st.SearchStrategy[c.Command] = st.one_of(
     ),
     st.builds(c.DeleteTeam, now_ms=TIMES, team=TEXTS),
     st.builds(
-        c.Heal,
+        c.Repair,
         now_ms=TIMES,
         items=st.lists(
-            st.builds(c.HealItem, place=st.sampled_from(Place.__args__), key=st.one_of(st.binary(max_size=600), KEYS)),
+            st.builds(
+                c.RepairItem, place=st.sampled_from(RepairTable.__args__), key=st.one_of(st.binary(max_size=600), KEYS)
+            ),
             max_size=3,
         ).map(tuple),
     ),

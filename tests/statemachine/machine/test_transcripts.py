@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from statemachine.model.records import RunState
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 from tests.support.paths import ROOT
 from tests.support.statemachine.damage import add, drop, heal_everything, resting
 from tests.support.statemachine.driver import Driver
@@ -85,21 +85,21 @@ def proposed(driver: Driver, commands: list, node: str) -> Iterator[str]:
 
 def asked(driver: Driver, question: str) -> Iterator[str]:
     name, *words = question.split()
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         yield from (f"  {line}" for line in QUESTIONS[name](snapshot, *words))
 
 
-def show_run(snapshot: Snapshot, short: str) -> Iterator[str]:
+def show_run(snapshot: ReadView, short: str) -> Iterator[str]:
     run = snapshot.run(long_run_id(short))
     yield "unknown" if run is None else format_record(run, *RUN_FIELDS)
 
 
-def show_runs(snapshot: Snapshot, job_id: str, *states: str) -> Iterator[str]:
+def show_runs(snapshot: ReadView, job_id: str, *states: str) -> Iterator[str]:
     for run in snapshot.runs_of_job(job_id, [RunState(state) for state in states]).items:
         yield f"{format_value(run.run_id)} {format_record(run, *RUN_FIELDS)}"
 
 
-def show_sessions(snapshot: Snapshot) -> Iterator[str]:
+def show_sessions(snapshot: ReadView) -> Iterator[str]:
     for session in snapshot.sessions():
         fields = ("node", "incarnation", "live", "held_due", "held_ahead", "renewal", "draining", "suspect")
         yield format_record(session, *fields)
@@ -107,27 +107,27 @@ def show_sessions(snapshot: Snapshot) -> Iterator[str]:
         yield f"to be given back: {node} {incarnation}"
 
 
-def show_queue(snapshot: Snapshot) -> Iterator[str]:
+def show_queue(snapshot: ReadView) -> Iterator[str]:
     depth = {priority: count for priority, count in enumerate(snapshot.queue_depth()) if count}
     yield " ".join(f"{count} of priority {priority}" for priority, count in depth.items()) or "empty"
 
 
-def show_claims(snapshot: Snapshot, node: str, incarnation: str) -> Iterator[str]:
+def show_claims(snapshot: ReadView, node: str, incarnation: str) -> Iterator[str]:
     yield " ".join(f"{format_value(run_id)}#{token}" for run_id, token in snapshot.claims_of(node, int(incarnation)))
 
 
-def show_outbox(snapshot: Snapshot) -> Iterator[str]:
+def show_outbox(snapshot: ReadView) -> Iterator[str]:
     owed = list(snapshot.notifications_until(2**47 - 1))
     assert len(owed) == snapshot.notifications_pending()
     yield from (format_record(one) for one in owed) if owed else ["empty"]
 
 
-def show_timers(snapshot: Snapshot) -> Iterator[str]:
+def show_timers(snapshot: ReadView) -> Iterator[str]:
     for at_ms, _, run_id, entry in snapshot.timers_until(2**47 - 1):
         yield f"{at_ms} {format_value(run_id)} {format_record(entry)}"
 
 
-def show_teams(snapshot: Snapshot) -> Iterator[str]:
+def show_teams(snapshot: ReadView) -> Iterator[str]:
     for name in snapshot.team_names():
         use = snapshot.team_use(name)
         team = snapshot.team(name)
@@ -135,21 +135,21 @@ def show_teams(snapshot: Snapshot) -> Iterator[str]:
         yield f"{name}: {use.jobs} jobs, holds {use.held} ({use.held_ahead} ahead); {settings}"
 
 
-def show_deadlines(snapshot: Snapshot) -> Iterator[str]:
+def show_deadlines(snapshot: ReadView) -> Iterator[str]:
     for at_ms, _, run_id in snapshot.deadlines_until(2**47 - 1):
         yield f"{at_ms} {format_value(run_id)}"
 
 
-def show_dead(snapshot: Snapshot) -> Iterator[str]:
+def show_dead(snapshot: ReadView) -> Iterator[str]:
     yield " ".join(format_value(run.run_id) for run in snapshot.dead_runs().items) or "none"
 
 
-def show_resting(snapshot: Snapshot) -> Iterator[str]:
+def show_resting(snapshot: ReadView) -> Iterator[str]:
     found = list(resting(snapshot))
     yield from (f"{place}: {format_value(name)}" for place, name in found) if found else ["nothing"]
 
 
-def show_parked(snapshot: Snapshot, job_id: str) -> Iterator[str]:
+def show_parked(snapshot: ReadView, job_id: str) -> Iterator[str]:
     """The one that goes next first."""
     parked = sorted((run for run in snapshot.runs_of_job(job_id).items if run.parked), key=lambda run: run.release_ms)
     yield " ".join(format_value(run.run_id) for run in parked) or "none"

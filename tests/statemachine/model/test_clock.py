@@ -52,7 +52,7 @@ def gets_a_run(driver: Driver) -> bool:
     jump(driver)
     asked = [RunNow(now_ms=NOW_MS, job_id="A", nonce=f"r{number}") for number in range(9)]
     driver.apply(*asked)
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         return any(True for _ in snapshot.claims_of("n3", 1))
 
 
@@ -61,8 +61,8 @@ def gets_a_run(driver: Driver) -> bool:
     [
         (skips_ticks_to_come, "statemachine.jobs.fire._is_ahead_of"),
         (fires_far_ahead, "statemachine.jobs.fire._is_ahead_of"),
-        (makes_a_job_that_begins_in_a_year, "statemachine.store.apply_context.is_off"),
-        (gets_a_run, "statemachine.store.apply_context.is_off"),
+        (makes_a_job_that_begins_in_a_year, "statemachine.store.apply_context.is_clock_skewed"),
+        (gets_a_run, "statemachine.store.apply_context.is_clock_skewed"),
     ],
 )
 def test_one_wrong_clock_does_no_harm_and_would_without_the_guard(
@@ -81,7 +81,7 @@ def test_a_suspect_gets_nothing_and_would_without_the_guard(three: Driver, monke
         return {topic for topic, _ in three.apply(*asked).sent(RunClaimed)}
 
     assert holders("x") == {"n1", "n2"}
-    monkeypatch.setattr(apply_context.Seat, "takes_claims", property(lambda seat: seat.session.live))
+    monkeypatch.setattr(apply_context.NodeState, "takes_claims", property(lambda seat: seat.session.live))
     assert "n3" in holders("y")
 
 
@@ -120,7 +120,7 @@ def test_a_jump_needs_fresh_readings_from_a_majority(three: Driver, by_ms: int) 
 
     def renew(node: str, renewal: int) -> int | None:
         three.apply(RenewSession(now_ms=NOW_MS + by_ms, node=node, incarnation=1, renewal=renewal), node=node)
-        with three.snapshot() as snapshot:
+        with three.read_view() as snapshot:
             return snapshot.clock_ms()
 
     assert renew("n2", 1) == NOW_MS
@@ -223,9 +223,9 @@ def test_a_clock_that_is_a_little_wrong_is_not_believed_while_the_others_restart
 
     def agreed_ms() -> int | None:
         three.apply(RenewSession(now_ms=NOW_MS + by_ms, node="n3", incarnation=1, renewal=2), node="n3")
-        with three.snapshot() as snapshot:
+        with three.read_view() as snapshot:
             return snapshot.clock_ms()
 
     assert agreed_ms() == NOW_MS
-    monkeypatch.setattr(clock, "ALONE_OFF_MS", clock.CLOCK_OFF_MS)
+    monkeypatch.setattr(clock, "ALONE_OFF_MS", clock.CLOCK_SKEW_MAX_MS)
     assert agreed_ms() == NOW_MS + by_ms

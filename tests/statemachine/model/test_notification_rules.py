@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from statemachine.model.notification_rules import events_of, with_told
-from statemachine.model.records import Ending, JobStats, Notify, RunState, SkipReason
-from statemachine.model.stats import with_ending
+from statemachine.model.records import JobStats, Notify, RollupEntry, RunState, SkipReason
+from statemachine.model.stats import with_rollup_entry
 
 ALL = ("dead", "failed", "recovered", "late", "skipped")
 DEAD, SUCCEEDED, SKIPPED = RunState.DEAD, RunState.SUCCEEDED, RunState.SKIPPED
@@ -31,8 +31,8 @@ class Listener:
     def hear(self, state: RunState, *, after_ms: int = 1000, **fields: Any) -> list[str]:
         kind = "retried" if state is RunState.RETRYING else "ended"
         self.now_ms += after_ms
-        ending = Ending(**({"run_id": "r", "kind": kind, "state": state, "at_ms": self.now_ms} | fields))
-        self.stats = with_ending(self.stats, ending)
+        ending = RollupEntry(**({"run_id": "r", "kind": kind, "state": state, "at_ms": self.now_ms} | fields))
+        self.stats = with_rollup_entry(self.stats, ending)
         events = list(events_of(self.notify, self.stats, ending, self.now_ms))
         for event in events:
             self.stats = with_told(self.stats, event, self.now_ms)

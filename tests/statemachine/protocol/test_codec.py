@@ -64,7 +64,7 @@ COMMANDS: list[c.Command] = [
     c.SuspectSession(now_ms=1, node="n1", incarnation=1, renewal=2),
     c.ExpireSession(now_ms=1, node="n1", incarnation=1, renewal=2),
     c.PruneRuns(now_ms=1, items=(c.PruneItem(job_id="A", version=1, run_ids=("r",), job=True),)),
-    c.Heal(now_ms=1, items=(c.HealItem(place="timers", key=b"k"),)),
+    c.Repair(now_ms=1, items=(c.RepairItem(place="timers", key=b"k"),)),
     c.ReportNotification(now_ms=1, at_ms=2, number=3, error="no"),
     c.AssignBuckets(now_ms=1, moves=(c.BucketMove(bucket=1, expected_epoch=0, node=None),)),
     c.PutTeam(now_ms=1, team=Team(team="t", max_concurrent=2, max_jobs=3), expected_version=0),
@@ -115,7 +115,7 @@ def test_so_is_an_unknown_key_of_a_target_and_a_field_too_many_of_a_job() -> Non
         c.FireReply(codes=("ok", "not_due")),
         c.SessionReply(remaining=True),
         c.AssignReply(codes=("ok",)),
-        c.HealReply(codes=("healthy", "timer")),
+        c.RepairReply(codes=("healthy", "timer")),
     ],
 )
 def test_a_reply_comes_back(reply: c.Reply) -> None:

@@ -14,14 +14,14 @@ from statemachine.protocol.commands import (
     Finish,
     RunNow,
 )
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import bucket_of, run_id_of
 from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, put_job, skipped, tick
 
 SECOND = 1000
 
 
-def ids(snapshot: Snapshot, **query: object) -> list[str]:
+def ids(snapshot: ReadView, **query: object) -> list[str]:
     return [job.job_id for job in snapshot.jobs(**query)]  # type: ignore[arg-type]
 
 
@@ -43,7 +43,7 @@ def five_jobs(driver: Driver) -> Driver:
 
 
 def test_jobs_are_listed_in_order_of_id_page_by_page(five_jobs: Driver) -> None:
-    with five_jobs.snapshot() as snapshot:
+    with five_jobs.read_view() as snapshot:
         assert ids(snapshot) == ["A", "B", "C", "D"]
         assert ids(snapshot, limit=2) == ["A", "B"]
         assert ids(snapshot, limit=2, after_id="B") == ["C", "D"]
@@ -52,7 +52,7 @@ def test_jobs_are_listed_in_order_of_id_page_by_page(five_jobs: Driver) -> None:
 
 
 def test_jobs_of_a_team_and_of_a_name(five_jobs: Driver) -> None:
-    with five_jobs.snapshot() as snapshot:
+    with five_jobs.read_view() as snapshot:
         assert ids(snapshot, team="red") == ["A", "C"]
         assert ids(snapshot, team="red", after_id="A") == ["C"]
         assert ids(snapshot, team="reds") == ["D"]
@@ -65,7 +65,7 @@ def test_jobs_of_a_team_and_of_a_name(five_jobs: Driver) -> None:
 
 
 def test_a_deleted_job_is_still_found_by_its_id(five_jobs: Driver) -> None:
-    with five_jobs.snapshot() as snapshot:
+    with five_jobs.read_view() as snapshot:
         deleted = snapshot.job("E")
         assert deleted is not None and deleted.deleted_ms == NOW_MS
         assert snapshot.next_run_ms("E") is None
@@ -76,7 +76,7 @@ def test_a_deleted_job_is_still_found_by_its_id(five_jobs: Driver) -> None:
 def test_earlier_versions_are_kept_for_runs_that_are_retried(driver: Driver) -> None:
     for version in range(1, 19):
         assert driver.put("A", version=version, timeout_s=float(version)).code == "ok"
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         kept = {version: snapshot.job_version("A", version) for version in (1, 2, 17, 18, 19)}
         assert snapshot.job_version("Z", 1) is None
     assert {version: job and job.timeout_s for version, job in kept.items()} == {
@@ -89,7 +89,7 @@ def test_earlier_versions_are_kept_for_runs_that_are_retried(driver: Driver) -> 
 
 
 def test_texts_that_cannot_be_ids_are_not_found(five_jobs: Driver) -> None:
-    with five_jobs.snapshot() as snapshot:
+    with five_jobs.read_view() as snapshot:
         for text in ("", "x" * 1000, "ä" * 600):
             assert snapshot.job(text) is None
             assert snapshot.run(text) is None
@@ -128,7 +128,7 @@ def short(run_id: str) -> str:
 
 
 def test_runs_of_all_kinds_are_merged_newest_first(many_runs: Driver) -> None:
-    with many_runs.snapshot() as snapshot:
+    with many_runs.read_view() as snapshot:
         page = snapshot.runs_of_job("A")
         assert [short(run.run_id) for run in page.items] == NEWEST_FIRST
         assert page.next_key is None
@@ -138,7 +138,7 @@ def test_runs_of_all_kinds_are_merged_newest_first(many_runs: Driver) -> None:
 @pytest.mark.parametrize("limit", range(1, 8))
 def test_pages_neither_repeat_nor_lose_a_run(many_runs: Driver, limit: int) -> None:
     seen, key = [], None
-    with many_runs.snapshot() as snapshot:
+    with many_runs.read_view() as snapshot:
         for _ in range(8):
             page = snapshot.runs_of_job("A", before_key=key, limit=limit)
             assert len(page.items) <= limit
@@ -151,7 +151,7 @@ def test_pages_neither_repeat_nor_lose_a_run(many_runs: Driver, limit: int) -> N
 
 def test_a_page_goes_on_before_a_run_that_is_gone(many_runs: Driver) -> None:
     """Cursors stay valid while rows change: the key need not exist."""
-    with many_runs.snapshot() as snapshot:
+    with many_runs.read_view() as snapshot:
         for key, expected in (
             (run_id_of("A", NOW_MS + 2 * SECOND, RunKind.MANUAL, "yy"), ["2-my", "2", "1", "0-mx"]),
             (run_id_of("A", NOW_MS + 2 * SECOND + 1), ["2-mz", "2-my", "2", "1", "0-mx"]),
@@ -161,7 +161,7 @@ def test_a_page_goes_on_before_a_run_that_is_gone(many_runs: Driver) -> None:
 
 
 def test_runs_by_time_and_state(many_runs: Driver) -> None:
-    with many_runs.snapshot() as snapshot:
+    with many_runs.read_view() as snapshot:
 
         def found(**query: object) -> list[str]:
             return [short(run.run_id) for run in snapshot.runs_of_job("A", **query).items]  # type: ignore[arg-type]
@@ -180,14 +180,14 @@ def test_runs_by_time_and_state(many_runs: Driver) -> None:
 def test_a_page_looks_at_a_bounded_number_of_rows(many_runs: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     assert RUNS_SCAN_MAX == 10_000
     monkeypatch.setattr("statemachine.queries.read_view.RUNS_SCAN_MAX", 3)
-    with many_runs.snapshot() as snapshot:
+    with many_runs.read_view() as snapshot:
         page = snapshot.runs_of_job("A", states=(RunState.DEAD,))
         assert page.items == []
         assert page.next_key == run_id_of("A", NOW_MS + 2 * SECOND, RunKind.MANUAL, "z")
 
 
 def test_a_run_by_its_id(many_runs: Driver) -> None:
-    with many_runs.snapshot() as snapshot:
+    with many_runs.read_view() as snapshot:
         run = snapshot.run(run_id_of("A", NOW_MS + SECOND))
         assert run is not None and (run.job_id, run.due_ms, run.kind) == ("A", NOW_MS + SECOND, RunKind.SCHEDULED)
         assert snapshot.run(run_id_of("A", NOW_MS + 5 * SECOND)) is None
@@ -200,7 +200,7 @@ def test_a_run_by_its_id(many_runs: Driver) -> None:
 def test_due_ticks_in_order_and_onwards(driver: Driver) -> None:
     for job_id, due_ms in (("A", 3000), ("B", 1000), ("C", 2000), ("D", 1000)):
         driver.put(job_id, first_due_ms=due_ms)
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         found = list(snapshot.due_until(2000))
         assert [(due_ms, job_id, entry.version) for due_ms, _, job_id, entry in found] == [
             *sorted([(1000, "B", 1), (1000, "D", 1)], key=lambda place: bucket_of(place[1])),
@@ -217,7 +217,7 @@ def test_timers_in_order_and_onwards(owned: Driver) -> None:
     owned.put("A", overlap_policy="skip")
     ticks = tuple(tick(NOW_MS + place * SECOND).runs[0] for place in (1, 2, 3))
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 4 * SECOND, runs=ticks)))
-    with owned.snapshot() as snapshot:
+    with owned.read_view() as snapshot:
         found = list(snapshot.timers_until(NOW_MS + 2 * SECOND))
         assert [(at_ms - NOW_MS, short(run_id), entry.kind) for at_ms, _, run_id, entry in found] == [
             (1000, "1", "release"),
@@ -231,7 +231,7 @@ def test_timers_in_order_and_onwards(owned: Driver) -> None:
 
 
 def test_an_empty_state_answers_everything(driver: Driver) -> None:
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert snapshot.applied_index() == 0
         assert snapshot.jobs() == []
         assert snapshot.sessions() == [] == snapshot.ended_sessions()
@@ -244,7 +244,7 @@ def test_an_empty_state_answers_everything(driver: Driver) -> None:
 
 def test_sessions_and_what_they_hold(many_runs: Driver) -> None:
     many_runs.open("n2", 5, slots=1)
-    with many_runs.snapshot() as snapshot:
+    with many_runs.read_view() as snapshot:
         assert [(session.node, session.incarnation) for session in snapshot.sessions()] == [("n1", 1), ("n2", 5)]
         session = snapshot.session("n1")
         assert session is not None and (session.held_due, session.held_ahead) == (3, 4)
@@ -253,14 +253,14 @@ def test_sessions_and_what_they_hold(many_runs: Driver) -> None:
         assert {token for _, token in claims} == {1}
         assert list(snapshot.claims_of("n1", 2)) == list(snapshot.claims_of("n", 1)) == []
     many_runs.open("n1", 2, slots=0)
-    with many_runs.snapshot() as snapshot:
+    with many_runs.read_view() as snapshot:
         assert snapshot.ended_sessions() == [("n1", 1)]
         assert len(list(snapshot.claims_of("n1", 1))) == 7
 
 
 def test_buckets_by_number(owned: Driver) -> None:
     owned.apply(AssignBuckets(now_ms=NOW_MS, moves=(BucketMove(bucket=1023, expected_epoch=1, node=None),)))
-    with owned.snapshot() as snapshot:
+    with owned.read_view() as snapshot:
         buckets = snapshot.buckets()
     assert len(buckets) == 1024
     assert buckets[0] == BucketOwner(node="n1", epoch=1)
@@ -271,7 +271,7 @@ def test_queue_depth_by_priority(driver: Driver) -> None:
     driver.put("A", priority=0)
     driver.put("B", priority=9)
     driver.apply(*(RunNow(now_ms=NOW_MS, job_id=job_id, nonce=nonce) for job_id, nonce in ("Ax", "Ay", "Bx")))
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert snapshot.queue_depth() == [2, 0, 0, 0, 0, 0, 0, 0, 0, 1]
 
 
@@ -289,7 +289,7 @@ def test_counters_follow_what_happens(many_runs: Driver) -> None:
             )
         )
     many_runs.apply(ExpireSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=0))
-    with many_runs.snapshot() as snapshot:
+    with many_runs.read_view() as snapshot:
         counters = snapshot.counters()
     assert (counters.runs_succeeded, counters.runs_cancelled, counters.runs_dead) == (1, 1, 0)
     assert (counters.runs_skipped, counters.ticks_skipped) == (1, {"calendar": 3})
@@ -301,20 +301,20 @@ def test_counters_follow_what_happens(many_runs: Driver) -> None:
 def test_a_snapshot_may_look_into_an_open_transaction(driver: Driver) -> None:
     with driver.environment.begin(write=True) as transaction:
         driver.machine.apply(transaction, index=1, proposal=None)
-        assert Snapshot(transaction, driver.machine.tables(transaction)).applied_index() == 1
+        assert ReadView(transaction, driver.machine.tables(transaction)).applied_index() == 1
 
 
 def test_names_longer_than_an_lmdb_key_are_listed(driver: Driver) -> None:
     long_name = "\U0001f426" * 200
     assert driver.apply(put_job("A", name=long_name, team="\U0001f426" * 64)).reply.code == "ok"
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert ids(snapshot, name=long_name, team="\U0001f426" * 64) == ["A"]
         assert snapshot.job("A") == a_job("A", name=long_name, team="\U0001f426" * 64)
 
 
 def test_what_an_idempotency_key_made_can_be_asked(driver: Driver) -> None:
     driver.apply(put_job("A", key="k"))
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         entry = snapshot.idempotency_entry("t", "k")
         assert entry is not None and (entry.job_id, entry.digest, entry.created_ms) == ("A", b"digest", NOW_MS)
         assert snapshot.idempotency_entry("t", "other") is None

@@ -9,7 +9,7 @@ from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tic
 
 
 def job_of(driver: Driver) -> Job:
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         job = snapshot.job("A")
     assert job is not None
     return job
@@ -17,7 +17,7 @@ def job_of(driver: Driver) -> Job:
 
 def shown(driver: Driver) -> int | None:
     job = job_of(driver)
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         return snapshot.upcoming_ms(job)
 
 

@@ -10,7 +10,7 @@ import lmdb
 import pytest
 
 from chaos.fuzz import invariants
-from statemachine.history.retention import Keep
+from statemachine.history.retention import RetentionRule
 from statemachine.model.limits import RECOVERY_ITEMS_MAX, RECOVERY_STEP_ITEMS
 from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol import commands as c
@@ -44,7 +44,7 @@ def machine(owned: Driver) -> Driver:
 
 
 def quarantined(machine: Driver) -> list[str]:
-    with machine.snapshot() as snapshot:
+    with machine.read_view() as snapshot:
         job_ids = [job.job_id for job in snapshot.quarantined_jobs()]
         assert snapshot.counters().jobs_quarantined == len(job_ids)
     return job_ids
@@ -74,7 +74,7 @@ def test_a_failed_fire_is_rolled_back_and_repeated_after_release(
     assert outcome.reply.codes == ("ok", "quarantined", "ok")
     assert [event.job_id for _, event in outcome.sent(ev.RunClaimed)] == ["A", "Z"]
     assert not [key for name in ("runs", "job_runs", "due") for key in machine.table(name) if b"BAD" in key]
-    with machine.snapshot() as snapshot:
+    with machine.read_view() as snapshot:
         assert snapshot.job("BAD").quarantine.reason == f"RuntimeError in fire at log index {machine.index}"
     monkeypatch.undo()
     release_and_check(machine)
@@ -100,8 +100,10 @@ def test_a_result_that_cannot_be_recorded_frees_its_slot(machine: Driver, plant:
     plant("attempts.end_attempt")
     assert [reply.code for reply in machine.apply(*map(finish, JOBS)).replies] == ["ok", "internal_error", "ok"]
     assert states(machine) == ["succeeded", "dead", "succeeded"]
-    with machine.snapshot() as snapshot:
-        assert snapshot.forgettable(snapshot.job("BAD"), Keep(after_ms=2 * NOW_MS, runs=0), 2 * NOW_MS, 9) == (None, 0)
+    with machine.read_view() as snapshot:
+        assert snapshot.find_expired(
+            snapshot.job("BAD"), RetentionRule(after_ms=2 * NOW_MS, runs=0), 2 * NOW_MS, 9
+        ) == (None, 0)
     release_and_check(machine)
     machine.apply(c.Redrive(now_ms=NOW_MS, run_id=BAD_RUN))
     assert machine.run(BAD_RUN).token == 2
@@ -132,7 +134,7 @@ def test_a_claim_without_a_run_is_dropped(machine: Driver) -> None:
     assert (quarantined(machine), machine.table("claims")) == (["BAD"], {})
 
 
-@pytest.mark.parametrize(("function", "counted"), [("aftermath.follow", 1), ("stats.with_ending", 0)])
+@pytest.mark.parametrize(("function", "counted"), [("aftermath.follow", 1), ("stats.with_rollup_entry", 0)])
 def test_failed_maintenance_does_not_fail_the_renewal(
     machine: Driver, plant: Plant, function: str, counted: int
 ) -> None:
@@ -140,7 +142,7 @@ def test_failed_maintenance_does_not_fail_the_renewal(
     machine.apply(*map(finish, JOBS))
     plant(function)
     machine.renew(renewal=1)
-    with machine.snapshot() as snapshot:
+    with machine.read_view() as snapshot:
         assert snapshot.session("n1").renewal == 1
         assert [snapshot.job_stats(job_id).succeeded for job_id in JOBS] == [1, counted, 1]
     assert quarantined(machine) == ["BAD"]
@@ -195,12 +197,12 @@ def test_a_failed_create_leaves_only_an_audit_entry(owned: Driver, plant: Plant)
 
 def test_the_healer_quarantines_a_job_that_it_cannot_check(machine: Driver, plant: Plant) -> None:
     def suspects() -> list[bytes]:
-        with machine.snapshot() as snapshot:
-            return snapshot.resting("jobs", None, rows_max=10, keys_max=10).keys
+        with machine.read_view() as snapshot:
+            return snapshot.find_stuck("jobs", None, rows_max=10, keys_max=10).keys
 
     plant("resting.tick_key")
     assert suspects() == [b"BAD"]
-    machine.apply(c.Heal(now_ms=NOW_MS, items=(c.HealItem(place="jobs", key=b"BAD"),)))
+    machine.apply(c.Repair(now_ms=NOW_MS, items=(c.RepairItem(place="jobs", key=b"BAD"),)))
     assert (quarantined(machine), suspects()) == (["BAD"], [])
     plant("resting.tick_key", "Z", error=MemoryError)
     with pytest.raises(MemoryError):
@@ -230,7 +232,7 @@ def test_a_local_fault_propagates_for_a_quarantined_job(machine: Driver, plant: 
     machine.apply(FIRE_ALL)
     plant("attempts.end_attempt", error=lmdb.BadValsizeError)  # a bad key is a bug, not a local fault
     machine.apply(finish("BAD"))
-    plant("stats.with_ending", error=MemoryError)
+    plant("stats.with_rollup_entry", error=MemoryError)
     with pytest.raises(MemoryError):
         machine.renew(renewal=1)
 
@@ -239,7 +241,7 @@ def test_past_failure_counts_are_kept_up_to_a_limit(
     owned: Driver, plant: Plant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def counts() -> list[int | None]:
-        with owned.snapshot() as snapshot:
+        with owned.read_view() as snapshot:
             return [snapshot.commands_failed_at(index) for index in range(first, owned.index + 1)]
 
     monkeypatch.setattr(rollback, "FAILED_ENTRIES_KEPT_MAX", 2)
@@ -258,7 +260,7 @@ def test_a_run_aborted_in_dispatch_does_not_count_for_max_runs(owned: Driver, pl
     owned.apply(FIRE_ALL)
     assert states(owned) == ["claimed", "dead", "claimed"]
     release_and_check(owned)
-    with owned.snapshot() as snapshot:
+    with owned.read_view() as snapshot:
         assert [snapshot.next_run_ms(job_id) for job_id in JOBS] == [None, NEXT_MS, None]
 
 

@@ -40,7 +40,7 @@ def lapse(driver: Driver, now_ms: int, renewal: int) -> Any:
 
 
 def held_due(driver: Driver) -> int:
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         session = snapshot.session("n1")
     assert session is not None
     return session.held_due

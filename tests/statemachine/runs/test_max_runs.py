@@ -20,7 +20,7 @@ def reserve_two(driver: Driver, **fields: Any) -> None:
 
 def position(driver: Driver) -> int | None:
     invariants.check(driver)
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         return snapshot.first_unrecorded_ms("A")
 
 

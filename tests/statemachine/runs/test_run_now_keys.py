@@ -19,7 +19,7 @@ def test_a_repeat_answers_the_first_run_and_makes_none(owned: Driver) -> None:
     first = owned.apply(run_now("x", body_digest=b"1")).reply
     again = owned.apply(run_now("y", body_digest=b"1", now_ms=NOW_MS + 5000)).reply
     assert again == RunReply(code="existing", run_id=first.run_id)
-    with owned.reader.snapshot() as snapshot:
+    with owned.reader.read_view() as snapshot:
         assert [run.run_id for run in snapshot.runs_of_job("A").items] == [first.run_id]
 
 
@@ -40,7 +40,7 @@ def test_keys_belong_to_a_team_and_are_shared_with_its_creates(owned: Driver) ->
     owned.put("B", team="other")
     owned.apply(run_now("x", body_digest=b"1"))
     assert owned.apply(run_now("y", job_id="B", body_digest=b"1")).reply.code == "ok"
-    with owned.reader.snapshot() as snapshot:
+    with owned.reader.read_view() as snapshot:
         job = snapshot.job("A")
     assert job is not None
     other = Job(job_id="C", name="c", team=job.team, target=NoopTarget(), created_ms=NOW_MS, updated_ms=NOW_MS)

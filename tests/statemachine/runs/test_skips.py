@@ -26,9 +26,9 @@ def test_no_definition_comes_to_a_range_of_skipped_ticks_once_more(owned: Driver
     assert owned.apply(fire(item, now_ms=late_ms)).reply.codes == ("ok",)
     assert owned.put("A", now_ms=late_ms, version=2, first_due_ms=NOW_MS + SECOND).code == "not_due"
     assert owned.put("A", now_ms=late_ms, version=2, first_due_ms=NOW_MS + 50 * SECOND).code == "not_due"
-    with owned.snapshot() as snapshot:
-        assert snapshot.settled_until_ms("A", NOW_MS + SECOND) == NOW_MS + 50 * SECOND
-        assert snapshot.settled_until_ms("A", NOW_MS + 51 * SECOND) is None
+    with owned.read_view() as snapshot:
+        assert snapshot.skipped_until_ms("A", NOW_MS + SECOND) == NOW_MS + 50 * SECOND
+        assert snapshot.skipped_until_ms("A", NOW_MS + 51 * SECOND) is None
     assert owned.put("A", now_ms=late_ms, version=2, first_due_ms=NOW_MS + 51 * SECOND).code == "ok"
 
 

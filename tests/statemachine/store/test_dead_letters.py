@@ -28,7 +28,7 @@ def dead(owned: Driver) -> list[str]:
 
 
 def listed(driver: Driver, **which: str | int | None) -> tuple[list[str], str | None]:
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         page = snapshot.dead_runs(**which)  # type: ignore[arg-type]
     return [run.run_id for run in page.items], page.next_key
 

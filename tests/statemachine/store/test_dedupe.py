@@ -32,7 +32,7 @@ def test_a_repeat_gets_the_same_replies_and_changes_nothing(driver: Driver) -> N
 def test_a_repeat_is_known_by_its_name_alone(driver: Driver) -> None:
     driver.propose(creates("A", seq=1))
     assert codes(driver, creates("Z", seq=1)) == ["ok"]
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert snapshot.job("Z") is None
 
 
@@ -41,7 +41,7 @@ def test_proposals_may_overtake_one_another(driver: Driver) -> None:
     assert codes(driver, creates("A", seq=1)) == ["ok"]
     assert codes(driver, creates("B", seq=2)) == ["ok"]
     assert driver.propose(None).replies == []
-    with driver.snapshot() as snapshot:
+    with driver.read_view() as snapshot:
         assert [job.job_id for job in snapshot.jobs()] == ["A", "B"]
 
 

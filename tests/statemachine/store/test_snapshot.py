@@ -21,7 +21,7 @@ import sys
 from statemachine.reader import StateReader
 reader = StateReader(sys.argv[1])
 while True:
-    with reader.snapshot() as snapshot:
+    with reader.read_view() as snapshot:
         names = [job.name for job in snapshot.jobs()]
         index = snapshot.applied_index()
         again = [job.name for job in snapshot.jobs()]

@@ -107,9 +107,9 @@ MUTANTS: dict[str, Mutant] = {
         "statemachine.jobs.backfills:cancel_backfill", 'backfill.state == "running"', "False"
     ),
     # Scheduling policies
-    "max-runs-counts-skips": Mutant("statemachine.runs.lifecycle:change", "refund(work, new)", "pass"),
+    "max-runs-counts-skips": Mutant("statemachine.runs.lifecycle:change", "refund(ctx, new)", "pass"),
     "max-runs-ignored": Mutant("statemachine.jobs.fire:_move_on", "job.max_runs is not None", "False"),
-    "misfire-not-recorded": Mutant("statemachine.jobs.fire:_move_on", "record_skip(work, job, ticks, row)", "pass"),
+    "misfire-not-recorded": Mutant("statemachine.jobs.fire:_move_on", "record_skip(ctx, job, ticks, row)", "pass"),
     "calendar-ignored": Mutant("node.policy.plans:excluded_days_of", "not job.exclude_calendars", "True"),
     "overlap-off-by-one": Mutant("statemachine.runs.overlap:_may_go", "< limit", "<= limit"),
     "catch-up-runs-in-parallel": Mutant("statemachine.runs.overlap:_may_go", "not standing.active", "True"),

@@ -34,7 +34,7 @@ async def _equal_indices(cluster: LocalCluster, api: Api) -> bool:
 def _index_and_digest(cluster: LocalCluster, name: str) -> tuple[int, str]:
     reader = StateReader(str(cluster.places[name].data_dir / "db"))
     try:
-        with reader.snapshot() as snapshot:
+        with reader.read_view() as snapshot:
             return snapshot.applied_index(), snapshot.digest()
     finally:
         reader.close()

@@ -23,7 +23,7 @@ from node.runlogs.remote import LogStore
 from node.runlogs.store import RunLogs
 from node.service.service import Identity, Service
 from node.worker.tracing import AttemptTracer
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 from statemachine.store.tables import open_environment
 from tests.support.node.direct_log import DirectLog
@@ -65,8 +65,8 @@ class LiveNode:
     def service(self) -> Service:
         return self.node.service
 
-    def snapshot(self) -> AbstractContextManager[Snapshot]:
-        return self.reader.snapshot()
+    def read_view(self) -> AbstractContextManager[ReadView]:
+        return self.reader.read_view()
 
     async def wait_until(self, ask: Callable[[], T | None]) -> T:
         """The first answer that is not None; asked again whenever the log has moved."""
@@ -79,7 +79,7 @@ class LiveNode:
         """The job's runs in these states, newest first, once there are `count` of them."""
 
         def enough() -> list[Run] | None:
-            with self.snapshot() as snapshot:
+            with self.read_view() as snapshot:
                 items = snapshot.runs_of_job(job_id, states, limit=500).items
             return items if len(items) >= count else None
 
@@ -89,7 +89,7 @@ class LiveNode:
         """The run, once it is in one of these states."""
 
         def there() -> Run | None:
-            with self.snapshot() as snapshot:
+            with self.read_view() as snapshot:
                 found = snapshot.run(run.run_id)
             return found if found is not None and found.state in states else None
 

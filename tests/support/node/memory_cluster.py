@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 from chaos.fuzz import cluster as in_memory
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from node.interface import HoraeError, Scheduler
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 
 NAMES = in_memory.NAMES
 EPOCH_MS = 1_796_004_000_000
@@ -52,8 +52,8 @@ class MemoryCluster(in_memory.MemoryCluster):
             return self.wait_for(act(self.serving[0].node.service)) if self.serving else None
         return None
 
-    def look(self, ask: Callable[[Snapshot], T]) -> T:
-        with self.snapshot() as snapshot:
+    def look(self, ask: Callable[[ReadView], T]) -> T:
+        with self.read_view() as snapshot:
             return ask(snapshot)
 
 

@@ -6,28 +6,28 @@ from collections.abc import Iterator
 from typing import Any
 
 from statemachine.cluster.stuck import subject_of
-from statemachine.model.limits import HEALED_MAX
+from statemachine.model.limits import REPAIR_ITEMS_MAX
 from statemachine.model.records import DueEntry, TimerEntry
 from statemachine.protocol.codec import encode
-from statemachine.protocol.commands import Heal, HealItem, Place
-from statemachine.queries.read_view import Snapshot
+from statemachine.protocol.commands import Repair, RepairItem, RepairTable
+from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import U64, bucket_of, due_key, parked_key, parked_prefix, parse_run_id, session_prefix
 from tests.support.statemachine.driver import Driver
 
-PLACES: tuple[Place, ...] = Place.__args__
+PLACES: tuple[RepairTable, ...] = RepairTable.__args__
 
 
-def heal_everything(driver: Driver, now_ms: int) -> list[Heal]:
+def heal_everything(driver: Driver, now_ms: int) -> list[Repair]:
     """What a proposer would send that suspects every row of every table."""
-    rows = [HealItem(place=place, key=key) for place in PLACES for key in sorted(driver.table(place))]
-    starts = range(0, len(rows), HEALED_MAX)
-    return [Heal(now_ms=now_ms, items=tuple(rows[start : start + HEALED_MAX])) for start in starts]
+    rows = [RepairItem(place=place, key=key) for place in PLACES for key in sorted(driver.table(place))]
+    starts = range(0, len(rows), REPAIR_ITEMS_MAX)
+    return [Repair(now_ms=now_ms, items=tuple(rows[start : start + REPAIR_ITEMS_MAX])) for start in starts]
 
 
-def resting(snapshot: Snapshot) -> Iterator[tuple[Place, str]]:
+def find_stuck(snapshot: ReadView) -> Iterator[tuple[RepairTable, str]]:
     """What a proposer that looks finds: the table, and the run, job or session."""
     for place in PLACES:
-        for key in snapshot.resting(place, None, rows_max=10_000, keys_max=10_000).keys:
+        for key in snapshot.find_stuck(place, None, rows_max=10_000, keys_max=10_000).keys:
             yield place, subject_of(place, key)
 
 

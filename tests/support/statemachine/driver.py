@@ -28,7 +28,7 @@ from statemachine.protocol.commands import (
     RenewSession,
 )
 from statemachine.protocol.events import RunChange, RunsChanged
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 from statemachine.store.apply_context import WATCHERS
 from statemachine.store.tables import DATABASES_MAX
@@ -103,18 +103,18 @@ class Driver:
             return decode(self.machine.apply(transaction, index=self.index, proposal=proposal))
 
     @contextmanager
-    def snapshot(self) -> Iterator[Snapshot]:
-        with self.reader.snapshot() as snapshot:
+    def read_view(self) -> Iterator[ReadView]:
+        with self.reader.read_view() as snapshot:
             yield snapshot
 
     def run(self, run_id: str) -> Run:
-        with self.snapshot() as snapshot:
+        with self.read_view() as snapshot:
             run = snapshot.run(run_id)
         assert run is not None
         return run
 
     def digest(self) -> str:
-        with self.snapshot() as snapshot:
+        with self.read_view() as snapshot:
             return snapshot.digest()
 
     def table(self, name: str) -> dict[bytes, bytes]:

@@ -7,7 +7,7 @@ import pytest
 from node.interface import CalendarRequest, Malformed, Page
 from node.service.core.pages import page_of
 from statemachine.model.records import Calendar
-from statemachine.queries.read_view import Snapshot
+from statemachine.queries.read_view import ReadView
 from tests.support.node.fixtures import LiveNode
 
 
@@ -16,7 +16,7 @@ async def calendars(idle: LiveNode, *, limit: int, cursor: str | None = None, li
         return calendar.name
 
     return await page_of(
-        idle.service, listing, Snapshot.calendars, place_of, limit=limit, cursor=cursor, consistency="linearizable"
+        idle.service, listing, ReadView.calendars, place_of, limit=limit, cursor=cursor, consistency="linearizable"
     )
 
 

@@ -14,7 +14,7 @@ async def test_the_next_run_shown_is_one_that_was_made_ahead(live: LiveNode) -> 
     created = await live.service.create_job(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
     await live.wait_for_runs(created.job_id, (RunState.CLAIMED,), 3)
     (view, _), page = await live.service.job(created.job_id), await live.service.jobs()
-    with live.snapshot() as snapshot:
+    with live.read_view() as snapshot:
         stands_at_ms, clock_ms = snapshot.next_run_ms(created.job_id), snapshot.clock_ms()
     assert clock_ms is not None and stands_at_ms is not None and view.next_run_ms is not None
     assert view.next_run_ms < stands_at_ms

@@ -24,7 +24,7 @@ class ModelJobs(ModelCalendars):
         unknown = [name for name in job.exclude_calendars if name not in self.calendars]
         if unknown:
             return c.JobReply(code="unknown_calendar", detail=unknown[0])
-        if self.is_off(command.now_ms):
+        if self.is_clock_skewed(command.now_ms):
             return c.JobReply(code="clock_off")
         if command.expected_version == 0 and (before is not None or job.job_id in self.deleted):
             version = None if before is None else before.version
@@ -146,7 +146,7 @@ class ModelJobs(ModelCalendars):
             or self.collides(job.job_id, command.skip)
         ):
             return c.JobReply(code="not_due", job_id=job.job_id, version=job.version)
-        if self.is_off(command.now_ms):
+        if self.is_clock_skewed(command.now_ms):
             return c.JobReply(code="clock_off")
         self.next_version(job, {"paused_ms": None, "pause_reason": None, "first_due_ms": command.first_due_ms})
         if command.skip is not None:

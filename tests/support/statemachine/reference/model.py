@@ -133,7 +133,7 @@ class Model(
             return c.PlainReply(code="unknown_job")
         run_id = f"{command.now_ms:012x}-{job.job_id}-m{command.nonce}"
         if run_id not in self.runs:
-            if self.is_off(command.now_ms):
+            if self.is_clock_skewed(command.now_ms):
                 return c.RunReply(code="clock_off")
             run = self.new_run(job, run_id, RunKind.MANUAL, command.now_ms)
             self.runs[run_id] = replace(
@@ -223,7 +223,7 @@ class Model(
     def retry_at(self, command: c.Finish | c.Complete) -> int:
         assert command.retry_at_ms is not None
         delay_ms = command.retry_at_ms - command.now_ms
-        return (self.now_ms if self.is_off(command.now_ms) else command.now_ms) + delay_ms
+        return (self.now_ms if self.is_clock_skewed(command.now_ms) else command.now_ms) + delay_ms
 
     def after_attempt(self, run: Run, outcome: AttemptOutcome, retry_at_ms: int) -> None:
         if run.stop is not None:
@@ -289,7 +289,7 @@ class Model(
 
     def must_not_begin(self, run: Run, command: c.Withdraw) -> bool:
         late = run.start_by_ms is not None and command.now_ms >= run.start_by_ms
-        return late and not run.has_started and not self.is_off(command.now_ms)
+        return late and not run.has_started and not self.is_clock_skewed(command.now_ms)
 
     def requeue(self, run: Run, **fields: Any) -> None:
         self.set(run, state=RunState.QUEUED, end_by_ms=run.end_by_ms if run.has_started else None, **FREE, **fields)

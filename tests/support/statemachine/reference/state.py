@@ -102,11 +102,11 @@ class ModelState:
         before_ms = self.clock_before_ms
         return before_ms if before_ms and abs(wall_ms - before_ms) > 15 * SECOND else None
 
-    def is_off(self, wall_ms: int) -> bool:
+    def is_clock_skewed(self, wall_ms: int) -> bool:
         return abs(wall_ms - self.clock_ms) > 15 * SECOND
 
     def takes_claims(self, session: Session) -> bool:
-        return session.live and not (session.draining or session.suspect or self.is_off(session.wall_ms))
+        return session.live and not (session.draining or session.suspect or self.is_clock_skewed(session.wall_ms))
 
     def supersede(self, run: Run) -> None:
         job = self.jobs.get(run.job_id)
