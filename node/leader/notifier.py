@@ -91,7 +91,7 @@ REPORTED_MAX = 4_096
 
 logger = logging.getLogger(__name__)
 
-RepairTable = tuple[int, int]
+Place = tuple[int, int]
 """Where a notification stands in the outbox: (when it is due, number). A later try stands elsewhere."""
 
 
@@ -113,9 +113,9 @@ class Notifier:
         self._source = source
         self._clock = clock
         self._sender = sender
-        self._under_way: dict[RepairTable, tuple[str, str]] = {}
+        self._under_way: dict[Place, tuple[str, str]] = {}
         """Team and receiver of each delivery in progress."""
-        self._reported: dict[RepairTable, None] = {}
+        self._reported: dict[Place, None] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
@@ -160,7 +160,7 @@ class Notifier:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _deliver(self, place: RepairTable, notification: Notification) -> None:
+    async def _deliver(self, place: Place, notification: Notification) -> None:
         CURRENT_TEAM.set(notification.team)
         try:
             error = await self._send(notification)
@@ -187,7 +187,7 @@ class Notifier:
         error = await self._sender.send(filled.url, body, headers)
         return None if error is None else await given.told(error)
 
-    async def _report(self, place: RepairTable, error: str | None) -> None:
+    async def _report(self, place: Place, error: str | None) -> None:
         """If the log does not answer, the notification is still owed, and is sent again."""
         at_ms, number = place
         reason = None if error is None else error[:DETAIL_LENGTH_MAX]

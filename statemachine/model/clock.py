@@ -2,7 +2,7 @@
 
 Each session's clock is read from its renewals and from whatever else its node proposes, so the reading is a little old:
 it lags behind a right clock by a second or two, by a TTL at worst while nodes die, and by a whole outage until a
-majority has proposed something again. What a proposer's clock decides is therefore judged with CLOCK_SKEW_MAX_MS of room.
+majority has proposed something again. What a proposer's clock decides is therefore judged with CLOCK_SKEW_MAX_MS.
 """
 
 from __future__ import annotations
