@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from node.base.views import DueTick, TimerDue
 from node.scheduling.ticker import BUCKET_AFTER_ALL
-from statemachine.history.retention import ExpiredRecords, Keep
+from statemachine.history.retention import ExpiredRecords, RetentionRule
 from statemachine.model.records import (
     BUCKETS,
     Backfill,
@@ -115,7 +115,7 @@ class SnapshotView:
     def deleted_jobs(self, after_id: str, limit: int) -> Sequence[Job]:
         return self.snapshot.deleted_jobs(after_id=after_id, limit=limit)
 
-    def find_expired(self, job: Job, keep: Keep, now_ms: int, runs_max: int) -> ExpiredRecords:
+    def find_expired(self, job: Job, keep: RetentionRule, now_ms: int, runs_max: int) -> ExpiredRecords:
         return self.snapshot.find_expired(job, keep, now_ms, runs_max)
 
     def notifications_until(self, horizon_ms: int) -> Iterator[Notification]:

@@ -17,7 +17,7 @@ from statemachine.protocol.commands import HEALTHY, RepairItem
 from statemachine.store.keys import U64, session_prefix, split_session_key
 from statemachine.store.tables import TABLE_NAMES
 from tests.statemachine.machine.test_model import SLOW, random_history, scratch_driver
-from tests.support.statemachine.damage import PLACES, drop, heal_everything, put, resting
+from tests.support.statemachine.damage import PLACES, drop, find_stuck, heal_everything, put
 from tests.support.statemachine.driver import NOW_MS, Driver, Proposal, fire, tick
 from tests.support.statemachine.reference.model import Model
 from tests.support.statemachine.reference.moves import PROPOSALS, beginning, commands
@@ -118,7 +118,7 @@ def items_of(driver: Driver, now_ms: int) -> list[RepairItem]:
 
 def found(driver: Driver) -> list[tuple[str, str]]:
     with driver.read_view() as snapshot:
-        return list(resting(snapshot))
+        return list(find_stuck(snapshot))
 
 
 @pytest.mark.slow

@@ -17,7 +17,7 @@ import pytest
 from statemachine.model.records import RunState
 from statemachine.queries.read_view import ReadView
 from tests.support.paths import ROOT
-from tests.support.statemachine.damage import add, drop, heal_everything, resting
+from tests.support.statemachine.damage import add, drop, find_stuck, heal_everything
 from tests.support.statemachine.driver import Driver
 from tests.support.statemachine.notation import (
     format_event,
@@ -145,7 +145,7 @@ def show_dead(snapshot: ReadView) -> Iterator[str]:
 
 
 def show_resting(snapshot: ReadView) -> Iterator[str]:
-    found = list(resting(snapshot))
+    found = list(find_stuck(snapshot))
     yield from (f"{place}: {format_value(name)}" for place, name in found) if found else ["nothing"]
 
 
