@@ -20,7 +20,7 @@ from statemachine.model.records import (
     Session,
     Team,
 )
-from statemachine.protocol.commands import Place
+from statemachine.protocol.commands import RepairTable
 from statemachine.queries.read_view import ReadView
 from statemachine.queries.repair import RepairScan
 from statemachine.reader import StateReader
@@ -140,7 +140,7 @@ class SnapshotView:
         return self.snapshot.ended_sessions()
 
     def find_stuck(
-        self, place: Place, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
+        self, place: RepairTable, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
     ) -> RepairScan:
         return self.snapshot.find_stuck(place, after_key, rows_max=rows_max, keys_max=keys_max, until_ms=until_ms)
 
