@@ -1,33 +1,58 @@
-PYTHON ?= python3.11
+# Run `make help` for the list of targets. PYTHON=/path/to/python selects the interpreter of a new environment.
 VENV := .venv
-STAMP := $(VENV)/.installed
+RUNTIME := $(VENV)/.installed-runtime
+DEV := $(VENV)/.installed-dev
+PIP := $(VENV)/bin/python -m pip --quiet --disable-pip-version-check
+INSTALL := $(PIP) install --constraint requirements.lock
+PYTEST := $(VENV)/bin/python -m pytest
+PACKAGES := horae node raftlog statemachine httpapi executor chaos bench
+SOURCES := pyproject.toml $(shell find $(PACKAGES) -type f -not -name '*.pyc')
+FAST := (smoke or not (slow or cluster))
 SHORT_NEMESES := kill,pause,partition,one-way,isolate-leader,transfer,reset,restart,disk-full,clock
 
-DIST := dist/horae
-
-# Tests start hundreds of processes; where this is set, each would compile the whole program anew.
+# Tests start hundreds of processes. Without bytecode files, each of them would compile the whole program.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo test check test-long chaos chaos-short dist dist-test chaos-tools container-tools s3-tools browser-tools \
-	chaos-short-sim chaos-short-live mutants fuzz deploy-tools clean
+.PHONY: help install demo check test test-all test-slow test-dist test-long test-tools docs chaos chaos-short chaos-short-sim \
+	chaos-short-live mutants fuzz dist wheel lock clean
 
-demo: $(STAMP)  ## three nodes on loopback with sample jobs, runs shown live; Ctrl-C cleans up
+help:  ## List the targets
+	@sed -n 's/^\([a-z-]*\):.*## /\1|/p' Makefile | awk -F'|' '{printf "  %-12s %s\n", $$1, $$2}'
+
+install: $(RUNTIME)  ## Install the `horae` command into .venv/bin, with runtime dependencies only
+
+demo: $(RUNTIME)  ## Run three local nodes with sample jobs; Ctrl-C stops them and cleans up
 	@$(VENV)/bin/horae demo
 
-test: $(STAMP)  ## every test but the long ones
-	$(VENV)/bin/python -m pytest --ignore=tests/statemachine -n 2 --dist loadgroup
-	$(VENV)/bin/python -m pytest tests/statemachine -n 2 --cov=statemachine --cov-branch --cov-fail-under=100 \
-		--cov-report=term-missing:skip-covered
-
-check: $(STAMP)  ## lint, types, tidiness
+check: $(DEV)  ## Check lint rules, formatting, types and import layers
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/mypy
+	$(VENV)/bin/lint-imports
 
-test-long: $(STAMP)  ## long property tests, simulations and speed measurements
-	$(VENV)/bin/python -m pytest -m long -o faulthandler_timeout=0
+test: $(DEV)  ## Run the fast tests and a real three-node failover (about 4 minutes)
+	$(PYTEST) -n 2 --dist loadgroup -m '$(FAST) and not (long or dist)'
 
-chaos: $(STAMP) chaos-tools  ## simulated clusters and a real one under faults (docs/chaos.md); about 20 minutes
+test-all: test test-slow test-dist chaos-short  ## Run `make test` and the remaining tests (about 25 minutes)
+
+test-slow: test-tools  ## Run the slow, real-cluster and browser tests, and check the state machine's branch coverage
+	$(PYTEST) -n 2 --dist loadgroup -m 'not ($(FAST) or long or dist)' --ignore=tests/statemachine
+	$(PYTEST) -n 2 tests/statemachine --cov=statemachine --cov-branch --cov-fail-under=100 \
+		--cov-report=term-missing:skip-covered
+
+test-dist: $(DEV) wheel dist  ## Test the built wheel and the standalone binary
+	$(PYTEST) -m dist tests/packaging
+
+test-long: $(DEV)  ## Run the long property tests, simulations and speed measurements
+	$(PYTEST) -m long -o faulthandler_timeout=0
+
+test-tools: $(DEV)  ## Install Docker, Chromium and the other programs that some tests need (system packages need root)
+	scripts/install-test-tools $(VENV)/bin
+
+docs: $(DEV)  ## Regenerate the reference pages in docs/
+	HORAE_REWRITE=1 $(PYTEST) tests/test_reference_pages.py tests/horae/cli/test_reference.py
+
+chaos: test-tools  ## Inject faults into simulated clusters and a real one (about 20 minutes; see docs/chaos.md)
 	$(VENV)/bin/horae chaos sim --seeds 110
 	$(VENV)/bin/horae chaos sim --seeds 25 --nodes 5
 	$(VENV)/bin/horae chaos sim --seeds 6 --hostile
@@ -36,64 +61,49 @@ chaos: $(STAMP) chaos-tools  ## simulated clusters and a real one under faults (
 	$(VENV)/bin/horae chaos live --duration 3m
 	$(VENV)/bin/horae chaos live --duration 10s --hostile --nemesis kill,pause
 
-mutants: $(STAMP)  ## plant product bugs one by one and report which the chaos suite catches; about 8 CPU minutes
-	$(VENV)/bin/python -m tests.support.chaos.run_mutants
-
-fuzz: $(STAMP)  ## random API request sequences on virtual time, on all cores (docs/chaos.md); 15 minutes
-	$(VENV)/bin/horae chaos fuzz --duration 15m
-
-chaos-short: $(STAMP) chaos-tools  ## brief seeds, and a real cluster meanwhile, for CI; about four minutes
+chaos-short: test-tools  ## Run short simulations beside a short live chaos run (about 3 minutes)
 	$(MAKE) --no-print-directory -j2 chaos-short-sim chaos-short-live
 
-chaos-short-sim: $(STAMP)  # nice: only the real cluster has deadlines
+chaos-short-sim: $(DEV)  # Low priority, because only the real cluster has deadlines.
 	nice -n 19 $(VENV)/bin/horae chaos sim --seeds 200 --steps 3 --brief
 
-chaos-short-live: $(STAMP)
+chaos-short-live: $(DEV)
 	$(VENV)/bin/horae chaos live --seed 1 --duration 40s --nemesis $(SHORT_NEMESES)
 
-chaos-tools:  ## what live chaos needs; without root it kills and pauses only, and says so
-	@if [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null && ! { command -v ip && command -v iptables \
-		&& command -v faketime && command -v mkfs.ext4; } >/dev/null; then \
-		apt-get update -qq && apt-get install -qq -y --no-install-recommends iproute2 iptables faketime e2fsprogs \
-			>/dev/null || echo "could not install iproute2, iptables, faketime and e2fsprogs" >&2; \
-	fi
+mutants: $(DEV)  ## Plant bugs one at a time and check that the chaos suite catches each (about 8 CPU minutes)
+	$(VENV)/bin/python -m tests.support.chaos.run_mutants
 
-container-tools:  ## what the tests of containers need; without root they are skipped, and say so
-	@if [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null && ! { command -v dockerd && command -v busybox; } >/dev/null; then \
-		apt-get update -qq && apt-get install -qq -y --no-install-recommends docker.io busybox-static >/dev/null \
-			|| echo "could not install docker.io and busybox-static" >&2; \
-	fi
-browser-tools:  ## what the tests of the dashboard need; without root they are skipped, and say so
-	@if [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null && ! { command -v chromium && command -v chromedriver; } >/dev/null; then \
-		apt-get update -qq && apt-get install -qq -y --no-install-recommends chromium chromium-driver >/dev/null \
-			|| echo "could not install chromium and chromium-driver" >&2; \
-	fi
-s3-tools: $(STAMP)  ## a real S3 server for the tests of the log store; without go they are skipped
-	@test -x $(VENV)/bin/versitygw || ! command -v go >/dev/null || GOBIN=$(abspath $(VENV)/bin) GOFLAGS=-mod=mod \
-		go install github.com/versity/versitygw/cmd/versitygw@v1.8.0
+fuzz: $(DEV)  ## Send random API request sequences on virtual time (15 minutes)
+	$(VENV)/bin/horae chaos fuzz --duration 15m
 
-deploy-tools: $(STAMP)  ## promtool, for the tests of the alert rules and the dashboard; without it they are skipped
-	@test -x $(VENV)/bin/promtool || ! command -v apt-get >/dev/null || ( cd $$(mktemp -d) && apt-get update -qq \
-		&& apt-get download -qq prometheus >/dev/null && dpkg -x prometheus_*.deb . \
-		&& install usr/bin/promtool $(abspath $(VENV))/bin/ ) || echo "could not get promtool" >&2
+wheel: $(RUNTIME)  ## Build the wheel in dist/
+	rm -rf build/lib dist/*.whl
+	$(PIP) wheel --no-deps --wheel-dir dist .
 
-dist: $(DIST)  ## the program as one file, which needs no Python: dist/horae
+dist: dist/horae  ## Build dist/horae, a standalone binary that needs no Python
 
-$(DIST): $(STAMP) $(shell git ls-files '*.py' httpapi/ui 2>/dev/null)
-	$(VENV)/bin/pip install --quiet --disable-pip-version-check -e '.[dist]'
-	$(VENV)/bin/pyinstaller --onefile --name horae --noconfirm --clean --log-level WARN --distpath dist --workpath build/dist \
-		--specpath build/dist --paths . --collect-submodules horae --collect-submodules node --collect-submodules executor --collect-submodules chaos \
-		--collect-submodules bench --collect-submodules raftlog --collect-data httpapi --collect-data tzdata \
-		--collect-submodules opentelemetry --copy-metadata opentelemetry-api --copy-metadata opentelemetry-sdk \
-		--copy-metadata horae horae/standalone.py
+dist/horae: $(RUNTIME) $(SOURCES)
+	$(INSTALL) -e '.[dist]'
+	$(VENV)/bin/pyinstaller --onefile --name horae --noconfirm --clean --log-level WARN --distpath dist \
+		--workpath build/dist --specpath build/dist --paths . $(addprefix --collect-submodules ,$(PACKAGES) opentelemetry) \
+		--collect-data httpapi --collect-data tzdata \
+		$(addprefix --copy-metadata ,horae opentelemetry-api opentelemetry-sdk) horae/standalone.py
 
-dist-test: $(DIST)  ## three nodes of that file, where there is no Python
-	$(VENV)/bin/python -m pytest -m dist
+lock: $(RUNTIME)  ## Update requirements.lock after a change to pyproject.toml; UPGRADE=--upgrade takes new versions
+	$(PIP) install uv
+	$(VENV)/bin/uv pip compile --quiet --universal --python-version 3.11 --all-extras --no-annotate $(UPGRADE) \
+		--custom-compile-command 'make lock' --output-file requirements.lock pyproject.toml
 
-clean:
+clean:  ## Remove the virtual environment and build output
 	rm -rf $(VENV) build dist *.egg-info
 
-$(STAMP): pyproject.toml
-	$(PYTHON) -m venv $(VENV)
-	$(VENV)/bin/pip install --quiet --disable-pip-version-check -e '.[dev]'
-	@touch $(STAMP)
+$(VENV)/bin/python:
+	PYTHON='$(PYTHON)' scripts/create-venv $(VENV)
+
+$(RUNTIME): pyproject.toml requirements.lock | $(VENV)/bin/python
+	$(INSTALL) -e .
+	@touch $@
+
+$(DEV): pyproject.toml requirements.lock | $(VENV)/bin/python
+	$(INSTALL) -e '.[dev]'
+	@touch $(RUNTIME) $@

@@ -116,7 +116,7 @@ def expressions_of_dashboard() -> list[str]:
 def promtool() -> str:
     found = shutil.which("promtool") or shutil.which("promtool", path=str(Path(sys.executable).parent))
     if found is None:
-        pytest.skip("there is no promtool (make deploy-tools)")
+        pytest.skip("there is no promtool (make test-tools)")
     return found
 
 

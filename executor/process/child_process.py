@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 
 from executor.base.interface import OutputSink
 from executor.base.pacing import PacedStream
+from executor.process.process_marks import pidfd_open
 
 READ_BYTES = 64 * 1024
 """As much as a pipe holds."""
@@ -64,7 +65,7 @@ def spawn(plan: ProcessPlan) -> Spawned:
         finally:
             os.close(write_end)
         undo.callback(_end, process)
-        handle = os.pidfd_open(process.pid)
+        handle = pidfd_open(process.pid)
         undo.pop_all()
     return Spawned(process=process, handle=handle, output=read_end)
 

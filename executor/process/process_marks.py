@@ -8,6 +8,7 @@ ends every process with that node's mark. It imports nothing but the standard li
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import os
 import select
 import signal
@@ -23,8 +24,31 @@ CLEAN_LOOKS = 4
 """Looks in a row that found nothing before it is believed: a process that is just starting another program has no
 environment to be seen for a moment, and one that is just starting another process is two."""
 _PROCESSES = Path("/proc")
+_LIBC = ctypes.CDLL(None, use_errno=True)
+_SYS_PIDFD_SEND_SIGNAL = 424
+_SYS_PIDFD_OPEN = 434
+"""Linux system call numbers, the same on every architecture that Horae supports."""
 
 Environment = dict[str, str]
+
+
+def pidfd_open(pid: int) -> int:
+    """Return a file descriptor that refers to the process and becomes readable when it exits. Raises OSError."""
+    return _syscall(_SYS_PIDFD_OPEN, pid, 0)
+
+
+def pidfd_kill(pidfd: int) -> None:
+    """Send SIGKILL to the process that `pidfd` refers to. Raises OSError."""
+    _syscall(_SYS_PIDFD_SEND_SIGNAL, pidfd, signal.SIGKILL, 0, 0)
+
+
+def _syscall(number: int, *arguments: int) -> int:
+    # Python builds for old kernels (conda-forge's, for example) lack os.pidfd_open and signal.pidfd_send_signal.
+    result: int = _LIBC.syscall(*map(ctypes.c_long, (number, *arguments)))
+    if result < 0:
+        error = ctypes.get_errno()
+        raise OSError(error, os.strerror(error))
+    return result
 
 
 def end_marked(matches: Callable[[Environment], bool]) -> int:
@@ -44,7 +68,7 @@ def _others() -> Iterator[int]:
 def _maybe_kill(pid: int, matches: Callable[[Environment], bool]) -> bool:
     """By a handle that was taken before the look: the number may be another process's by the time of the kill."""
     try:
-        handle = os.pidfd_open(pid)
+        handle = pidfd_open(pid)
     except OSError:
         return False
     try:
@@ -52,7 +76,7 @@ def _maybe_kill(pid: int, matches: Callable[[Environment], bool]) -> bool:
         if MARK not in environment or not matches(environment):
             return False
         group = os.getpgid(pid)
-        signal.pidfd_send_signal(handle, signal.SIGKILL)
+        pidfd_kill(handle)
         if group != os.getpgrp():
             os.killpg(group, signal.SIGKILL)
     except OSError:

@@ -29,7 +29,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 def driver(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chrome]:
     chromium, chromedriver = shutil.which("chromium"), shutil.which("chromedriver")
     if chromium is None or chromedriver is None:
-        pytest.skip("needs chromium and chromedriver: make browser-tools installs Debian's")
+        pytest.skip("needs chromium and chromedriver: make test-tools installs Debian's")
     options = ChromeOptions()
     options.binary_location = chromium
     for flag in (*FLAGS, f"--user-data-dir={tmp_path_factory.mktemp('profile')}"):

@@ -10,6 +10,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+from executor.process.process_marks import pidfd_open
 from horae.standalone import MARKER, be_the_watched_one, remove_leftovers
 
 BEGIN = (sys.executable, "-m", "horae.standalone")
@@ -36,7 +37,7 @@ def test_it_ends_with_whoever_started_it() -> None:
     start = f"import subprocess, sys; subprocess.Popen([*{BEGIN!r}, '-m', 'horae.standalone', '-c', {child!r}]).wait()"
     with subprocess.Popen([sys.executable, "-c", start], stdout=subprocess.PIPE, text=True) as parent:
         assert parent.stdout is not None
-        ended = os.pidfd_open(int(parent.stdout.readline()))
+        ended = pidfd_open(int(parent.stdout.readline()))
         parent.kill()
     assert select.select([ended], [], [], 20)[0], "it outlived its parent"
     os.close(ended)

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 import uvloop
 
+from executor.process.process_marks import pidfd_open
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogClosed, LogStartError, OutcomeUnknown
 from raftlog.child import start_raft_process
@@ -58,7 +59,7 @@ def argv(data_dir: Path, port: int | None = None) -> list[str]:
 async def gone(process_id: int) -> None:
     """Wait for the end of a process that is not our child."""
     try:
-        descriptor = os.pidfd_open(process_id)
+        descriptor = pidfd_open(process_id)
     except ProcessLookupError:
         return
     ended = asyncio.Event()

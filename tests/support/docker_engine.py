@@ -123,7 +123,7 @@ def image_layer() -> bytes:
 def _needed(program: str) -> str:
     found = shutil.which(program, path=f"{os.environ['PATH']}:/usr/sbin:/sbin")
     if found is None or os.geteuid() != 0:
-        pytest.skip(f"needs root and {program}: make container-tools installs docker.io and busybox-static")
+        pytest.skip(f"needs root and {program}: make test-tools installs docker.io and busybox-static")
     return found
 
 

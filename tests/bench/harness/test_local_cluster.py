@@ -11,6 +11,7 @@ import pytest
 
 import bench.harness.local_cluster
 from bench.harness.local_cluster import LocalCluster, NodeDied
+from executor.process.process_marks import pidfd_open
 
 STAND_IN = """
 import http.server, os, signal, subprocess, sys
@@ -108,7 +109,7 @@ def test_nodes_die_with_whoever_started_them() -> None:
     assert parent.stdout is not None
     child = int(parent.stdout.readline())
     assert lives(child)
-    descriptor = os.pidfd_open(child)
+    descriptor = pidfd_open(child)
     with parent:
         parent.kill()
     ended, _, _ = select.select([descriptor], [], [], 5)

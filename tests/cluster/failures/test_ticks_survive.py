@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 
+import pytest
+
 from bench.harness.api import Api, Json, spread
 from bench.harness.local_cluster import LocalCluster
 from bench.harness.stats import unix_s
@@ -79,6 +81,7 @@ HELD_BY_DEAD_LATE_S = 10.0
 ONE_OFFS = 60
 
 
+@pytest.mark.smoke
 async def test_a_tick_is_late_by_no_more_than_the_bound_when_the_leader_dies_just_before(
     cluster: LocalCluster, api: Api, sink: Sink
 ) -> None:

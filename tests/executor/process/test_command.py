@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import os
 import sys
 from pathlib import Path
 
@@ -124,7 +123,7 @@ def open_files() -> int:
     return len(list(Path("/proc/self/fd").iterdir()))
 
 
-@pytest.mark.parametrize("call", ["pipe2", "pidfd_open"])
+@pytest.mark.parametrize("call", ["os.pipe2", "executor.process.child_process.pidfd_open"])
 async def test_a_node_without_descriptors_fails_the_attempt_and_leaves_nothing(
     command: CommandExecutor, output: KeptOutput, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
@@ -134,7 +133,7 @@ async def test_a_node_without_descriptors_fails_the_attempt_and_leaves_nothing(
     await command.run(attempt("true"), output)
     files = open_files()
     with monkeypatch.context() as short:
-        short.setattr(os, call, refuse)
+        short.setattr(call, refuse)
         outcome = await command.run(attempt("sleep", "600"), output)
     assert outcome.detail == "the program cannot be started: Too many open files"
     assert open_files() == files

@@ -18,6 +18,8 @@ from typing import Any
 
 import pytest
 
+from executor.process.process_marks import pidfd_open
+
 pytestmark = pytest.mark.cluster
 
 WAIT_S = 30.0
@@ -216,7 +218,7 @@ def test_the_end_of_the_log_process_is_the_end_of_the_node(node: Node) -> None:
 
 def test_a_killed_node_leaves_no_log_process_behind(node: Node) -> None:
     process = node.start_up()
-    handle = os.pidfd_open(child_of(process))
+    handle = pidfd_open(child_of(process))
     try:
         process.kill()
         assert select.select([handle], [], [], WAIT_S)[0], "the log process is still there"

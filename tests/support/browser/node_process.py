@@ -10,7 +10,7 @@ import sys
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +23,8 @@ POLL_EVERY_S = 0.05
 class NodeProcess:
     """A node below `root` that may run commands. Use `start` and `kill`."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, program: Sequence[str] = (sys.executable, "-c", ENTRY)) -> None:
+        self._program = program
         self._root = root
         self._process: subprocess.Popen[bytes] | None = None
         self.url = f"http://127.0.0.1:{_free_port()}"
@@ -34,7 +35,7 @@ class NodeProcess:
         flags = ["dev", "--data-dir", str(self._root / "data"), "--http", address, "--allow-commands"]
         with (self._root / "log").open("ab") as log:
             self._process = subprocess.Popen(
-                [sys.executable, "-c", ENTRY, *flags],
+                [*self._program, *flags],
                 stdout=log,
                 stderr=log,
                 start_new_session=True,

@@ -54,9 +54,9 @@ def s3_server(directory: Path) -> Iterator[str]:
     """The URL of an S3 server with an empty BUCKET. Skips the test where the server is not installed; not in CI."""
     program = shutil.which("versitygw", path=f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}")
     if program is None and "CI" in os.environ:
-        pytest.fail("versitygw is missing: `make s3-tools` installs it")
+        pytest.fail("versitygw is missing: `make test-tools` installs it")
     if program is None:
-        pytest.skip("versitygw is not installed: `make s3-tools`")
+        pytest.skip("versitygw is not installed: `make test-tools`")
     (directory / BUCKET).mkdir(parents=True)
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from bench.harness.ports import PORT_FIRST, PORT_LAST
+from executor.process.process_marks import pidfd_open
 from horae.cli.tools.demo_nodes import DemoNode, DemoNodes, _free_ports, tail
 
 WAITS = [sys.executable, "-c", "import signal; print('here', flush=True); signal.pause()"]
@@ -100,7 +101,7 @@ def test_a_demo_that_is_killed_takes_its_nodes_along(tmp_path: Path) -> None:
     with subprocess.Popen([sys.executable, "-c", script], stdout=subprocess.PIPE, text=True) as demo:
         assert demo.stdout is not None
         pids = [int(text) for text in demo.stdout.readline().split()]
-        descriptors = [os.pidfd_open(pid) for pid in pids]
+        descriptors = [pidfd_open(pid) for pid in pids]
         demo.kill()
         demo.wait()
     for descriptor in descriptors:
