@@ -50,7 +50,7 @@ TAGS_MAX = 32
 RUN_ON_MAX = 8
 """Tags that a job may ask for."""
 KIND_SLOTS_MAX = 16
-EXPRESSIONS_MAX = 16
+SCHEDULES_MAX = 16
 EXPRESSION_LENGTH_MAX = 512
 WORD_LENGTH_MAX = 64
 """Zones, versions and other short words."""
@@ -116,8 +116,6 @@ CATCH_UP_PARKED_MAX = 64
 CALENDARS_MAX = 1000
 CALENDAR_NAME_LENGTH_MAX = 64
 CALENDAR_SPANS_MAX = 2000
-SCHEDULES_MAX = 16
-"""Schedule expressions per job."""
 JOB_CALENDARS_MAX = 8
 DAY_MAX = 3_652_059
 """31 December 9999, counted from 1 January of the year 1."""

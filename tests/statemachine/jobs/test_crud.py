@@ -54,7 +54,7 @@ def command(**fields: Any) -> CommandTarget:
         ("team", ""),
         ("team", "x" * (limits.TEAM_LENGTH_MAX + 1)),
         ("team", "a\0b"),
-        ("expressions", ("* * * * *",) * (limits.EXPRESSIONS_MAX + 1)),
+        ("expressions", ("* * * * *",) * (limits.SCHEDULES_MAX + 1)),
         ("expressions", ("*" * (limits.EXPRESSION_LENGTH_MAX + 1),)),
         ("tz", "x" * (limits.WORD_LENGTH_MAX + 1)),
         ("target", http(url="x" * (limits.URL_LENGTH_MAX + 1))),

@@ -168,7 +168,7 @@ def test_the_defaults_are_those_of_the_settings(served: list[ServeSettings]) -> 
         (("--log-level", "loud"), "--log-level"),
         (("--log-mib", "0"), "--log-mib"),
         (("--log-store", "logs"), "must be like s3://bucket"),
-        (("--log-store-endpoint", "https://s3.example"), "there is no --log-store"),
+        (("--log-store-endpoint", "https://s3.example"), "requires --log-store"),
     ],
 )
 def test_settings_that_cannot_work_are_wrong_usage(
