@@ -20,8 +20,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: horae, instance: b}
             exp_annotations:
-              summary: Node b does not answer
-              description: The others take over what it ran. A second one down may cost the quorum.
+              summary: Node b is unreachable
+              description: The other nodes take over its work. If a second node fails, the cluster may lose its quorum.
       - eval_time: 1m
         alertname: HoraeNoLeader
         exp_alerts: []
@@ -30,8 +30,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: No node leads
-              description: Without a leader nothing new is fired or acknowledged. Look at /readyz and the logs of the nodes.
+              summary: The cluster has no leader
+              description: No new ticks are fired and no writes are accepted. Check /readyz and the node logs.
       - eval_time: 3m
         alertname: HoraeRunsDead
         exp_alerts:
@@ -42,7 +42,7 @@ tests:
       - eval_time: 4m
         alertname: HoraeJobsOverdue
         exp_alerts: []
-  - interval: 15s  # where time() begins at 0
+  - interval: 15s  # time() starts at 0
     input_series:
       - {series: 'horae_certificate_expiry_timestamp_seconds{job="horae", instance="a", setting="tls-cert"}', values: "1209660x20"}
       - {series: 'horae_certificate_expiry_timestamp_seconds{job="horae", instance="b", setting="raft-tls-ca"}', values: "2419200x8 150x12"}
@@ -56,7 +56,7 @@ tests:
           - exp_labels: {severity: warning, job: horae, instance: a, setting: tls-cert}
             exp_annotations:
               summary: The tls-cert of a expires in 13d 23h 59m 0s
-              description: Put a new certificate into its file; it is used without a restart.
+              description: Replace the certificate file. No restart is needed.
       - eval_time: 2m
         alertname: HoraeCertificateExpired
         exp_alerts: []
@@ -66,7 +66,7 @@ tests:
           - exp_labels: {severity: critical, job: horae, instance: b, setting: raft-tls-ca}
             exp_annotations:
               summary: The raft-tls-ca of b has expired
-              description: New connections are refused. Put a new certificate into its file; it is used without a restart.
+              description: New connections fail. Replace the certificate file. No restart is needed.
   - interval: 15s
     input_series:
       - {series: 'horae_jobs_quarantined{job="horae", instance="a"}', values: "0x3 1x3 0x3"}

@@ -1,5 +1,5 @@
 # Alert rules for a Horae cluster whose nodes are scraped as job="horae". Check them with: promtool check rules prometheus-rules.yml
-# What the cluster counts (runs, ticks, dead runs) is the same on every node, so max() takes it once.
+# Cluster-wide counters (runs, ticks, dead runs) are replicated to every node, so the rules use max(), not sum().
 groups:
   - name: horae-cluster
     rules:
@@ -8,76 +8,76 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.instance }} does not answer"
-          description: The others take over what it ran. A second one down may cost the quorum.
+          summary: "Node {{ $labels.instance }} is unreachable"
+          description: The other nodes take over its work. If a second node fails, the cluster may lose its quorum.
       - alert: HoraeNoLeader
         expr: absent(horae_raft_leader{job="horae"}) or sum(horae_raft_leader{job="horae"}) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: No node leads
-          description: Without a leader nothing new is fired or acknowledged. Look at /readyz and the logs of the nodes.
+          summary: The cluster has no leader
+          description: No new ticks are fired and no writes are accepted. Check /readyz and the node logs.
       - alert: HoraeElections
         expr: max(changes(horae_raft_term{job="horae"}[15m])) > 3
         labels: {severity: warning}
         annotations:
-          summary: The leadership keeps changing
-          description: "{{ $value }} elections in a quarter of an hour: a slow disk, a busy machine, or a network that drops packets."
+          summary: The leader changes frequently
+          description: "{{ $value }} elections in 15 minutes. Check for a slow disk, an overloaded machine or packet loss."
       - alert: HoraeReplicaBehind
         expr: scalar(max(horae_raft_commit_index{job="horae"})) - horae_raft_applied_index{job="horae"} > 10000
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.instance }} is {{ $value }} entries behind"
+          summary: "Node {{ $labels.instance }} is {{ $value }} Raft log entries behind"
       - alert: HoraeCommitSlow
         expr: horae_raft_commit_seconds{job="horae"} > 0.5
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a commit"
+          summary: "Disk commits on {{ $labels.instance }} take {{ $value | humanizeDuration }}"
       - alert: HoraeLeaseExpired
         expr: max(increase(horae_lease_expired_total{job="horae"}[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: A node lost its lease, and its runs were started elsewhere
+          summary: A node's lease expired and its runs were redelivered
       - alert: HoraeClockSkew
         expr: abs(horae_clock_skew_seconds{job="horae"}) > 0.5
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "The clock of {{ $labels.instance }} is {{ $value }} s off"
-          description: Horae goes by the median of the clocks; mend the time service of that machine.
+          summary: "The clock on {{ $labels.instance }} is off by {{ $value }} s"
+          description: Horae follows the median of the nodes' clocks. Fix time synchronization on this machine.
       - alert: HoraeDiskLow
         expr: horae_disk_low{job="horae"} == 1
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is nearly full"
-          description: The node takes no part until there is room.
+          summary: "The disk on {{ $labels.instance }} is nearly full"
+          description: The node rejects writes, and stops participating if the disk fills further. Free disk space.
       - alert: HoraeDatabaseFilling
         expr: horae_lmdb_used_bytes{job="horae"} / horae_lmdb_map_bytes{job="horae"} > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The database of {{ $labels.instance }} is {{ $value | humanizePercentage }} full"
-          description: Keep fewer runs (keep_days, keep_runs).
+          summary: "The database on {{ $labels.instance }} is {{ $value | humanizePercentage }} full"
+          description: Lower keep_days or keep_runs to keep fewer runs.
       - alert: HoraeCertificateExpires
         expr: horae_certificate_expiry_timestamp_seconds{job="horae"} - time() < 14 * 86400 > 0
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.setting }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: Put a new certificate into its file; it is used without a restart.
+          description: Replace the certificate file. No restart is needed.
       - alert: HoraeCertificateExpired
         expr: horae_certificate_expiry_timestamp_seconds{job="horae"} - time() <= 0
         labels: {severity: critical}
         annotations:
           summary: "The {{ $labels.setting }} of {{ $labels.instance }} has expired"
-          description: New connections are refused. Put a new certificate into its file; it is used without a restart.
+          description: New connections fail. Replace the certificate file. No restart is needed.
       - alert: HoraeLoopLag
         expr: horae_loop_lag_seconds{job="horae"} > 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "The loop of {{ $labels.instance }} turns {{ $value }} s late"
+          summary: "The event loop on {{ $labels.instance }} lags by {{ $value }} s"
       - alert: HoraeContainerEngineDown
         expr: horae_executor_up{job="horae", kind="container"} == 0
         for: 5m
@@ -92,14 +92,14 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} jobs are late beyond a failover"
+          summary: "{{ $value }} jobs are overdue by more than a failover takes"
       - alert: HoraeStartsLate
         expr: >-
           histogram_quantile(0.99, sum by (le) (rate(horae_run_start_delay_seconds_bucket{job="horae"}[5m]))) > 2
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "One run in a hundred starts {{ $value }} s late or more"
+          summary: "The 99th percentile of start delay is {{ $value }} s"
       - alert: HoraeRunsDead
         expr: max by (team) (increase(horae_dead_runs_total{job="horae"}[15m])) > 0
         labels: {severity: warning}
@@ -110,14 +110,14 @@ groups:
         expr: max by (reason) (increase(horae_ticks_skipped_total{job="horae", reason=~"misfire|deadline"}[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Ticks were not run ({{ $labels.reason }})"
+          summary: "Ticks were skipped ({{ $labels.reason }})"
       - alert: HoraeRunsUnplaceable
         expr: max(horae_runs_unplaceable{job="horae"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} runs wait for a node that can run them"
-          description: No live node has the tags or the executor that they ask for.
+          summary: "{{ $value }} runs cannot be placed on any node"
+          description: No live node has the required tags or target type.
       - alert: HoraeQueueLong
         expr: max(sum by (instance) (horae_queue_depth{job="horae"})) > 10000
         for: 10m
@@ -128,12 +128,12 @@ groups:
         expr: min_over_time(horae_notifications_pending{job="horae"}[30m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: Notifications have been owed for half an hour
+          summary: Notifications have been pending for 30 minutes
       - alert: HoraeNotificationsFailed
         expr: max(increase(horae_notifications_failed_total{job="horae"}[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: Notifications were given up
+          summary: Notifications were dropped without being delivered
       - alert: HoraeJobsQuarantined
         expr: max(horae_jobs_quarantined{job="horae"}) > 0
         labels: {severity: critical}
@@ -148,9 +148,9 @@ groups:
         expr: max by (what) (increase(horae_runs_healed_total{job="horae"}[1h])) > 0
         labels: {severity: info}
         annotations:
-          summary: "Something rested past its deadline and was healed ({{ $labels.what }})"
+          summary: "The leader repaired stuck work ({{ $labels.what }})"
       - alert: HoraeLogsLost
         expr: increase(horae_run_logs_lost_total{job="horae"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} could not keep logs of runs"
+          summary: "{{ $labels.instance }} failed to write run logs"

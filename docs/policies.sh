@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Walks through what can be decided about runs, on a node of its own on loopback: pausing, overlap, misfires, retries and redriving, deadlines,
-# cancelling, backfills, calendars, quotas, ends, jitter, priorities, notifications, retention.
-# Takes two minutes, leaves nothing behind, and ends with an error as soon as something is not as it says.
+# Demonstrates job policies on a temporary local node: pause, overlap, misfires, retries, redrive, deadlines,
+# cancellation, backfills, calendars, quotas, schedule limits, jitter, priorities, notifications and retention.
+# Takes about two minutes and cleans up after itself. Exits with an error at the first unexpected result.
 #
 #   make .venv/.installed && PATH="$PWD/.venv/bin:$PATH" docs/policies.sh
 set -euo pipefail
@@ -15,12 +15,12 @@ trap 'kill $(jobs -p) 2>/dev/null; wait $node 2>/dev/null || true; rm -rf "$home
 
 say() { printf '\n--- %s\n' "$*"; }
 
-# within SECONDS WHAT COMMAND...: repeat the command until its output has WHAT in it, and show that line
+# within SECONDS PATTERN COMMAND...: repeat the command until its output matches PATTERN, and print the matching line.
 within() {
-    local limit=$((SECONDS + $1)) what=$2
+    local limit=$((SECONDS + $1)) pattern=$2
     shift 2
-    until "$@" 2>/dev/null | grep -m1 -E "$what"; do
-        [ $SECONDS -lt $limit ] || { echo "never: $what, of: $*" >&2; "$@" >&2; exit 1; }
+    until "$@" 2>/dev/null | grep -m1 -E "$pattern"; do
+        [ $SECONDS -lt $limit ] || { echo "timed out waiting for '$pattern' from: $*" >&2; "$@" >&2; exit 1; }
         sleep 0.2
     done
 }
@@ -40,46 +40,46 @@ print("{name}: {stats[runs][succeeded]} ran, {stats[ticks_skipped]} skipped".for
 
 within 20 ready curl -s "$HORAE_URL/readyz"
 
-say "retention: this job keeps one of its three runs; what is over stays for a minute, so we look at the end"
-horae job create --name forgetful --schedule '@every 1s' --noop --max-runs 3 --keep-runs 1 -o json >/dev/null
-within 15 '^3 succeeded' count forgetful succeeded
+say "retention: this job keeps one of its three runs (checked at the end, because finished runs stay for a minute)"
+horae job create --name short-history --schedule '@every 1s' --noop --max-runs 3 --keep-runs 1 -o json >/dev/null
+within 15 '^3 succeeded' count short-history succeeded
 
-say "pause: what is not started is withdrawn; resume: one record for all that was due meanwhile"
+say "pause and resume: unstarted runs are withdrawn, and one skipped record covers the pause"
 horae job create --name beat --schedule '@every 1s' --noop -o json >/dev/null
 within 10 succeeded runs beat
-horae job pause beat --reason 'the warehouse is being moved' -o table
+horae job pause beat --reason 'warehouse migration' -o table
 horae job show beat -o table | grep -i paused
 horae job resume beat -o table
 within 10 'skipped.*paused' runs beat
 horae job delete beat
 
-say "overlap: skip names the run that it was skipped for"
+say "overlap: skip drops the new run and names the active one"
 horae job create --name careful --schedule '@every 1d' --command 'sleep 30' --overlap-policy skip -o json >/dev/null
 horae job run careful -o json >/dev/null
 within 10 running runs careful
 horae job run careful -o json >/dev/null
 within 5 'skipped.*overlap' runs careful
 
-say "overlap: queue_one keeps one, and lets it go when the one before has ended"
+say "overlap: queue_one queues one run until the active run ends"
 horae job run careful --overlap-policy queue_one -o json >/dev/null
 within 5 queued runs careful
 
-say "cancel: the attempt is killed, nothing follows; the one that waited begins"
+say "cancel: the attempt is killed without a retry, and the queued run starts"
 cancel_running careful
 within 10 running runs careful
 
-say "overlap: replace ends what is active"
+say "overlap: replace cancels the active run"
 horae job run careful --overlap-policy replace -o json >/dev/null
 within 10 'cancelled.*replaced' runs careful
 
-say "overlap: queue_all keeps every one, and allow runs beside what is active"
+say "overlap: queue_all queues every run, and allow runs concurrently"
 within 10 running runs careful
 for policy in queue_all queue_all allow; do horae job run careful --overlap-policy $policy -o json >/dev/null; done
 within 10 '^2 queued' count careful queued
 within 10 '^2 running' count careful running
 horae job delete careful
 
-say "retries: attempts used up is dead; dead runs are listed and redriven"
+say "retries: a run with no retries left is dead, and can be listed and redriven"
 horae job create --name broken --schedule '@every 1d' --command 'sh -c "exit 3"' --max-retries 0 -o json >/dev/null
 horae job run broken -o json >/dev/null
 within 10 dead runs broken
@@ -88,17 +88,17 @@ horae run redrive --job broken -o table
 within 10 dead runs broken
 horae run show "$(latest broken)" -o table | grep -i attempt
 
-say "deadlines: an attempt has its timeout, a run its own"
+say "deadlines: --run-timeout limits the whole run, including retries"
 horae job create --name slow --schedule '@every 1d' --command 'sleep 30' --run-timeout 1 -o json >/dev/null
 horae job run slow -o json >/dev/null
 within 15 'dead.*run_timeout' runs slow
 
-say "deadlines: a run that cannot begin in time is skipped; here no node has the tag that it asks for"
-horae job create --name choosy --schedule '@every 1d' --noop --run-on zone=moon --start-deadline 1 -o json >/dev/null
-horae job run choosy -o json >/dev/null
-within 15 'skipped.*deadline' runs choosy
+say "deadlines: a run that cannot start in time is skipped (no node has the required tag)"
+horae job create --name unplaceable --schedule '@every 1d' --noop --run-on zone=moon --start-deadline 1 -o json >/dev/null
+horae job run unplaceable -o json >/dev/null
+within 15 'skipped.*deadline' runs unplaceable
 
-say "misfire: three jobs miss the same three ticks in a pause, and are resumed from where they were paused"
+say "misfire: three jobs miss the same three ticks while paused, then resume from paused_at"
 first=$(($(date +%s) + 15))
 for policy in skip run_once catch_up; do
     horae job create -f - -o json >/dev/null <<JOB
@@ -119,25 +119,25 @@ horae job create --name idle --schedule '@every 1s' --noop --exclude-calendar ho
 within 15 'skipped.*calendar' runs idle
 horae job delete idle
 
-say "pause on failure: a job that dies again and again stops"
-horae job create --name hopeless --schedule '@every 1s' --command false --max-retries 0 --pause-on-failure 2 -o json >/dev/null
-within 15 'dead runs in a row' horae job show hopeless -o yaml
+say "pause on failure: a job is paused after consecutive dead runs"
+horae job create --name failing --schedule '@every 1s' --command false --max-retries 0 --pause-on-failure 2 -o json >/dev/null
+within 15 'dead runs in a row' horae job show failing -o yaml
 
-say "ends: after so many ticks there are no more"
+say "max runs: the schedule ends after three ticks"
 horae job create --name thrice --schedule '@every 1s' --noop --max-runs 3 -o json >/dev/null
 within 15 '3 succeeded|succeeded.*3' horae job show thrice -o table
 
-say "ends: a job may go when it is over"
-id=$(horae job create --name mayfly --schedule '@every 1s' --noop --max-runs 1 --after-completion delete -o yaml | awk '$1 == "job_id:" {print $2}')
-within 15 'There is no job' curl -s "$HORAE_URL/v1/jobs/$id"
+say "auto-delete: a job is deleted after its last run"
+id=$(horae job create --name temporary --schedule '@every 1s' --noop --max-runs 1 --after-completion delete -o yaml | awk '$1 == "job_id:" {print $2}')
+within 15 '"status":404' curl -s "$HORAE_URL/v1/jobs/$id"
 
-say "backfill: a range that is past; first how much that is"
+say "backfill: preview a past range, then run it"
 horae job create --name daily --schedule '@daily' --tz UTC --noop -o json >/dev/null
 horae job backfill daily --from 2026-11-01T00:00:00Z --to 2026-11-08T00:00:00Z --dry-run -o table
 horae job backfill daily --from 2026-11-01T00:00:00Z --to 2026-11-08T00:00:00Z -o table
 within 15 'succeeded.*backfill' runs daily
 
-say "quotas: a team has so many runs under way, and the others wait, with the reason"
+say "quotas: runs beyond the team's limit wait, and show the reason"
 horae team set billing --max-concurrent 1 -o table
 horae job create --name invoice --team billing --schedule '@every 1d' --command 'sleep 30' -o json >/dev/null
 horae job run invoice --team billing -o json >/dev/null
@@ -145,19 +145,19 @@ horae job run invoice --team billing -o json >/dev/null
 within 10 'queued.*waits' runs invoice
 within 10 running runs invoice
 
-say "priorities: of those that wait for the team's one place, the higher one gets it, though it came later"
+say "priorities: the higher-priority run gets the team's only slot, although it was queued later"
 horae job create --name urgent --team billing --schedule '@every 1d' --command 'sleep 30' --priority high -o json >/dev/null
 horae job run urgent --team billing -o json >/dev/null
 cancel_running invoice
 within 10 running runs urgent
 within 5 queued runs invoice
 
-say "jitter and H: a job has a minute and an offset of its own, always the same"
+say "jitter and H: each job gets its own fixed minute and offset"
 id=$(echo '{"name": "spread", "schedule": "H * * * *", "tz": "UTC", "jitter_s": 30, "target": {"type": "noop"}}' |
     horae job create -f - -o yaml | awk '$1 == "job_id:" {print $2}')
 within 5 jitter_s curl -s "$HORAE_URL/v1/schedules:preview?job_id=$id&n=3"
 
-say "notifications: somebody is told of a dead run"
+say "notifications: a webhook reports a dead run"
 python3 -u -c 'from http.server import BaseHTTPRequestHandler, HTTPServer
 class Receiver(BaseHTTPRequestHandler):
     def do_POST(self):
@@ -166,14 +166,14 @@ class Receiver(BaseHTTPRequestHandler):
         self.end_headers()
 server = HTTPServer(("127.0.0.1", 0), Receiver)
 print(f"http://127.0.0.1:{server.server_port}/")
-server.serve_forever()' >"$home/told" 2>/dev/null &
-horae job create --name watched --schedule '@every 1d' --command false --max-retries 0 --notify-url "$(within 10 ^http cat "$home/told")" -o json >/dev/null
+server.serve_forever()' >"$home/received" 2>/dev/null &
+horae job create --name watched --schedule '@every 1d' --command false --max-retries 0 --notify-url "$(within 10 ^http cat "$home/received")" -o json >/dev/null
 horae job run watched -o json >/dev/null
-within 15 run.dead cat "$home/told"
+within 15 run.dead cat "$home/received"
 
-say "retention: one run is left of the first job, and all three still count"
+say "retention: the first job has one run left, and its statistics still count all three"
 until [ $SECONDS -ge 120 ]; do sleep 1; done
-within 80 '^1 succeeded' count forgetful succeeded
-within 5 '3 ran' ticks forgetful
+within 80 '^1 succeeded' count short-history succeeded
+within 5 '3 ran' ticks short-history
 
-say "all of it as it should be"
+say "all checks passed"
