@@ -3,7 +3,7 @@
 # cancellation, backfills, calendars, quotas, schedule limits, jitter, priorities, notifications and retention.
 # Takes about two minutes and cleans up after itself. Exits with an error at the first unexpected result.
 #
-#   make .venv/.installed && PATH="$PWD/.venv/bin:$PATH" docs/policies.sh
+#   make install && PATH="$PWD/.venv/bin:$PATH" docs/policies.sh
 set -euo pipefail
 
 port=${1:-8109}

@@ -30,7 +30,7 @@ BLOCK_TIMEOUT_S = 60.0
 TICK = timedelta(seconds=2)
 LEASE = timedelta(seconds=10)
 """Of a node, and somewhat more."""
-NOT_RUN = "make .venv/.installed"
+NOT_RUN = "make install"
 """The environment is there: it is what runs this test."""
 
 
@@ -168,9 +168,9 @@ def create_in_the_browser(reader: Reader, screen: Screen) -> None:
             value = field[2] or reader.token
             control = screen.field(field[1])
             control.send_keys(value) if control.tag_name == "select" else screen.fill(field[1], value)
-        for words in re.findall(r'stands what that means, "(.+?)"', step):
+        for words in re.findall(r'preview shows "(.+?)"', step):
             screen.see(words, "#preview")
-        for words in re.findall(r"(?:press|then) \*\*(.+?)\*\*", step):
+        for words in re.findall(r"(?:[Cc]lick|then) \*\*(.+?)\*\*", step):
             screen.press(words)
     screen.see("Run of by-hand", "h1")
     screen.see("succeeded", "dl .badge")

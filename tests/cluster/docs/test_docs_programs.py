@@ -46,8 +46,8 @@ async def test_the_server_of_idempotent_targets_books_each_run_once(tmp_path: Pa
                 return bool((await api.call("GET", f"/v1/runs/{run_id}"))["state"] == "succeeded")
 
             await until("the run succeeds", succeeded, 20)
-            assert await post(url, run_id, due_at, token=1) == (200, "was booked before")
-            assert await post(url, run_id, due_at, token=2) == (200, "was booked before")
+            assert await post(url, run_id, due_at, token=1) == (200, "already booked")
+            assert await post(url, run_id, due_at, token=2) == (200, "already booked")
             assert (await post(url, run_id, due_at, token=1))[0] == 409
             assert await rows(tmp_path / "ledger.db") == [made]
     finally:

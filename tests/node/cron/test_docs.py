@@ -38,7 +38,7 @@ def accepted(expression: str) -> bool:
 
 
 def test_what_it_says_is_refused_is_refused_and_the_remedies_work() -> None:
-    told = [(EXPRESSION.findall(row[0]), EXPRESSION.findall(row[-1])) for row in rows("What is refused")]
+    told = [(EXPRESSION.findall(row[0]), EXPRESSION.findall(row[-1])) for row in rows("Rejected expressions")]
     refused = [expression for written, _ in told for expression in written]
     remedies = [expression for _, remedy in told for expression in remedy]
     assert len(refused) >= 6
@@ -55,7 +55,7 @@ def test_the_expressions_that_it_explains_work(title: str) -> None:
 
 
 def test_the_batch_that_it_shows_answers_as_shown() -> None:
-    block = section("Many at once").split("```")[1].strip().splitlines()
+    block = section("Batch previews").split("```")[1].strip().splitlines()
     requests = [line for line in block if line.startswith("{")]
     answers = [json.loads(line.removeprefix("→ ")) for line in block if line.startswith("→ ")]
     result = CliRunner().invoke(schedule, ["preview", "--batch", "-"], input="\n".join(requests))
@@ -65,10 +65,10 @@ def test_the_batch_that_it_shows_answers_as_shown() -> None:
 
 def test_the_limits_are_the_ones_of_the_code() -> None:
     limits = {row[0]: row[1] for row in rows("Limits")}
-    assert limits["characters of an expression"] == str(EXPRESSION_CHARACTERS_MAX)
-    assert limits["expressions of a job"] == str(SCHEDULES_MAX)
-    assert limits["period of `@every`"] == f"1 s to {EVERY_S_MAX // 86_400} days"
-    assert limits["search"].startswith(f"{SEARCH_YEARS_MAX} years")
+    assert limits["Characters per expression"] == str(EXPRESSION_CHARACTERS_MAX)
+    assert limits["Expressions per job"] == str(SCHEDULES_MAX)
+    assert limits["`@every` interval"] == f"1 s to {EVERY_S_MAX // 86_400} days"
+    assert limits["Search for the next tick"].startswith(f"{SEARCH_YEARS_MAX} years")
     assert limits["`jitter_s`"] == f"{JITTER_S_MAX:,.0f}"
 
 
