@@ -1,1 +1,1 @@
-"""Horae node: wires the parts together; decides WHEN (the state machine decides WHO)."""
+"""A Horae node: schedules ticks, runs attempts and serves API requests on top of the replicated state machine."""

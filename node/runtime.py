@@ -1,4 +1,4 @@
-"""One node at work: its loops, wired to the log's events. `run` until it is told to stop, then it leaves in order."""
+"""The node runtime: starts the background loops, routes Raft events to them, and shuts them down in order."""
 
 from __future__ import annotations
 
@@ -52,23 +52,24 @@ from statemachine.protocol.events import (
 REPLICA_CHECK_EVERY_S = 0.5
 PRUNE_EVERY_S = 600.0
 UPLOAD_REST_S = 0.5
-"""What logs that wait for the log store get of a leaving node's time; they are not lost, but wait for its return."""
+"""Time allowed for pending run log uploads at shutdown. The remaining logs are uploaded after the next start."""
 MIB = 1024 * 1024
 DAY_MS = 24 * 3600 * 1000
 STALLED_S = 2.0
-"""A loop that did not turn for so long is shown as stalled: twenty times its usual pace."""
+"""Time without a tick loop step after which the node is not ready: 20 times the normal interval."""
 LEADERSHIP_TRANSFER_S = 1.0
-"""How long a leaving leader waits until another leads; usually it takes a round trip and two commits."""
+"""Time allowed for leadership transfer at shutdown. It normally takes one round trip and two commits."""
 QUORUM_LOST_S = 4.0
-"""Without a passed barrier for so long, this node does not reach a majority."""
+"""Time without a successful read barrier after which the node is considered to have lost quorum."""
 
 logger = logging.getLogger(__name__)
 
 
 class Runtime:
-    """Everything of a node but its API. The log and the state's source are the caller's, and outlive it.
+    """All parts of a node except its API. The caller owns `log` and `source`.
 
-    `clock` is what the node goes by; the session's renewals alone tell what `machine_clock` shows."""
+    `clock` is corrected for skew. Only session renewals report the uncorrected `machine_clock`.
+    """
 
     def __init__(
         self,
@@ -141,15 +142,15 @@ class Runtime:
         self._stopping = asyncio.Event()
 
     def set_draining(self, on: bool) -> None:
-        """Take no further claims and buckets, or again as ever."""
+        """Stop or resume accepting claims and buckets, without shutting down."""
         self.worker.on_session_event(SetDraining(on=on))
 
     def stop(self) -> None:
-        """Ask `run` to drain and return. Safe to repeat."""
+        """Ask `run` to drain and return. Idempotent."""
         self._stopping.set()
 
     async def run(self) -> None:
-        """Work until `stop`, then drain. Raises whatever broke one of the loops: the node must end then."""
+        """Run until `stop` is called, then drain. An exception from any loop propagates and must stop the node."""
         self._log.subscribe(self._config.node, self._on_events)
         self._log.subscribe(EVERY_NODE, self._on_events)
         self._log.on_status(self._on_status)
@@ -173,7 +174,7 @@ class Runtime:
                 )
             ]
             await self._stopping.wait()
-            logger.info("draining")
+            logger.info("shutting down: draining the node")
             await self.worker.drain()
             await self._hand_leadership_over()
             await self._logs.leave(UPLOAD_REST_S)
@@ -182,25 +183,28 @@ class Runtime:
         self.worker.stop()
 
     async def _hand_leadership_over(self) -> None:
-        """Last of all: until then the leader's duties were ours, and they moved our own buckets. Whoever is left with
-        the others need not wait for an election. If it fails they do, so nothing is lost by it."""
+        """Transfer leadership so that the other nodes need not wait for an election timeout.
+
+        This comes last, because this node's coordinator has to move its buckets first. On failure the others elect a
+        leader as usual.
+        """
         try:
             if await self._log.transfer_leadership(timeout_s=LEADERSHIP_TRANSFER_S):
                 return
-            logger.info("nobody took the leadership over")
+            logger.info("leadership was not transferred: no other member took over")
         except LogError as error:
-            logger.warning("the leadership was not handed over: %s", error)
+            logger.warning("failed to transfer leadership: %s", error)
 
     def not_ready(self) -> str | None:
-        """Why this node should get no traffic now; None when it should."""
+        """Return the reason why this node should not receive traffic, or None if it is ready."""
         if self._stopping.is_set():
-            return "this node is leaving"
+            return "this node is shutting down"
         status = self._log.status
         if status.node in status.low_disks:
             free_mib = (status.disk_free_bytes or 0) / MIB
             return f"the disk of this node is nearly full ({free_mib:.0f} MiB free)"
         if self.probe.stale_s > QUORUM_LOST_S:
-            return "this node does not reach a majority of the cluster"
+            return "this node cannot reach a majority of the cluster"
         if not self.worker.may_start():
             return "this node has no valid session"
         if self._clock.monotonic() - self._ticks.last_step_s > STALLED_S:
@@ -214,9 +218,8 @@ class Runtime:
             self._read_anew()
 
     def _read_anew(self) -> None:
-        """A copy of another node's state has become ours: nothing that happened in between was told. What is held in
-        memory is compared with it at once, as it is from time to time in case an event was lost."""
-        logger.info("the state was replaced by a copy of the leader's")
+        """Rebuild in-memory state after a snapshot install, which delivers no events for the entries it covers."""
+        logger.info("installed a snapshot from the leader; reloading buckets and claims")
         self._ticks.on_event(Moved())
         self._duties.on_buckets_moved()
         self.worker.on_state_replaced()
@@ -227,8 +230,8 @@ class Runtime:
             try:
                 event = decode_event(body)
             except Undecodable as error:
-                # A newer leader's machine may know more events; whoever needs one rebuilds from the state.
-                logger.warning("an event of a version that this node does not know: %s", error)
+                # A newer version may emit unknown events. Events are only hints, so skipping one is safe.
+                logger.warning("ignored an event that this version cannot decode: %s", error)
                 continue
             if isinstance(event, RunClaimed):
                 claims.append(event)
@@ -262,20 +265,23 @@ class Runtime:
     def _on_renewed(self, event: SessionRenewed) -> None:
         with self._source.view() as view:
             session, clock_ms = view.session(event.node), view.clock_ms()
-        if self.probe.stale_s < QUORUM_LOST_S:  # else it is news of long ago, from a log that is being caught up with
+        if self.probe.stale_s < QUORUM_LOST_S:  # Otherwise this is an old renewal, replayed while catching up.
             self.skews.heard(event.node, event.wall_ms, clock_ms)
         if session is not None:
             self._maybe_warn_of_tzdata(session)
 
     def _maybe_warn_of_tzdata(self, session: Session) -> None:
-        """Replicas cannot come to differ by it, since only proposers compute ticks; but the same job may then fire at
-        another hour, depending on who owns its bucket."""
+        """Warn once if a node uses a different tzdata version.
+
+        Replicas cannot diverge, because only proposers compute ticks. But a job's firing time could depend on which
+        node owns its bucket.
+        """
         if session.tzdata == self._tzdata:
             self._other_tzdata.pop(session.node, None)
         elif self._other_tzdata.get(session.node) != session.tzdata:
             self._other_tzdata[session.node] = session.tzdata
             logger.warning(
-                "node %s computes ticks with tzdata %s, this one with %s: install the same on all",
+                "tzdata mismatch: node %s uses %s and this node uses %s; install the same version on all nodes",
                 *(session.node, session.tzdata, self._tzdata),
             )
 
@@ -292,7 +298,7 @@ class Runtime:
             await asyncio.sleep(PRUNE_EVERY_S)
 
     async def _prune(self) -> None:
-        """By the cluster's clock: a wrong one would take all logs away."""
+        """Delete expired run logs by the cluster clock, because a local clock that is far ahead would delete them all."""
         with self._source.view() as view:
             clock_ms = view.clock_ms()
         if clock_ms is not None:

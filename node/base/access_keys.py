@@ -1,12 +1,11 @@
-"""What is made and checked with random numbers and with the cluster's secret: tokens, the way in before there are any,
-and what lets a target report about its one attempt.
+"""Create and verify API tokens, bootstrap tokens and completion tokens.
 
-    hor_ID_SECRET              a token: 256 random bits; the state keeps its id and a digest
-    hor_cluster_EXPIRY_MAC     whoever reads the cluster's secret file makes one, for minutes; nothing keeps it
-    hrc_FENCE_MAC              handed to the target of an attempt; each node can check it, nothing keeps it
+    hor_ID_SECRET              API token: 256 random bits. The state stores its id and a digest.
+    hor_cluster_EXPIRY_MAC     Bootstrap token: signed with the cluster secret, valid for minutes, not stored.
+    hrc_FENCE_MAC              Completion token: lets a target report on one attempt. Any node can verify it.
 
-The keys of the MACs are derived from the cluster's secret, each for its own purpose, so that none can be taken for
-another or for the handshake of the log.
+Each MAC key is derived from the cluster secret for a single purpose, so one kind of token cannot be used as another
+kind or in the Raft handshake.
 """
 
 from __future__ import annotations
@@ -23,29 +22,29 @@ CLUSTER = "cluster"
 SECRET_BYTES = 32
 TOKEN_LENGTH_MAX = 200
 CLUSTER_TOKEN_S = 300
-"""How long what `horae token bootstrap` makes is good for."""
+"""Lifetime of a token from `horae token bootstrap`."""
 CLUSTER_TOKEN_S_MAX = 900
-"""The furthest expiry that is accepted: nobody can make one that lasts. More than CLUSTER_TOKEN_S, as clocks differ."""
+"""Longest accepted remaining lifetime. Exceeds CLUSTER_TOKEN_S to allow for clock skew."""
 _ADMISSION = b"horae api admission"
 _COMPLETION = b"horae run completion"
 _FENCE = re.compile(r"[0-9]{1,15}", re.ASCII)
 
 
 class ParsedToken(NamedTuple):
-    """The parts of a token that somebody shows; the last is good for nothing until it is checked."""
+    """The parts of a presented token. The secret is not verified yet."""
 
     token_id: str
     secret: str
 
 
 def new_token(token_id: str, random_bytes: bytes) -> str:
-    """The text that is shown once. `random_bytes`: SECRET_BYTES from the system's source."""
+    """Return the text of a new API token. `random_bytes` must be SECRET_BYTES from a secure source."""
     assert len(random_bytes) == SECRET_BYTES
     return f"{PREFIX}_{token_id}_{base64.urlsafe_b64encode(random_bytes).decode().rstrip('=')}"
 
 
 def parse_token(text: str) -> ParsedToken | None:
-    """None for what no token looks like."""
+    """Split a token into id and secret. Return None if it is malformed."""
     if len(text) > TOKEN_LENGTH_MAX or not text.isascii():
         return None
     prefix, _, rest = text.partition("_")
@@ -54,7 +53,7 @@ def parse_token(text: str) -> ParsedToken | None:
 
 
 def token_digest(text: str) -> bytes:
-    """What the state keeps (statemachine/model/records.py says why no slow hash)."""
+    """Return the digest that the state stores. Tokens are random, so a slow password hash is unnecessary."""
     return sha256(text.encode()).digest()
 
 
@@ -63,12 +62,12 @@ def token_matches(text: str, digest: bytes) -> bool:
 
 
 def cluster_token(cluster_secret: bytes, expires_s: int) -> str:
-    """Proves that its maker holds the cluster's secret."""
+    """Return a bootstrap token, which proves possession of the cluster secret."""
     return f"{PREFIX}_{CLUSTER}_{expires_s}_{_mac(cluster_secret, _ADMISSION, str(expires_s))}"
 
 
 def is_cluster_token(cluster_secret: bytes, text: str, now_s: float) -> bool:
-    """False without a cluster's secret, too."""
+    """Return whether `text` is a valid, unexpired bootstrap token. Always False without a cluster secret."""
     shown = parse_token(text)
     if shown is None or shown.token_id != CLUSTER or not cluster_secret:
         return False
@@ -79,12 +78,12 @@ def is_cluster_token(cluster_secret: bytes, text: str, now_s: float) -> bool:
 
 
 def completion_token(cluster_secret: bytes, run_id: str, fence_token: int) -> str:
-    """What the target of this one attempt shows when it reports."""
+    """Return the token that authorizes a target to report on one attempt."""
     return f"{COMPLETION_PREFIX}_{fence_token}_{_mac(cluster_secret, _COMPLETION, f'{run_id} {fence_token}')}"
 
 
 def verify_completion_token(cluster_secret: bytes, run_id: str, text: str) -> int | None:
-    """The attempt of that run whose token this is; None: of none."""
+    """Return the fencing token of the attempt that `text` authorizes, or None if it is not valid for this run."""
     prefix, _, rest = text.partition("_")
     fence, _, _ = rest.partition("_")
     if not cluster_secret or not text.isascii() or prefix != COMPLETION_PREFIX or not _FENCE.fullmatch(fence):

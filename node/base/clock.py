@@ -1,4 +1,4 @@
-"""The only place of the project that reads a clock. Everything else is given a `Clock`, or the time itself."""
+"""Clock access. Other modules receive a `Clock`, or the time as an argument."""
 
 from __future__ import annotations
 
@@ -7,23 +7,23 @@ from typing import Protocol
 
 
 class Clock(Protocol):
-    """Three clocks, because they mean different things; confusing them is how leases break."""
+    """The wall, monotonic and boot clocks. They are not interchangeable: leases are only safe on the boot clock."""
 
     def wall_ms(self) -> int:
-        """Unix time in milliseconds: what users mean by a time. May jump."""
+        """Return Unix time in milliseconds. It can jump in either direction."""
         ...
 
     def monotonic(self) -> float:
-        """Seconds; never jumps; stands still while the machine is suspended. For durations."""
+        """Return seconds on a clock that never jumps and stops during suspend. Use it for durations."""
         ...
 
     def boottime(self) -> float:
-        """Seconds; never jumps and runs on while the machine is suspended. For leases."""
+        """Return seconds on a clock that never jumps and keeps running during suspend. Use it for leases."""
         ...
 
 
 class SystemClock:
-    """The machine's clocks."""
+    """The operating system's clocks."""
 
     def wall_ms(self) -> int:
         return time.time_ns() // 1_000_000

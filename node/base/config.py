@@ -1,7 +1,7 @@
-"""Every setting of a node in one frozen value: the unit in the name, the default and its reason at the field.
+"""Node configuration.
 
-`ClusterSettings` must be the same on all nodes (a lease is judged by one node and kept by another); the rest is each
-node's own. `validate()` checks the relations between the fields: one number can be fine alone and wrong beside another.
+`ClusterSettings` must be identical on all nodes, because one node holds a lease and another expires it. All other
+settings are per node. `NodeConfig.validate` also checks the constraints between settings.
 """
 
 from __future__ import annotations
@@ -16,55 +16,57 @@ from raftlog.transport.auth import SECRET_BYTES_MIN
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS, FIRE_AHEAD_MAX_MS, TAGS_MAX
 
 SLOTS_DEFAULT = 256
-"""Attempts that run on a node at once: enough to keep callbacks of 100 ms at 2,500 a second."""
+"""Concurrent attempts per node. Sustains 2,500 callbacks per second at 100 ms each."""
 AHEAD_DEFAULT = 50_000
-"""Claims that a node holds ahead of their time: a third of a burst of 150,000 a node, about 50 MB."""
+"""Claims that a node may hold before they are due: a third of a 150,000-run burst, about 50 MB."""
 RUNS_KEEP_DAYS_DEFAULT = 90.0
-"""As long as people ask for what happened; 50 GB a day at full size, so a big cluster keeps less."""
+"""Days of run history. That is 50 GB per day at maximum throughput, so large clusters should keep less."""
 DRAIN_REST_S = 3.0
-"""Of `drain_s`: a second each to tell the cluster, to hand the buckets over, and to end the session."""
+"""Part of `drain_s` reserved for announcing the drain, moving the buckets and ending the session, 1 s each."""
 COVER_MS = 2_500
-"""A job that fires is accounted for this much further than the look-ahead: a job of every second then costs an item
-each few seconds, not one a tick."""
+"""Extra time beyond the look-ahead that one Fire covers. An every-second job then needs one Fire item every few seconds
+instead of one per tick.
+"""
 NODE_ID = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}\Z")
 LOG_STORE = re.compile(r"s3://(?P<bucket>[a-z0-9][a-z0-9.-]{1,61}[a-z0-9])(?:/(?P<prefix>[0-9A-Za-z!_.*'()/-]*))?\Z")
 LOG_STORE_ENDPOINT = re.compile(r"https?://[^/\s@?#]+/?\Z")
 OTEL_ENDPOINT = re.compile(r"https?://[^/\s@?#]+(/[^\s@?#]*)?\Z")
 CALLBACK_URL = re.compile(r"https?://[^/?#\s]+(/[^?#\s]*[^/?#\s])?")
-"""A base that a path can be appended to."""
+"""A base URL without a trailing slash."""
 
 
 class ConfigError(Exception):
-    """A setting, or the relation between two, cannot work; the message is one line for whoever started the node."""
+    """An invalid setting or combination of settings. The message is one line for the operator."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ClusterSettings:
-    """What all nodes must agree on."""
+    """Settings that must be identical on all nodes."""
 
     session_ttl_s: float = 6.0
-    """How long the leader waits for a renewal before it takes a node's claims away: a killed node's runs restart within
-    10 s (TTL + election + poll), and a pause of a few seconds costs nothing."""
+    """Time without a renewal after which the leader expires a session. A killed node's runs restart within 10 s (TTL +
+    election + poll), and a pause of a few seconds is harmless.
+    """
     renew_every_s: float = 1.5
-    """Four renewals a TTL, so that two lost ones in a row do no harm."""
+    """Renewal interval. Four renewals per TTL tolerate two consecutive losses."""
     fence_fraction: float = 0.7
-    """A node starts nothing later than this part of the TTL after the send of its last acknowledged renewal."""
+    """Fraction of the TTL, counted from sending the last acknowledged renewal, after which no attempt starts."""
     kill_fraction: float = 0.9
-    """By this part of the TTL it has killed what it runs."""
+    """Fraction of the TTL by which all running attempts have been killed."""
     kill_time_s: float = 0.3
-    """How long the killing itself may take: it begins that much earlier."""
+    """Time allowed for killing attempts. Killing starts this much earlier."""
     drift_fraction: float = 0.01
-    """How far two nodes' clocks may run apart in speed; a hundred times worse than a usual quartz."""
+    """Tolerated difference in clock rate between nodes, about 100 times that of a typical quartz oscillator."""
     suspect_after_s: float = 2.0
-    """A node without a renewal for so long loses its buckets: longer than one renewal and a slow commit."""
+    """Time without a renewal after which a node loses its buckets. Longer than one renewal plus a slow commit."""
     grant_after_stall_s: float = 1.0
-    """A leader that did not look for so long cannot tell a dead node from its own absence: all get a full TTL."""
+    """A leader that stalled this long cannot tell whether other nodes died, so it grants every session a full TTL."""
     look_ahead_s: float = 5.0
-    """Ticks become claimed runs this long before they are due: longer than an election, so that one loses no tick."""
+    """Time by which runs are created and claimed before they are due. Longer than an election, so none starts late."""
     look_ahead_max_s: float = 60.0
-    """How far the look-ahead may stretch before a big burst."""
+    """Upper limit of the look-ahead, which grows before a large burst."""
     fires_per_s: int = 5_000
-    """Ticks a second that a slow cluster turns into runs; how far the look-ahead stretches is computed from it."""
+    """Conservative estimate of the ticks that the cluster can fire per second. Used to size the look-ahead."""
 
     @property
     def fence_s(self) -> float:
@@ -74,20 +76,20 @@ class ClusterSettings:
     def kill_s(self) -> float:
         return self.session_ttl_s * self.kill_fraction - self.kill_time_s
 
-    def faults(self) -> list[str]:
-        """What is wrong with the relations between these settings."""
+    def errors(self) -> list[str]:
+        """Return a message for each violated constraint."""
         checks = (
             (
                 self.kill_s + self.kill_time_s + self.session_ttl_s * self.drift_fraction < self.session_ttl_s,
-                "kill_fraction: killing must be over, with the drift of the clocks, before session_ttl_s",
+                "kill_fraction: killing must finish before session_ttl_s, allowing for clock drift",
             ),
             (
                 self.fence_s < self.kill_s,
-                "fence_fraction: nothing may start once killing has begun (kill_fraction - kill_time_s)",
+                "fence_fraction: the node must stop starting attempts before it kills them (kill_fraction - kill_time_s)",
             ),
             (
                 self.renew_every_s * 2 < self.fence_s,
-                "renew_every_s: at least two renewals must fit before the fence, or one slow commit stops a node",
+                "renew_every_s: two renewals must fit before the fence, or one slow commit fences the node",
             ),
             (
                 self.renew_every_s < self.suspect_after_s,
@@ -100,104 +102,106 @@ class ClusterSettings:
             ),
             (
                 self.grant_after_stall_s < self.suspect_after_s,
-                "grant_after_stall_s: must be shorter than suspect_after_s, or a stalled leader suspects the healthy",
+                "grant_after_stall_s: must be shorter than suspect_after_s, or a stalled leader suspects healthy nodes",
             ),
             (
                 self.look_ahead_max_s * 1000 + COVER_MS + CLOCK_SKEW_MAX_MS <= FIRE_AHEAD_MAX_MS,
-                "look_ahead_max_s: the cluster refuses what is fired so long before it is due",
+                "look_ahead_max_s: too long; the cluster rejects ticks that are fired so far ahead",
             ),
             (self.look_ahead_s <= self.look_ahead_max_s, "look_ahead_max_s: must not be shorter than look_ahead_s"),
             (self.fires_per_s > 0, "fires_per_s: must be positive"),
         )
-        return [fault for holds, fault in checks if not holds]
+        return [message for holds, message in checks if not holds]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class NodeConfig:
-    """One node's settings. Limits bound memory and the time that one step may take."""
+    """Settings of one node."""
 
     node: str
     http: str
     raft: str
     cluster: ClusterSettings = field(default_factory=ClusterSettings)
     cluster_secret: bytes = field(default=b"", repr=False)
-    """From it the targets of attempts are made what they report with; empty: they get nothing."""
+    """Key material for completion tokens and secret encryption. If empty, targets get no completion token."""
     requires_tokens: bool = False
-    """Whether this node turns authentication on for the cluster when it joins."""
+    """Enable authentication for the whole cluster when this node joins."""
     has_tls: bool = False
-    """Whether the API speaks TLS."""
+    """True if the API uses TLS."""
     callback_url: str | None = None
-    """Where targets reach the API, if that is elsewhere than at `http`: a balancer of all nodes, say."""
+    """Base URL at which targets reach the API, such as a load balancer. Defaults to this node's own URL."""
     slots: int = SLOTS_DEFAULT
     ahead: int = AHEAD_DEFAULT
     kind_slots: Mapping[str, int] = field(default_factory=dict)
-    """Of the slots, how many a kind of targets may take; a kind that is not named may take all."""
+    """Slot limit per target type. A type that is not listed may use all slots."""
     tags: Mapping[str, str] = field(default_factory=dict)
-    """What this node has and others may not, for the `run_on` of jobs."""
+    """Node tags, matched against the `run_on` of jobs."""
     takes_buckets: bool = True
-    """Whether it fires ticks; a worker-only node runs what others fired."""
+    """False on a worker, which runs attempts but fires no ticks."""
     step_every_s: float = 0.1
-    """The longest sleep of the loops that act on time; they wake earlier when they know why."""
+    """Maximum sleep of the worker and tick loops. Events and timers wake them earlier."""
     coordinator_every_s: float = 0.25
-    """How often the leader looks at sessions and buckets: an eighth of the time to suspicion."""
+    """Interval at which the leader checks sessions and buckets: an eighth of `suspect_after_s`."""
     rescan_every_s: float = 1.0
-    """How often the ticker reads its whole look-ahead again, in case an event was lost."""
+    """Interval at which the ticker rescans its whole look-ahead, in case an event was lost."""
     reconcile_every_s: float = 5.0
-    """How often the release timers are compared with the claims in the state, for the same reason."""
+    """Interval at which the release timers are reconciled with the claims in the state, in case an event was lost."""
     quorum_probe_every_s: float = 1.0
-    """How often a read barrier proves that this node reaches a majority: /readyz, and how stale local reads are."""
+    """Interval of the read barrier that drives /readyz and bounds the staleness of local reads."""
     start_report_after_s: float = 1.0
-    """Only attempts that last longer report a start: short ones cost two commands, not three."""
+    """Only attempts that run longer than this report their start, which saves short attempts one command."""
     late_result_grace_s: float = 0.05
-    """Between the order to kill and the killing, so that results which came while the process was paused are still
-    read and reported (the state machine refuses and counts them)."""
+    """Delay before killing the attempts of a lapsed session. Results that arrived while the process was paused are read
+    and reported in this time, so that the state machine can reject and count them.
+    """
     propose_timeout_s: float = 5.0
-    """How long a proposal of the node itself is retried under the same id."""
+    """Time for which one of the node's own proposals is retried under the same id."""
     fires_in_flight_max: int = 3
-    """Unanswered Fire commands. The rest of a backlog stays in the tick queue, where teams take turns."""
+    """Fire commands in flight. The rest of a backlog stays in the tick queue, where teams take turns."""
     releases_in_flight_max: int = 1_024
-    """Release commands that wait for their result at once."""
+    """Release commands in flight."""
     finishes_waiting_max: int = 100_000
-    """Results that may wait for the log; beyond it no further attempt starts."""
+    """Unacknowledged reports at which the node stops starting attempts."""
     drain_s: float = 8.0
-    """From SIGTERM until the session has ended. The log's leadership and the API are left to end then, and the whole is
-    over within ten seconds: what stops a service usually kills it after that."""
+    """Time from SIGTERM until the session has ended. Leadership transfer and API shutdown follow, and all of it must
+    fit in the 10 s after which service managers typically send SIGKILL.
+    """
     drain_attempts_s: float = 5.0
-    """How long running attempts may take to end by themselves while draining; then they are killed and given back."""
+    """Time that running attempts get to finish during shutdown before they are killed and their runs requeued."""
     runs_keep_days: float = RUNS_KEEP_DAYS_DEFAULT
-    """Days that runs stay in the history, unless their job or team says something else. Counts beside the leader."""
+    """Days of run history, unless the job or team overrides it. The leader's value applies."""
     logs_keep_days: int = 7
-    """Days that the output of attempts is kept."""
+    """Days that run logs are kept."""
 
     @property
     def own_url(self) -> str:
-        """Where this node's API is."""
+        """Base URL of this node's API."""
         return f"{'https' if self.has_tls else 'http'}://{self.http}"
 
     @property
     def api_url(self) -> str:
-        """The base URL that targets are told, to complete attempts at."""
+        """Base URL that targets use to complete attempts asynchronously."""
         return self.callback_url or self.own_url
 
     def validate(self) -> None:
-        """Raises ConfigError naming every relation that does not hold."""
-        faults = self.cluster.faults() + [fault for holds, fault in self._own_checks() if not holds]
-        if faults:
-            raise ConfigError("; ".join(faults))
+        """Raise ConfigError listing every violated constraint."""
+        errors = self.cluster.errors() + [message for holds, message in self._node_checks() if not holds]
+        if errors:
+            raise ConfigError("; ".join(errors))
 
-    def _tag_faults(self) -> list[tuple[str, str, str | None]]:
+    def _tag_errors(self) -> list[tuple[str, str, str | None]]:
         return [(name, value, label_error(name, value)) for name, value in self.tags.items()]
 
-    def _own_checks(self) -> tuple[tuple[bool, str], ...]:
+    def _node_checks(self) -> tuple[tuple[bool, str], ...]:
         return (
             (
                 NODE_ID.match(self.node) is not None,
-                f"node id {self.node!r}: must be 1-63 of a-z 0-9 . _ - and begin with a letter or digit",
+                f"node id {self.node!r}: must be 1-63 characters of a-z 0-9 . _ - and start with a letter or digit",
             ),
             (
                 self.callback_url is None or CALLBACK_URL.fullmatch(self.callback_url) is not None,
-                f"callback_url {self.callback_url!r}: must be an absolute URL without a slash at its "
-                "end, such as https://horae.example",
+                f"callback_url {self.callback_url!r}: must be an absolute URL without a trailing slash, "
+                "such as https://horae.example",
             ),
             (1 <= self.slots <= 100_000, "slots: must be 1 to 100,000"),
             (0 <= self.ahead <= 1_000_000, "ahead: must be 0 to 1,000,000"),
@@ -205,25 +209,25 @@ class NodeConfig:
                 (0 <= most <= self.slots, f"{kind}_slots: must be 0 to slots ({self.slots})")
                 for kind, most in self.kind_slots.items()
             ),
-            (len(self.tags) <= TAGS_MAX, f"tag: a node may have {TAGS_MAX} tags"),
-            *((fault is None, f"tag {name}={value}: {fault}") for name, value, fault in self._tag_faults()),
+            (len(self.tags) <= TAGS_MAX, f"tag: a node may have at most {TAGS_MAX} tags"),
+            *((error is None, f"tag {name}={value}: {error}") for name, value, error in self._tag_errors()),
             (
                 self.coordinator_every_s * 2 <= self.cluster.grant_after_stall_s,
-                "coordinator_every_s: must be well below grant_after_stall_s, or the leader always thinks it stalled",
+                "coordinator_every_s: must be at most half of grant_after_stall_s, or the leader detects false stalls",
             ),
             (
                 self.step_every_s + self.late_result_grace_s < self.cluster.kill_time_s,
-                "step_every_s: must, with late_result_grace_s, be below kill_time_s, or killing begins too late",
+                "step_every_s: plus late_result_grace_s must be below kill_time_s, or attempts are killed too late",
             ),
             (
                 self.drain_attempts_s + DRAIN_REST_S <= self.drain_s,
-                f"drain_attempts_s: must leave {DRAIN_REST_S:g} s of drain_s for telling, handing over and reporting",
+                f"drain_attempts_s: must leave {DRAIN_REST_S:g} s of drain_s for the other shutdown steps",
             ),
         )
 
 
 def split_address(name: str, address: str) -> tuple[str, int]:
-    """'host:port' (or '[v6]:port') in parts. Raises ConfigError naming the setting."""
+    """Split 'host:port' or '[v6]:port'. Raise ConfigError, naming the setting `name`, if it is malformed."""
     host, colon, port = address.rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
     if not colon or not host or not port.isascii() or not port.isdigit() or not 0 < int(port) < 65536:
@@ -232,13 +236,13 @@ def split_address(name: str, address: str) -> tuple[str, int]:
 
 
 def read_secret(path: Path) -> bytes:
-    """The cluster secret. Raises ConfigError when the file is missing, unreadable or too short."""
+    """Read the cluster secret. Raise ConfigError if the file is missing, unreadable or too short."""
     try:
         secret = path.read_bytes().strip()
     except OSError as error:
         raise ConfigError(f"cluster secret file {path}: {error.strerror or error}") from None
     if len(secret) < SECRET_BYTES_MIN:
-        raise ConfigError(f"cluster secret file {path}: must hold at least {SECRET_BYTES_MIN} bytes")
+        raise ConfigError(f"cluster secret file {path}: must contain at least {SECRET_BYTES_MIN} bytes")
     return secret
 
 

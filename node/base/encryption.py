@@ -1,7 +1,7 @@
-"""Values of secrets, sealed and opened: AES-256-GCM, with a key that whoever has the cluster's secret derives (HKDF).
+"""Encrypt secret values with AES-256-GCM, using a key derived from the cluster secret with HKDF.
 
-A value is sealed for one version of one name of one team. Moved to another place in the state, it opens no more. What
-is sealed says how, so that another way can follow; the key is for this purpose alone (access_keys.py has the others).
+A ciphertext is bound to its team, name and version, so it cannot be decrypted if it is copied to another record. Its
+first byte identifies the format. The key has no other use (see access_keys.py for the other derived keys).
 """
 
 from __future__ import annotations
@@ -20,30 +20,30 @@ _PURPOSE = b"horae secrets of teams"
 _WAY = b"\x01"
 KEY_BYTES = 32
 NONCE_BYTES = 12
-"""At random: of the few million values that a cluster ever seals, two will not have the same."""
+"""Nonces are random. A collision is negligible among the few million values that a cluster encrypts."""
 
 
 class DecryptionError(Exception):
-    """Sealed with the key of another cluster, for another place, or damaged."""
+    """The value is corrupt, or was encrypted for another record or with another cluster secret."""
 
 
 class NoClusterSecret(Exception):
-    """Without the cluster's secret there is no key."""
+    """The node has no cluster secret to derive the key from."""
 
 
 class SecretCipher:
-    """Seals and opens. Holds the cluster's secret, so it has no `repr` of its own."""
+    """Cipher for secret values. It has no custom `repr`, which could leak the cluster secret."""
 
     def __init__(self, cluster_secret: bytes) -> None:
         self._cluster_secret = cluster_secret
 
     def encrypt(self, secret: Secret, value: str, random_bytes: Callable[[int], bytes]) -> bytes:
-        """`value`, for the team, name and version of `secret`. Raises NoClusterSecret."""
+        """Encrypt `value` for the team, name and version of `secret`. Raises NoClusterSecret."""
         nonce = random_bytes(NONCE_BYTES)
         return _WAY + nonce + self._cipher.encrypt(nonce, value.encode(), _place_of(secret))
 
     def decrypt(self, secret: Secret) -> str:
-        """The value. Raises DecryptionError, NoClusterSecret."""
+        """Return the plaintext. Raises DecryptionError or NoClusterSecret."""
         nonce, sealed = secret.sealed[1 : 1 + NONCE_BYTES], secret.sealed[1 + NONCE_BYTES :]
         if secret.sealed[:1] != _WAY or len(nonce) < NONCE_BYTES:
             raise DecryptionError
@@ -61,5 +61,5 @@ class SecretCipher:
 
 
 def _place_of(secret: Secret) -> bytes:
-    """No team and no name has a NUL in it."""
+    """Return the associated data. NUL is a safe separator because teams and names cannot contain it."""
     return _WAY + f"{secret.team}\0{secret.name}\0{secret.version}".encode()

@@ -1,4 +1,4 @@
-"""What names, teams and labels may look like. Each rule answers what is wrong, or None."""
+"""Validation of names, identifiers and labels. Each function returns an error message, or None if the text is valid."""
 
 from __future__ import annotations
 
@@ -11,37 +11,37 @@ _LABEL_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_./-]*\Z")
 
 
 def name_error(text: str, length_max: int) -> str | None:
-    """Free text on one line, as people name their jobs."""
+    """Validate a single line of free text, such as a job name."""
     if not text:
         return "must not be empty"
     if len(text) > length_max:
-        return f"is longer than {length_max} characters"
+        return f"must be at most {length_max} characters"
     if text != text.strip():
-        return "begins or ends with a blank"
+        return "must not start or end with whitespace"
     return _unprintable_fault(text)
 
 
 def identifier_error(text: str, length_max: int) -> str | None:
-    """A word that can stand in a URL and a metric."""
+    """Validate an identifier that is safe to use in URLs and metric labels."""
     if not text:
         return "must not be empty"
     if len(text) > length_max:
-        return f"is longer than {length_max} characters"
+        return f"must be at most {length_max} characters"
     if _IDENTIFIER.match(text) is None:
-        return "must be letters, digits, _ . - and begin with a letter or digit"
+        return "must contain only letters, digits, _ . - and start with a letter or digit"
     return None
 
 
 def label_error(name: str, value: str) -> str | None:
     if not name or len(name) > LABEL_NAME_LENGTH_MAX or _LABEL_NAME.match(name) is None:
         return (
-            f"the label's name must be 1 to {LABEL_NAME_LENGTH_MAX} letters, digits, _ . / - "
-            "and begin with a letter or digit"
+            f"the label name must be 1 to {LABEL_NAME_LENGTH_MAX} letters, digits, _ . / - "
+            "and start with a letter or digit"
         )
     if len(value) > LABEL_VALUE_LENGTH_MAX:
-        return f"is longer than {LABEL_VALUE_LENGTH_MAX} characters"
+        return f"must be at most {LABEL_VALUE_LENGTH_MAX} characters"
     return _unprintable_fault(value) if value else None
 
 
 def _unprintable_fault(text: str) -> str | None:
-    return None if text.isprintable() else "has a control character or line break"
+    return None if text.isprintable() else "must not contain control characters or line breaks"

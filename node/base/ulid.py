@@ -1,4 +1,4 @@
-"""Names for new things: ULIDs, which sort by the time of their making. Clock and random bytes are handed in."""
+"""ULIDs: unique identifiers that sort by creation time."""
 
 from __future__ import annotations
 
@@ -11,14 +11,16 @@ _RANDOM_MAX = (1 << (RANDOM_BYTES * 8)) - 1
 
 
 def encode_ulid(time_ms: int, randomness: int) -> str:
-    """48 bits of milliseconds and 80 random bits as 26 characters of Crockford's base 32."""
+    """Encode 48 bits of milliseconds and 80 random bits as 26 characters of Crockford's base 32."""
     value = (time_ms << (RANDOM_BYTES * 8)) | randomness
     return "".join(ALPHABET[(value >> shift) & 31] for shift in range(125, -1, -5))
 
 
 class UlidSource:
-    """Makes ULIDs that rise strictly within this process, even when the wall clock stands or steps back: LMDB then
-    appends in order what is created in order."""
+    """Generator of ULIDs that increase strictly within a process, even if the wall clock stops or steps back.
+
+    Increasing keys let LMDB append new records instead of splitting pages.
+    """
 
     def __init__(self, *, wall_ms: Callable[[], int], random_bytes: Callable[[int], bytes]) -> None:
         self._wall_ms = wall_ms

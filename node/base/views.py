@@ -1,4 +1,4 @@
-"""The state as the node's parts read it: one Protocol each, all served by one snapshot (see state_view.py)."""
+"""Protocols for the parts of the state that each component reads. One read view implements them all (state_view.py)."""
 
 from __future__ import annotations
 
@@ -14,25 +14,24 @@ from statemachine.queries.repair import RepairScan
 
 class CalendarSource(Protocol):
     def calendar(self, name: str) -> Calendar | None:
-        """The calendar as it is now."""
+        """Return the current version of a calendar."""
         ...
 
 
 class JobSource(CalendarSource, Protocol):
     def job(self, job_id: str) -> Job | None:
-        """The job's current definition."""
+        """Return the current version of a job."""
         ...
 
 
 class DueCount(Protocol):
     def due_counts(self, from_ms: int, until_ms: int, *, window_ms: int, instants_max: int) -> dict[int, int]:
-        """About how many ticks stand in each window of the span (by the window's start). Cheap: an estimate, and of
-        the first `instants_max` different instants only."""
+        """Estimate the ticks per window, keyed by window start, from the first `instants_max` distinct due times."""
         ...
 
 
 class DueTick(NamedTuple):
-    """An entry of the `due` index: the tick that a job stands at. Sorts as its key does."""
+    """An entry of the `due` index: a job's next tick. Sorts in index order."""
 
     due_ms: int
     bucket: int
@@ -46,89 +45,89 @@ DeadlineDue = tuple[int, int, str]
 
 
 class BackfillView(JobSource, Protocol):
-    """What is read of the state."""
+    """State read by the backfill stepper."""
 
     def active_backfills(self) -> Iterable[Backfill]:
-        """Those that are running, of all jobs."""
+        """Return all running backfills."""
         ...
 
     def backfill_outstanding(self, backfill_id: str) -> int:
-        """How many of its runs are not over."""
+        """Count the backfill's unfinished runs."""
         ...
 
 
 class DeadlinesView(Protocol):
-    """What is read of the state."""
+    """State read by the deadline watch."""
 
     def clock_ms(self) -> int | None:
-        """The cluster's clock, which judges deadlines."""
+        """Return the cluster clock."""
         ...
 
     def deadlines_until(self, until_ms: int) -> Iterable[DeadlineDue]:
-        """In order of time."""
+        """Return the deadlines up to `until_ms`, earliest first."""
         ...
 
 
 class CoordinatorView(Protocol):
-    """What the duties look at: a snapshot of the state."""
+    """State read by the coordinator."""
 
     def sessions(self) -> Sequence[Session]:
-        """The last session of every node, live or not."""
+        """Return the latest session of every node, live or not."""
         ...
 
     def bucket_owners(self) -> Sequence[BucketOwner]:
-        """The owner of bucket 0, 1, … up to the last."""
+        """Return the bucket owners, indexed by bucket."""
         ...
 
     def clock_ms(self) -> int | None:
-        """The cluster's clock, which those of the sessions are compared with."""
+        """Return the cluster clock."""
         ...
 
     def ended_sessions(self) -> Sequence[tuple[str, int]]:
-        """(node, incarnation) of the ended sessions that still have claims to be given back."""
+        """Return (node, incarnation) of each ended session that still holds claims."""
         ...
 
 
 class RepairView(Protocol):
-    """What is read of the state."""
+    """State read by the repair scan."""
 
     def clock_ms(self) -> int | None: ...
 
     def find_stuck(
         self, place: RepairTable, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
     ) -> RepairScan:
-        """What is to be healed among the next rows of a table."""
+        """Scan the next rows of a table for records that need repair."""
         ...
 
 
 class RetentionView(Protocol):
-    """What is read of the state."""
+    """State read by the retention scan."""
 
     def clock_ms(self) -> int | None: ...
 
     def team(self, team: str) -> Team | None: ...
 
     def live_jobs(self, after_id: str, limit: int) -> Sequence[Job]:
-        """In order of id, after this one."""
+        """Return live jobs after `after_id`, ordered by id."""
         ...
 
     def deleted_jobs(self, after_id: str, limit: int) -> Sequence[Job]:
-        """As they were last; in order of id, after this one."""
+        """Return the last versions of deleted jobs after `after_id`, ordered by id."""
         ...
 
     def find_expired(self, job: Job, keep: RetentionRule, now_ms: int, runs_max: int) -> ExpiredRecords: ...
 
 
 class SecretsView(Protocol):
-    """The secrets of one moment."""
+    """State read to resolve secret references."""
 
     def secret(self, team: str, name: str) -> Secret | None:
-        """Sealed, as the state has it."""
+        """Return a secret with its encrypted value."""
         ...
 
 
 class TimerDue(NamedTuple):
-    """An entry of the timers: a run that its bucket's owner releases then."""
+    """An entry of the `timers` index: a run that its bucket's owner must release at `at_ms`."""
 
     at_ms: int
     bucket: int
@@ -138,47 +137,47 @@ class TimerDue(NamedTuple):
 
 
 class TickerView(DueCount, JobSource, Protocol):
-    """What the ticker reads, from one snapshot of the state."""
+    """State read by the ticker."""
 
     def due_ticks(self, after: DueTick | None, until_ms: int) -> Iterable[DueTick]:
-        """In order, from just behind `after` (None: from the beginning), up to and including `until_ms`."""
+        """Return ticks in index order, after `after` (None: from the start) and up to `until_ms` inclusive."""
         ...
 
     def timers_until(self, until_ms: int, after: TimerDue | None = None) -> Iterable[TimerDue]:
-        """In order, from just behind `after` (None: from the beginning), up to and including `until_ms`."""
+        """Return timers in index order, after `after` (None: from the start) and up to `until_ms` inclusive."""
         ...
 
     def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
-        """Due times of the job's scheduled records from `from_ms` on."""
+        """Return the due times of the job's scheduled runs and skips from `from_ms` on."""
         ...
 
     def clock_ms(self) -> int | None:
-        """The cluster's clock: what it was at the newest command."""
+        """Return the cluster clock as of the last applied command."""
         ...
 
 
 class ClaimsView(Protocol):
-    """What the release timers are rebuilt from."""
+    """State read to reconcile the release timers."""
 
     @property
     def applied_index(self) -> int: ...
 
     def claims_of(self, node: str, incarnation: int) -> Iterable[tuple[str, int]]:
-        """(run id, token) of every claim of the session."""
+        """Return (run id, fencing token) of every claim of a session."""
         ...
 
     def stops_of(self, node: str, incarnation: int) -> Iterable[tuple[str, int]]:
-        """Those of them that are to be ended."""
+        """Return (run id, fencing token) of the session's claims that were asked to stop."""
         ...
 
     def run(self, run_id: str) -> Run | None: ...
 
 
 class DefinitionView(Protocol):
-    """What an attempt is made from."""
+    """State read to build an attempt."""
 
     def job_version(self, job_id: str, version: int) -> Job | None:
-        """This version of the job, also when it was changed or deleted since."""
+        """Return a version of a job, even if the job was updated or deleted since."""
         ...
 
     def run(self, run_id: str) -> Run | None: ...
@@ -189,10 +188,10 @@ class DefinitionView(Protocol):
 
 
 class OutboxView(Protocol):
-    """What is owed to the receivers of notifications."""
+    """State read by the notifier."""
 
     def notifications_until(self, horizon_ms: int) -> Iterable[Notification]:
-        """Those that are to be sent up to the horizon, the first first."""
+        """Return the notifications due by `horizon_ms`, earliest first."""
         ...
 
 
@@ -209,7 +208,7 @@ class StateView(
     SecretsView,
     Protocol,
 ):
-    """A snapshot of the state: everything in it is of one applied index."""
+    """A consistent view of the state at one applied index."""
 
     def requires_tokens(self) -> bool:
         """Return whether the cluster requires token authentication."""
@@ -220,7 +219,7 @@ class StateView(
         ...
 
     def session(self, node: str) -> Session | None:
-        """The node's last session, live or not."""
+        """Return the node's latest session, live or not."""
         ...
 
     def commands_failed_at(self, index: int) -> int | None:
@@ -228,11 +227,11 @@ class StateView(
         ...
 
     def owned_buckets(self, node: str) -> Mapping[int, int]:
-        """The buckets of a node, and their epochs."""
+        """Return the epoch of each bucket that the node owns."""
         ...
 
 
 class StateSource(Protocol):
     def view(self) -> AbstractContextManager[StateView]:
-        """A snapshot of the newest committed state of this node; close it soon, it pins pages."""
+        """Open a view of this node's latest committed state. Close it promptly, because it pins LMDB pages."""
         ...

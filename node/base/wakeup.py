@@ -1,4 +1,4 @@
-"""How the loops of a node sleep: until they are woken, and never longer than they say."""
+"""An interruptible sleep for the node's loops."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 
 
 class Wakeup:
-    """One sleeper, any number of wakers; a call of `wake` while nobody sleeps ends the next sleep at once."""
+    """A sleep for one task that any caller can interrupt. A `wake` while nobody sleeps ends the next sleep at once."""
 
     def __init__(self) -> None:
         self._woken = False
@@ -18,7 +18,7 @@ class Wakeup:
             self._sleeping.set_result(None)
 
     async def sleep(self, seconds: float) -> None:
-        """Returns when woken, or after `seconds`."""
+        """Sleep until woken, for at most `seconds`."""
         if seconds > 0 and not self._woken:
             loop = asyncio.get_running_loop()
             timer = loop.call_later(seconds, self.wake)

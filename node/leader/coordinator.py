@@ -1,11 +1,9 @@
-"""What the leader's node does for the cluster: it ends the sessions of the dead and keeps every bucket owned.
+"""The leader's coordinator: expires the sessions of dead nodes and keeps every bucket assigned.
 
-`step(now_s, now_ms, view, results) -> duties`, called a few times a second beside the log's leader; `now_s` is
-CLOCK_BOOTTIME.
-Every command is a compare-and-set, so two nodes that both believe they lead can do no harm.
+Every command is a compare-and-set, so two nodes that both believe they are the leader do no harm.
 
-A session is judged by how long THIS node has not seen its renewal number rise. That only means something while this
-node looks: a new leader, or one that stalled, first grants everybody a full TTL.
+A session expires when this node has not seen its renewal number increase for a TTL. That is only meaningful while this
+node is watching, so a new or stalled leader first grants every session a full TTL.
 """
 
 from __future__ import annotations
@@ -21,26 +19,27 @@ from statemachine.model.records import Session
 from statemachine.protocol.commands import AssignBuckets, ExpireSession, SuspectSession
 
 ActionKey = tuple[str, str, int]
-"""What is to be done, to which node's session, of which incarnation: one proposal of it at a time."""
+"""(action, node, incarnation). At most one proposal per key is in flight."""
 DUTY_AGAIN_AFTER_S = 2.0
-"""How long a duty that was proposed waits for its result before it is proposed again."""
+"""Time after which an action without a result is proposed again."""
 BALANCED_AGAIN_AFTER_S = 2.0
-"""Buckets that are well distributed are looked at again after so long, should the word of a move be lost: to read all
-of them a few times a second was most of what an idle leader did."""
+"""Interval for rechecking balanced buckets, in case a move event was lost. Reading all buckets on every step would be
+most of an idle leader's CPU time.
+"""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ActionDone:
-    """A proposed duty got its result, or failed: it may be looked at again."""
+    """Event: a proposed action completed or failed, and may be proposed again."""
 
-    duty: ActionKey
+    key: ActionKey
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Action:
-    """A command to propose, and the name to report its end with."""
+    """A command to propose, and the key under which to report its completion."""
 
-    name: ActionKey
+    key: ActionKey
     command: ExpireSession | SuspectSession | AssignBuckets
 
 
@@ -52,21 +51,21 @@ class _Sighting:
 
 
 class Coordinator:
-    """Remembers when it saw which renewal. Call `step` only while this node leads; `step_down` when it does not."""
+    """Failure detector and bucket balancer. Call `step` while this node is the leader and `step_down` otherwise."""
 
     def __init__(self, settings: ClusterSettings) -> None:
         self._settings = settings
         self._sightings: dict[str, _Sighting] = {}
         self._off_since_s: dict[str, float] = {}
-        """Nodes whose wall clock is off, and since when this leader has seen it so."""
+        """Time at which this leader first saw each node's clock skewed."""
         self._last_step_s: float | None = None
         self._proposed: dict[ActionKey, float] = {}
         self._balanced_among: Sequence[str] | None = None
-        """The nodes among which the buckets were found well distributed; None: nobody has looked since they moved."""
+        """The nodes among which the buckets were last found balanced, or None if buckets have moved since."""
         self._balanced_until_s = 0.0
 
     def step_down(self) -> None:
-        """This node does not lead: what it saw is worth nothing when it leads again."""
+        """Discard all observations, which would be stale when this node becomes the leader again."""
         self._sightings.clear()
         self._off_since_s.clear()
         self._proposed.clear()
@@ -76,10 +75,9 @@ class Coordinator:
     def step(
         self, now_s: float, now_ms: int, view: CoordinatorView, results: Sequence[ActionDone] = ()
     ) -> list[Action]:
-        """Look at the sessions and buckets, and say what is to be proposed. `now_ms` is the wall clock, for the
-        stamps."""
+        """Return the actions to propose. `now_s` is CLOCK_BOOTTIME; `now_ms` is the wall clock, for timestamps."""
         for result in results:
-            self._proposed.pop(result.duty, None)
+            self._proposed.pop(result.key, None)
         if self._last_step_s is None or now_s - self._last_step_s > self._settings.grant_after_stall_s:
             self._sightings.clear()
         self._last_step_s = now_s
@@ -90,7 +88,7 @@ class Coordinator:
         duties += self._suspect_the_silent(now_s, now_ms, live)
         duties += self._reap_the_ended(now_ms, view)
         duties += self._assign(now_s, now_ms, live, view)
-        return [duty for duty in duties if self._claim(duty.name, now_s)]
+        return [duty for duty in duties if self._claim(duty.key, now_s)]
 
     def _look(self, now_s: float, live: Sequence[Session]) -> None:
         for session in live:
@@ -103,11 +101,11 @@ class Coordinator:
         self._off_since_s = {node: self._off_since_s.get(node, now_s) for node in off}
 
     def buckets_moved(self) -> None:
-        """Buckets have changed hands: how they are distributed is to be looked at."""
+        """Recheck the bucket distribution at the next step."""
         self._balanced_among = None
 
     def silent_s(self, now_s: float, node: str) -> float:
-        """How long this leader has watched the node without a renewal."""
+        """Return the seconds for which this leader has seen no renewal from the node."""
         seen = self._sightings.get(node)
         return 0.0 if seen is None else now_s - seen.seen_s
 
@@ -126,7 +124,7 @@ class Coordinator:
         ]
 
     def _reap_the_ended(self, now_ms: int, view: CoordinatorView) -> list[Action]:
-        """An ended session may have had more claims than one command gives back."""
+        """Expire ended sessions again while they hold claims: one command requeues only a limited number."""
         renewals = {(session.node, session.incarnation): session.renewal for session in view.sessions()}
         return [
             _expire(now_ms, node, incarnation, renewals.get((node, incarnation), 0))
@@ -142,27 +140,29 @@ class Coordinator:
         if not moves:
             self._balanced_among, self._balanced_until_s = nodes, now_s + BALANCED_AGAIN_AFTER_S
             return []
-        return [Action(name=("assign", "", 0), command=AssignBuckets(now_ms=now_ms, moves=moves))]
+        return [Action(key=("assign", "", 0), command=AssignBuckets(now_ms=now_ms, moves=moves))]
 
     def _is_well(self, now_s: float, node: str) -> bool:
-        """Whether it is heard, and its clock is right. That the others' readings are older must not look like a wrong
-        clock: after an outage the first node that renews is far ahead of them."""
+        """Return whether the node renews its session and has a correct clock.
+
+        Skew counts only once it persists: after an outage, the first node to renew appears far ahead of the others.
+        """
         off_since_s = self._off_since_s.get(node, now_s)
         return max(self.silent_s(now_s, node), now_s - off_since_s) < self._settings.suspect_after_s
 
-    def _claim(self, name: ActionKey, now_s: float) -> bool:
-        """One proposal of a duty at a time: its effect shows in the view only after its commit."""
-        if now_s < self._proposed.get(name, float("-inf")) + DUTY_AGAIN_AFTER_S:
+    def _claim(self, key: ActionKey, now_s: float) -> bool:
+        """Allow one proposal per action at a time, because its effect is only visible after it commits."""
+        if now_s < self._proposed.get(key, float("-inf")) + DUTY_AGAIN_AFTER_S:
             return False
-        self._proposed[name] = now_s
+        self._proposed[key] = now_s
         return True
 
 
 def _suspect(now_ms: int, session: Session) -> Action:
     command = SuspectSession(now_ms=now_ms, node=session.node, incarnation=session.incarnation, renewal=session.renewal)
-    return Action(name=("suspect", session.node, session.incarnation), command=command)
+    return Action(key=("suspect", session.node, session.incarnation), command=command)
 
 
 def _expire(now_ms: int, node: str, incarnation: int, renewal: int) -> Action:
     command = ExpireSession(now_ms=now_ms, node=node, incarnation=incarnation, renewal=renewal)
-    return Action(name=("expire", node, incarnation), command=command)
+    return Action(key=("expire", node, incarnation), command=command)

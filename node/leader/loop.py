@@ -1,4 +1,4 @@
-"""Drives the leader's duties, and the healer, beside the log's leader."""
+"""The loop that runs the coordinator and the repair scan on the leader."""
 
 from __future__ import annotations
 
@@ -17,14 +17,24 @@ from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, LogStatus, Role
 from statemachine.cluster.stuck import subject_of
 from statemachine.protocol.codec import decode_reply, encode_command
-from statemachine.protocol.commands import HEALTHY, AnyReply, Command, Repair, RepairReply, SessionReply
+from statemachine.protocol.commands import (
+    HEALTHY,
+    AnyReply,
+    AssignBuckets,
+    Command,
+    ExpireSession,
+    Repair,
+    RepairReply,
+    SessionReply,
+    SuspectSession,
+)
 from statemachine.runs.indexes import RUN_ID_AT
 
 logger = logging.getLogger(__name__)
 
 
 class LeaderLoop:
-    """Looks at the state a few times a second while this node leads, and does nothing else."""
+    """Loop that steps the coordinator and the repair scan and proposes their commands. Idle on followers."""
 
     def __init__(self, *, config: NodeConfig, log: Log, source: StateSource, clock: Clock) -> None:
         self._config = config
@@ -40,20 +50,19 @@ class LeaderLoop:
         self._wakeup = Wakeup()
 
     async def wait_answered(self) -> None:
-        """Until no proposal of a duty waits for its answer."""
+        """Wait until no proposal is in flight."""
         while self._tasks:
             await asyncio.wait(self._tasks)
 
     def on_status(self, status: LogStatus) -> None:
-        """A new leader begins at once."""
+        """Wake the loop, so that a new leader starts work at once."""
         self._wakeup.wake()
 
     def on_buckets_moved(self) -> None:
-        """Buckets have changed hands; nothing is urgent about it."""
+        """Recheck the bucket distribution at the next regular step."""
         self._duties.buckets_moved()
 
     async def run(self) -> None:
-        """Until cancelled."""
         while True:
             self.turn()
             await self._wakeup.sleep(self._config.coordinator_every_s)
@@ -86,28 +95,48 @@ class LeaderLoop:
         try:
             reply = await self._propose_once(heal, Lane.WORK)
         except LogError as error:
-            logger.warning("what rests past its deadline was not healed: %s", error)
+            logger.warning("failed to propose repairs for stuck records: %s", error)
         else:
             codes = reply.codes if isinstance(reply, RepairReply) else ()
             for item, code in zip(heal.items, codes, strict=False):
                 if code != HEALTHY:
                     subject = subject_of(item.place, item.key)
                     fields = {"run_id": subject} if item.place in RUN_ID_AT else {}
-                    logger.warning("healed (%s): %s in %s", code, subject, item.place, extra=fields)
+                    logger.warning("repaired %s in %s: %s", subject, item.place, code, extra=fields)
         self._heal_answered.append(RepairFinished())
 
     async def _propose(self, duty: Action) -> None:
         try:
             reply = await self._propose_once(duty.command, Lane.URGENT)
             while isinstance(reply, SessionReply) and reply.remaining:
-                # At once: a dead node may have held tens of thousands of claims, and they all wait.
+                # Repeat without delay: a dead node may hold tens of thousands of claims.
                 reply = await self._propose_once(duty.command, Lane.URGENT)
         except LogError as error:
-            logger.warning("%s %s: %s", *duty.name[:2], error)
+            logger.warning("failed to %s: %s", _describe(duty.command), error)
         else:
-            logger.info("%s %s: %s", *duty.name[:2], reply.code)
-        self._done.append(ActionDone(duty=duty.name))
+            _log_result(duty.command, reply.code)
+        self._done.append(ActionDone(key=duty.key))
 
     async def _propose_once(self, command: Command, lane: Lane) -> AnyReply:
         data, timeout_s = encode_command(command), self._config.propose_timeout_s
         return decode_reply(await self._log.propose(data, lane=lane, timeout_s=timeout_s))
+
+
+def _describe(command: ExpireSession | SuspectSession | AssignBuckets) -> str:
+    if isinstance(command, AssignBuckets):
+        return f"reassign {len(command.moves)} buckets"
+    if isinstance(command, SuspectSession):
+        return f"mark node {command.node} as suspect"
+    return f"expire session {command.incarnation} of node {command.node}"
+
+
+def _log_result(command: ExpireSession | SuspectSession | AssignBuckets, code: str) -> None:
+    if code != "ok":
+        logger.info("request to %s was rejected: %s", _describe(command), code)
+    elif isinstance(command, AssignBuckets):
+        nodes = ", ".join(sorted({str(move.node) for move in command.moves}))
+        logger.info("reassigned %d buckets to %s", len(command.moves), nodes)
+    elif isinstance(command, SuspectSession):
+        logger.info("marked node %s as suspect: its session renewal is overdue", command.node)
+    else:
+        logger.info("expired session %d of node %s", command.incarnation, command.node)

@@ -1,8 +1,8 @@
-"""Delivers the notifications that the cluster owes, beside the log's leader.
+"""Deliver notifications from the replicated outbox. Active on the leader only.
 
-At least once: a notification stays in the replicated outbox until a receiver took it and that was committed, so after a
-crash the next leader's node delivers it again, under the same id. Which try is due when is decided by the state
-machine; here is only the sending, in tasks of its own: a receiver that is slow or dead holds nothing but its own place.
+Delivery is at least once: a notification stays in the outbox until its successful delivery is committed, so after a
+crash the next leader sends it again with the same id. The state machine schedules retries. Each delivery has its own
+task, so a slow receiver does not block others.
 """
 
 from __future__ import annotations
@@ -35,15 +35,28 @@ from statemachine.store.keys import parse_run_id
 from statemachine.store.slow_targets import host_of
 
 USER_AGENT = "Horae"
+DELIVER_EVERY_S = 0.5
+"""Interval at which the outbox is polled."""
+DELIVERIES_MAX = 64
+"""Concurrent deliveries."""
+RECEIVER_MAX = 4
+"""Concurrent deliveries from one team to one host."""
+REPORTED_MAX = 4_096
+"""Reported deliveries to remember, because this node's replica may still show them in the outbox."""
+
+logger = logging.getLogger(__name__)
+
+Place = tuple[int, int]
+"""(due time, number) of an outbox entry. A retry has a new key."""
 
 
 def message_id(notification: Notification) -> str:
-    """The same at every try, on whichever node: by it a receiver tells a repeat."""
+    """Return an id that is stable across retries and nodes, so that receivers can deduplicate."""
     return f"{notification.run_id}.{notification.event}.{notification.number}"
 
 
 def headers_of(notification: Notification, body: bytes, now_ms: int) -> Mapping[str, str]:
-    """What goes with the body: with a secret, its signature too. Raises ValueError for one that is no key."""
+    """Return the request headers, signed if there is a signing secret. Raise ValueError if the secret is invalid."""
     number, timestamp_s = message_id(notification), now_ms // 1000
     headers = {
         "Content-Type": "application/json",
@@ -61,9 +74,9 @@ def headers_of(notification: Notification, body: bytes, now_ms: int) -> Mapping[
 
 
 def body_of(notification: Notification) -> bytes:
-    """What is told. docs/notifications.md explains the fields; all of them are always there."""
+    """Return the JSON payload (docs/notifications.md). Every field is always present."""
     key = parse_run_id(notification.run_id)
-    assert key is not None, "only runs are told of"
+    assert key is not None, "a notification always refers to a run"
     data: dict[str, Any] = {
         "job_id": notification.job_id,
         "job_name": notification.job_name,
@@ -80,31 +93,16 @@ def body_of(notification: Notification) -> bytes:
     return msgspec.json.encode(message)
 
 
-DELIVER_EVERY_S = 0.5
-"""How often the leader's node looks for notifications that are due."""
-DELIVERIES_MAX = 64
-"""Messages under way at once."""
-RECEIVER_MAX = 4
-"""Of a team's, to one receiver."""
-REPORTED_MAX = 4_096
-"""Places of the outbox that are known to be empty although this node's copy of the state may show them yet."""
-
-logger = logging.getLogger(__name__)
-
-Place = tuple[int, int]
-"""Where a notification stands in the outbox: (when it is due, number). A later try stands elsewhere."""
-
-
 class Sender(Protocol):
-    """Sends a message to a receiver: executor.http.webhook has the one that uses the network."""
+    """Transport for notifications, implemented by executor.http.webhook."""
 
     async def send(self, url: str, body: bytes, headers: Mapping[str, str]) -> str | None:
-        """None when it was taken, else why not; never raises."""
+        """Send a request. Return None on success or an error message on failure; never raise."""
         ...
 
 
 class Notifier:
-    """Runs on every node, works beside the leader."""
+    """Loop that sends due notifications and reports the results. Idle on followers."""
 
     def __init__(self, *, config: NodeConfig, log: Log, source: StateSource, clock: Clock, sender: Sender) -> None:
         self._config = config
@@ -119,7 +117,7 @@ class Notifier:
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
-        """Until cancelled; what is under way is dropped then, and delivered again by the next leader's node."""
+        """Run until cancelled. Deliveries in progress are then abandoned, and the next leader repeats them."""
         try:
             while True:
                 self.turn()
@@ -129,12 +127,12 @@ class Notifier:
                 task.cancel()
 
     async def wait_idle(self) -> None:
-        """Until no message is under way."""
+        """Wait until no delivery is in progress."""
         while self._tasks:
             await asyncio.wait(self._tasks)
 
     def turn(self) -> None:
-        """Start what is due and has a place."""
+        """Start the due deliveries, within the concurrency limits."""
         if self._log.status.role is not Role.LEADER:
             return
         busy: defaultdict[str, list[str]] = defaultdict(list)
@@ -147,7 +145,7 @@ class Notifier:
                 self._maybe_start(notification, busy[notification.team])
 
     def _maybe_start(self, notification: Notification, busy: list[str]) -> None:
-        """Start a delivery if there is room. `busy` lists the receivers of the team's deliveries in progress."""
+        """Start a delivery if the limits allow. `busy` lists the receivers of the team's deliveries in progress."""
         place, receiver = (notification.next_ms, notification.number), host_of(notification.url)
         if place in self._under_way or place in self._reported:
             return
@@ -166,29 +164,29 @@ class Notifier:
             error = await self._send(notification)
             if error is not None:
                 fields = {"run_id": notification.run_id, "job_id": notification.job_id}
-                logger.warning("notification %s was not delivered: %s", message_id(notification), error, extra=fields)
+                logger.warning("failed to deliver notification %s: %s", message_id(notification), error, extra=fields)
             await self._report(place, error)
         except Exception as bug:
             contain("notification", f"job {notification.job_id}", bug)
-            await self._report(place, "internal error; see the node's log")  # backs off, and is given up in the end
+            await self._report(place, "internal error; see the node's log")  # Counts as a failed try.
         finally:
             del self._under_way[place]
 
     async def _send(self, notification: Notification) -> str | None:
-        """None when it was taken; else why not, without a secret."""
+        """Return None on success, or an error message with secret values masked."""
         receiver = {"url": notification.url, "signing_secret": notification.signing_secret}
         try:
             given = self._secrets.resolve(notification.team, receiver)
             filled = msgspec.structs.replace(notification, **given.target)
             body = body_of(filled)
             headers = headers_of(filled, body, self._clock.wall_ms())
-        except (SecretMissing, ValueError) as fault:
-            return str(fault)
+        except (SecretMissing, ValueError) as invalid:
+            return str(invalid)
         error = await self._sender.send(filled.url, body, headers)
         return None if error is None else await given.told(error)
 
     async def _report(self, place: Place, error: str | None) -> None:
-        """If the log does not answer, the notification is still owed, and is sent again."""
+        """Commit the result. If that fails, the notification stays in the outbox and is sent again."""
         at_ms, number = place
         reason = None if error is None else error[:DETAIL_LENGTH_MAX]
         command = ReportNotification(now_ms=self._clock.wall_ms(), at_ms=at_ms, number=number, error=reason)
@@ -196,7 +194,7 @@ class Notifier:
             data, timeout_s = encode_command(command), self._config.propose_timeout_s
             await self._log.propose(data, lane=Lane.WORK, timeout_s=timeout_s)
         except LogError as failure:
-            logger.warning("the end of a delivery was not recorded: %s", failure)
+            logger.warning("failed to record a notification result; it will be sent again: %s", failure)
             return
         self._reported[place] = None
         if len(self._reported) > REPORTED_MAX:

@@ -1,4 +1,4 @@
-"""Which node fires which bucket's ticks: pure, balanced within one, moving as few buckets as it can."""
+"""Balance buckets across nodes with as few moves as possible."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ from statemachine.protocol.commands import BucketMove
 
 
 def plan_moves(owners: Sequence[BucketOwner], nodes: Collection[str]) -> tuple[BucketMove, ...]:
-    """The moves after which every bucket has an owner among `nodes` and no two nodes differ by more than one bucket.
+    """Return the moves that assign every bucket to one of `nodes`, with counts that differ by at most one.
 
-    A bucket moves only when its owner is not among `nodes` or holds more than its share. Without nodes nothing moves:
-    an owner that may come back is worth more than none."""
+    A bucket moves only if its owner is not in `nodes` or exceeds its share. If `nodes` is empty nothing moves, because
+    the current owners may come back.
+    """
     if not nodes:
         return ()
     held = _held(owners, nodes)
@@ -35,7 +36,7 @@ def _held(owners: Sequence[BucketOwner], nodes: Collection[str]) -> dict[str, li
 
 
 def _quotas(held: Mapping[str, Sequence[int]], buckets: int) -> dict[str, int]:
-    """Every node's share; those that hold most already get the ones left over, so that fewer move."""
+    """Return each node's share. The remainder goes to the nodes that already own the most, which saves moves."""
     share, left_over = divmod(buckets, len(held))
     richest_first = sorted(held, key=lambda node: (-len(held[node]), node))
     return {node: share + (rank < left_over) for rank, node in enumerate(richest_first)}

@@ -1,12 +1,11 @@
-"""What rests past its deadline, beside the log's leader: `step(now_s, now_ms, view, events) → Heal`.
+"""The repair scan: finds stuck runs and inconsistent index rows, and proposes repairs. Active on the leader only.
 
-Whatever stands in the state and is not over has somebody who ends it, by a time (statemachine/DESIGN.md has the table).
-This goes through all of it, again and again, a bounded slice at a time, and suggests what nobody has moved on for so
-long that it must be a fault. The state machine judges each suggestion again, so what is wrong here costs an entry of
-the log.
+Every unfinished record has a deadline for its next transition (statemachine/DESIGN.md). The scan cycles through the
+tables in bounded slices and reports records that are so overdue that a bug must be the cause. The state machine
+rechecks each item, so a false positive costs only a log entry.
 
-Every table has its own place to go on from, so a small one comes round soon however large the others are. What is
-ordered by time is also looked at from its beginning, where that rests which is overdue.
+Each table has its own cursor, so large tables do not delay small ones. Tables ordered by time have a second cursor that
+covers only their overdue rows.
 """
 
 from __future__ import annotations
@@ -20,27 +19,27 @@ from statemachine.protocol.commands import Repair, RepairItem, RepairTable
 
 STEP_EVERY_S = 1.0
 GRANT_S = 600.0
-"""How long a leader leads before it looks: after an outage all is overdue, and whoever it is up to comes first."""
+"""Delay before a new leader starts scanning. After an outage everything is overdue and must recover normally first."""
 STALLED_S = 60.0
-"""A leader that did not look for so long was away itself: it begins anew."""
+"""A leader that did not step for this long has stalled, and waits for the start delay again."""
 ROWS_MAX = 100
-"""Of a table that one step looks at: some 10 µs each. A million jobs are gone through in three hours."""
+"""Rows per table and step, at about 10 µs each. Scanning a million jobs takes three hours."""
 RUNS_MAX = 1_000
-"""The same of `runs`, most of which are over: some 2 µs each. A hundred million are gone through in 28 hours."""
+"""Rows of `runs` per step. Most are finished and take about 2 µs. Scanning 100 million takes 28 hours."""
 AGAIN_AFTER_S = 600.0
-"""How long what was suggested is not suggested again, whatever became of it."""
+"""Time before the same item is proposed again, whatever the result."""
 SUGGESTED_MAX = 4_096
-"""Suggestions that are remembered; while there are so many, there are no more."""
+"""Proposed items to remember. No new items are proposed while this many are remembered."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RepairFinished:
-    """A Heal has got its answer, or none."""
+    """Event: the proposed repair completed or failed."""
 
 
 @dataclass(slots=True)
 class _Walk:
-    """A way through a table, and where it stands. `rows_max` a step; `only_overdue`: no farther than what is."""
+    """A scan position in one table. With `only_overdue`, the scan restarts at the first row that is not overdue."""
 
     place: RepairTable
     rows_max: int = ROWS_MAX
@@ -59,24 +58,26 @@ def _walks() -> list[_Walk]:
 
 @dataclass(slots=True)
 class Repairer:
-    """Call `step` only while this node leads; `step_down` when it does not."""
+    """The repair scan. Call `step` while this node is the leader and `step_down` otherwise."""
 
     walks: list[_Walk] = field(default_factory=_walks)
     _from_s: float | None = None
-    """When it begins to look; None: this node does not lead."""
+    """Time at which scanning starts, or None on a follower."""
     _last_s: float = 0.0
     _next_s: float = 0.0
     _is_answered: bool = True
     _suggested: dict[RepairItem, float] = field(default_factory=dict)
-    """Until when each is not suggested again."""
+    """Time until which each item is not proposed again."""
 
     def step_down(self) -> None:
-        """This node does not lead."""
         self._from_s = None
         self._is_answered = True
 
     def step(self, now_s: float, now_ms: int, view: RepairView, events: Sequence[RepairFinished] = ()) -> Repair | None:
-        """`now_s` is CLOCK_BOOTTIME, `now_ms` the wall clock, for the stamp. One suggestion at a time."""
+        """Return a repair command, if one is needed and none is in flight.
+
+        `now_s` is CLOCK_BOOTTIME; `now_ms` is the wall clock, for the timestamp.
+        """
         if events:
             self._is_answered = True
         if self._from_s is None or now_s - self._last_s > STALLED_S:
@@ -93,13 +94,13 @@ class Repairer:
         return Repair(now_ms=now_ms, items=tuple(items))
 
     def _look(self, now_s: float, clock_ms: int, view: RepairView) -> list[RepairItem]:
-        """The next rows of every table."""
+        """Scan the next rows of every table."""
         self._suggested = {item: until_s for item, until_s in self._suggested.items() if now_s < until_s}
         items: list[RepairItem] = []
         for walk in self.walks:
             room = min(SUGGESTED_MAX - len(self._suggested), REPAIR_ITEMS_MAX - len(items))
             if room <= 0:
-                break  # the walks behind it wait where they stand
+                break  # The remaining cursors keep their positions.
             found = self._walk_on(walk, room, clock_ms, view)
             self._suggested |= dict.fromkeys(found, now_s + AGAIN_AFTER_S)
             items += found

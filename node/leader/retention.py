@@ -1,4 +1,8 @@
-"""Retention: the way through all jobs, asking of each what of its history may be forgotten. Pure but for its view."""
+"""The retention scan: deletes expired run history. Active on the leader only.
+
+The scan works in small steps and sleeps in proportion to their duration, so it takes a bounded share of the event loop
+however large the history is. The state machine rechecks every deletion.
+"""
 
 from __future__ import annotations
 
@@ -19,13 +23,20 @@ from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import PruneItem, PruneRuns
 
 STEP_COST_MAX = 2_000
-"""Of a step, in rows of the history; a job counts as JOB_COST of them. Some ten milliseconds."""
+"""Cost limit of one step, in history rows (about 10 ms). Each job costs JOB_COST rows."""
 JOB_COST = 20
 JOBS_READ = 50
+SWEEP_EVERY_S = 60.0
+"""Pause between two complete scans."""
+REST = 20
+"""Ratio of sleep to work between steps, which limits the scan to 5% of the event loop."""
+REST_S_MIN = 0.05
+
+logger = logging.getLogger(__name__)
 
 
 class RetentionScan:
-    """One way through all jobs, live ones first, then deleted ones. `step(view, days) → items`."""
+    """One pass over all live jobs, then all deleted jobs."""
 
     def __init__(self, *, keep_days: float) -> None:
         self._keep_days = keep_days
@@ -34,7 +45,7 @@ class RetentionScan:
         self.is_over = False
 
     def step(self, view: RetentionView) -> list[PruneItem]:
-        """The next items: as many as one command takes, or fewer if they are hard to find."""
+        """Return the next items to prune: at most one command's worth, and fewer if the cost limit is reached."""
         now_ms = view.clock_ms()
         if now_ms is None:
             return []
@@ -48,7 +59,7 @@ class RetentionScan:
                     items.append(found.item)
                     room -= len(found.item.run_ids)
                 if room == 0:
-                    break  # the job may have more
+                    break  # The job may have more expired runs, so stay on it.
                 self._after_id = job.job_id
                 if cost >= STEP_COST_MAX:
                     break
@@ -69,7 +80,7 @@ class RetentionScan:
         return jobs
 
     def _keep_of(self, view: RetentionView, job: Job, now_ms: int) -> RetentionRule:
-        """The job's own word, else its team's, else the cluster's."""
+        """Return the retention limits of the job, falling back to its team's and then the cluster's."""
         team = view.team(job.team)
         days, runs = job.keep_days, job.keep_runs
         if team is not None:
@@ -79,21 +90,8 @@ class RetentionScan:
         return RetentionRule(after_ms=now_ms - round(days * DAY_S * 1000), runs=runs)
 
 
-# Retention, beside the log's leader: asks for what is old enough to be forgotten.  It reads a part at a time and
-# rests in between for many times what that took, so a history of any size costs the node a small and even share of
-# its time. What may go is judged again by the state machine.
-
-SWEEP_EVERY_S = 60.0
-"""From the end of one way through all jobs to the beginning of the next."""
-REST = 20
-"""A step that took t seconds is followed by so many times t of rest: five percent of the loop's time at most."""
-REST_S_MIN = 0.05
-
-logger = logging.getLogger(__name__)
-
-
 class RetentionLoop:
-    """Runs on every node, works beside the leader."""
+    """Loop that runs the retention scan and proposes its deletions. Idle on followers."""
 
     def __init__(self, *, config: NodeConfig, log: Log, source: StateSource, clock: Clock) -> None:
         self._config = config
@@ -103,7 +101,6 @@ class RetentionLoop:
         self._sweep: RetentionScan | None = None
 
     async def run(self) -> None:
-        """Until cancelled."""
         rest_s = SWEEP_EVERY_S
         while True:
             await asyncio.sleep(rest_s)
@@ -113,7 +110,7 @@ class RetentionLoop:
             rest_s = max(REST_S_MIN, REST * took_s) if goes_on else SWEEP_EVERY_S
 
     async def step(self) -> bool:
-        """Prune a part; whether the way through the jobs goes on."""
+        """Run one step of the scan. Return whether the scan has more to do."""
         if self._log.status.role is not Role.LEADER:
             self._sweep = None
             return False
@@ -131,9 +128,12 @@ class RetentionLoop:
             data, timeout_s = encode_command(command), self._config.propose_timeout_s
             reply = decode_reply(await self._log.propose(data, lane=Lane.WORK, timeout_s=timeout_s))
         except LogError as error:
-            logger.warning("history was not pruned: %s", error)
+            logger.warning("failed to prune run history: %s", error)
         else:
-            logger.info("pruned %d runs of %d jobs: %s", _count(items), len(items), reply.code)
+            if reply.code == "ok":
+                logger.info("pruned %d expired runs of %d jobs", _count(items), len(items))
+            else:
+                logger.info("request to prune %d runs was rejected: %s", _count(items), reply.code)
 
 
 def _count(items: Sequence[PruneItem]) -> int:

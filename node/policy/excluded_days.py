@@ -1,4 +1,4 @@
-"""The days of calendars as instants: when a job's ticks are skipped. Pure."""
+"""Convert the days that calendars exclude into time ranges."""
 
 from __future__ import annotations
 
@@ -13,26 +13,26 @@ from statemachine.model.records import Calendar
 
 COMPILED_KEPT_MAX = 1024
 FOREVER_MS = 253_402_300_800_000
-"""The first instant of the year 10000, where days that are closed for ever end: no tick is as late."""
+"""Start of the year 10000, later than any tick. Open-ended exclusions end here."""
 
 
 class ExcludedDays:
-    """When at least one of some calendars says that its day is no day to run."""
+    """The union of the days that some calendars exclude."""
 
     def __init__(self, calendars: Sequence[Calendar], tz: str) -> None:
-        """`tz` is whose days they are where a calendar does not say."""
+        """Use the time zone `tz` for calendars that have none."""
         self._calendars = [(ZoneInfo(calendar.tz or tz), calendar.spans) for calendar in calendars]
 
     def excluded_from(self, at_ms: int) -> int | None:
-        """The beginning of the closed days that an instant falls into; None: it is open."""
+        """Return the start of the excluded period that contains `at_ms`, or None if it is not excluded."""
         return self._edge(at_ms, first=True)
 
     def excluded_until(self, at_ms: int) -> int | None:
-        """The first instant after the closed days that one falls into; None: it is open."""
+        """Return the first instant after the excluded period that contains `at_ms`, or None if it is not excluded."""
         return self._edge(at_ms, first=False)
 
     def spans(self, from_ms: int, to_ms: int) -> Iterator[tuple[int, int]]:
-        """What of a range is closed, in order: the begin of each part, and the first instant after it."""
+        """Yield the excluded parts of a range in order, as half-open (start, end) pairs."""
         edges = sorted(
             (_begin_ms(first, zone), _begin_ms(last + 1, zone))
             for zone, spans in self._calendars
@@ -45,8 +45,7 @@ class ExcludedDays:
                 at_ms = end_ms
 
     def _edge(self, at_ms: int, *, first: bool) -> int | None:
-        """Spans of several calendars may touch or overlap: from one edge on, until an edge is open, or where no tick
-        can be: before 1970, and behind the last day that a calendar can name."""
+        """Follow adjacent and overlapping spans to the edge of the excluded period, staying within 1970 to 9999."""
         found = None
         edge_ms = at_ms
         while 0 <= edge_ms < FOREVER_MS and (next_ms := self._span_edge(edge_ms, first)) is not None:
@@ -65,12 +64,12 @@ class ExcludedDays:
 
 @lru_cache(maxsize=COMPILED_KEPT_MAX)
 def excluded_days(calendars: tuple[Calendar, ...], tz: str) -> ExcludedDays:
-    """Shared by all jobs that name the same calendars: what they share is computed once."""
+    """Return a cached instance, shared by all jobs with the same calendars and time zone."""
     return ExcludedDays(calendars, tz)
 
 
 def _begin_ms(day: int, zone: ZoneInfo) -> int:
-    """The first instant of a day. One that begins in a gap begins with the clock change."""
+    """Return the first instant of a day. If midnight falls in a DST gap, that is the clock change."""
     if day > datetime.date.max.toordinal():
         return FOREVER_MS
     moment = datetime.datetime.combine(datetime.date.fromordinal(day), datetime.time(), zone)

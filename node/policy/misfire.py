@@ -1,10 +1,13 @@
-"""What becomes of a job's ticks between the one it stands at and the look-ahead: each gets a run or is part of one
-recorded skip. Pure; this is where "no tick is silently skipped" is decided.
+"""Misfire policies: turn each tick up to the look-ahead into a run or part of a recorded skip.
 
-Misfire judges only ticks WITHOUT a run whose release is older than the job's grace (nobody fired them in time: an
-outage, a pause). `skip` records them all as one range; `run_once` runs the latest of them and records the others;
-`catch_up` runs each, in order, slice by slice, and newer ticks wait behind.
-Those that are older than the job's misfire window do not run in any case.
+This module guarantees that no tick is dropped silently. A tick is missed if it has no run and its release time is
+older than the job's grace period, for example after an outage or a pause.
+
+- `skip` records all missed ticks as one skipped range.
+- `run_once` runs the latest missed tick and records the others as skipped.
+- `catch_up` runs every missed tick in order, in slices. Newer ticks wait behind them.
+
+Ticks older than the job's misfire window never run.
 """
 
 from __future__ import annotations
@@ -19,42 +22,42 @@ from statemachine.model.records import Job, SkipReason
 from statemachine.protocol.commands import FireRun, FireSkip
 
 CATCH_UP_SLICE_MAX = 32
-"""Missed ticks that one account makes good: the next slice follows when so many have got on."""
+"""Missed ticks to catch up per call. The next slice follows once these runs have made progress."""
 SKIPS_MAX = 32
-"""Ranges of one account: as many spans of closed days as a look-ahead can hold, and more."""
+"""Skipped ranges per call. More than the number of excluded periods that fit in a look-ahead."""
 
 
 class Ticks(Protocol):
-    """The instants of a schedule, in unix milliseconds (schedule.Schedule is one)."""
+    """The ticks of a schedule, in Unix milliseconds. Implemented by node.cron.schedule.Schedule."""
 
     def next(self, after_ms: int) -> int | None:
-        """The first tick strictly after; None when there is none to come."""
+        """Return the first tick after `after_ms`, or None if there is none."""
         ...
 
     def count_between(self, after_ms: int, until_ms: int) -> int:
-        """How many ticks t there are with after_ms < t <= until_ms."""
+        """Count the ticks t with after_ms < t <= until_ms."""
         ...
 
     def last_between(self, after_ms: int, until_ms: int) -> int | None:
-        """The last tick t with after_ms < t <= until_ms."""
+        """Return the last tick t with after_ms < t <= until_ms."""
         ...
 
 
 class Exclusions(Protocol):
-    """Days on which a job's ticks are skipped (excluded_days.ExcludedDays is one)."""
+    """Periods in which a job's ticks are skipped. Implemented by ExcludedDays."""
 
     def excluded_from(self, at_ms: int) -> int | None:
-        """The beginning of the closed days that an instant falls into; None: it is open."""
+        """Return the start of the excluded period that contains `at_ms`, or None if it is not excluded."""
         ...
 
     def excluded_until(self, at_ms: int) -> int | None:
-        """The first instant after them."""
+        """Return the first instant after the excluded period that contains `at_ms`, or None if it is not excluded."""
         ...
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Account:
-    """Every tick from the expected one up to (not including) `next_ms`, as runs and skips."""
+    """The runs and skips that cover every tick from the expected one up to, but not including, `next_ms`."""
 
     runs: tuple[FireRun, ...]
     skips: tuple[FireSkip, ...]
@@ -72,8 +75,7 @@ def account_ticks(
     runs_max: int,
     excluded: Exclusions | None = None,
 ) -> Account:
-    """Account for the ticks from `expected_ms` (a tick) to `until_ms`, with at most `runs_max` runs; `next_ms` is the
-    first one that is not accounted for. Ticks on `excluded` days are skipped."""
+    """Turn the ticks from `expected_ms` (itself a tick) to `until_ms` into skips and at most `runs_max` runs."""
     late_ms = now_ms - round(job.misfire_grace_s * 1000) - jitter_ms - 1
     runs: list[FireRun] = []
     skips: list[FireSkip] = []
@@ -110,7 +112,7 @@ def _too_old(ticks: Ticks, first_ms: int, until_ms: int) -> tuple[FireSkip, ...]
 def _missed_run(
     ticks: Ticks, job: Job, first_ms: int, last_ms: int, oldest_ms: int, excluded: Exclusions | None
 ) -> tuple[int, ...]:
-    """The one of the missed ticks that runs after all, if any: the latest on a day that is open."""
+    """Return the missed tick that `run_once` runs, if any: the latest one that is not excluded."""
     if job.misfire_policy != "run_once":
         return ()
     run_ms = last_ms if excluded is None else last_allowed(ticks, excluded, first_ms - 1, last_ms)
@@ -120,9 +122,11 @@ def _missed_run(
 def _missed_skips(
     ticks: Ticks, first_ms: int, last_ms: int, runs_at_ms: tuple[int, ...], excluded: Exclusions | None
 ) -> Iterator[FireSkip]:
-    """The missed ticks around the one that runs. They were missed if any of them was on a day that is open."""
+    """Yield the skips around the tick that runs. A range counts as a misfire unless all its ticks are excluded."""
     if runs_at_ms:
-        yield from _skip_range(ticks, first_ms, runs_at_ms[0] - 1, f"{SkipReason.MISFIRE}: the latest of them runs")
+        yield from _skip_range(
+            ticks, first_ms, runs_at_ms[0] - 1, f"{SkipReason.MISFIRE}: only the latest missed tick runs"
+        )
         following_ms = ticks.next(runs_at_ms[0])
         if following_ms is not None:
             yield from _skip_range(ticks, following_ms, last_ms, SkipReason.CALENDAR)
@@ -133,7 +137,7 @@ def _missed_skips(
 
 
 def last_allowed(ticks: Ticks, excluded: Exclusions, after_ms: int, until_ms: int) -> int | None:
-    """The last tick t on an open day with after_ms < t <= until_ms."""
+    """Return the last tick t with after_ms < t <= until_ms that is not excluded."""
     while (tick_ms := ticks.last_between(after_ms, until_ms)) is not None:
         from_ms = excluded.excluded_from(tick_ms)
         if from_ms is None:
@@ -143,7 +147,7 @@ def last_allowed(ticks: Ticks, excluded: Exclusions, after_ms: int, until_ms: in
 
 
 def next_allowed(ticks: Ticks, excluded: Exclusions | None, after_ms: int) -> int | None:
-    """The first tick on an open day after an instant."""
+    """Return the first tick after `after_ms` that is not excluded."""
     while (tick_ms := ticks.next(after_ms)) is not None:
         until_ms = None if excluded is None else excluded.excluded_until(tick_ms)
         if until_ms is None:
@@ -153,26 +157,28 @@ def next_allowed(ticks: Ticks, excluded: Exclusions | None, after_ms: int) -> in
 
 
 def _oldest_ms(job: Job, now_ms: int, jitter_ms: int) -> int:
-    """The oldest missed tick that may still run."""
+    """Return the earliest due time that is still within the misfire window."""
     return -1 if job.misfire_window_s is None else now_ms - round(job.misfire_window_s * 1000) - jitter_ms
 
 
 def _last_tick(ticks: Ticks, first_ms: int, until_ms: int) -> int:
-    """The latest tick up to `until_ms`; `first_ms` is one."""
+    """Return the last tick up to `until_ms`. `first_ms` must be a tick."""
     last_ms = ticks.last_between(first_ms, until_ms)
     return first_ms if last_ms is None else last_ms
 
 
 def skip_range(ticks: Ticks, first_ms: int, until_ms: int, reason: str) -> FireSkip:
-    """One record for the ticks from `first_ms` (which is one) to `until_ms`."""
+    """Return one skip record for the ticks from `first_ms` (itself a tick) to `until_ms`."""
     last_ms = _last_tick(ticks, first_ms, until_ms)
     count = 1 + ticks.count_between(first_ms, last_ms)
     return FireSkip(from_ms=first_ms, until_ms=last_ms, count=count, reason=reason)
 
 
 def without_recorded(ticks: Ticks, skip: FireSkip, recorded_ms: Set[int]) -> FireSkip:
-    """Exclude from a range the ticks that have a record of their own. `recorded_ms` may also hold due times of an
-    earlier schedule; those are not ticks of this range."""
+    """Exclude from a range the ticks that have a record of their own.
+
+    `recorded_ms` may also contain due times of an earlier schedule, which are ignored.
+    """
     own = {at_ms for at_ms in recorded_ms if skip.from_ms <= at_ms <= skip.until_ms and ticks.next(at_ms - 1) == at_ms}
     first_ms = skip.from_ms
     while first_ms in own and first_ms < skip.until_ms:

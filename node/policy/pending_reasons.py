@@ -1,4 +1,4 @@
-"""Why a run waits, for people: nothing here decides anything (the hand-out is statemachine/dispatch/dispatcher.py)."""
+"""Explain why a run has not started. For display only; statemachine/dispatch/dispatcher.py makes the decisions."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ UNPLACEABLE_COUNTED_MAX = 10_000
 NEEDS_READ_MAX = 1_000
 START_REPORTED_MS = 2_000
 """A claim that is this much overdue has not started: its node would have reported the start by now."""
-_HEADROOM = "free slots are headroom for teams that hold fewer"
+_HEADROOM = "the free slots are reserved for teams that use fewer"
 
 
 def with_pending_reason(snapshot: ReadView, run: Run) -> Run:
-    """The run, with a `reason` if it is past its time and waits for more than its turn."""
+    """Return the run, with a `reason` added if it is overdue and blocked by more than its queue position."""
     clock_ms = snapshot.clock_ms()
     is_early = clock_ms is not None and run.release_ms > clock_ms
     if run.reason is not None or is_early:
@@ -35,11 +35,11 @@ def with_pending_reason(snapshot: ReadView, run: Run) -> Run:
         clock_ms or 0
     ):
         why = _node_queue(snapshot, run)
-    return run if why is None else msgspec.structs.replace(run, reason=f"waits: {why}")
+    return run if why is None else msgspec.structs.replace(run, reason=f"waiting: {why}")
 
 
 def unplaceable(snapshot: ReadView) -> int:
-    """How many runs wait that no live node can run, whatever room it has."""
+    """Count the queued runs that no live node could run even with free slots."""
     live = _live(snapshot)
     count = snapshot.unmatched_depth(UNPLACEABLE_COUNTED_MAX)
     for need, run in islice(snapshot.needs_waiting(), NEEDS_READ_MAX):
@@ -53,7 +53,7 @@ def _live(snapshot: ReadView) -> list[Session]:
 
 
 def _unfit(live: Sequence[Session], run: Run) -> str | None:
-    """What no live node has that the run needs."""
+    """Return the requirement of the run that no live node meets, if any."""
     with_tags = [session for session in live if run.run_on.items() <= session.tags.items()]
     if not with_tags:
         return f"no live node has the tags {_text(run.run_on)}" if run.run_on else "no node is live"
@@ -62,7 +62,7 @@ def _unfit(live: Sequence[Session], run: Run) -> str | None:
     if all(session.kind_slots.get(kind) == 0 for session in with_tags):
         return f"no live node{where} runs targets of type {kind}"
     if all(session.kind_slots.get(kind) == 0 or kind in session.down for session in with_tags):
-        return f"no live node{where} can run targets of type {kind} at present"
+        return f"no live node{where} can run targets of type {kind} at the moment"
     return None
 
 
@@ -70,7 +70,7 @@ def _quota(snapshot: ReadView, run: Run) -> str | None:
     team = snapshot.team(run.team)
     if team is None or team.max_concurrent is None or snapshot.team_use(run.team).held < team.max_concurrent:
         return None
-    return f"team {run.team} has its max_concurrent of {team.max_concurrent} runs under way"
+    return f"team {run.team} has reached its max_concurrent limit of {team.max_concurrent}"
 
 
 def _headroom(snapshot: ReadView, live: Sequence[Session], run: Run) -> str | None:
@@ -84,8 +84,10 @@ def _headroom(snapshot: ReadView, live: Sequence[Session], run: Run) -> str | No
 
 
 def _node_queue(snapshot: ReadView, run: Run) -> str | None:
-    """Explain an overdue claim on a node that has more claims than unreserved slots. The node's own queue is not
-    replicated, so this is inferred from the counts."""
+    """Explain an overdue claim on a node that has more claims than unreserved slots.
+
+    The node's own queue is not replicated, so this is inferred from the counts.
+    """
     session = None if run.node is None else snapshot.session(run.node)
     code = run.lane[1] & KIND_MASK
     if session is None or not code or spare_fraction(NodeState(session), KINDS[code]) >= 0:
@@ -95,7 +97,7 @@ def _node_queue(snapshot: ReadView, run: Run) -> str | None:
 
 def _slow(run: Run) -> str | None:
     is_slow = run.lane[1] & LANE_SLOW
-    return "its target times out often, and holds its share of the slots" if is_slow else None
+    return "the target times out often and has used up its share of the slots" if is_slow else None
 
 
 def _text(tags: Mapping[str, str]) -> str:

@@ -1,4 +1,4 @@
-"""A job's definition with its schedule ready to be asked, kept for the jobs that fire often."""
+"""Plans: jobs with their compiled schedules, and a cache for them."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ PLANS_KEPT_MAX = 50_000
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Plan:
-    """A job, its ticks, and by how much each tick's release is moved."""
+    """A job with its compiled schedule and the jitter added to each release time."""
 
     job: Job
     ticks: Ticks
     jitter_ms: int
     excluded: ExcludedDays | None = None
-    """Days on which its ticks are skipped, as its calendars said when the plan was made."""
+    """Days that the job's calendars excluded when the plan was last refreshed."""
 
 
 def excluded_days_of(calendars: CalendarSource, job: Job) -> ExcludedDays | None:
-    """The days on which a job does not run, as its calendars are now."""
+    """Return the days that the job's calendars currently exclude, or None if it has no calendars."""
     if not job.exclude_calendars:
         return None
     found = [calendars.calendar(name) for name in job.exclude_calendars]
@@ -35,16 +35,17 @@ def excluded_days_of(calendars: CalendarSource, job: Job) -> ExcludedDays | None
 
 
 class PlanCache:
-    """Plans by job and version, with the calendars as they are now. When it is full, the older half goes.
+    """Cache of plans by job and version. When it is full, the older half is evicted.
 
-    Their jobs omit the target, args, labels and notify settings, which can be large and do not affect ticks."""
+    Cached jobs omit the target, args, labels and notify settings, which can be large and do not affect ticks.
+    """
 
     def __init__(self, make_plan: Callable[[Job], Plan]) -> None:
         self._make_plan = make_plan
         self._plans: dict[str, Plan] = {}
 
     def plan(self, jobs: JobSource, job_id: str, version: int) -> Plan | None:
-        """The plan of this version of the job; None when the job is gone or has another version."""
+        """Return the plan for a job version, or None if the job was deleted or has another version."""
         kept = self._plans.get(job_id)
         if kept is not None and kept.job.version == version:
             return self._as_closed_now(jobs, kept)
@@ -56,7 +57,7 @@ class PlanCache:
         return self._as_closed_now(jobs, plan)
 
     def _as_closed_now(self, jobs: JobSource, plan: Plan) -> Plan:
-        """A calendar that was changed counts for every tick that is not fired yet."""
+        """Refresh the exclusions, because a calendar change applies to every tick that has not fired yet."""
         if not plan.job.exclude_calendars:
             return plan
         excluded = excluded_days_of(jobs, plan.job)

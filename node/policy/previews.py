@@ -1,4 +1,4 @@
-"""What a schedule means, for people: its next ticks, in words, and what the clock changes of the next year do to it."""
+"""Schedule previews: the next ticks, a description, and the effect of DST changes in the coming year."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from node.policy.excluded_days import ExcludedDays
 from node.policy.validation import field_error
 
 UNKNOWN_JOB = "preview"
-"""H fields need some job's id: without one, what is shown is an example."""
+"""Placeholder job id that seeds H fields when there is no job. The resulting ticks are only an example."""
 
 
 def preview(
@@ -20,8 +20,10 @@ def preview(
     job: Job | None = None,
     excluded: ExcludedDays | None = None,
 ) -> Preview:
-    """The next `count` ticks after `from_ms`, without those on `excluded` days; with a job, its H fields and jitter.
-    Raises Invalid."""
+    """Preview the next `count` ticks after `from_ms` that are not excluded.
+
+    If `job` is given, its id determines H fields and jitter. Raises Invalid if the schedule cannot be compiled.
+    """
     try:
         schedule = compile_schedule(spec, UNKNOWN_JOB if job is None else job.job_id)
     except InvalidSchedule as error:
@@ -41,7 +43,7 @@ def preview(
 
 
 def _sorted_out(schedule: Schedule, excluded: ExcludedDays, at_ms: int, count: int) -> tuple[list[int], list[int]]:
-    """The next `count` ticks on open days, and the first `count` of those that fall out before the last of them."""
+    """Return the next `count` allowed ticks, and up to `count` excluded ticks that precede the last of them."""
     ticks_ms: list[int] = []
     excluded_ms: list[int] = []
     while len(ticks_ms) < count and (tick_ms := schedule.next(at_ms)) is not None:

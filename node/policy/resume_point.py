@@ -1,7 +1,7 @@
-"""Where a job that was changed or paused goes on, and which of its ticks that passes over. Pure.
+"""Compute where an updated or resumed job continues, and which ticks that skips.
 
-A tick whose release is still to come may be made anew by whoever comes to it; one whose release is past is fired late
-or recorded as skipped, in one range, never dropped (I2).
+A tick with a future release time can be scheduled again. A tick with a past release time is either fired late or
+recorded in a skipped range; it is never dropped.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from statemachine.protocol.commands import FireSkip
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ResumePoint:
-    """The tick that a job stands at next (None: none is to come), and what it passed over."""
+    """The job's next tick (None if there is none) and the range skipped to get there."""
 
     first_due_ms: int | None
     skip: FireSkip | None
 
 
 def resume_from_now(ticks: Ticks, before: Before, released_ms: int) -> ResumePoint:
-    """A paused job that goes on from now: what was released in the meantime is one skip."""
+    """Resume a paused job from now. The ticks released during the pause become one skipped range."""
     skip = skipped_range(ticks, before.unrecorded_ms, released_ms, SkipReason.PAUSED, before.recorded_ms)
     return ResumePoint(first_due_ms=ticks.next(max(released_ms, before.floor_ms)), skip=skip)
 
 
 def resume_from_pause(ticks: Ticks, unrecorded_ms: int | None, since_ms: int) -> ResumePoint:
-    """A paused job that goes on where it was paused: its misfire policy judges what was due in the meantime."""
+    """Resume a job from the time it was paused. Its misfire policy handles the ticks since then."""
     first_ms = ticks.next(since_ms)
     known = [at_ms for at_ms in (first_ms, unrecorded_ms) if at_ms is not None]
     return ResumePoint(first_due_ms=min(known, default=None), skip=None)
@@ -39,7 +39,7 @@ def resume_from_pause(ticks: Ticks, unrecorded_ms: int | None, since_ms: int) ->
 def skipped_range(
     ticks: Ticks, first_ms: int | None, until_ms: int, reason: SkipReason, recorded_ms: Set[int]
 ) -> FireSkip | None:
-    """The ticks from `first_ms` (which is one) to `until_ms` as one range; None if there is none."""
+    """Return the ticks from `first_ms` (itself a tick) to `until_ms` as one range, or None if there are none."""
     if first_ms is None or first_ms > until_ms:
         return None
     return without_recorded(ticks, skip_range(ticks, first_ms, until_ms, reason), recorded_ms)

@@ -1,4 +1,4 @@
-"""When a failed attempt is tried again."""
+"""Retry backoff."""
 
 from __future__ import annotations
 
@@ -7,13 +7,16 @@ from collections.abc import Callable
 from statemachine.model.records import Job
 
 RETRY_AFTER_MAX_S = 3600.0
-"""The longest wait that a target's Retry-After may ask for."""
+"""Upper limit for a target's Retry-After."""
 _EXPONENT_MAX = 64
 
 
 def backoff_s(job: Job, attempt: int, random: Callable[[], float]) -> float:
-    """Seconds to wait after failure number `attempt` (from 1): base * multiplier ** (attempt - 1), at most the job's
-    maximum, plus up to `backoff_jitter` of it at random: jobs that failed together do not return together."""
+    """Return the delay in seconds after failure number `attempt`, counted from 1.
+
+    The delay is base * multiplier ** (attempt - 1), capped at the job's maximum, plus a random fraction of up to
+    `backoff_jitter` so that jobs that failed together do not retry together.
+    """
     exponent = min(max(attempt - 1, 0), _EXPONENT_MAX)
     delay_s = min(job.backoff_base_s * job.backoff_multiplier**exponent, job.backoff_max_s)
     return delay_s * (1 + job.backoff_jitter * random())
@@ -22,7 +25,7 @@ def backoff_s(job: Job, attempt: int, random: Callable[[], float]) -> float:
 def retry_at_ms(
     job: Job, attempt: int, *, now_ms: int, retry_after_s: float | None, random: Callable[[], float]
 ) -> int:
-    """The instant of the next attempt. A target that says when to ask again is obeyed, within the limit."""
+    """Return the time of the next attempt. A target's Retry-After can extend the backoff, up to RETRY_AFTER_MAX_S."""
     delay_s = backoff_s(job, attempt, random)
     if retry_after_s is not None:
         delay_s = max(delay_s, min(max(retry_after_s, 0.0), RETRY_AFTER_MAX_S))

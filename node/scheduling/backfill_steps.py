@@ -1,6 +1,6 @@
-"""Which runs of the backfills of this node's buckets are made next: `step(now_ms, view, owned, events) → StepBackfill`.
+"""Advance the backfills in this node's buckets by proposing their next runs.
 
-Like the ticker: what it proposes is a compare-and-set, and an answer that was lost is read from the state again.
+As in the ticker, each proposal is a compare-and-set, so after a lost response it is enough to reread the state.
 """
 
 from __future__ import annotations
@@ -19,44 +19,44 @@ from statemachine.protocol.commands import StepBackfill
 from statemachine.store.keys import bucket_of
 
 LOOK_EVERY_MS = 200
-"""How often the backfills are looked at: each is read anew then."""
+"""Interval at which active backfills are read."""
 STEPS_IN_FLIGHT_MAX = 16
-"""Unanswered steps. They share the log's work lane with the ticker's commands."""
+"""Steps in flight. They share the Raft work lane with the ticker's commands."""
 LOOK_S = 0.02
-"""Computation time after which the remaining backfills wait for the next look."""
+"""Computation time after which the remaining backfills wait for the next poll."""
 BACKLOG_MS = 1_000
-"""How long one whose step was refused, or not answered, is left alone."""
+"""Delay after a step was rejected or got no response."""
 POISON_MS = 60_000
-"""How long one whose ticks cannot be computed is left alone."""
+"""Delay after computing a backfill's ticks raised an error."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class BackfillStepResult:
-    """What became of a step; None: no answer."""
+    """The result code of a step, or None if there was no response."""
 
     backfill_id: str
     code: str | None
 
 
 class BackfillSteps:
-    """One node's part of all backfills."""
+    """Proposer of steps for the backfills in this node's buckets."""
 
     def __init__(self, *, node: str, plans: PlanCache, monotonic: Callable[[], float] = lambda: 0.0) -> None:
         self._monotonic = monotonic
         self._turns: dict[str, int] = {}
-        """The turn in which each backfill was last looked at."""
+        """The turn in which each backfill was last served."""
         self._turn = 0
         self._node = node
         self._plans = plans
         self._next_look_ms = 0
         self._last_ms = 0
         self._waits: dict[str, int | None] = {}
-        """Until when a backfill is left alone; None: until its step is answered."""
+        """Time until which each backfill is skipped, or None while its step is in flight."""
 
     def step(
         self, now_ms: int, view: BackfillView, owned: Mapping[int, int], events: Sequence[BackfillStepResult] = ()
     ) -> list[StepBackfill]:
-        """`owned` maps the buckets of this node to their epochs."""
+        """Return the steps to propose. `owned` maps this node's buckets to their epochs."""
         for event in events:
             self._waits[event.backfill_id] = now_ms + (0 if event.code == "ok" else BACKLOG_MS)
         if self._last_ms <= now_ms < self._next_look_ms or not owned:
@@ -116,11 +116,11 @@ class BackfillSteps:
         )
 
     def _next(self, view: BackfillView, backfill: Backfill) -> tuple[tuple[int, ...], int | None, int]:
-        """The ticks that it makes runs of now, where it goes on after them, and the version of the job."""
+        """Return the ticks to create runs for, the tick after them, and the job version."""
         job = view.job(backfill.job_id)
         plan = None if job is None else self._plans.plan(view, job.job_id, job.version)
         if job is None or plan is None:
-            return (), None, 0  # the job is gone: whatever is proposed ends the backfill
+            return (), None, 0  # The job was deleted, so any step ends the backfill.
         if backfill.next_ms is None:
             return (), None, job.version
         room = BACKFILL_OUTSTANDING_MAX - view.backfill_outstanding(backfill.backfill_id)
@@ -129,7 +129,7 @@ class BackfillSteps:
 
 
 def ticks_of(plan: Plan, from_ms: int, to_ms: int, count_max: int) -> tuple[list[int], int | None]:
-    """The first ticks from `from_ms` to before `to_ms` on open days, and the one after them if there is one."""
+    """Return up to `count_max` allowed ticks in [from_ms, to_ms), and the next one in that range if there is one."""
     ticks_ms: list[int] = []
     tick_ms = next_allowed(plan.ticks, plan.excluded, from_ms - 1)
     while tick_ms is not None and tick_ms < to_ms and len(ticks_ms) < count_max:

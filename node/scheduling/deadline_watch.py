@@ -1,7 +1,6 @@
-"""Watches the deadlines of runs in this node's buckets: what has passed by the cluster's clock is proposed to be ended.
+"""Propose a Deadline command for each run in this node's buckets whose deadline has passed on the cluster clock.
 
-A run that somebody holds ends only when its holder has let go of it, so its deadline is proposed again after a while:
-that tells the holder once more.
+A claimed run ends only when its node releases it, so the command is repeated periodically to notify that node again.
 """
 
 from __future__ import annotations
@@ -13,18 +12,18 @@ from statemachine.protocol.commands import Deadline
 
 AGAIN_AFTER_S = 2.0
 IN_FLIGHT_MAX = 256
-"""Deadlines proposed at once: thousands of runs may have the same."""
+"""Deadline commands in flight. Thousands of runs may share a deadline."""
 
 
 class DeadlineWatch:
-    """`step` says what to propose; `answered` is told when one has got its answer, or none."""
+    """Tracker of expired deadlines. Propose the commands from `step` and call `on_result` for each."""
 
     def __init__(self) -> None:
         self._in_flight: set[tuple[int, str]] = set()
         self._rest_until_s: dict[tuple[int, str], float] = {}
 
     def step(self, now_s: float, now_ms: int, view: DeadlinesView, owned: Collection[int]) -> list[Deadline]:
-        """`now_s` is the monotonic clock, `now_ms` the wall clock, for the stamps."""
+        """Return the commands to propose. `now_s` is monotonic; `now_ms` is the wall clock, for timestamps."""
         clock_ms = view.clock_ms()
         if clock_ms is None or not owned:
             return []
@@ -39,8 +38,8 @@ class DeadlineWatch:
                 proposed.append(Deadline(now_ms=now_ms, run_id=run_id, at_ms=at_ms))
         return proposed
 
-    def answered(self, now_s: float, command: Deadline) -> None:
-        """Whatever the answer: if the deadline still stands after a while, it is proposed again."""
+    def on_result(self, now_s: float, command: Deadline) -> None:
+        """Record that a proposal completed or failed. It is repeated later if the deadline is still in the state."""
         key = (command.at_ms, command.run_id)
         self._in_flight.discard(key)
         self._rest_until_s[key] = now_s + AGAIN_AFTER_S

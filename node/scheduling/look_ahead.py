@@ -1,7 +1,8 @@
-"""How far ahead of their time ticks become runs: five seconds usually, longer before a big burst.
+"""The look-ahead: how long before their due time ticks become runs. Normally 5 s, and longer before a large burst.
 
-Every tick costs the whole cluster an entry of the one log, whoever proposes it. When more ticks fall into one second
-than the log takes in the usual look-ahead, work must begin earlier. The index shows what is coming."""
+Every tick passes through the single Raft log. If more ticks are due in one second than the log can commit within the
+normal look-ahead, firing has to start earlier.
+"""
 
 from __future__ import annotations
 
@@ -10,13 +11,13 @@ from node.base.views import DueCount
 
 PROBE_EVERY_MS = 2_000
 PROBE_INSTANTS_MAX = 2_000
-"""Different instants that one probe looks at; bursts are many ticks at few instants."""
+"""Distinct due times that one probe reads. A burst has many ticks but few distinct times."""
 WINDOW_MS = 1_000
 MARGIN = 1.5
 
 
 class LookAhead:
-    """Remembers the last probe; `reach_ms` probes again when it is time."""
+    """The current look-ahead, recomputed periodically from the `due` index."""
 
     def __init__(self, settings: ClusterSettings) -> None:
         self._settings = settings
@@ -24,11 +25,11 @@ class LookAhead:
         self._next_probe_ms = 0
 
     def probe_now(self) -> None:
-        """Look again at the next call: the wall clock was set."""
+        """Force a probe at the next call. Used after the wall clock was set back."""
         self._next_probe_ms = 0
 
     def reach_ms(self, now_ms: int, view: DueCount) -> int:
-        """Milliseconds from now up to which ticks are to become runs."""
+        """Return the look-ahead in milliseconds."""
         if now_ms >= self._next_probe_ms:
             self._next_probe_ms = now_ms + PROBE_EVERY_MS
             until_ms = now_ms + round(self._settings.look_ahead_max_s * 1000)

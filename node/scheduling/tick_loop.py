@@ -1,4 +1,4 @@
-"""Drives the ticker: reads the state, proposes what it says, tells it what came of that."""
+"""The loop that drives the ticker, the deadline watch and the backfill stepper, and proposes their commands."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import Deadline, Fire, FireReply, Release, StepBackfill
 
 OWNED_AGAIN_AFTER_S = 5.0
-"""How often the buckets of this node are read again, in case the event of their move was lost."""
+"""Interval for rereading this node's buckets, in case a move event was lost."""
 
 logger = logging.getLogger(__name__)
 
 
 class TickLoop:
-    """`session` says which session this node holds: without one it owns no bucket."""
+    """The scheduling loop. `session` returns the current incarnation; without a session the node owns no buckets."""
 
     def __init__(
         self,
@@ -54,7 +54,7 @@ class TickLoop:
         self._owned: Mapping[int, int] = {}
         self._owned_until_s = float("-inf")
         self.last_step_s = clock.monotonic()
-        """When the loop last turned: scheduling has stalled when this is long ago."""
+        """Monotonic time of the last step, used to detect a stall."""
 
     def on_event(self, event: Appeared | Moved) -> None:
         if isinstance(event, Moved):
@@ -66,12 +66,11 @@ class TickLoop:
         self._wakeup.wake()
 
     async def run(self) -> None:
-        """Until cancelled."""
         while True:
             await self._wakeup.sleep(self.turn())
 
     def turn(self) -> float:
-        """One step of the ticker; returns the seconds until the next."""
+        """Run one step. Return the seconds until the next."""
         events, self._events = self._events, []
         stepped, self._stepped = self._stepped, []
         self.last_step_s = self._clock.monotonic()
@@ -121,33 +120,39 @@ class TickLoop:
             if isinstance(reply, FireReply) and len(reply.codes) == len(fire.items):
                 codes = reply.codes
             else:
-                logger.error("a Fire of %d ticks was refused: %s", len(fire.items), reply.code)
+                logger.error("request to fire %d ticks was rejected: %s", len(fire.items), reply.code)
         except LogError as error:
-            logger.warning("a Fire of %d ticks: %s", len(fire.items), error)
+            logger.warning("failed to fire %d ticks: %s", len(fire.items), error)
         self._tell(Fired(fire=fire, codes=codes))
 
     async def _release(self, release: Release, team: str) -> None:
         answered = False
         try:
-            # `clock_off`: this node's clock is ahead of the others', or their last word is old.
+            # `clock_off` means that this node's clock is ahead of the cluster clock, or that the cluster clock is
+            # stale.
             answered = decode_reply(await self._propose_command(release, team)).code != "clock_off"
         except LogError as error:
-            logger.warning("the release of run %s: %s", release.run_id, error, extra={"run_id": release.run_id})
+            logger.warning("failed to release run %s: %s", release.run_id, error, extra={"run_id": release.run_id})
         self._tell(Released(run_id=release.run_id, token=release.token, answered=answered))
 
     async def _end(self, deadline: Deadline) -> None:
         try:
             await self._propose_command(deadline)
         except LogError as error:
-            logger.warning("the deadline of run %s: %s", deadline.run_id, error, extra={"run_id": deadline.run_id})
-        self._deadlines.answered(self._clock.monotonic(), deadline)
+            logger.warning(
+                "failed to enforce the deadline of run %s: %s",
+                deadline.run_id,
+                error,
+                extra={"run_id": deadline.run_id},
+            )
+        self._deadlines.on_result(self._clock.monotonic(), deadline)
 
     async def _step_backfill(self, step: StepBackfill) -> None:
         code = None
         try:
             code = decode_reply(await self._propose_command(step)).code
         except LogError as error:
-            logger.warning("a step of backfill %s: %s", step.backfill_id, error)
+            logger.warning("failed to advance backfill %s: %s", step.backfill_id, error)
         self._stepped.append(BackfillStepResult(backfill_id=step.backfill_id, code=code))
         self._wakeup.wake()
 

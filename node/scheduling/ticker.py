@@ -1,9 +1,8 @@
-"""The ticker: turns the ticks of this node's buckets into runs, a few seconds before they are due.
+"""The ticker: turns the ticks in this node's buckets into runs a few seconds before they are due.
 
-`step(now_ms, view, owned, events) -> TickerStep`. It reads the `due` index up to the look-ahead from where the last
-step stopped, so its cost follows what is due and never the number of jobs. What it proposes is a compare-and-set on
-the tick that a job stands at: two tickers that both believe they own a job cannot make two runs, and a proposal whose
-fate is not known is simply read again.
+Each step continues reading the `due` index up to the look-ahead, so its cost depends on the ticks that are due and not
+on the number of jobs. Each Fire item is a compare-and-set on the job's next tick. Two tickers that both believe they
+own a job therefore cannot create duplicate runs, and a tick with an unknown result can simply be read again.
 """
 
 from __future__ import annotations
@@ -27,11 +26,11 @@ from statemachine.protocol.commands import FIRE_ITEMS_MAX, FIRE_RUNS_MAX, Fire, 
 from statemachine.store.keys import parse_run_id
 
 BUCKET_AFTER_ALL = 0xFFFF
-"""Sorts behind every bucket: the end of an instant."""
+"""Sorts after every bucket, which marks the end of one due time in the index."""
 SETTLE_MS = 2_000
-"""How long an accepted tick is not read again: the state that this node reads may lag behind the reply it got."""
+"""Time for which an accepted tick is ignored, because the local replica may lag behind the response."""
 RETRY_MS = 250
-"""How soon a refused or failed proposal is read again."""
+"""Delay before a rejected or failed proposal is read again."""
 STEP_FIRES_MAX = 2
 STEP_S = 0.02
 """A step ends after STEP_FIRES_MAX commands or this much computation, whichever comes first."""
@@ -46,15 +45,15 @@ REREAD_DELAY_MAX_MS = 2_000
 """A long scan delays the next one in proportion, so that rereading a backlog does not crowd out firing it."""
 SWEEP_EVERY_MS = 500
 SWEEP_TEAM_MAX = 256
-"""Timers per team that one sweep releases ahead of another team's backlog."""
+"""Timers per team that one bypass scan releases ahead of another team's backlog."""
 BACKLOG_MS = 1_000
-"""How long a job that catches up is left alone when enough of its runs wait."""
+"""Delay for a job that is catching up and already has enough runs waiting."""
 POISON_MS = 60_000
-"""How long a job whose schedule cannot be computed is left alone; it stays in the index and is counted as overdue."""
+"""Delay for a job whose schedule cannot be computed. It stays in the index and counts as overdue."""
 CLOCK_STEP_MS = 1_000
-"""A wall clock that goes back by more was set, not slewed."""
+"""A wall clock that moves back by more than this was stepped, not slewed."""
 TIMER_AHEAD_MS = 200
-"""How far ahead the timers are read, to wake at their very instant."""
+"""Distance to read ahead in the timers, so that the loop wakes exactly when one is due."""
 
 logger = logging.getLogger(__name__)
 
@@ -63,7 +62,7 @@ Key = TypeVar("Key")
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Fired:
-    """What became of a Fire: a code an item, or None when there is no answer."""
+    """The result of a Fire: one code per item, or None if there was no response."""
 
     fire: Fire
     codes: Sequence[str] | None
@@ -71,7 +70,7 @@ class Fired:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Released:
-    """A Release got its answer (whatever it says, the run has moved on) or none."""
+    """The result of a Release. `resolved` is False if the run may still need releasing."""
 
     run_id: str
     token: int
@@ -80,26 +79,25 @@ class Released:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Appeared:
-    """A tick or timer appeared at an instant that may have been read already."""
+    """Event: a tick or timer was added at a time that the scan may have passed."""
 
     at_ms: int
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Moved:
-    """The buckets were assigned anew: what was passed over may be ours now."""
+    """Event: buckets were reassigned, so ticks that the scan skipped may now belong to this node."""
 
 
 Memo = dict[tuple[object, ...], tuple[Ticks, Exclusions | None, Account]]
-"""What one step has computed. It holds the ticks and days, too, so that their identity in the key stays theirs."""
+"""Results computed for one Fire. Values reference the objects whose `id` is in the key, so no id is reused."""
 
 TickerEvent = Fired | Released | Appeared | Moved
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TickerStep:
-    """What to propose now, when a timer is due that this step was too early for, and whether this step stopped although
-    there is more to do at once."""
+    """The commands to propose, the time of the next timer, and whether another step should follow at once."""
 
     fires: Sequence[Fire]
     releases: Sequence[Release]
@@ -108,7 +106,7 @@ class TickerStep:
 
 
 class Ticker:
-    """One node's ticker. `fires_max` and `releases_max` bound what waits for an answer at once."""
+    """One node's ticker. `fires_max` and `releases_max` limit the commands in flight."""
 
     def __init__(
         self,
@@ -140,20 +138,21 @@ class Ticker:
         self._next_rescan_ms = 0
         self._last_ms = 0
         self._past_ms = 0
-        """What was due before this may have been missed: no clock alone decides that, so it is the earlier of this
-        node's and the cluster's."""
+        """The time against which misfires are detected: the earlier of this node's clock and the cluster clock, so that
+        one wrong clock cannot cause a misfire.
+        """
         self._fires_in_flight = 0
         self._pending: dict[tuple[str, int, int], int | None] = {}
         self._releasing: dict[tuple[str, int], int | None] = {}
         self._refused: set[tuple[str, int]] = set()
-        """Of these, those that were not released yet when they were last asked for."""
+        """The entries of `_releasing` whose last Release was rejected or failed."""
         self._catching_up: set[str] = set()
-        """Jobs of which missed ticks are being made runs of."""
+        """Jobs with a catch-up Fire in flight."""
 
     def step(
         self, now_ms: int, view: TickerView, owned: Mapping[int, int], events: Sequence[TickerEvent] = ()
     ) -> TickerStep:
-        """`owned` maps the buckets of this node to their epochs."""
+        """Process `events` and return the commands to propose. `owned` maps this node's buckets to their epochs."""
         if now_ms < self._last_ms - CLOCK_STEP_MS:
             self._on_clock_set_back()
         self._last_ms = now_ms
@@ -161,7 +160,7 @@ class Ticker:
             self._take(now_ms, event)
         clock_ms = view.clock_ms()
         if is_clock_skewed(now_ms, clock_ms):
-            # This clock is wrong, or the state is of before an outage. Either way the cluster would refuse all of it.
+            # This clock is wrong or the state predates an outage. The cluster would reject any command.
             return TickerStep(fires=(), releases=(), wake_ms=None, more=False)
         self._past_ms = now_ms if clock_ms is None else min(now_ms, clock_ms)
         self._maybe_rescan(now_ms)
@@ -196,8 +195,7 @@ class Ticker:
                 self._next_rescan_ms = min(self._next_rescan_ms, now_ms + RETRY_MS)
 
     def _on_clock_set_back(self) -> None:
-        """Every instant kept here is of the old clock: waiting for one could stall the jobs for as long as it
-        jumped."""
+        """Drop all stored wake-up times. Waiting for them would stall jobs for as long as the clock jumped."""
         self._next_rescan_ms = self._next_reread_ms = self._next_sweep_ms = 0
         self._pending = {key: None for key, until in self._pending.items() if until is None}
         self._releasing = {key: None for key, until in self._releasing.items() if until is None}
@@ -292,7 +290,7 @@ class Ticker:
         try:
             plan = self._plans.plan(view, tick.job_id, tick.version)
             if plan is None:
-                del self._pending[tick.job_id, tick.version, tick.due_ms]  # a newer version may stand at the same tick
+                del self._pending[tick.job_id, tick.version, tick.due_ms]  # a newer version may have the same next tick
                 return None
             account = _account(plan, tick.due_ms, self._past_ms, horizon_ms + COVER_MS, memo)
             skips = account.skips
@@ -318,8 +316,11 @@ class Ticker:
     def _releases(
         self, now_ms: int, view: TickerView, owned: Mapping[int, int], appeared_ms: set[int]
     ) -> tuple[list[Release], int | None]:
-        """The runs of a job are to begin in order: one whose release was refused holds back the later ones, and missed
-        ticks that are being made runs of hold back what was made before."""
+        """Return the Release commands for due timers, and the time of the next timer.
+
+        A job's runs must start in order, so its timers are held back while an earlier release has failed or a catch-up
+        Fire is in flight.
+        """
         releases: list[Release] = []
         held_back = set(self._catching_up)
         sweep_at, self._sweep_at = self._sweep_at, None
@@ -348,7 +349,7 @@ class Ticker:
         return releases, None
 
     def _sweep(self, now_ms: int, timers: Iterable[TimerDue], owned: Mapping[int, int]) -> list[Release]:
-        """Look behind one team's backlog of timers and release the first ones of every other team."""
+        """Skip past one team's backlog of timers and release the first timers of every other team."""
         self._next_sweep_ms = now_ms + SWEEP_EVERY_MS
         held_back = self._catching_up | {_job_of(run_id) for run_id, _ in self._refused}
         releases: list[Release] = []
@@ -368,7 +369,7 @@ class Ticker:
 
 
 def _account(plan: Plan, due_ms: int, now_ms: int, until_ms: int, memo: Memo) -> Account:
-    """Jobs that share a schedule and the rules for it share the computation, too."""
+    """Account for a job's ticks, sharing the result between jobs with the same schedule and misfire settings."""
     job = plan.job
     rules = (job.misfire_policy, job.misfire_grace_s, job.misfire_window_s)
     key = (id(plan.ticks), id(plan.excluded), due_ms, *rules, plan.jitter_ms)
@@ -400,7 +401,7 @@ def _settle_ms(item: FireItem, code: str) -> int:
     if code == "backlog":
         return BACKLOG_MS
     if code == "malformed":
-        logger.error("the cluster calls this tick malformed: job %s at %d", item.job_id, item.expected_ms)
+        logger.error("tick of job %s at %d was rejected as malformed", item.job_id, item.expected_ms)
         return POISON_MS
     return RETRY_MS
 

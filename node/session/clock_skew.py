@@ -1,8 +1,8 @@
-"""How far the wall clocks of the nodes are apart, as this node sees it, and the time that this node goes by.
+"""Measure clock skew between nodes, and correct this node's time if its wall clock is wrong.
 
-Each renewal carries its sender's wall clock, and reaches this node a few milliseconds later through the log. What is
-kept of it is its distance from this node's CLOCK_BOOTTIME, which nobody sets: so the others' time can be told at any
-moment, and a jump of this node's own wall clock shows at once.
+Each session renewal carries the sender's wall clock and arrives through the Raft log a few milliseconds later. It is
+stored as an offset from this node's CLOCK_BOOTTIME, which never jumps. The other nodes' time can therefore be computed
+at any moment, and a jump of the local wall clock is detected immediately.
 """
 
 from __future__ import annotations
@@ -18,18 +18,19 @@ from statemachine.model.clock import is_clock_skewed, median_ms, nearest_ms
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 
 TRUSTED_MS = 2_000
-"""How far this node's wall clock may be from the cluster's to be followed. What is ever started too early, by a wrong
-clock, is early by this. More than the log's delays, which make the others' clocks look late."""
+"""Skew up to which the local wall clock is used, and so the most that a wrong clock can start a run early. Larger than
+the replication delay, which makes other clocks appear late.
+"""
 NEAR_MS = 2 * TRUSTED_MS
-"""Clocks that are no further apart agree. If no majority does, what the cluster agreed on before decides."""
+"""Distance within which two clocks agree. If no majority agrees, the previous cluster clock decides."""
 HEARD_KEPT = 8
-"""Renewals that are remembered of a node, some 12 s: of them the one that came the fastest tells its clock best."""
+"""Renewals kept per node, about 12 s. The one with the least delay gives the best estimate of that node's clock."""
 DELAY_MAX_MS = 6_000
-"""A renewal that looks late by more did not take so long, or its session had ended: that clock was set back."""
+"""Longest plausible delay of a renewal (the session TTL). If one appears later, the sender's clock was set back."""
 RENEWALS_BEFORE_ALARM = 3
 """After an outage the stored clock and the first renewals are old, which makes a correct clock look ahead."""
 HEARD_FOR_S = 60.0
-"""A node that was not heard for so long has no vote."""
+"""Time without a renewal after which a node's clock is ignored."""
 
 logger = logging.getLogger(__name__)
 
@@ -41,7 +42,7 @@ class _Heard:
 
 
 class ClockSkews:
-    """Bounded by the number of nodes: only the last renewals of each are kept."""
+    """Estimator of the cluster's time from the recent renewals of each node."""
 
     def __init__(self, clock: Clock, node: str) -> None:
         self._clock = clock
@@ -49,22 +50,22 @@ class ClockSkews:
         self._heard: dict[str, _Heard] = {}
         self._others_ms: list[int] = []
         self._near_all_ms = range(0)
-        """Where this node's clock, as an offset, is so near to each of the others' that it is followed whatever their
-        median: asked with every look at the time."""
+        """Offsets within TRUSTED_MS of every other node. A fast path for `time_ms`, which avoids computing the median.
+        """
         self._agreed_ms: int | None = None
-        """The cluster's clock in the state, as an offset too: which of two clocks is right."""
+        """The replicated cluster clock as an offset. It breaks ties between clocks."""
         self._followed = True
         self._renewals_heard = 0
-        """The most renewals heard from any one other node."""
+        """The largest number of renewals seen from any one other node."""
 
     def heard(self, node: str, wall_ms: int, clock_ms: int | None) -> None:
-        """A renewal that `node` sent at its `wall_ms` was applied here just now; the cluster's clock is `clock_ms`."""
+        """Record a renewal that `node` sent at `wall_ms` and that was just applied. `clock_ms` is the cluster clock."""
         now_s = self._clock.boottime()
         heard = self._heard.setdefault(node, _Heard(now_s))
         heard.at_s = now_s
         offset_ms = wall_ms - _milliseconds(now_s)
         if heard.offsets_ms and offset_ms < max(heard.offsets_ms) - DELAY_MAX_MS:
-            # Remembered, it would vote for the wrong time together with the next clock that goes wrong.
+            # The clock was set back. Its old readings could form a majority with the next clock that goes wrong.
             heard.offsets_ms.clear()
         heard.offsets_ms.append(offset_ms)
         if node != self._node:
@@ -79,7 +80,7 @@ class ClockSkews:
         self._maybe_tell()
 
     def caught_up(self, clock_ms: int | None) -> None:
-        """This node has the state of now; by that, the cluster's clock is `clock_ms`."""
+        """Record the cluster clock, read from an up-to-date replica."""
         self._remember(clock_ms)
         self._maybe_tell()
 
@@ -88,8 +89,10 @@ class ClockSkews:
             self._agreed_ms = clock_ms - _milliseconds(self._clock.boottime())
 
     def skews_s(self, live: Collection[str]) -> Mapping[str, float]:
-        """Seconds by which the clock of each live node that was heard is ahead of the median of them. The own renewals
-        travel the same way as the others', so the log's delay cancels out."""
+        """Return the seconds by which each live node's clock is ahead of the median.
+
+        This node's own renewals take the same path as the others', so the replication delay cancels out.
+        """
         offsets_ms = {node: self._heard[node].offsets_ms[-1] for node in live if node in self._heard}
         if not offsets_ms:
             return {}
@@ -97,7 +100,7 @@ class ClockSkews:
         return {node: round((offset_ms - middle_ms) / 1000, 3) for node, offset_ms in offsets_ms.items()}
 
     def time_ms(self) -> int:
-        """The wall clock of this node; the cluster's, if this one is too far from that."""
+        """Return the local wall clock, or the cluster's time if the two differ by more than TRUSTED_MS."""
         return self._time_ms(self._clock.wall_ms())
 
     def _time_ms(self, own_ms: int) -> int:
@@ -112,7 +115,7 @@ class ClockSkews:
 
     def _cluster_offset_ms(self, offsets_ms: Collection[int]) -> int:
         offset_ms = median_ms(offsets_ms, self._agreed_ms, NEAR_MS)
-        assert offset_ms is not None, "there are readings"
+        assert offset_ms is not None, "offsets_ms is not empty"
         if self._agreed_ms is None or not is_clock_skewed(offset_ms, self._agreed_ms):
             return offset_ms
         # This majority may include a stale reading. While any clock disputes the jump, wait for the state machine.
@@ -120,15 +123,17 @@ class ClockSkews:
         return offset_ms if is_clock_skewed(steady_ms, self._agreed_ms) else steady_ms
 
     def _remembered_ms(self, own_ms: int, boot_ms: int) -> int:
-        """Until another node is heard, a second or two after a start, only the state says what time it is for the
-        others. It lags, after an outage by all of that, so a clock that is further ahead may be right. If it is not,
-        the state machine gives this node nothing."""
+        """Estimate the time from the replicated cluster clock, for the first seconds before any other node renews.
+
+        That clock lags, after an outage by the whole outage, so a local clock far from it may be right and is used. If
+        it is wrong, the state machine gives this node no claims.
+        """
         if self._agreed_ms is None or abs(own_ms - boot_ms - self._agreed_ms) > CLOCK_SKEW_MAX_MS + DELAY_MAX_MS:
             return own_ms
         return boot_ms + self._agreed_ms
 
     def _maybe_tell(self) -> None:
-        own_ms = self._clock.wall_ms()  # read once: between two readings a millisecond may pass
+        own_ms = self._clock.wall_ms()  # Read once, because two readings may differ.
         ahead_ms = own_ms - self._time_ms(own_ms)
         if (ahead_ms == 0) == self._followed:
             return
@@ -136,16 +141,17 @@ class ClockSkews:
             return
         self._followed = ahead_ms == 0
         if self._followed:
-            logger.warning("the clock of this node is right again")
+            logger.warning("clock skew resolved: using this node's own clock again")
         else:
             logger.error(
-                "the clock of this node is %.1f s ahead of the others': set it; until then this node goes by theirs",
-                ahead_ms / 1000,
+                "clock skew detected: this node's clock is %.1f s %s the other nodes; using their time until it is fixed",
+                abs(ahead_ms) / 1000,
+                "ahead of" if ahead_ms > 0 else "behind",
             )
 
 
 class CorrectedClock:
-    """The machine's clocks, but for a wall clock that is far from the others'. Implements Clock."""
+    """A Clock whose wall time is corrected for skew."""
 
     def __init__(self, clock: Clock, skews: ClockSkews) -> None:
         self._skews = skews

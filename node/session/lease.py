@@ -1,12 +1,11 @@
-"""The keeper of this node's session: renews it, and fences the node when it may have lapsed.
+"""The session lease: renews this node's session, and fences the node when the session may have expired.
 
-The node counts from the FIRST send of the last acknowledged renewal, which is earlier than anything the leader can have
-seen of it: whatever the delays, this side gives up before the other side takes over.
+The lease is counted from the first send of the last acknowledged renewal. The leader cannot have seen that renewal any
+earlier, so whatever the delays, this node stops its attempts before the leader reassigns them.
 
-    no session --open--> held --(fence)--> held, starting nothing --(kill)--> lapsed --open--> held ...
+    no session --open--> held --fence--> held, starting nothing --kill--> lapsed --open--> held ...
 
-`step(now_s, events) -> actions`; `now_s` is CLOCK_BOOTTIME, so that a suspended machine wakes up knowing that it
-lapsed.
+Times are CLOCK_BOOTTIME, so a machine that resumes from suspend sees that its lease has lapsed.
 """
 
 from __future__ import annotations
@@ -18,12 +17,12 @@ from node.base.config import ClusterSettings
 
 RENEWALS_IN_FLIGHT_MAX = 4
 OPEN_AGAIN_AFTER_S = 0.5
-"""How soon a failed opening is tried again."""
+"""Delay before retrying a failed open."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Opened:
-    """The answer to an Open: the incarnation it was sent with, and the reply's code."""
+    """Event: the response to an Open."""
 
     opening: int
     incarnation: int
@@ -32,14 +31,14 @@ class Opened:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class OpenFailed:
-    """An Open that brought no answer; it may have been applied, which the next one finds out."""
+    """Event: an Open got no response. It may have been applied; the next Open finds out."""
 
     opening: int
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Renewed:
-    """The answer to a Renew."""
+    """Event: the response to a Renew."""
 
     incarnation: int
     renewal: int
@@ -48,7 +47,7 @@ class Renewed:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RenewFailed:
-    """A Renew that brought no answer."""
+    """Event: a Renew got no response."""
 
     incarnation: int
     renewal: int
@@ -56,19 +55,19 @@ class RenewFailed:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Ended:
-    """The state machine ended this incarnation."""
+    """Event: the state machine ended this incarnation."""
 
     incarnation: int
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Drain:
-    """The node is leaving: renewals ask for no further claims from now on."""
+    """Event: the node is shutting down. It drains and opens no further session."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class SetDraining:
-    """Somebody wants this node to take no claims and own no buckets, or again as ever. It stays otherwise."""
+    """Event: an operator drained or undrained the node. It keeps running either way."""
 
     on: bool
 
@@ -78,7 +77,7 @@ SessionEvent = Opened | OpenFailed | Renewed | RenewFailed | Ended | Drain | Set
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Open:
-    """Read the last known incarnation behind a barrier, open the next one, and answer with this `opening`."""
+    """Action: read the last incarnation after a read barrier and open the next. `opening` identifies the request."""
 
     opening: int
 
@@ -92,7 +91,7 @@ class Renew:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class KillAll:
-    """Kill every attempt and forget every claim of this incarnation: another node may have them."""
+    """Action: kill every attempt and drop every claim of this incarnation, because another node may take them over."""
 
     incarnation: int
     why: str
@@ -102,14 +101,14 @@ SessionAction = Open | Renew | KillAll
 
 
 class SessionKeeper:
-    """Keeps one session after another; starts without one."""
+    """State machine that keeps a session open, replacing it when it lapses. Performs no I/O."""
 
     def __init__(self, settings: ClusterSettings) -> None:
         self._settings = settings
         self.incarnation: int | None = None
-        """The incarnation that this node holds; None while it has none."""
+        """The current incarnation, or None without a session."""
         self.renewal = 0
-        """Number of the last renewal that was sent."""
+        """Number of the last renewal sent."""
         self.draining = False
         self._rests = False
         self._opening = 0
@@ -120,13 +119,13 @@ class SessionKeeper:
         self._lease_from_s = float("-inf")
 
     def may_start(self, now_s: float) -> bool:
-        """Whether an attempt may be started at this very instant."""
+        """Return whether the lease allows an attempt to start at `now_s`."""
         return self.incarnation is not None and now_s < self._lease_from_s + self._settings.fence_s
 
     def next_step_s(self, now_s: float) -> float:
-        """When `step` has something to do again, if nothing happens before: later than now, just after a step."""
+        """Return the time at which `step` is next needed. Directly after a step, it is later than `now_s`."""
         if self.incarnation is None and self.draining:
-            return float("inf")  # it opens none any more
+            return float("inf")  # No further session is opened.
         if self.incarnation is None:
             return self._open_not_before_s if self._opening_sent_s is None else now_s + OPEN_AGAIN_AFTER_S
         kill_at_s = self._lease_from_s + self._settings.kill_s
@@ -135,8 +134,10 @@ class SessionKeeper:
         return min(self._last_sent_s + self._settings.renew_every_s, kill_at_s)
 
     def step(self, now_s: float, events: Sequence[SessionEvent] = ()) -> list[SessionAction]:
-        """Take in what happened, and say what to do now. Acknowledgements count even when they arrive after the kill
-        instant of an older one, if that is still in the future by their own send."""
+        """Process `events` and return the actions to take.
+
+        Events come first, so a late acknowledgement still extends the lease if its own send time is recent enough.
+        """
         actions: list[SessionAction] = []
         before = (self.draining, self._rests)
         for event in events:
@@ -188,11 +189,11 @@ class SessionKeeper:
             return []
         if event.code == "renewed":
             return []
-        return self._lapse(now_s, f"a renewal was refused: {event.code}")
+        return self._lapse(now_s, f"a renewal was rejected: {event.code}")
 
     def _lapse(self, now_s: float, why: str) -> list[SessionAction]:
         assert self.incarnation is not None
-        # A newer session ends the older one at once: not before this node has killed what it ran under that.
+        # A new session ends the old one at once, so wait until the old attempts are killed.
         self._open_not_before_s = now_s + self._settings.kill_time_s
         killed = KillAll(incarnation=self.incarnation, why=why)
         self.incarnation = None

@@ -1,4 +1,4 @@
-"""Carries out what the session keeper wants: commands about this node's own session, and what came of them."""
+"""Propose the commands that open, renew and end this node's session."""
 
 from __future__ import annotations
 
@@ -24,9 +24,12 @@ Tell = Callable[[SessionEvent], None]
 
 
 class SessionClient:
-    """`version`, `tzdata` and how many attempts are `running` are shown to the other nodes. `kinds` are those of the
-    targets that it can run, `down` those of them that it cannot run just now. `skews` learns what time it is for the
-    others before they give this node any work."""
+    """Client that executes the session keeper's actions.
+
+    `version`, `tzdata` and the number of `running` attempts are published to the cluster. `kinds` are the target types
+    that this node supports, and `down` those that are currently unavailable. `skews` is given the cluster clock before
+    the session is reported open, and so before any attempt starts.
+    """
 
     def __init__(
         self,
@@ -51,14 +54,14 @@ class SessionClient:
         self._tzdata = tzdata
         self._running = running
         self._down = down
-        # What it cannot run it offers no slots for: such a run waits for a node that can.
+        # Offer no slots for unsupported target types, so that such runs wait for another node.
         self._kind_slots = dict(config.kind_slots) | {kind: 0 for kind in KINDS if kind not in kinds}
         self._tasks: set[asyncio.Task[None]] = set()
         self._draining = asyncio.Event()
         self._tokens_logged = False
 
     def call(self, action: Open | Renew, tell: Tell) -> None:
-        """Returns at once; tells the outcome later."""
+        """Start the action in the background and pass its result to the callback."""
         call = self._open(action, tell) if isinstance(action, Open) else self._renew(action, tell)
         self._spawn(call)
 
@@ -73,7 +76,7 @@ class SessionClient:
             incarnation = self._last_incarnation() + 1
             reply = await self._propose(self._opening(incarnation))
         except LogError as error:
-            logger.warning("no session yet: %s", error)
+            logger.warning("failed to open a session: %s", error)
             tell(OpenFailed(opening=action.opening))
         else:
             self._look_at_the_clock()
@@ -85,7 +88,7 @@ class SessionClient:
         return 0 if session is None else session.incarnation
 
     def _look_at_the_clock(self) -> None:
-        """What was just acknowledged has been applied here: the state is of now."""
+        """Record the cluster clock. The replica is current, because it has just applied this node's command."""
         with self._source.view() as view:
             self._skews.caught_up(view.clock_ms())
 
@@ -131,7 +134,7 @@ class SessionClient:
         try:
             reply = await self._propose(command)
         except LogError as error:
-            logger.warning("renewal %d: %s", action.renewal, error)
+            logger.warning("failed to renew the session (renewal %d): %s", action.renewal, error)
             tell(RenewFailed(incarnation=action.incarnation, renewal=action.renewal))
         else:
             self._look_at_the_clock()
@@ -140,7 +143,7 @@ class SessionClient:
                 self._draining.set()
 
     async def wait_draining(self, *, timeout_s: float) -> bool:
-        """Whether the cluster has acknowledged in time that this node takes no more claims."""
+        """Wait for a draining renewal to be acknowledged. Return False on timeout."""
         try:
             async with asyncio.timeout(timeout_s):
                 await self._draining.wait()
@@ -149,7 +152,7 @@ class SessionClient:
         return True
 
     async def leave(self, incarnation: int, renewal: int, *, timeout_s: float) -> None:
-        """End this node's own session, giving back what it still holds. A failure only costs the others the TTL."""
+        """End this node's session and requeue its claims. On failure, the leader does so after the TTL."""
         command = ExpireSession(
             now_ms=self._clock.wall_ms(), node=self._config.node, incarnation=incarnation, renewal=renewal
         )
@@ -159,7 +162,7 @@ class SessionClient:
                 while isinstance(reply, SessionReply) and reply.remaining:
                     reply = await self._propose(command)
         except (LogError, TimeoutError) as error:
-            logger.warning("the session was not ended: %s", error or "no answer in time")
+            logger.warning("failed to end the session: %s", str(error) or "timed out")
 
     async def _propose(self, command: Command) -> AnyReply:
         data, timeout_s = encode_command(command), self._config.propose_timeout_s

@@ -1,7 +1,7 @@
-"""Whether this node reaches a majority, and how old what it reads locally may be.
+"""Track whether this node can reach a quorum, and how stale its local reads may be.
 
-A read barrier that was asked for at time t and passed proves that everything acknowledged before t is in the local
-state: from then on, a local read is at most (now - t) old.
+A successful read barrier requested at time t proves that the local state contains everything acknowledged before t.
+From then on, a local read is at most (now - t) old.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from raftlog.base.errors import LogClosed, LogError
 from raftlog.base.interface import Log
 
 PROBE_TIMEOUT_S = 2.0
-"""Longer than an election, so that one is no lost majority yet."""
+"""Longer than an election, so that an election is not reported as a loss of quorum."""
 
 logger = logging.getLogger(__name__)
 
 
 class QuorumProbe:
-    """Asks for a barrier now and then; every other barrier of this node helps."""
+    """Periodic read barrier. Barriers requested by API reads also refresh it."""
 
     def __init__(self, log: Log, clock: Clock, *, every_s: float) -> None:
         self._log = log
@@ -30,19 +30,22 @@ class QuorumProbe:
 
     @property
     def stale_s(self) -> float:
-        """How old a local read may be; infinite when no barrier has passed yet."""
+        """Upper bound on the age of a local read in seconds. Infinite until the first barrier succeeds."""
         return max(self._clock.monotonic() - self._asked_s, 0.0)
 
     async def barrier(self, timeout_s: float) -> int:
-        """A read barrier for a caller. Raises LogError."""
+        """Wait for a read barrier and return its index. Raises LogError."""
         asked_s = self._clock.monotonic()
         index = await self._log.read_index(timeout_s=timeout_s)
         self._asked_s = max(self._asked_s, asked_s)
         return index
 
     async def run(self) -> None:
-        """Until cancelled, or the log is closed. A barrier that nothing comes of is no reason to ask later: a leader's
-        log process takes silence for a node process that hangs, and hands over."""
+        """Probe until cancelled or until the log closes.
+
+        There is no backoff after a failure: a leader's Raft process treats silence as a hung node process and transfers
+        leadership.
+        """
         while True:
             asked_s = self._clock.monotonic()
             try:
@@ -50,5 +53,5 @@ class QuorumProbe:
             except LogClosed:
                 return
             except LogError as error:
-                logger.warning("no majority: %s", error)
+                logger.warning("cannot reach a majority of the cluster: %s", error)
             await asyncio.sleep(max(asked_s + self._every_s - self._clock.monotonic(), 0.0))

@@ -1,5 +1,7 @@
-"""When the certificates that a node uses expire: exported, and warned of in time. Nothing else tells before connections
-are refused, on all nodes at once if they were made together."""
+"""Export the expiry times of the node's TLS certificates and warn before they expire.
+
+Certificates issued together expire together, so without a warning all nodes would fail at once.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 DAY_S = 86_400
 WARN_BEFORE_S = 14 * DAY_S
-"""As the alert in deploy/ does."""
+"""Matches the alert rule in deploy/."""
 WARN_EVERY_S = DAY_S
 
 logger = logging.getLogger(__name__)
@@ -23,16 +25,16 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class CertificateFile:
-    """What stood in a file of certificates when it was read."""
+    """The expiry time of a certificate file, as of when it was read."""
 
     setting: str
     path: Path
     expires_s: float | None
-    """Unix time when the first of them to expire does; None if it cannot be told."""
+    """Unix time at which the first certificate in the file expires, or None if unknown."""
 
     @classmethod
     def read(cls, setting: str, path: Path) -> CertificateFile:
-        """Raises nothing: whether the file can be used is for TLS to say."""
+        """Read a PEM file. Never raises; the TLS setup reports unusable files."""
         try:
             found = x509.load_pem_x509_certificates(path.read_bytes())
         except (OSError, ValueError):
@@ -41,19 +43,19 @@ class CertificateFile:
         return cls(setting=setting, path=path, expires_s=first.timestamp())
 
     def fault(self, now_s: float) -> str | None:
-        """What somebody must do something about by now, or soon."""
+        """Return a warning if the certificate has expired, expires soon or has an unknown expiry time."""
         if self.expires_s is None:
-            return "when it expires cannot be told"
+            return "cannot determine the certificate's expiry time"
         left_s = self.expires_s - now_s
         if left_s > WARN_BEFORE_S:
             return None
         moment = datetime.fromtimestamp(self.expires_s, UTC).strftime("%Y-%m-%d %H:%M UTC")
-        when = "expires on" if left_s > 0 else "has expired, on"
-        return f"{when} {moment}; put a new one there, it is used without a restart"
+        verb = "expires" if left_s > 0 else "expired"
+        return f"certificate {verb} on {moment}; replace the file (no restart is needed)"
 
 
 class CertificateExpiry:
-    """Of all certificates that are in use now. `wall_ms` gives unix milliseconds."""
+    """Expiry metrics and warnings for the certificates in use. `wall_ms` returns Unix milliseconds."""
 
     def __init__(self, wall_ms: Callable[[], int]) -> None:
         self._wall_ms = wall_ms
@@ -63,12 +65,12 @@ class CertificateExpiry:
         self._registry.register(self)
 
     def use(self, file: CertificateFile) -> None:
-        """From now on, in the place of what that setting's file had before."""
+        """Track `file`, replacing the previous file of the same setting."""
         self._used[file.setting] = file
         self._warned_s.pop(file.setting, None)
 
     def maybe_warn(self) -> None:
-        """Log what has expired or soon will, each once a day."""
+        """Log each certificate's warning at most once a day."""
         now_s = self._wall_ms() / 1000
         for setting, file in self._used.items():
             fault = file.fault(now_s)
@@ -77,12 +79,12 @@ class CertificateExpiry:
                 logger.warning("%s %s: %s", setting, file.path, fault)
 
     def metrics_text(self) -> bytes:
-        """Exposition for Prometheus."""
+        """Return the metrics in Prometheus text format."""
         return generate_latest(self._registry)
 
     def collect(self) -> Iterable[Metric]:
-        """Called by the registry at each scrape."""
-        text = "When the first certificate in the file of this setting expires, in unix seconds."
+        """Yield the metrics. The registry calls this at each scrape."""
+        text = "Unix time at which the first certificate in this setting's file expires."
         metric = GaugeMetricFamily("horae_certificate_expiry_timestamp_seconds", text, labels=["setting"])
         for setting, file in self._used.items():
             if file.expires_s is not None:

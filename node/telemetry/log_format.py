@@ -1,4 +1,4 @@
-"""What a process of a node says on standard error: a line a record, for people or as JSON."""
+"""Logging setup: one line per record on standard error, as text or JSON."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def set_up_logging(*, node: str, level: str, log_format: str) -> None:
 
 
 class _NodeName(logging.Filter):
-    """Stamps every record with the node, since several may write to one place."""
+    """Filter that adds the node id to every record, because several nodes may share one output."""
 
     def __init__(self, node: str) -> None:
         super().__init__()
@@ -32,7 +32,7 @@ class _NodeName(logging.Filter):
 
 
 _USUAL = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "node", "taskName"}
-"""What every record has. All else is a field that whoever logs has given it (`extra`), such as run_id."""
+"""Standard record attributes. Any others were passed as `extra`, such as run_id."""
 
 
 class _JsonFormatter(logging.Formatter):

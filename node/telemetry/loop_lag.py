@@ -1,4 +1,4 @@
-"""How late the event loop of this node turns: whoever waits in it, the session's renewal too, waits so much longer."""
+"""Measure event loop lag, which delays every task, including session renewal."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from collections.abc import Callable
 
 LOOK_EVERY_S = 0.05
 KEEP_S = 15.0
-"""The worst lag is remembered for once or twice this long: a scrape each 15 s misses none."""
+"""The worst lag is kept for one to two times this long, so a 15 s scrape interval misses no spike."""
 
 
 class LoopLag:
-    """`run` until cancelled; `worst_s` is the worst lag of the last half minute or so."""
+    """Event loop lag monitor. `worst_s` is the maximum over the last 15 to 30 seconds."""
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic

@@ -1,8 +1,7 @@
-"""The metrics of a node, by the names of the API's contract.
+"""Prometheus metrics. Their names are part of the public API.
 
-What a failover must not reset is counted by the state machine and read from there, so every node shows the same
-numbers for the cluster; what happens on this node (start delays, attempts under way) is counted here. Jobs are never
-labels.
+Cluster-wide counters are read from the replicated state, so they survive failover and are the same on every node. Start
+delays and running attempts are measured per node. Jobs are never used as labels.
 """
 
 from __future__ import annotations
@@ -20,27 +19,27 @@ from statemachine.cluster.stuck import Defect
 from statemachine.model.records import Counters
 
 START_DELAY_BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 300.0)
-"""Dense below the promise (p99 of 2 s), and far enough beyond it to show how bad an outage was."""
+"""Fine-grained below the 2 s p99 target, and long enough to show the extent of an outage."""
 PRIORITIES = range(10)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class StateGauges:
-    """What is read from the state at a scrape."""
+    """Values read from the replicated state for one scrape."""
 
     counters: Counters
     queue_depth: Mapping[int, int] = field(default_factory=dict)
-    """Runs that wait for a session with room, by priority."""
+    """Unclaimed queued runs, by priority."""
     unplaceable: int = 0
-    """Of those, the ones that no live node has the tags or the executor for (counted up to a limit)."""
+    """Queued runs for which no live node has the tags or the executor (capped)."""
     slow_targets: int = 0
-    """Hosts, images and programs that time out often, and hold a share of the slots only."""
+    """Hosts, images and programs that time out often and are limited to a share of the slots."""
     team_claims: Mapping[str, int] = field(default_factory=dict)
-    """Runs under way, by team with settings (up to a limit)."""
+    """Claimed and running runs, for each team that has settings (capped)."""
     due_not_queued: int = 0
-    """Ticks whose time is past and that have no run yet (counted up to a limit)."""
+    """Past-due ticks that have no run yet (capped)."""
     jobs_overdue: int = 0
-    """Of those, the ones that are late beyond a failover: something is wrong with them or with the cluster."""
+    """Past-due ticks that are later than a failover can explain."""
     notifications_pending: int = 0
     lmdb_used_bytes: int = 0
     lmdb_map_bytes: int = 0
@@ -48,8 +47,7 @@ class StateGauges:
 
 
 class Metrics:
-    """One node's registry. The sources are asked at each scrape; `figures` may say None when the state cannot be
-    read yet."""
+    """One node's metrics registry. The callbacks run at each scrape; `state_gauges` returns None until it has data."""
 
     def __init__(
         self,
@@ -74,7 +72,7 @@ class Metrics:
         self._registry = CollectorRegistry()
         self._delays = Histogram(
             "horae_run_start_delay_seconds",
-            "From a run's release to the start of its attempt.",
+            "Delay from a run's release time to the start of its first attempt.",
             ["priority"],
             buckets=START_DELAY_BUCKETS_S,
             registry=self._registry,
@@ -83,28 +81,28 @@ class Metrics:
         self._registry.register(self)
 
     def observe_start(self, priority: int, delay_s: float) -> None:
-        """An attempt started so long after its release."""
+        """Record the delay between a run's release time and its start."""
         delays = self._delays_by_priority.get(priority)
         if delays is None:
             delays = self._delays_by_priority[priority] = self._delays.labels(str(priority))
         delays.observe(max(delay_s, 0.0))
 
     def text(self) -> tuple[bytes, str]:
-        """The exposition and its content type."""
+        """Return the metrics in Prometheus text format, and the content type."""
         return generate_latest(self._registry), CONTENT_TYPE_LATEST
 
     def describe(self) -> Iterable[Metric]:
-        """Nothing at registration: the sources are not up yet."""
+        """Return nothing, so that registration does not call `collect` before the callbacks are ready."""
         return ()
 
     def collect(self) -> Iterable[Metric]:
-        """Called by the registry at each scrape."""
-        yield _labelled(GaugeMetricFamily, "horae_running", "Attempts under way on this node.", "kind", self._running())
-        text = "Due runs that this node has claimed and that wait for one of its slots."
+        """Yield the metrics. The registry calls this at each scrape."""
+        yield _labelled(GaugeMetricFamily, "horae_running", "Attempts running on this node.", "kind", self._running())
+        text = "Due runs claimed by this node that are waiting for a slot."
         yield GaugeMetricFamily("horae_claims_waiting", text, value=self._waiting())
         up = {kind: float(is_up) for kind, is_up in self._executors_up().items()}
-        yield _labelled(GaugeMetricFamily, "horae_executor_up", "1 if this node can run the kind now.", "kind", up)
-        text = "How late this node's event loop turned, at worst in the last half minute."
+        yield _labelled(GaugeMetricFamily, "horae_executor_up", "1 if this node can run the target type.", "kind", up)
+        text = "Maximum event loop lag on this node over the last 15 to 30 seconds."
         yield GaugeMetricFamily("horae_loop_lag_seconds", text, value=self._loop_lag_s())
         yield from _raft(self._log_status())
         yield from _logs(self._log_figures())
@@ -114,22 +112,22 @@ class Metrics:
             yield from _state(figures)
             skew_s = self._skew_s(figures.live_nodes)
             if skew_s is not None:
-                text = "How far this node's clock is ahead of the median of the live nodes'."
+                text = "Offset of this node's clock from the median of the live nodes. Positive means ahead."
                 yield GaugeMetricFamily("horae_clock_skew_seconds", text, value=skew_s)
 
 
 def _logs(figures: LogFigures) -> Iterable[Metric]:
-    text = "What the logs of runs take on this node's disk."
+    text = "Disk space used by run logs on this node."
     yield GaugeMetricFamily("horae_run_log_bytes", text, value=float(figures.disk_bytes))
-    text = "Logs of attempts that this node could not keep: its disk refused them."
+    text = "Run logs that this node lost because of disk errors."
     yield CounterMetricFamily("horae_run_logs_lost", text, value=float(figures.lost))
     if figures.archive is None:
         return
     archive = figures.archive
     outcomes = {"uploaded": archive.uploaded, "failed": archive.failed, "dropped": archive.dropped}
-    text = "Tries of this node to put a log into the log store; a dropped one is not tried again."
+    text = "Run log uploads from this node to the log store. Failed uploads are retried; dropped ones are not."
     yield _labelled(CounterMetricFamily, "horae_run_log_uploads", text, "outcome", outcomes)
-    yield GaugeMetricFamily("horae_run_log_uploads_waiting", "Logs that wait for the log store.", value=archive.waiting)
+    yield GaugeMetricFamily("horae_run_log_uploads_waiting", "Run logs waiting for upload.", value=archive.waiting)
 
 
 def _counted(counters: Counters) -> Iterable[Metric]:
@@ -139,23 +137,23 @@ def _counted(counters: Counters) -> Iterable[Metric]:
         "skipped": counters.runs_skipped,
         "cancelled": counters.runs_cancelled,
     }
-    yield _labelled(CounterMetricFamily, "horae_runs", "Runs of the cluster that ended.", "outcome", runs)
+    yield _labelled(CounterMetricFamily, "horae_runs", "Finished runs in the cluster.", "outcome", runs)
     skipped = counters.ticks_skipped
-    yield _labelled(CounterMetricFamily, "horae_ticks_skipped", "Ticks that were not run.", "reason", skipped)
+    yield _labelled(CounterMetricFamily, "horae_ticks_skipped", "Ticks that were skipped.", "reason", skipped)
     for name, text, value in (
         ("horae_retries", "Retries of failed attempts, and redeliveries after node loss.", counters.attempts_retried),
-        ("horae_lease_expired", "Sessions that the leader ended.", counters.sessions_expired),
-        ("horae_notifications_sent", "Notifications that their receivers took.", counters.notifications_sent),
-        ("horae_notifications_failed", "Notifications given up.", counters.notifications_failed),
-        ("horae_fenced_writes", "Results refused because their fencing token was old.", counters.fenced_writes),
+        ("horae_lease_expired", "Sessions expired by the leader.", counters.sessions_expired),
+        ("horae_notifications_sent", "Notifications delivered.", counters.notifications_sent),
+        ("horae_notifications_failed", "Notifications dropped without being delivered.", counters.notifications_failed),
+        ("horae_fenced_writes", "Results rejected because of a stale fencing token.", counters.fenced_writes),
     ):
         yield CounterMetricFamily(name, text, value=value)
-    text = "What rested past its deadline and was healed."
-    healed = {fault.value: counters.healed.get(fault.value, 0) for fault in Defect}  # an alert needs the zeros, too
+    text = "Stuck runs and inconsistent records fixed by the repair scan."
+    healed = {fault.value: counters.healed.get(fault.value, 0) for fault in Defect}  # Alerts need the zero values too.
     yield _labelled(CounterMetricFamily, "horae_runs_healed", text, "what", healed)
     dead = counters.dead_by_team
     yield _labelled(CounterMetricFamily, "horae_dead_runs", "Runs that failed permanently.", "team", dead)
-    yield GaugeMetricFamily("horae_jobs", "Jobs that are defined.", value=counters.jobs)
+    yield GaugeMetricFamily("horae_jobs", "Jobs in the cluster.", value=counters.jobs)
     text = "Jobs that were taken out of service after triggering an internal error."
     yield GaugeMetricFamily("horae_jobs_quarantined", text, value=counters.jobs_quarantined)
     text = "Unexpected exceptions that were contained. `apply` is cluster-wide; the other components are per node."
@@ -168,39 +166,41 @@ def _state(figures: StateGauges) -> Iterable[Metric]:
     text = "Queued runs that no node has claimed. Excludes claimed runs that wait on a node (`horae_claims_waiting`)."
     yield _labelled(GaugeMetricFamily, "horae_queue_depth", text, "priority", depth)
     claims = figures.team_claims
-    yield _labelled(GaugeMetricFamily, "horae_team_claims", "Runs under way of teams with settings.", "team", claims)
+    yield _labelled(
+        GaugeMetricFamily, "horae_team_claims", "Claimed or running runs per configured team.", "team", claims
+    )
     for name, text, value in (
-        ("horae_runs_unplaceable", "Runs that wait and that no live node can run.", figures.unplaceable),
-        ("horae_slow_targets", "Targets that are held back since they time out often.", figures.slow_targets),
-        ("horae_due_not_queued", "Ticks past their time without a run.", figures.due_not_queued),
-        ("horae_jobs_overdue", "Jobs whose tick is late beyond a failover.", figures.jobs_overdue),
-        ("horae_notifications_pending", "Notifications that are owed.", figures.notifications_pending),
-        ("horae_lmdb_used_bytes", "Bytes of the database that are in use.", figures.lmdb_used_bytes),
-        ("horae_lmdb_map_bytes", "Bytes that the database may grow to.", figures.lmdb_map_bytes),
+        ("horae_runs_unplaceable", "Queued runs that no live node can run.", figures.unplaceable),
+        ("horae_slow_targets", "Targets throttled because they time out often.", figures.slow_targets),
+        ("horae_due_not_queued", "Past-due ticks that have no run yet.", figures.due_not_queued),
+        ("horae_jobs_overdue", "Jobs whose next tick is more than 10 seconds overdue.", figures.jobs_overdue),
+        ("horae_notifications_pending", "Notifications waiting for delivery.", figures.notifications_pending),
+        ("horae_lmdb_used_bytes", "Space used in the LMDB database.", figures.lmdb_used_bytes),
+        ("horae_lmdb_map_bytes", "Maximum size of the LMDB database.", figures.lmdb_map_bytes),
     ):
         yield GaugeMetricFamily(name, text, value=value)
 
 
 def _raft(status: LogStatus) -> Iterable[Metric]:
     for name, text, value in (
-        ("horae_raft_term", "The term of the log.", status.term),
-        ("horae_raft_leader", "1 on the node that leads.", int(status.role is Role.LEADER)),
-        ("horae_raft_commit_index", "The last entry known to be committed.", status.commit_index),
-        ("horae_raft_applied_index", "The last entry applied here.", status.applied_index),
-        ("horae_raft_commit_seconds", "How long the last commit to disk took.", status.commit_seconds),
-        ("horae_raft_proposals_pending", "Proposals of this node without a result.", status.proposals_pending),
-        ("horae_raft_first_index", "The first entry that this node's log holds.", status.first_index),
-        ("horae_raft_log_bytes", "What the log takes on this node's disk.", status.log_bytes),
-        ("horae_disk_low", "1 on a node whose disk is nearly full.", int(status.node in status.low_disks)),
+        ("horae_raft_term", "Current Raft term.", status.term),
+        ("horae_raft_leader", "1 if this node is the Raft leader.", int(status.role is Role.LEADER)),
+        ("horae_raft_commit_index", "Index of the last Raft entry known to be committed.", status.commit_index),
+        ("horae_raft_applied_index", "Index of the last Raft entry applied on this node.", status.applied_index),
+        ("horae_raft_commit_seconds", "Duration of the last disk commit.", status.commit_seconds),
+        ("horae_raft_proposals_pending", "Proposals from this node awaiting a result.", status.proposals_pending),
+        ("horae_raft_first_index", "Index of the oldest entry in this node's Raft log.", status.first_index),
+        ("horae_raft_log_bytes", "Disk space used by this node's Raft log.", status.log_bytes),
+        ("horae_disk_low", "1 if this node's disk is nearly full.", int(status.node in status.low_disks)),
     ):
         yield GaugeMetricFamily(name, text, value=float(value))
     for name, text, value in (
-        ("horae_raft_snapshots_sent", "Copies of this node's state that others installed.", status.snapshots_sent),
-        ("horae_raft_snapshots_received", "Copies of another's state installed here.", status.snapshots_received),
+        ("horae_raft_snapshots_sent", "Snapshots from this node that other nodes installed.", status.snapshots_sent),
+        ("horae_raft_snapshots_received", "Snapshots installed on this node.", status.snapshots_received),
     ):
         yield CounterMetricFamily(name, text, value=value)
     if status.disk_free_bytes is not None:
-        text = "Room for this node's data: on its file system, or in the map if that is less."
+        text = "Free space for this node's data: on the file system or in the LMDB map, whichever is less."
         yield GaugeMetricFamily("horae_disk_free_bytes", text, value=float(status.disk_free_bytes))
 
 

@@ -1,4 +1,4 @@
-"""What a scrape of the metrics reads from the state."""
+"""Read the state-derived metric values for a scrape."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 
 DUE_COUNTED_MAX = 10_000
-"""Overdue ticks that a scrape counts at most; far beyond what anybody would call normal."""
+"""The count of overdue ticks stops here, which bounds the cost of a scrape."""
 TEAMS_SHOWN_MAX = 200
-"""Teams with settings that the metrics show: each is a label. The API shows all."""
+"""Teams exported as label values. The API lists all teams."""
 OVERDUE_AFTER_MS = 10_000
-"""Later than this, a tick without a run is not explained by a failover."""
+"""Delay beyond which a failover cannot explain a tick without a run."""
 
 
 def read_state_gauges(reader: StateReader, now_ms: Callable[[], int]) -> StateGauges:
-    """Read everything from one snapshot."""
+    """Read all values from one read view."""
     space = reader.space()
     with reader.read_view() as snapshot:
         now = now_ms()

@@ -1,4 +1,4 @@
-"""A claim with what its attempt needs: the definition that made the run, and the assignment for the executor."""
+"""Combine a claim with its job definition to build the assignment for an executor."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import parse_run_id, run_id_of
 
 TIMEOUT_S_MIN = 0.001
-"""Of an attempt whose run should be over: it times out at once."""
+"""Timeout of an attempt whose run deadline has already passed."""
 DEFINITIONS_KEPT_MAX = 50_000
 DEFINITION_BYTES_MAX = 32 * 1024 * 1024
 """Encoded size of all cached definitions."""
 INSTANTS_KEPT_MAX = 1_024
-"""Runs of a burst share their due time, and its text."""
+"""Size of the timestamp cache. The runs of a burst share one due time."""
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Definition:
-    """One version of a job, its target as plain values."""
+    """One version of a job, with its target converted to builtin types."""
 
     job: Job
     target: Mapping[str, Any]
@@ -44,15 +44,15 @@ class Definition:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ClaimedAttempt:
-    """A claim that can be started."""
+    """A claim together with everything needed to start its attempt."""
 
     claim: RunClaimed
     definition: Definition
     args: bytes
     api_url: str
-    """Where targets reach the API of this node."""
+    """Base URL at which targets reach the API."""
     completion_token: str | None = None
-    """What they show there."""
+    """Credential for asynchronous completion."""
     weight: int = 1
     """The team's weight when the claim became due."""
 
@@ -62,11 +62,11 @@ class ClaimedAttempt:
 
     @property
     def log_fields(self) -> dict[str, object]:
-        """What a line about this attempt carries."""
+        """Structured logging fields for this attempt."""
         return {"run_id": self.claim.run_id, "job_id": self.claim.job_id, "attempt": self.claim.attempt}
 
     def assignment(self, started_ms: int) -> Assignment:
-        """What the executor gets. The attempt has its own timeout, or what is left of the run's if that is less."""
+        """Return the executor's input. The timeout is the attempt timeout or the run's remaining time, if shorter."""
         job, end_by_ms = self.definition.job, self.claim.end_by_ms
         left_s = job.timeout_s if end_by_ms is None else max((end_by_ms - started_ms) / 1000, TIMEOUT_S_MIN)
         return Assignment(
@@ -86,7 +86,7 @@ class ClaimedAttempt:
 
 
 class AttemptBuilder:
-    """Turns claims into work. Keeps the definitions of jobs that run often; the oldest are evicted first."""
+    """Builder of attempts from claims. Caches job definitions and evicts the oldest first."""
 
     def __init__(self, api_url: str, *, cluster_secret: bytes = b"") -> None:
         self._api_url = api_url
@@ -95,7 +95,7 @@ class AttemptBuilder:
         self._cached_bytes = 0
 
     def build(self, view: DefinitionView, claim: RunClaimed) -> ClaimedAttempt | None:
-        """None when the definition is not kept any more: the job was changed very often since."""
+        """Return the attempt for a claim, or None if its job version is no longer stored."""
         definition = self._definition(view, claim.job_id, claim.job_version)
         if definition is None:
             return None
@@ -111,7 +111,7 @@ class AttemptBuilder:
         )
 
     def _completion_token(self, definition: Definition, claim: RunClaimed) -> str | None:
-        """Only those that are called can answer that they will complete the attempt later."""
+        """Return a completion token for HTTP targets, the only type that can complete asynchronously."""
         if not self._cluster_secret or definition.kind != "http":
             return None
         return completion_token(self._cluster_secret, claim.run_id, claim.token)
@@ -134,7 +134,7 @@ class AttemptBuilder:
 
 
 def _own_args(view: DefinitionView, claim: RunClaimed) -> bytes | None:
-    """Only runs that somebody asked for can have args of their own: the usual run costs no read."""
+    """Return the args override of a manual or backfill run. Scheduled runs have none and cost no read."""
     if claim.run_id == run_id_of(claim.job_id, claim.due_ms):
         return None
     key = parse_run_id(claim.run_id)
@@ -144,6 +144,6 @@ def _own_args(view: DefinitionView, claim: RunClaimed) -> bytes | None:
 
 @lru_cache(maxsize=INSTANTS_KEPT_MAX)
 def rfc3339(time_ms: int) -> str:
-    """An instant as the API writes it: UTC, with milliseconds."""
+    """Format a time as the API does: RFC 3339 in UTC, with milliseconds."""
     instant = _EPOCH + timedelta(milliseconds=time_ms)
     return instant.replace(tzinfo=None).isoformat(timespec="milliseconds") + "Z"

@@ -1,13 +1,13 @@
-"""Runs claims on this machine: takes those whose time has come, and reports how each ended.
+"""Run the attempts of due claims on this node and report their outcomes.
 
-Attempts that need no waiting (noop) are settled in one go, without a task each. The others get a task, within the
-slots; what is beyond waits here. An attempt that is killed with its session is not reported: its claim is another
-node's by then, or will be when the session has ended. One that was stopped alone is reported as cancelled. One that
-ended by itself is reported whenever that is noticed, under its own token: after a pause that is how the state machine
-comes to refuse, and count, a zombie's result.
+Instant attempts (noop) run inline. Every other attempt gets a task and a slot, or waits in the backlog.
 
-A claim with `commit_start` takes its slot, then stays pending until the cluster has committed its start. Pending work
-has not started: it is given up like any other work that waits.
+An attempt killed with its session is not reported, because its run is requeued when the session ends. An attempt
+stopped on request is reported as cancelled. An attempt that finished is always reported under its own fencing token,
+even after a pause, so that the state machine can reject and count stale results.
+
+A claim with `commit_start` takes its slot and stays pending until its start is committed. A pending attempt has not
+started and can be withdrawn like any waiting one.
 """
 
 from __future__ import annotations
@@ -37,21 +37,21 @@ from statemachine.protocol.commands import Start
 from statemachine.protocol.events import RunClaimed
 
 INSTANT_SLICE_MAX = 256
-"""Attempts settled between two looks at whether the session still holds."""
+"""Instant attempts to run between two lease checks."""
 ISOLATE_AFTER_LOSSES = LOSSES_MAX - 2
 """A node runs only one run with this many losses at a time. A run that kills its node then reaches LOSSES_MAX alone,
 without the runs that were redelivered along with it."""
 
 
 class AttemptSink(Protocol):
-    """What attempts tell."""
+    """Receiver of attempt lifecycle events, implemented by the worker."""
 
     def commit_start(self, work: ClaimedAttempt) -> None:
         """Ask the cluster to commit a start, then call `grant_start` or `drop_pending`."""
         ...
 
     def started(self, work: ClaimedAttempt, started_ms: int) -> None:
-        """An attempt starts now."""
+        """Record that an attempt is starting."""
         ...
 
     def crashed(self, claim: RunClaimed, error: Exception) -> None:
@@ -59,27 +59,27 @@ class AttemptSink(Protocol):
         ...
 
     def lasting(self, team: str, start: Start) -> None:
-        """An attempt has been running for a while."""
+        """Report the start of an attempt that is still running after `start_report_after_s`."""
         ...
 
     def open_log(self, work: ClaimedAttempt) -> LiveLog:
-        """Where an attempt puts out what it does."""
+        """Open the run log that receives an attempt's output."""
         ...
 
     def close_log(self, log: LiveLog) -> int | None:
-        """An attempt has ended, however it did. Answers how many bytes of its log are kept."""
+        """Close a run log and return the number of bytes kept."""
         ...
 
     def ended(
         self, work: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
     ) -> None:
-        """An attempt ended by itself, or was stopped."""
+        """Report an attempt that finished or was stopped."""
         ...
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Running:
-    """An attempt under way."""
+    """A running attempt."""
 
     work: ClaimedAttempt
     task: asyncio.Task[Outcome]
@@ -87,7 +87,7 @@ class Running:
 
 
 class Attempts:
-    """All attempts of one node. `may_start` is asked at the very instant of each start."""
+    """All attempts on one node. `may_start` is checked immediately before each start."""
 
     def __init__(
         self,
@@ -107,7 +107,7 @@ class Attempts:
         self._start_report_after_s = start_report_after_s
         self._clock = clock
         self._executors = executors
-        # Asking for the protocol at each run cost a twelfth of a node's time.
+        # Precomputed: a runtime Protocol check per run took 8% of a node's CPU time.
         self._instant_executors = {kind: one for kind, one in executors.items() if isinstance(one, InstantExecutor)}
         self._sink = sink
         self._may_start = may_start
@@ -124,22 +124,22 @@ class Attempts:
         self._stopping: set[ClaimKey] = set()
         self._unreported: deque[tuple[float, ClaimKey]] = deque()
         self._start_by_ms: int | None = None
-        """The earliest deadline of what waits; may be of something that waits no more."""
+        """Earliest start deadline among waiting attempts. May belong to one that no longer waits."""
 
     def __len__(self) -> int:
-        """Attempts under way."""
+        """Count the running attempts."""
         return len(self._running)
 
     @property
     def waiting(self) -> int:
-        """Claims past their time that wait for a slot."""
+        """Number of due claims waiting for a slot."""
         return len(self._backlog) + len(self._instant) + len(self._awaiting_isolation)
 
     def running_by_kind(self) -> dict[str, int]:
         return dict.fromkeys(self._executors, 0) | self._slots.used_by_kind
 
     def take(self, works: Iterable[ClaimedAttempt]) -> None:
-        """Work whose time has come."""
+        """Queue attempts that are due."""
         for work in works:
             if work.definition.kind in self._instant_executors and not work.claim.commit_start:
                 self._instant.append(work)
@@ -153,8 +153,7 @@ class Attempts:
             self._start_by_ms = start_by_ms
 
     def give_up_late(self) -> list[ClaimedAttempt]:
-        """Take back what waits and must not begin any more: its deadline passed on its way here, or while no slot was
-        free."""
+        """Remove and return the waiting attempts whose start deadline has passed."""
         now_ms = self._clock.wall_ms()
         if self._start_by_ms is None or now_ms < self._start_by_ms:
             return []
@@ -165,7 +164,7 @@ class Attempts:
         return late
 
     def step(self) -> None:
-        """Start what may start, and report the starts of attempts that last."""
+        """Start as many attempts as the slots and the lease allow, and report the starts of long-running ones."""
         while self._instant and self._may_start():
             for _ in range(min(INSTANT_SLICE_MAX, len(self._instant))):
                 self._guarded(self._settle, self._instant.popleft())
@@ -196,11 +195,11 @@ class Attempts:
         return self._isolated in self._running or self._isolated in self._pending
 
     def grant_start(self, key: ClaimKey) -> None:
-        """Let the next step start pending work, if it is still pending and the lease still holds."""
+        """Let the next step start a pending attempt, if it is still pending and the lease still holds."""
         self._granted.append(key)
 
     def drop_pending(self, key: ClaimKey) -> ClaimedAttempt | None:
-        """Remove pending work and free its slot. Return None if it was given up already."""
+        """Remove a pending attempt and free its slot. Return None if it was already removed."""
         work = self._pending.pop(key, None)
         if work is not None:
             self._slots.count(work, -1)
@@ -213,11 +212,11 @@ class Attempts:
                 self._guarded(self._settle if work.definition.kind in self._instant_executors else self._start, work)
 
     def next_report_s(self) -> float | None:
-        """When the next start is to be reported, on the monotonic clock."""
+        """Return the monotonic time at which the next start report is due."""
         return self._unreported[0][0] if self._unreported else None
 
     def give_up(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
-        """Take back what waits and matches; it has not started, nor will it."""
+        """Remove and return the matching attempts that have not started."""
         instant = [work for work in self._instant if matches(work)]
         if instant:
             self._instant = deque(work for work in self._instant if not matches(work))
@@ -227,25 +226,27 @@ class Attempts:
         return instant + pending + self._backlog.take_out(matches) + self._awaiting_isolation.take_out(matches)
 
     def kill(self, session: int) -> int:
-        """Kill every attempt that was claimed by this session; returns how many. They are not reported."""
-        running = [attempt for attempt in self._running.values() if attempt.work.key not in self._stopping]
-        victims = [attempt for attempt in running if attempt.work.claim.session == session]
-        for attempt in victims:
-            attempt.task.cancel()
+        """Kill the session's attempts without reporting them. Return how many were killed."""
+        running = [one for one in self._running.values() if one.work.key not in self._stopping]
+        victims = [one for one in running if one.work.claim.session == session]
+        for victim in victims:
+            victim.task.cancel()
         return len(victims)
 
     def stop(self, keys: Set[ClaimKey]) -> list[ClaimedAttempt]:
-        """Kill the attempts of these claims; each is reported as cancelled once it is gone. Returns those that wait
-        here, and never start. Repeating it does not disturb an executor that is tidying up."""
+        """Stop the attempts of these claims, and return those that had not started.
+
+        Running attempts are reported as cancelled once they exit. A repeated call does not interrupt their cleanup.
+        """
         for key in (keys & self._running.keys()) - self._stopping:
             self._stopping.add(key)
             self._running[key].task.cancel()
         return self.give_up(lambda work: work.key in keys)
 
     async def wait_idle(self, timeout_s: float) -> bool:
-        """Whether every attempt under way ended in time."""
+        """Wait for the running attempts to finish. Return False on timeout."""
         if self._running:
-            await asyncio.wait([attempt.task for attempt in self._running.values()], timeout=timeout_s)
+            await asyncio.wait([running.task for running in self._running.values()], timeout=timeout_s)
         return not self._running
 
     def _guarded(self, step: Callable[..., None], work: ClaimedAttempt, *arguments: object) -> None:
@@ -273,7 +274,7 @@ class Attempts:
         span = self._begin_span(work, started_ms)
         traceparent = None if span is None else span.traceparent
         task = asyncio.get_running_loop().create_task(self._outcome(work, started_ms, log, traceparent))
-        # Not inside the task: one that is cancelled before its first step never runs a line of its own.
+        # Use a callback, because a task cancelled before its first step never runs its own cleanup.
         task.add_done_callback(lambda _: self._guarded(self._on_done, work, task, log, started_ms, span))
         self._running[work.key] = Running(work=work, task=task, started_ms=started_ms)
         self._slots.count(work, 1)
@@ -316,20 +317,20 @@ class Attempts:
         assignment = replace(work.assignment(started_ms), target=given.target, traceparent=traceparent)
         CURRENT_TEAM.set(work.definition.job.team)
         with given.masking(output) as sink:
-            return await given.outcome(await executor.run(assignment, sink))
+            return await given.mask_outcome(await executor.run(assignment, sink))
 
     def _report_starts(self) -> None:
         now_s = self._clock.monotonic()
         while self._unreported and self._unreported[0][0] <= now_s:
-            attempt = self._running.get(self._unreported.popleft()[1])
-            if attempt is not None:
-                claim = attempt.work.claim
+            running = self._running.get(self._unreported.popleft()[1])
+            if running is not None:
+                claim = running.work.claim
                 self._sink.lasting(
                     claim.team,
                     Start(
                         now_ms=self._clock.wall_ms(),
                         run_id=claim.run_id,
                         token=claim.token,
-                        started_ms=attempt.started_ms,
+                        started_ms=running.started_ms,
                     ),
                 )

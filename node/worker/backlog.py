@@ -18,7 +18,7 @@ Entry = tuple[int, int, str, int, ClaimedAttempt]
 
 
 class Backlog:
-    """Bounded by the claims that the state machine hands this node (its slots and its ahead room)."""
+    """Fair queue of attempts waiting for a slot. Bounded by the session's `slots` and `ahead` limits."""
 
     def __init__(self, slots: Slots) -> None:
         self._slots = slots
@@ -33,7 +33,7 @@ class Backlog:
         return self._length
 
     def __iter__(self) -> Iterator[ClaimedAttempt]:
-        """Yield all waiting work, in no particular order."""
+        """Yield all waiting attempts, in no particular order."""
         return (entry[-1] for teams in self._heaps.values() for heap in teams.values() for entry in heap)
 
     def push(self, work: ClaimedAttempt) -> None:
@@ -44,7 +44,7 @@ class Backlog:
         self._length += 1
 
     def pop(self) -> ClaimedAttempt | None:
-        """Remove and return the next work that the slots admit, or None. The caller occupies the slot."""
+        """Remove and return the next attempt that the slots admit, or None. The caller occupies the slot."""
         best = min(self._candidates(), default=None)
         if best is None:
             return None
@@ -58,7 +58,7 @@ class Backlog:
         return work
 
     def take_out(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
-        """Remove and return the work that matches."""
+        """Remove and return the matching attempts."""
         taken = [work for work in self if matches(work)]
         for kind, team in {(work.definition.kind, work.definition.job.team) for work in taken}:
             heap = self._heaps[kind][team]

@@ -1,7 +1,7 @@
-"""Ends what attempts left behind: all of it before this node opens its session, and what turns up later.
+"""Kill orphaned processes and containers, at start-up and then periodically.
 
-A session says that this node runs what it is handed, and nothing else. So what a killed node left in containers or
-processes is ended before the node may take work again.
+The first pass runs before the node opens its session. A new session requeues the previous session's runs, so their
+processes must be gone by then.
 """
 
 from __future__ import annotations
@@ -13,16 +13,15 @@ from collections.abc import Mapping
 from executor.base.interface import Executor, ReapingExecutor, Unavailable
 
 REAP_EVERY_S = 15.0
-"""How long something that slipped out of an attempt may stay, and what the health of a container engine lags behind."""
+"""Interval between passes. Bounds the lifetime of an orphan and the staleness of executor health."""
 REAP_TIMEOUT_S = 5.0
-"""An engine that does not answer must not keep the node from its other work. Its executor starts nothing before it has
-reaped."""
+"""Keeps an unresponsive container engine from blocking the node. Its executor starts nothing until it has reaped."""
 
 logger = logging.getLogger(__name__)
 
 
 class Reaper:
-    """`unavailable` says of each kind of target that cannot run here now why not."""
+    """Orphan reaper. `unavailable` maps each target type that cannot run at the moment to the reason."""
 
     def __init__(self, executors: Mapping[str, Executor]) -> None:
         self._executors = {kind: one for kind, one in executors.items() if isinstance(one, ReapingExecutor)}
@@ -30,12 +29,12 @@ class Reaper:
         self.unavailable: dict[str, str] = {}
 
     async def reap(self) -> None:
-        """Once, all kinds. Takes REAP_TIMEOUT_S a kind at most, and never raises for what an engine does."""
+        """Run one pass, taking at most REAP_TIMEOUT_S per target type. Executor outages are recorded, not raised."""
         for kind, executor in self._executors.items():
             await self._reap(kind, executor)
 
     async def run(self) -> None:
-        """From time to time, until cancelled; at once over if there is nothing that could be left behind."""
+        """Reap periodically until cancelled. Return at once if no executor can leave orphans."""
         while self._executors:
             await asyncio.sleep(REAP_EVERY_S)
             await self.reap()
@@ -48,14 +47,14 @@ class Reaper:
             async with asyncio.timeout(REAP_TIMEOUT_S):
                 ended = await executor.reap()
         except (Unavailable, TimeoutError) as error:
-            self._set_unavailable(kind, str(error) or f"no answer within {REAP_TIMEOUT_S:g} s")
+            self._set_unavailable(kind, str(error) or f"no response within {REAP_TIMEOUT_S:g} s")
             return
         if self.unavailable.pop(kind, None) is not None:
-            logger.info("targets of type %s can run again", kind)
+            logger.info("%s executor is available again", kind)
         if ended:
-            logger.warning("ended %d that runs of type %s had left behind", ended, kind)
+            logger.warning("cleaned up %d orphans left by %s attempts", ended, kind)
 
     def _set_unavailable(self, kind: str, why: str) -> None:
         if self.unavailable.get(kind) != why:
-            logger.error("targets of type %s cannot run: %s", kind, why)
+            logger.error("%s executor is unavailable: %s", kind, why)
         self.unavailable[kind] = why

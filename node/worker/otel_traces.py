@@ -1,8 +1,7 @@
-"""Spans of attempts for OpenTelemetry, sent by OTLP over HTTP from a thread of its SDK. Needs the extra `otel`, and is
-imported only by a node that is told to trace.
+"""Export attempt spans with OpenTelemetry, using OTLP over HTTP. Requires the `otel` extra.
 
-What the SDK itself reads from the environment holds here, too: OTEL_EXPORTER_OTLP_HEADERS (how a collector is shown who
-sends), OTEL_TRACES_SAMPLER, OTEL_SERVICE_NAME, OTEL_RESOURCE_ATTRIBUTES.
+Imported only when tracing is enabled. The SDK's environment variables apply, including OTEL_EXPORTER_OTLP_HEADERS (for
+authentication), OTEL_TRACES_SAMPLER, OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES.
 """
 
 from __future__ import annotations
@@ -24,12 +23,12 @@ from node.worker.assignment import ClaimedAttempt
 
 TRACES_PATH = "/v1/traces"
 SPANS_WAITING_MAX = 16_384
-"""Some 2 KB each; beyond it the oldest go. A burst is sent within seconds, an outage of the collector is not kept."""
+"""Queued spans, about 2 KB each; the oldest are dropped. Enough for a burst, but not for a collector outage."""
 SPANS_A_REQUEST = 512
 SEND_EVERY_S = 2.0
 REQUEST_S = 5.0
 CLOSE_S = 2.0
-"""What a node that leaves waits for its last spans: a collector that is away must not keep it."""
+"""Time allowed for flushing spans at shutdown, so that an unreachable collector cannot delay it."""
 SAY_AGAIN_S = 60.0
 TRACE_ID_BYTES = 16
 EXPORTER_LOGGER = "opentelemetry.exporter.otlp.proto.http.trace_exporter"
@@ -37,7 +36,7 @@ HEADERS_LOGGER = "opentelemetry.util.re"
 
 
 class RunTraceIds(IdGenerator):
-    """All attempts of a run, on whichever nodes, are one trace: its id comes of `run_id`."""
+    """Id generator that derives the trace id from `run_id`, so all attempts of a run share one trace across nodes."""
 
     run_id = ""
     _random = RandomIdGenerator()
@@ -50,12 +49,12 @@ class RunTraceIds(IdGenerator):
 
 
 def trace_id_of(run_id: str) -> int:
-    """Never zero, which would mean none."""
+    """Return the trace id of a run. Never zero, which is the invalid id."""
     return int.from_bytes(hashlib.blake2b(run_id.encode(), digest_size=TRACE_ID_BYTES).digest()) or 1
 
 
 class OtelTracer:
-    """Implements node.worker.tracing.AttemptTracer. For one thread, the node's loop."""
+    """An AttemptTracer backed by OpenTelemetry. Not thread-safe."""
 
     def __init__(self, provider: TracerProvider, trace_ids: RunTraceIds, *, node: str) -> None:
         self._provider = provider
@@ -85,14 +84,14 @@ class OtelTracer:
         return OtelSpan(span, kind)
 
     def close(self) -> None:
-        # In a thread that may be left behind: the SDK would wait for its own for half a minute.
+        # Use a daemon thread that can be abandoned, because the SDK's shutdown can block for 30 s.
         closing = threading.Thread(target=self._provider.shutdown, daemon=True)
         closing.start()
         closing.join(CLOSE_S)
 
 
 class OtelSpan:
-    """Implements node.worker.tracing.AttemptSpan."""
+    """An AttemptSpan backed by OpenTelemetry."""
 
     def __init__(self, span: Span, kind: str) -> None:
         self._span = span
@@ -106,7 +105,7 @@ class OtelSpan:
     def end(self, outcome: Outcome | None, finished_ms: int) -> None:
         if outcome is None:
             self._span.set_attribute("horae.outcome", "lost")
-            self._span.set_status(Status(StatusCode.ERROR, "killed: the session of its node lapsed"))
+            self._span.set_status(Status(StatusCode.ERROR, "killed: the node's session lapsed"))
         else:
             self._tell(outcome)
         self._span.end(end_time=finished_ms * 1_000_000)
@@ -121,7 +120,7 @@ class OtelSpan:
 
 
 def tracer_of(processor: SpanProcessor, *, node: str, version: str) -> OtelTracer:
-    """One that hands its spans to `processor`."""
+    """Return a tracer that passes its spans to `processor`."""
     own = {"service.name": "horae", "service.version": version, "service.instance.id": node}
     trace_ids = RunTraceIds()
     provider = TracerProvider(
@@ -134,7 +133,7 @@ def tracer_of(processor: SpanProcessor, *, node: str, version: str) -> OtelTrace
 
 
 def sender_to(endpoint: str) -> SpanProcessor:
-    """Sends to the OTLP receiver whose base `endpoint` is, from a thread of its own."""
+    """Return a processor that sends spans to the OTLP base URL `endpoint` from a background thread."""
     logging.getLogger(EXPORTER_LOGGER).addFilter(_NowAndThen())
     logging.getLogger(HEADERS_LOGGER).addFilter(_without_what_is_secret)
     base = endpoint.rstrip("/").removesuffix(TRACES_PATH)
@@ -147,7 +146,7 @@ def sender_to(endpoint: str) -> SpanProcessor:
 
 
 class _NowAndThen(logging.Filter):
-    """Lets a record a minute through: each of the requests that fail would have five."""
+    """Filter that passes one record per minute. The SDK logs five for every failed request."""
 
     _last_s = 0.0
 
@@ -159,6 +158,6 @@ class _NowAndThen(logging.Filter):
 
 
 def _without_what_is_secret(record: logging.LogRecord) -> bool:
-    """The SDK repeats a header that it cannot read, with the key that is in it."""
+    """Replace the SDK's message about a malformed header, which quotes the credential in it."""
     record.msg, record.args = "OTEL_EXPORTER_OTLP_HEADERS: must be NAME=VALUE, separated by commas", ()
     return True

@@ -1,4 +1,4 @@
-"""How an attempt's end becomes a report to the cluster."""
+"""Convert attempt outcomes into Finish and Detach commands."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def finish_of(
     log_bytes: int | None,
     random: Callable[[], float],
 ) -> Finish:
-    """The report. Whoever proposes a failure chooses when to try again; the state machine knows whether to."""
+    """Build the Finish command. It proposes a retry time; the state machine decides whether to retry."""
     retries = outcome.kind in (OutcomeKind.FAILED, OutcomeKind.TIMED_OUT)
     return Finish(
         now_ms=finished_ms,
@@ -78,7 +78,7 @@ def report_of(
     log_bytes: int | None,
     random: Callable[[], float],
 ) -> Finish | Detach:
-    """What the cluster is told of an attempt that this node is done with."""
+    """Build the report for an attempt: Detach if the target completes it asynchronously, otherwise Finish."""
     report = detach_of if outcome.kind is OutcomeKind.ACCEPTED else finish_of
     return report(work, outcome, started_ms=started_ms, finished_ms=finished_ms, log_bytes=log_bytes, random=random)
 
@@ -92,8 +92,7 @@ def detach_of(
     log_bytes: int | None,
     random: Callable[[], float],
 ) -> Detach:
-    """The report of an attempt that its target completes itself: what is left of its time, and what to wait before the
-    next attempt should nothing be heard of it."""
+    """Build the Detach command, with the remaining timeout and the backoff to apply if the target never reports."""
     job = work.definition.job
     timeout_ms = round(job.timeout_s * 1000)
     heartbeat_s = work.definition.target.get("heartbeat_s")

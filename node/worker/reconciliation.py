@@ -1,7 +1,6 @@
-"""Compares the claims that this node knows of with those in the state: at the start of a session, and now and then.
+"""Reconcile this node's claims with the replicated state, when a session opens and then periodically.
 
-This is what makes events hints: a claim whose event was lost is found here, one that the state took away is dropped,
-one that is to be ended is ended.
+This makes lost events harmless: missing claims are added, revoked claims are dropped, and stop requests are applied.
 """
 
 from __future__ import annotations
@@ -18,13 +17,13 @@ from statemachine.dispatch.dispatcher import claim_event
 from statemachine.protocol.events import RunClaimed
 
 SLICE_MAX = 2_000
-"""Claims read from the state between two turns of the loop."""
+"""Claims to read before yielding to the event loop."""
 REST = 50
-"""A reconciliation that took t seconds is followed by at least so many times t of rest."""
+"""Minimum ratio of sleep to work between reconciliations."""
 
 
 class Reconciliation:
-    """`tell` takes what was found; `wake` asks for a comparison at once."""
+    """The reconciliation loop. `notify` receives each result; `wake` triggers a pass at once."""
 
     def __init__(
         self,
@@ -46,7 +45,6 @@ class Reconciliation:
         self._wakeup.wake()
 
     async def run(self) -> None:
-        """Until cancelled."""
         rest_s = 0.0
         while True:
             await self._wakeup.sleep(max(self._config.reconcile_every_s, rest_s))
@@ -75,6 +73,6 @@ class Reconciliation:
 
 
 def _claims_of_run(view: ClaimsView, key: ClaimKey) -> Iterable[RunClaimed]:
-    """The event that the claim was handed out with, as the run shows it."""
+    """Rebuild a claim's event from its run record."""
     run = view.run(key.run_id)
     return [claim_event(run)] if run is not None and run.token == key.token else []

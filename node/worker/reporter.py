@@ -1,5 +1,6 @@
-"""Reports of this node that must be answered: results, withdrawals, starts. Each is proposed until it gets a definite
-answer, since the state machine drops repeats; what it answers (ok, fenced, …) ends the matter either way.
+"""Propose this node's results, withdrawals and starts until each gets a response.
+
+Retrying is safe because the state machine ignores duplicates. Any response, including a rejection, is final.
 """
 
 from __future__ import annotations
@@ -19,10 +20,11 @@ from statemachine.protocol.commands import AnyReply, Detach, Finish, Start, With
 
 AGAIN_AFTER_S = 0.5
 REPORTS_IN_FLIGHT_MAX = 2_048
-"""Reports proposed at once; the others wait here, so that the log's own queue never overflows with them."""
+"""Reports in flight. The rest wait here so that they cannot overflow the Raft proposal queue."""
 REPORTS_BESIDE_STARTS_MAX = 256
-"""The same while claims wait whose time has come: a late start breaks a promise, a late report only waits. Not zero:
-what ran and is not reported runs again if this node dies."""
+"""The lower limit that applies while due claims wait to start, because starts are more urgent than reports. Not zero,
+because unreported attempts run again if this node dies.
+"""
 URGENT_STARTS_MAX = 64
 """Start requests in the log's urgent lane, shared between teams. Few enough not to delay lease renewals."""
 
@@ -33,7 +35,7 @@ Answered = Callable[[Report, AnyReply], None]
 
 
 class Reporter:
-    """Bounded by the claims that a node can hold: each has one report under way at a time."""
+    """Queue of reports. Bounded by the node's claims, because each claim has one report in flight at a time."""
 
     def __init__(self, log: Log, *, timeout_s: float) -> None:
         self._log = log
@@ -45,15 +47,16 @@ class Reporter:
         """The team of each start request in the urgent lane."""
         self._in_flight_max = REPORTS_IN_FLIGHT_MAX
         self._failing = False
-        """Since an answer came last. Said once: thousands of reports may wait for a log that is away or a disk that is
-        full, and a line for each and each attempt fills what is left of that disk."""
+        """True after a failure, until the next response. Limits logging to one line per outage: thousands of reports
+        may be retrying, and logging each could fill a nearly full disk.
+        """
 
     def __len__(self) -> int:
-        """Reports that are not answered."""
+        """Count the reports that have no response yet."""
         return len(self._tasks) + len(self._waiting)
 
     def report(self, report: Report, answered: Answered, team: str = "") -> None:
-        """Returns at once; calls `answered` when the cluster has answered."""
+        """Queue a report. The callback is called with the response."""
         self._waiting.push(team, partial(self._propose, report, encode_command(report), answered, Lane.WORK, team))
         self._propose_waiting()
 
@@ -68,7 +71,7 @@ class Reporter:
         task.add_done_callback(lambda _: teams.remove(team))
 
     def yield_to_starts(self, starts_wait: bool) -> None:
-        """Whether claims wait whose time has come: reports then take less of the node and the log."""
+        """Lower the in-flight limit while due claims wait to start, and restore it afterwards."""
         self._in_flight_max = REPORTS_BESIDE_STARTS_MAX if starts_wait else REPORTS_IN_FLIGHT_MAX
         self._propose_waiting()
 
@@ -87,7 +90,7 @@ class Reporter:
         self._propose_waiting()
 
     async def wait_answered(self, timeout_s: float) -> bool:
-        """Whether every report was answered in time."""
+        """Wait until every report has a response. Return False on timeout."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while self._tasks:
@@ -95,7 +98,7 @@ class Reporter:
         return not len(self)
 
     def stop(self) -> None:
-        """Give up what is not answered yet: the state machine gives those runs back when the session ends."""
+        """Abandon the outstanding reports. Their runs are requeued when the session ends."""
         self._waiting = FairQueue(quantum=1)
         for task in self._tasks:
             task.cancel()
@@ -118,5 +121,5 @@ class Reporter:
         if not self._failing:
             self._failing = True
             kind = type(report).__name__
-            said = "%s of run %s: %s; again until it is answered, as all others"
-            logger.warning(said, kind, report.run_id, error, extra={"run_id": report.run_id})
+            message = "failed to report %s for run %s: %s; retrying all pending reports"
+            logger.warning(message, kind, report.run_id, error, extra={"run_id": report.run_id})

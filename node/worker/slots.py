@@ -15,7 +15,7 @@ _EXECUTOR_LIMITS = {"http": CONNECTIONS_MAX, "container": CONTAINERS_MAX}
 
 
 class Slots:
-    """`total` slots, of which each kind named in `by_kind` may use that many."""
+    """Slot accounting for `total` slots. `by_kind` sets lower limits for some target types."""
 
     def __init__(self, total: int, by_kind: Mapping[str, int]) -> None:
         self._total = total
@@ -43,7 +43,7 @@ class Slots:
         return self._used < self._total and self.used_by_kind[kind] < self._limits.get(kind, self._total)
 
     def admit(self, work: ClaimedAttempt) -> bool:
-        """Return whether the work's team may start another attempt of its kind."""
+        """Return whether the attempt's team may take another slot for its target type."""
         team, kind = work.definition.job.team, work.definition.kind
         if not admits(self._total, self._used, self._held[team, None], work.weight):
             return False

@@ -1,7 +1,8 @@
-"""What attempts and notifications are given in the place of references to secrets: opened at the node that makes them,
-at the moment of their beginning, from the secrets of the job's own team.
+"""Resolve secret references in targets and notification receivers, using the secrets of the job's team.
 
-What this node has applied is enough: a claim comes after all that was acknowledged before it was made."""
+Secrets are decrypted on the executing node when the attempt starts. A local read is sufficient, because a claim is
+applied after every write that was acknowledged before it.
+"""
 
 from __future__ import annotations
 
@@ -20,23 +21,23 @@ from statemachine.model.records import Secret
 
 class SecretsSource(Protocol):
     def view(self) -> AbstractContextManager[SecretsView]:
-        """A snapshot of the newest committed state of this node."""
+        """Open a view of this node's latest committed state."""
         ...
 
 
 class SecretMissing(Exception):
-    """A secret that is referred to is not there, or does not open; the message is one line that says what to do."""
+    """A referenced secret does not exist or cannot be decrypted. The message says how to fix it."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Given:
-    """A target with the values of its secrets, and those values."""
+    """A target with its secret references resolved, and the values to mask in its output."""
 
     target: Mapping[str, Any] = field(repr=False)
     values: tuple[str, ...] = field(default=(), repr=False)
 
-    async def outcome(self, outcome: Outcome) -> Outcome:
-        """The same, with no value in what it says."""
+    async def mask_outcome(self, outcome: Outcome) -> Outcome:
+        """Return the outcome with secret values masked in its detail."""
         if outcome.detail is None or not self.values:
             return outcome
         return replace(outcome, detail=await self.told(outcome.detail))
@@ -51,19 +52,19 @@ class Given:
             yield sink
 
     async def told(self, text: str) -> str:
-        """`text` without the values."""
+        """Return `text` with secret values masked."""
         return await masked_paced(text, self.values)
 
 
 class TargetSecrets:
-    """Fills targets."""
+    """Resolver of secret references."""
 
     def __init__(self, source: SecretsSource, sealer: SecretCipher) -> None:
         self._source = source
         self._sealer = sealer
 
     def resolve(self, team: str, target: Mapping[str, Any]) -> Given:
-        """The target as the executor gets it. Raises SecretMissing; ValueError for one that admission would refuse."""
+        """Substitute the team's secrets into a target. Raises SecretMissing, or ValueError if the result is invalid."""
         if not needs_filling(target):
             return Given(target=target)
         values: dict[str, str] = {}
@@ -92,12 +93,14 @@ class TargetSecrets:
 
     def _opened(self, secret: Secret | None, team: str, name: str) -> str:
         if secret is None:
-            raise SecretMissing(f"team {team} has no secret {name}: set it (`horae secret set {name} --team {team}`)")
+            raise SecretMissing(f"team {team} has no secret {name}; run `horae secret set {name} --team {team}`")
         try:
             return self._sealer.decrypt(secret)
         except DecryptionError:
             raise SecretMissing(
-                f"secret {name} of team {team} was set in a cluster with another secret: set it (`horae secret set`)"
+                f"secret {name} of team {team} was encrypted with another cluster secret; run `horae secret set` again"
             ) from None
         except NoClusterSecret:
-            raise SecretMissing(f"this node has no cluster secret to open secret {name} of team {team} with") from None
+            raise SecretMissing(
+                f"cannot decrypt secret {name} of team {team}: this node has no cluster secret"
+            ) from None

@@ -1,12 +1,10 @@
-"""The release timers: every claim of this node, and the instant at which its attempt starts.
+"""Release timers: hold this node's claims until their attempts are due.
 
-`step(now_ms, events) -> Due`. One heap for all claims: ten thousand that are due in one second are one step, not ten
-thousand timers. Events only hint: what this node holds is read from the state at start and compared with it from time
-to time (`Reconciled`), so that a lost event costs delay, never a run.
+All claims share one heap, so a burst needs no timer per run. Events are only hints: the claims are also reconciled with
+the state periodically (`Reconciled`), so a lost event delays a run but never loses it.
 
-A claim is known by (run, token). It is `waiting` for its time, then `started` until its result is committed. A read
-of the state may be older than what this node did since, so a finished claim is remembered until a read no longer
-shows it: else the same claim would be started twice.
+A claim is identified by (run id, fencing token). A read of the state may lag behind this node's own reports, so a
+finished claim is remembered until a read no longer shows it. Otherwise it would start twice.
 """
 
 from __future__ import annotations
@@ -20,13 +18,13 @@ from typing import NamedTuple
 from statemachine.protocol.events import RunClaimed
 
 DUE_MAX = 512
-"""Claims that one step hands out; in a burst the results of some travel while others start."""
+"""Claims returned per step, so that results are reported while the rest of a burst starts."""
 SORTED_MAX = 8 * DUE_MAX
-"""Due claims that one step sorts by team. More than it hands out, so other teams overtake one team's burst."""
+"""Due claims sorted by team per step. More than DUE_MAX, so that other teams can overtake one team's burst."""
 
 
 class ClaimKey(NamedTuple):
-    """One claim of a run: the token rises with every claim."""
+    """Identity of a claim. The fencing token increases with every claim."""
 
     run_id: str
     token: int
@@ -34,7 +32,7 @@ class ClaimKey(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Claimed:
-    """The state machine handed this node a claim, at this applied index."""
+    """Event: the state machine assigned a claim to this node at log index `index`."""
 
     index: int
     claim: RunClaimed
@@ -42,14 +40,14 @@ class Claimed:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Finished:
-    """A claim's result, or its withdrawal, was answered: it is not ours any more."""
+    """Event: the cluster responded to a claim's result or withdrawal."""
 
     key: ClaimKey
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Superseded:
-    """A job was changed or deleted: unstarted claims of versions before `version` are withdrawn."""
+    """Event: a job was updated or deleted. Unstarted claims of versions before `version` are withdrawn."""
 
     job_id: str
     version: int
@@ -57,32 +55,32 @@ class Superseded:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Stopped:
-    """A claim is to be ended: if it has not started it is withdrawn, and never will."""
+    """Event: a claim was asked to stop. If it has not started, it is withdrawn."""
 
     key: ClaimKey
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Lapsed:
-    """This node's session ended: nothing that it held may start."""
+    """Event: this node's session ended, so none of its claims may start."""
 
     incarnation: int
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Leaving:
-    """The node drains: nothing further starts, and what has not started is withdrawn, now and later."""
+    """Event: the node is shutting down. Unstarted claims, including any that arrive later, are withdrawn."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Reconciled:
-    """All claims of the session as the state shows them at `index`, and those among them that it does not know."""
+    """Event: the session's claims in the state at `index`. `unknown` lists those that the timers do not have."""
 
     index: int
     shown: Set[ClaimKey]
     unknown: Sequence[RunClaimed] = ()
     stopped: Sequence[ClaimKey] = ()
-    """Those of them that are to be ended: the event that said so may have been lost."""
+    """Claims that were asked to stop, in case the event was lost."""
 
 
 TimerEvent = Claimed | Finished | Superseded | Stopped | Lapsed | Leaving | Reconciled
@@ -90,9 +88,10 @@ TimerEvent = Claimed | Finished | Superseded | Stopped | Lapsed | Leaving | Reco
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Due:
-    """What a step gave: claims to start, in the order in which they should; unstarted ones to withdraw for good,
-    because their definition is gone, or because somebody stopped them; unstarted ones to give back, because this node
-    leaves."""
+    """The result of a step: claims to start, in order, and unstarted claims to withdraw.
+
+    `superseded` and `stopped` claims will not run. `returned` claims are requeued because this node is shutting down.
+    """
 
     start: Sequence[RunClaimed] = ()
     superseded: Sequence[RunClaimed] = ()
@@ -108,7 +107,7 @@ class _Held:
 
 
 class ReleaseTimers:
-    """Holds the claims of one session at a time; `session` is set when a new one was opened."""
+    """Timers for the claims of one session at a time."""
 
     def __init__(self) -> None:
         self.session: int | None = None
@@ -126,22 +125,22 @@ class ReleaseTimers:
         return len(self._held)
 
     def open(self, session: int) -> None:
-        """A new session: what older ones held is over."""
+        """Switch to a new session and drop the claims of the previous one."""
         self._forget_all()
         self.session = session
 
     def knows(self, key: ClaimKey) -> bool:
-        """Whether a read of the state need not explain this claim: it is held, or finished and not yet seen gone."""
+        """Return whether the claim is held, or finished but still visible in the state."""
         return key in self._held or key in self._done
 
     def next_release_ms(self) -> int | None:
-        """The earliest instant at which a claim may be due; may be early when that claim was dropped meanwhile."""
+        """Return the earliest time at which a claim may be due. Can be too early if that claim was dropped."""
         if self._due:
             return self._due_ms
         return self._heap[0][0] if self._heap else None
 
     def step(self, now_ms: int, events: Sequence[TimerEvent] = ()) -> Due:
-        """Take in what happened and hand out what is due, DUE_MAX claims at most. A claim is handed out once."""
+        """Process `events` and return up to DUE_MAX due claims. Each claim is returned only once."""
         versions: dict[str, int] = {}
         stopped: list[RunClaimed] = []
         for event in events:
@@ -184,7 +183,7 @@ class ReleaseTimers:
         heapq.heappush(self._heap, (claim.release_ms, -claim.priority, key))
 
     def _pass_over(self, matches: Callable[[RunClaimed], bool]) -> list[RunClaimed]:
-        """Unstarted claims that match: they stay held until their withdrawal is answered, but never start."""
+        """Return the matching unstarted claims. They never start, but stay held until their withdrawal completes."""
         taken = []
         for held in self._held.values():
             if not held.started and matches(held.claim):
@@ -200,7 +199,7 @@ class ReleaseTimers:
         return [held.claim]
 
     def _reconcile(self, event: Reconciled) -> None:
-        """Hold what the state shows and this node does not know; drop what the state has taken away since."""
+        """Add the claims that only the state has, and drop those that it no longer has."""
         if event.index < self._reconciled_index:
             return
         self._reconciled_index = event.index
@@ -215,7 +214,7 @@ class ReleaseTimers:
 
     @staticmethod
     def _is_gone(key: ClaimKey, index: int, event: Reconciled) -> bool:
-        """A read older than the claim says nothing about it."""
+        """Return whether the claim has left the state. A read older than the claim proves nothing."""
         return index <= event.index and key not in event.shown
 
     def _pop_due(self, now_ms: int) -> list[RunClaimed]:

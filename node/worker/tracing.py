@@ -1,6 +1,6 @@
-"""What attempts are traced with, if a node is told to (`--otel-endpoint`): a span each, begun and ended here.
+"""Tracing interface: one span per attempt, enabled by `--otel-endpoint`.
 
-Nothing of it may hold an attempt up or make it fail: what cannot be sent is lost.
+Tracing must never delay or fail an attempt, so spans that cannot be sent are dropped.
 """
 
 from __future__ import annotations
@@ -13,37 +13,39 @@ from node.worker.assignment import ClaimedAttempt
 
 
 class AttemptSpan(Protocol):
-    """One attempt, as traces have it."""
+    """The span of one attempt."""
 
     @property
     def traceparent(self) -> str:
-        """What the target is told (W3C Trace Context), so that what it does stands below the attempt."""
+        """W3C Trace Context header that makes the target's spans children of this one."""
         ...
 
     def end(self, outcome: Outcome | None, finished_ms: int) -> None:
-        """It ended so; None: it was killed with the node's session."""
+        """End the span. `outcome` is None if the attempt was killed because the session lapsed."""
         ...
 
 
 class AttemptTracer(Protocol):
-    """Costs some 50 µs a span, never waits and never raises, whether anybody takes the spans or not."""
+    """A tracer that never blocks or raises, even if the collector is down. A span costs about 50 µs."""
 
     def begin(self, work: ClaimedAttempt, started_ms: int) -> AttemptSpan:
-        """An attempt starts now."""
+        """Start the span of an attempt."""
         ...
 
     def close(self) -> None:
-        """Send what waits, if that is soon done. Blocks for seconds at most."""
+        """Flush queued spans, blocking for a few seconds at most."""
         ...
 
 
 def open_tracer(endpoint: str, *, node: str, version: str) -> AttemptTracer:
-    """One that sends to the OTLP receiver at `endpoint`. Calls nobody yet. Raises ConfigError."""
+    """Return a tracer for the OTLP receiver at `endpoint`, without connecting yet. Raises ConfigError."""
     check_otel_endpoint(endpoint)
     try:
         from node.worker import otel_traces
     except ModuleNotFoundError as missing:
         if not str(missing.name).startswith("opentelemetry"):
             raise
-        raise ConfigError("otel-endpoint: needs the extra 'otel'; in a clone of Horae: pip install '.[otel]'") from None
+        raise ConfigError(
+            "otel-endpoint: requires the 'otel' extra; in the Horae checkout, run: pip install '.[otel]'"
+        ) from None
     return otel_traces.tracer_of(otel_traces.sender_to(endpoint), node=node, version=version)

@@ -1,7 +1,7 @@
-"""What makes this node work: its session, its claims, its attempts, in one loop.
+"""The worker loop: renews the session, releases claims, starts attempts and reports results.
 
-The loop that starts runs is the loop that renews the session: a node that hangs in one hangs in both, and is taken
-for dead rather than half alive.
+One loop both starts attempts and renews the session. If it hangs, the session expires, so a node cannot keep its claims
+without running them.
 """
 
 from __future__ import annotations
@@ -48,14 +48,14 @@ from statemachine.protocol.commands import AnyReply, Detach, Finish, Start, With
 from statemachine.protocol.events import RunClaimed
 
 DRAINING_TOLD_S = 1.0
+"""Time allowed at shutdown for the cluster to acknowledge the drain."""
 HANDED_OVER_S = 1.0
+"""Time allowed at shutdown for the leader to move this node's buckets."""
 HANDED_OVER_POLL_S = 0.02
-"""How long a leaving node waits for the cluster to know, and for its buckets to be others': both usually take a part
-of it, and neither must keep it from leaving."""
 SESSION_END_S = 1.0
-"""What a leaving node keeps of its time for ending its session."""
+"""Time reserved at shutdown for ending the session."""
 LAST_TRY_S = 0.1
-"""What a step of leaving gets when the steps before it took all the time."""
+"""Minimum timeout of a shutdown step when earlier steps used up the time."""
 
 logger = logging.getLogger(__name__)
 
@@ -63,7 +63,7 @@ T = TypeVar("T")
 
 
 class Worker:
-    """One node's share of the work. `run` until cancelled; `drain` before, to leave in order."""
+    """The execution side of a node. `run` continues until cancelled; call `drain` first for a graceful shutdown."""
 
     def __init__(
         self,
@@ -110,15 +110,15 @@ class Worker:
         )
         self._left = False
 
-    # --- what happens around the worker ------------------------------------------------------------------------------
+    # Events
 
     @property
     def session(self) -> int | None:
-        """The incarnation of the session that this node holds."""
+        """The current session's incarnation, or None."""
         return self._keeper.incarnation
 
     def may_start(self) -> bool:
-        """Whether the session is good enough to start an attempt now."""
+        """Return whether the lease allows an attempt to start now."""
         return self._keeper.may_start(self._clock.boottime())
 
     def on_claimed(self, index: int, claims: Iterable[RunClaimed]) -> None:
@@ -126,12 +126,12 @@ class Worker:
         self._wakeup.wake()
 
     def on_superseded(self, job_id: str, version: int) -> None:
-        """A job was deleted, or changed to this version."""
+        """Withdraw the job's unstarted claims of versions before `version`."""
         self._timer_events.append(Superseded(job_id=job_id, version=version))
         self._wakeup.wake()
 
     def on_stop_requested(self, key: ClaimKey) -> None:
-        """A claim is to be ended now."""
+        """Stop a claim's attempt, or withdraw the claim if it has not started."""
         self._timer_events.append(Stopped(key=key))
         self._wakeup.wake()
 
@@ -143,8 +143,7 @@ class Worker:
         self.on_session_event(Ended(incarnation=incarnation))
 
     def on_state_replaced(self) -> None:
-        """The events of a while were not told: look for what they may have said. A state that does not know this
-        node's session yet says nothing about it."""
+        """Recover the events that a snapshot install skipped. A snapshot older than this session does not end it."""
         with self._source.view() as view:
             session = view.session(self._config.node)
         held = self._keeper.incarnation
@@ -157,22 +156,22 @@ class Worker:
         self._timer_events.extend(Stopped(key=key) for key in event.stopped)
         self._wakeup.wake()
 
-    # --- the loop ----------------------------------------------------------------------------------------------------
+    # Main loop
 
     async def run(self) -> None:
-        """Until cancelled. Whatever it raises is a broken invariant: the node must end."""
+        """Run until cancelled. Any exception is a broken invariant and must stop the node."""
         while True:
             await self._wakeup.sleep(self.pulse())
 
     def pulse(self) -> float:
-        """One turn: renew, start, report. Returns the seconds until the next, if nothing happens before."""
+        """Renew, start and report once. Return the seconds until the next step."""
         now_s = self._clock.boottime()
         self._act(self._keeper.step(now_s, _drained(self._session_events)))
         self._follow_session()
         events = _drained(self._timer_events)
         self._give_up_superseded(events)
         self._stop_attempts(events)
-        # Fenced, the timers still take in what happens, but no claim's time has come.
+        # While fenced, pass time 0: the timers still process events, but no claim becomes due.
         due = self._timers.step(self._clock.wall_ms() if self._may_start_and_report() else 0, events)
         self._withdraw(due.superseded, SkipReason.SUPERSEDED)
         self._withdraw(due.stopped, None)
@@ -184,7 +183,7 @@ class Worker:
         return self._sleep_s(now_s)
 
     def _starts_wait(self) -> bool:
-        """Whether the burst goes on: the next step starts more."""
+        """Return whether more claims are due than this step started."""
         release_ms = self._timers.next_release_ms()
         return release_ms is not None and release_ms <= self._clock.wall_ms() and self._may_start_and_report()
 
@@ -210,14 +209,14 @@ class Worker:
         unstarted = self.attempts.give_up(lambda work: work.claim.session == order.incarnation)
         # If this arrives before the session ends, a start that was committed but not used does not count as lost.
         self._withdraw([work.claim for work in unstarted if work.claim.commit_start], None)
-        # What ended while this process was paused is read by the loop in the meantime, and reported.
+        # Delay the kill so that results that arrived during a process pause are still read and reported.
         asyncio.get_running_loop().call_later(self._config.late_result_grace_s, self.attempts.kill, order.incarnation)
 
     def _follow_session(self) -> None:
-        """A new session may have been handed claims before this node heard that it is open: read them."""
+        """Reconcile when a session opens, because it may have received claims before this node saw the response."""
         if self._keeper.incarnation is not None and self._keeper.incarnation != self._timers.session:
             self._timers.open(self._keeper.incarnation)
-            logger.info("session %d is open", self._keeper.incarnation)
+            logger.info("opened session %d", self._keeper.incarnation)
             self.reconciliation.wake()
 
     def _take(self, claims: Sequence[RunClaimed]) -> None:
@@ -265,7 +264,7 @@ class Worker:
             waits.append(report_s - self._clock.monotonic())
         return max(min(waits), 0.0)
 
-    # --- what attempts tell ------------------------------------------------------------------------------------------
+    # AttemptSink
 
     def commit_start(self, work: ClaimedAttempt) -> None:
         now_ms, claim = self._clock.wall_ms(), work.claim
@@ -281,8 +280,8 @@ class Worker:
 
     def started(self, work: ClaimedAttempt, started_ms: int) -> None:
         if logger.isEnabledFor(logging.DEBUG):
-            said, late_ms = "attempt %d of run %s starts, %d ms late", started_ms - work.claim.release_ms
-            logger.debug(said, work.claim.attempt, work.claim.run_id, late_ms, extra=work.log_fields)
+            message, late_ms = "attempt %d of run %s started %d ms after release", started_ms - work.claim.release_ms
+            logger.debug(message, work.claim.attempt, work.claim.run_id, late_ms, extra=work.log_fields)
         if not work.claim.has_started:
             self._metrics.observe_start(work.claim.priority, (started_ms - work.claim.release_ms) / 1000)
 
@@ -305,8 +304,8 @@ class Worker:
     ) -> None:
         if logger.isEnabledFor(logging.DEBUG):
             fields = work.log_fields | {"outcome": outcome.kind.value, "duration_ms": finished_ms - started_ms}
-            said = "attempt %d of run %s ended: %s"
-            logger.debug(said, work.claim.attempt, work.claim.run_id, outcome.kind.value, extra=fields)
+            message = "attempt %d of run %s finished: %s"
+            logger.debug(message, work.claim.attempt, work.claim.run_id, outcome.kind.value, extra=fields)
         report = report_of(
             work,
             outcome,
@@ -320,25 +319,27 @@ class Worker:
 
     def _on_answered(self, report: Report, reply: AnyReply) -> None:
         if reply.code != "ok":
-            said, kind = "%s of run %s: %s", type(report).__name__
-            logger.debug(said, kind, report.run_id, reply.code, extra={"run_id": report.run_id})
+            message, kind = "%s report for run %s was rejected: %s", type(report).__name__
+            logger.debug(message, kind, report.run_id, reply.code, extra={"run_id": report.run_id})
         if isinstance(report, Finish | Withdraw | Detach):
             self._timer_events.append(Finished(key=ClaimKey(report.run_id, report.token)))
 
-    # --- leaving -----------------------------------------------------------------------------------------------------
+    # Shutdown
 
     async def drain(self) -> None:
-        """Take nothing more, let running attempts end, give back the rest, end the session. Takes `drain_s` at most."""
+        """Stop accepting claims, let attempts finish, requeue the rest and end the session, within `drain_s`."""
         deadline_s = self._clock.monotonic() + self._config.drain_s
         self.on_session_event(Drain())
         await self._calls.wait_draining(timeout_s=DRAINING_TOLD_S)
         await self._wait_handed_over()
         self._timer_events.append(Leaving())
         self._withdraw([work.claim for work in self.attempts.give_up(lambda work: True)], None)
-        # At once: the withdrawals must be under way before the session is ended below.
+        # Step now, so that the withdrawals are proposed before the session ends.
         self.pulse()
         if not await self.attempts.wait_idle(self._config.drain_attempts_s) and self.session is not None:
-            logger.warning("%d attempts did not end in time: they are given back", len(self.attempts))
+            logger.warning(
+                "killing %d attempts that did not finish before shutdown; their runs are requeued", len(self.attempts)
+            )
             self.attempts.kill(self.session)
         await self._reporter.wait_answered(max(deadline_s - self._clock.monotonic() - SESSION_END_S, LAST_TRY_S))
         if self._keeper.incarnation is not None:
@@ -347,7 +348,7 @@ class Worker:
             await self._calls.leave(self._keeper.incarnation, self._keeper.renewal, timeout_s=left_s)
 
     async def _wait_handed_over(self) -> None:
-        """Until this node owns no bucket, if there is another that could."""
+        """Wait until this node owns no buckets, unless no other node can take them."""
         deadline_s = self._clock.monotonic() + HANDED_OVER_S
         while self._clock.monotonic() < deadline_s:
             with self._source.view() as view:

@@ -137,4 +137,4 @@ async def test_a_command_waits_for_a_node_that_runs_commands_and_says_so(live: L
     await live.wait_for_session()
     created = await live.service.create_job(draft("true"))
     run = await live.service.run_now(created.job_id)
-    assert (run.state, run.reason) == (RunState.QUEUED, "waits: no live node runs targets of type command")
+    assert (run.state, run.reason) == (RunState.QUEUED, "waiting: no live node runs targets of type command")

@@ -218,9 +218,9 @@ def test_a_tick_on_an_excluded_day_is_a_recorded_skip() -> None:
 @pytest.mark.parametrize(
     ("spans", "ran_days_ago", "reasons"),
     [
-        ((), 1, ["misfire: the latest of them runs"]),
-        (((9, 9),), 2, ["misfire: the latest of them runs", "calendar"]),
-        (((2, 5), (6, 9)), 9, ["misfire: the latest of them runs", "calendar"]),
+        ((), 1, ["misfire: only the latest missed tick runs"]),
+        (((9, 9),), 2, ["misfire: only the latest missed tick runs", "calendar"]),
+        (((2, 5), (6, 9)), 9, ["misfire: only the latest missed tick runs", "calendar"]),
         (((1, 9),), 10, ["calendar"]),
         (((0, 20),), None, ["calendar"]),
     ],

@@ -21,7 +21,7 @@ async def test_tags_that_no_live_node_has(live: LiveNode) -> None:
     await live.wait_for_session()
     mars = await live.service.create_job(draft("mars", run_on={"zone": "mars", "disk": "ssd"}, priority=9))
     run = await live.service.run_now(mars.job_id)
-    assert (run.state, run.reason) == (RunState.QUEUED, "waits: no live node has the tags disk=ssd, zone=mars")
+    assert (run.state, run.reason) == (RunState.QUEUED, "waiting: no live node has the tags disk=ssd, zone=mars")
     listed = await live.service.runs_of_job(mars.job_id)
     assert [one.reason for one in listed.items] == [run.reason]
     here = await live.service.create_job(draft("here"))
@@ -49,7 +49,7 @@ async def test_a_quota_that_is_used_up(live: LiveNode) -> None:
     await live.service.put_team("red", TeamRequest(max_concurrent=0))
     job = await live.service.create_job(draft(team="red"))
     run = await live.service.run_now(job.job_id)
-    assert run.reason == "waits: team red has its max_concurrent of 0 runs under way"
+    assert run.reason == "waiting: team red has its max_concurrent of 0 runs under way"
     assert b'horae_team_claims{team="red"} 0.0' in live.service.metrics_text()[0]
     await live.service.put_team("red", TeamRequest(max_concurrent=1))
     await live.wait_for_run(run, RunState.SUCCEEDED)
@@ -58,7 +58,7 @@ async def test_a_quota_that_is_used_up(live: LiveNode) -> None:
 async def test_a_cluster_without_a_live_node(idle: LiveNode) -> None:
     job = await idle.service.create_job(draft(target=HttpTarget(url="http://a.example/")))
     run = await idle.service.run_now(job.job_id)
-    assert run.reason == "waits: no node is live"
+    assert run.reason == "waiting: no node is live"
 
 
 @pytest.mark.parametrize("run_on", [{"": "x"}, {"a b": "x"}, {"zone": "x" * 300}, {str(n): "" for n in range(9)}])
@@ -82,7 +82,7 @@ async def test_a_target_that_times_out_often(idle: LiveNode) -> None:
         await idle.log.propose(encode_command(timed_out))
     first, second = [await idle.service.run_now(job.job_id) for _ in range(2)]
     assert (first.state, second.state) == (RunState.CLAIMED, RunState.QUEUED)
-    assert second.reason == "waits: its target times out often, and holds its share of the slots"
+    assert second.reason == "waiting: its target times out often, and holds its share of the slots"
     assert b"horae_slow_targets 1.0" in idle.service.metrics_text()[0]
 
 

@@ -126,7 +126,7 @@ async def test_what_an_engine_that_went_away_would_run_is_offered_no_more_until_
         target = ContainerTarget(image="a")
         job = await live.service.create_job(JobRequest(name="a", schedule="@every 1h", target=target))
         run = await live.service.run_now(job.job_id)
-        assert run.reason == "waits: no live node can run targets of type container at present"
+        assert run.reason == "waiting: no live node can run targets of type container at present"
         engine.away = None
         await live.wait_for_run(run, RunState.SUCCEEDED)
         assert down() == ()

@@ -63,7 +63,7 @@ async def test_a_target_without_references_is_the_same() -> None:
     given = TargetSecrets(kept(), SecretCipher(b"")).resolve("red", URL)
     assert given.target is URL and given.values == ()
     outcome = Outcome(kind=OutcomeKind.FAILED, detail="hunter2")
-    assert (await given.outcome(outcome)) is outcome
+    assert (await given.mask_outcome(outcome)) is outcome
 
 
 @pytest.mark.parametrize(
@@ -85,9 +85,9 @@ def test_what_is_moved_to_another_name_does_not_open() -> None:
 
 async def test_what_is_said_of_an_outcome_holds_no_value() -> None:
     given = TargetSecrets(kept(("red", "key")), SEALER).resolve("red", URL | {"body": "${secret:key}"})
-    told = await given.outcome(Outcome(kind=OutcomeKind.FAILED, status=500, detail=f"it said {VALUE}"))
+    told = await given.mask_outcome(Outcome(kind=OutcomeKind.FAILED, status=500, detail=f"it said {VALUE}"))
     assert (told.status, told.detail) == (500, "it said ***")
-    assert (await given.outcome(Outcome(kind=OutcomeKind.SUCCEEDED))).detail is None
+    assert (await given.mask_outcome(Outcome(kind=OutcomeKind.SUCCEEDED))).detail is None
 
 
 # --- on a whole node
