@@ -19,7 +19,7 @@ from node.runlogs.store import RunLogs
 from node.scheduling.backfill_steps import BackfillSteps
 from node.scheduling.look_ahead import LookAhead
 from node.scheduling.tick_loop import TickLoop
-from node.scheduling.ticker import Appeared, Moved, Ticker
+from node.scheduling.ticker import BucketsReassigned, DueAdded, Ticker
 from node.session.clock_skew import ClockSkews
 from node.session.divergence import check_replica
 from node.session.lease import SetDraining
@@ -51,7 +51,7 @@ from statemachine.protocol.events import (
 
 REPLICA_CHECK_EVERY_S = 0.5
 PRUNE_EVERY_S = 600.0
-UPLOAD_REST_S = 0.5
+UPLOAD_GRACE_S = 0.5
 """Time allowed for pending run log uploads at shutdown. The remaining logs are uploaded after the next start."""
 MIB = 1024 * 1024
 DAY_MS = 24 * 3600 * 1000
@@ -101,7 +101,7 @@ class Runtime:
         self.reaper = Reaper(executors)
         self.loop_lag = LoopLag(clock.monotonic)
         self.probe = QuorumProbe(log, clock, every_s=config.quorum_probe_every_s)
-        calls = SessionClient(
+        session_client = SessionClient(
             config=config,
             log=log,
             source=source,
@@ -122,7 +122,7 @@ class Runtime:
             clock=clock,
             random=random,
             metrics=metrics,
-            session_calls=calls,
+            session_client=session_client,
             tracer=tracer,
         )
         plans = PlanCache(make_plan)
@@ -135,10 +135,10 @@ class Runtime:
             backfills=BackfillSteps(node=config.node, plans=plans, monotonic=clock.monotonic),
             session=lambda: self.worker.session,
         )
-        self._duties = LeaderLoop(config=config, log=log, source=source, clock=clock)
+        self._leader = LeaderLoop(config=config, log=log, source=source, clock=clock)
         self._retention = RetentionLoop(config=config, log=log, source=source, clock=clock)
-        self._delivery = Notifier(config=config, log=log, source=source, clock=clock, sender=sender)
-        self._copies_received = log.status.snapshots_received
+        self._notifier = Notifier(config=config, log=log, source=source, clock=clock, sender=sender)
+        self._snapshots_received = log.status.snapshots_received
         self._stopping = asyncio.Event()
 
     def set_draining(self, on: bool) -> None:
@@ -163,8 +163,8 @@ class Runtime:
                     self.worker.run(),
                     self.worker.reconciliation.run(),
                     self._ticks.run(),
-                    self._duties.run(),
-                    supervise("notification", self._delivery.run),
+                    self._leader.run(),
+                    supervise("notification", self._notifier.run),
                     supervise("retention", self._retention.run),
                     self.probe.run(),
                     self.loop_lag.run(),
@@ -176,13 +176,13 @@ class Runtime:
             await self._stopping.wait()
             logger.info("shutting down: draining the node")
             await self.worker.drain()
-            await self._hand_leadership_over()
-            await self._logs.leave(UPLOAD_REST_S)
+            await self._transfer_leadership()
+            await self._logs.leave(UPLOAD_GRACE_S)
             for loop in loops:
                 loop.cancel()
         self.worker.stop()
 
-    async def _hand_leadership_over(self) -> None:
+    async def _transfer_leadership(self) -> None:
         """Transfer leadership so that the other nodes need not wait for an election timeout.
 
         This comes last, because this node's coordinator has to move its buckets first. On failure the others elect a
@@ -212,17 +212,17 @@ class Runtime:
         return None
 
     def _on_status(self, status: LogStatus) -> None:
-        self._duties.on_status(status)
-        if status.snapshots_received != self._copies_received:
-            self._copies_received = status.snapshots_received
-            self._read_anew()
+        self._leader.on_status(status)
+        if status.snapshots_received != self._snapshots_received:
+            self._snapshots_received = status.snapshots_received
+            self._on_snapshot_installed()
 
-    def _read_anew(self) -> None:
+    def _on_snapshot_installed(self) -> None:
         """Rebuild in-memory state after a snapshot install, which delivers no events for the entries it covers."""
         logger.info("installed a snapshot from the leader; reloading buckets and claims")
-        self._ticks.on_event(Moved())
-        self._duties.on_buckets_moved()
-        self.worker.on_state_replaced()
+        self._ticks.on_event(BucketsReassigned())
+        self._leader.on_buckets_moved()
+        self.worker.on_snapshot_installed()
 
     def _on_events(self, index: int, bodies: Sequence[bytes]) -> None:
         claims: list[RunClaimed] = []
@@ -253,12 +253,12 @@ class Runtime:
             case SessionRenewed():
                 self._on_renewed(event)
             case BucketsMoved():
-                self._ticks.on_event(Moved())
-                self._duties.on_buckets_moved()
+                self._ticks.on_event(BucketsReassigned())
+                self._leader.on_buckets_moved()
             case RunsPruned():
                 self._logs.forget(event.runs, in_store=event.by == self._config.node)
             case DueChanged():
-                self._ticks.on_event(Appeared(at_ms=event.at_ms))
+                self._ticks.on_event(DueAdded(at_ms=event.at_ms))
             case _:
                 pass
 
@@ -266,11 +266,11 @@ class Runtime:
         with self._source.view() as view:
             session, clock_ms = view.session(event.node), view.clock_ms()
         if self.probe.stale_s < QUORUM_LOST_S:  # Otherwise this is an old renewal, replayed while catching up.
-            self.skews.heard(event.node, event.wall_ms, clock_ms)
+            self.skews.observe_renewal(event.node, event.wall_ms, clock_ms)
         if session is not None:
-            self._maybe_warn_of_tzdata(session)
+            self._check_tzdata(session)
 
-    def _maybe_warn_of_tzdata(self, session: Session) -> None:
+    def _check_tzdata(self, session: Session) -> None:
         """Warn once if a node uses a different tzdata version.
 
         Replicas cannot diverge, because only proposers compute ticks. But a job's firing time could depend on which
@@ -298,7 +298,7 @@ class Runtime:
             await asyncio.sleep(PRUNE_EVERY_S)
 
     async def _prune(self) -> None:
-        """Delete expired run logs by the cluster clock, because a local clock that is far ahead would delete them all."""
+        """Delete expired run logs by the cluster clock. A local clock that is far ahead would delete them all."""
         with self._source.view() as view:
             clock_ms = view.clock_ms()
         if clock_ms is not None:

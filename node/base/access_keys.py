@@ -25,7 +25,7 @@ CLUSTER_TOKEN_S = 300
 """Lifetime of a token from `horae token bootstrap`."""
 CLUSTER_TOKEN_S_MAX = 900
 """Longest accepted remaining lifetime. Exceeds CLUSTER_TOKEN_S to allow for clock skew."""
-_ADMISSION = b"horae api admission"
+_BOOTSTRAP = b"horae api admission"
 _COMPLETION = b"horae run completion"
 _FENCE = re.compile(r"[0-9]{1,15}", re.ASCII)
 
@@ -63,16 +63,16 @@ def token_matches(text: str, digest: bytes) -> bool:
 
 def cluster_token(cluster_secret: bytes, expires_s: int) -> str:
     """Return a bootstrap token, which proves possession of the cluster secret."""
-    return f"{PREFIX}_{CLUSTER}_{expires_s}_{_mac(cluster_secret, _ADMISSION, str(expires_s))}"
+    return f"{PREFIX}_{CLUSTER}_{expires_s}_{_mac(cluster_secret, _BOOTSTRAP, str(expires_s))}"
 
 
 def is_cluster_token(cluster_secret: bytes, text: str, now_s: float) -> bool:
     """Return whether `text` is a valid, unexpired bootstrap token. Always False without a cluster secret."""
-    shown = parse_token(text)
-    if shown is None or shown.token_id != CLUSTER or not cluster_secret:
+    parsed = parse_token(text)
+    if parsed is None or parsed.token_id != CLUSTER or not cluster_secret:
         return False
-    expiry, _, mac = shown.secret.partition("_")
-    if not hmac.compare_digest(mac, _mac(cluster_secret, _ADMISSION, expiry)):
+    expiry, _, mac = parsed.secret.partition("_")
+    if not hmac.compare_digest(mac, _mac(cluster_secret, _BOOTSTRAP, expiry)):
         return False
     return expiry.isdigit() and now_s < int(expiry) <= now_s + CLUSTER_TOKEN_S_MAX
 
@@ -88,8 +88,8 @@ def verify_completion_token(cluster_secret: bytes, run_id: str, text: str) -> in
     fence, _, _ = rest.partition("_")
     if not cluster_secret or not text.isascii() or prefix != COMPLETION_PREFIX or not _FENCE.fullmatch(fence):
         return None
-    wanted = completion_token(cluster_secret, run_id, int(fence))
-    return int(fence) if hmac.compare_digest(text, wanted) else None
+    expected = completion_token(cluster_secret, run_id, int(fence))
+    return int(fence) if hmac.compare_digest(text, expected) else None
 
 
 def _mac(cluster_secret: bytes, purpose: bytes, text: str) -> str:

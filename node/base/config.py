@@ -21,7 +21,7 @@ AHEAD_DEFAULT = 50_000
 """Claims that a node may hold before they are due: a third of a 150,000-run burst, about 50 MB."""
 RUNS_KEEP_DAYS_DEFAULT = 90.0
 """Days of run history. That is 50 GB per day at maximum throughput, so large clusters should keep less."""
-DRAIN_REST_S = 3.0
+DRAIN_RESERVED_S = 3.0
 """Part of `drain_s` reserved for announcing the drain, moving the buckets and ending the session, 1 s each."""
 COVER_MS = 2_500
 """Extra time beyond the look-ahead that one Fire covers. An every-second job then needs one Fire item every few seconds
@@ -85,7 +85,7 @@ class ClusterSettings:
             ),
             (
                 self.fence_s < self.kill_s,
-                "fence_fraction: the node must stop starting attempts before it kills them (kill_fraction - kill_time_s)",
+                "fence_fraction: attempts must stop starting before they are killed (kill_fraction - kill_time_s)",
             ),
             (
                 self.renew_every_s * 2 < self.fence_s,
@@ -206,8 +206,8 @@ class NodeConfig:
             (1 <= self.slots <= 100_000, "slots: must be 1 to 100,000"),
             (0 <= self.ahead <= 1_000_000, "ahead: must be 0 to 1,000,000"),
             *(
-                (0 <= most <= self.slots, f"{kind}_slots: must be 0 to slots ({self.slots})")
-                for kind, most in self.kind_slots.items()
+                (0 <= limit <= self.slots, f"{kind}_slots: must be 0 to slots ({self.slots})")
+                for kind, limit in self.kind_slots.items()
             ),
             (len(self.tags) <= TAGS_MAX, f"tag: a node may have at most {TAGS_MAX} tags"),
             *((error is None, f"tag {name}={value}: {error}") for name, value, error in self._tag_errors()),
@@ -220,8 +220,8 @@ class NodeConfig:
                 "step_every_s: plus late_result_grace_s must be below kill_time_s, or attempts are killed too late",
             ),
             (
-                self.drain_attempts_s + DRAIN_REST_S <= self.drain_s,
-                f"drain_attempts_s: must leave {DRAIN_REST_S:g} s of drain_s for the other shutdown steps",
+                self.drain_attempts_s + DRAIN_RESERVED_S <= self.drain_s,
+                f"drain_attempts_s: must leave {DRAIN_RESERVED_S:g} s of drain_s for the other shutdown steps",
             ),
         )
 

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from statemachine.model.records import Secret
 
 _PURPOSE = b"horae secrets of teams"
-_WAY = b"\x01"
+_FORMAT = b"\x01"
 KEY_BYTES = 32
 NONCE_BYTES = 12
 """Nonces are random. A collision is negligible among the few million values that a cluster encrypts."""
@@ -40,15 +40,15 @@ class SecretCipher:
     def encrypt(self, secret: Secret, value: str, random_bytes: Callable[[int], bytes]) -> bytes:
         """Encrypt `value` for the team, name and version of `secret`. Raises NoClusterSecret."""
         nonce = random_bytes(NONCE_BYTES)
-        return _WAY + nonce + self._cipher.encrypt(nonce, value.encode(), _place_of(secret))
+        return _FORMAT + nonce + self._cipher.encrypt(nonce, value.encode(), _associated_data(secret))
 
     def decrypt(self, secret: Secret) -> str:
         """Return the plaintext. Raises DecryptionError or NoClusterSecret."""
         nonce, sealed = secret.sealed[1 : 1 + NONCE_BYTES], secret.sealed[1 + NONCE_BYTES :]
-        if secret.sealed[:1] != _WAY or len(nonce) < NONCE_BYTES:
+        if secret.sealed[:1] != _FORMAT or len(nonce) < NONCE_BYTES:
             raise DecryptionError
         try:
-            return self._cipher.decrypt(nonce, sealed, _place_of(secret)).decode()
+            return self._cipher.decrypt(nonce, sealed, _associated_data(secret)).decode()
         except InvalidTag:
             raise DecryptionError from None
 
@@ -60,6 +60,6 @@ class SecretCipher:
         return AESGCM(derived.derive(self._cluster_secret))
 
 
-def _place_of(secret: Secret) -> bytes:
+def _associated_data(secret: Secret) -> bytes:
     """Return the associated data. NUL is a safe separator because teams and names cannot contain it."""
-    return _WAY + f"{secret.team}\0{secret.name}\0{secret.version}".encode()
+    return _FORMAT + f"{secret.team}\0{secret.name}\0{secret.version}".encode()

@@ -18,7 +18,7 @@ def name_error(text: str, length_max: int) -> str | None:
         return f"must be at most {length_max} characters"
     if text != text.strip():
         return "must not start or end with whitespace"
-    return _unprintable_fault(text)
+    return _unprintable_error(text)
 
 
 def identifier_error(text: str, length_max: int) -> str | None:
@@ -40,8 +40,8 @@ def label_error(name: str, value: str) -> str | None:
         )
     if len(value) > LABEL_VALUE_LENGTH_MAX:
         return f"must be at most {LABEL_VALUE_LENGTH_MAX} characters"
-    return _unprintable_fault(value) if value else None
+    return _unprintable_error(value) if value else None
 
 
-def _unprintable_fault(text: str) -> str | None:
+def _unprintable_error(text: str) -> str | None:
     return None if text.isprintable() else "must not contain control characters or line breaks"

@@ -20,9 +20,9 @@ from statemachine.protocol.commands import AssignBuckets, ExpireSession, Suspect
 
 ActionKey = tuple[str, str, int]
 """(action, node, incarnation). At most one proposal per key is in flight."""
-DUTY_AGAIN_AFTER_S = 2.0
+ACTION_RETRY_S = 2.0
 """Time after which an action without a result is proposed again."""
-BALANCED_AGAIN_AFTER_S = 2.0
+BALANCE_CHECK_EVERY_S = 2.0
 """Interval for rechecking balanced buckets, in case a move event was lost. Reading all buckets on every step would be
 most of an idle leader's CPU time.
 """
@@ -44,7 +44,7 @@ class Action:
 
 
 @dataclass(slots=True)
-class _Sighting:
+class _LastRenewal:
     incarnation: int
     renewal: int
     seen_s: float
@@ -55,8 +55,8 @@ class Coordinator:
 
     def __init__(self, settings: ClusterSettings) -> None:
         self._settings = settings
-        self._sightings: dict[str, _Sighting] = {}
-        self._off_since_s: dict[str, float] = {}
+        self._last_renewals: dict[str, _LastRenewal] = {}
+        self._skewed_since_s: dict[str, float] = {}
         """Time at which this leader first saw each node's clock skewed."""
         self._last_step_s: float | None = None
         self._proposed: dict[ActionKey, float] = {}
@@ -66,8 +66,8 @@ class Coordinator:
 
     def step_down(self) -> None:
         """Discard all observations, which would be stale when this node becomes the leader again."""
-        self._sightings.clear()
-        self._off_since_s.clear()
+        self._last_renewals.clear()
+        self._skewed_since_s.clear()
         self._proposed.clear()
         self.buckets_moved()
         self._last_step_s = None
@@ -79,26 +79,26 @@ class Coordinator:
         for result in results:
             self._proposed.pop(result.key, None)
         if self._last_step_s is None or now_s - self._last_step_s > self._settings.grant_after_stall_s:
-            self._sightings.clear()
+            self._last_renewals.clear()
         self._last_step_s = now_s
         live = [session for session in view.sessions() if session.live]
-        self._look(now_s, live)
+        self._observe_renewals(now_s, live)
         self._compare_clocks(now_s, live, view.clock_ms())
-        duties = self._expire_the_dead(now_s, now_ms, live)
-        duties += self._suspect_the_silent(now_s, now_ms, live)
-        duties += self._reap_the_ended(now_ms, view)
-        duties += self._assign(now_s, now_ms, live, view)
-        return [duty for duty in duties if self._claim(duty.key, now_s)]
+        actions = self._expire_dead(now_s, now_ms, live)
+        actions += self._suspect_silent(now_s, now_ms, live)
+        actions += self._expire_ended(now_ms, view)
+        actions += self._assign(now_s, now_ms, live, view)
+        return [action for action in actions if self._may_propose(action.key, now_s)]
 
-    def _look(self, now_s: float, live: Sequence[Session]) -> None:
+    def _observe_renewals(self, now_s: float, live: Sequence[Session]) -> None:
         for session in live:
-            seen = self._sightings.get(session.node)
+            seen = self._last_renewals.get(session.node)
             if seen is None or (seen.incarnation, seen.renewal) != (session.incarnation, session.renewal):
-                self._sightings[session.node] = _Sighting(session.incarnation, session.renewal, now_s)
+                self._last_renewals[session.node] = _LastRenewal(session.incarnation, session.renewal, now_s)
 
     def _compare_clocks(self, now_s: float, live: Sequence[Session], clock_ms: int | None) -> None:
-        off = [session.node for session in live if is_clock_skewed(session.wall_ms, clock_ms)]
-        self._off_since_s = {node: self._off_since_s.get(node, now_s) for node in off}
+        skewed = [session.node for session in live if is_clock_skewed(session.wall_ms, clock_ms)]
+        self._skewed_since_s = {node: self._skewed_since_s.get(node, now_s) for node in skewed}
 
     def buckets_moved(self) -> None:
         """Recheck the bucket distribution at the next step."""
@@ -106,24 +106,24 @@ class Coordinator:
 
     def silent_s(self, now_s: float, node: str) -> float:
         """Return the seconds for which this leader has seen no renewal from the node."""
-        seen = self._sightings.get(node)
+        seen = self._last_renewals.get(node)
         return 0.0 if seen is None else now_s - seen.seen_s
 
-    def _expire_the_dead(self, now_s: float, now_ms: int, live: Sequence[Session]) -> list[Action]:
+    def _expire_dead(self, now_s: float, now_ms: int, live: Sequence[Session]) -> list[Action]:
         return [
             _expire(now_ms, session.node, session.incarnation, session.renewal)
             for session in live
             if self.silent_s(now_s, session.node) >= self._settings.session_ttl_s
         ]
 
-    def _suspect_the_silent(self, now_s: float, now_ms: int, live: Sequence[Session]) -> list[Action]:
+    def _suspect_silent(self, now_s: float, now_ms: int, live: Sequence[Session]) -> list[Action]:
         return [
             _suspect(now_ms, session)
             for session in live
             if not session.suspect and self.silent_s(now_s, session.node) >= self._settings.suspect_after_s
         ]
 
-    def _reap_the_ended(self, now_ms: int, view: CoordinatorView) -> list[Action]:
+    def _expire_ended(self, now_ms: int, view: CoordinatorView) -> list[Action]:
         """Expire ended sessions again while they hold claims: one command requeues only a limited number."""
         renewals = {(session.node, session.incarnation): session.renewal for session in view.sessions()}
         return [
@@ -132,27 +132,27 @@ class Coordinator:
         ]
 
     def _assign(self, now_s: float, now_ms: int, live: Sequence[Session], view: CoordinatorView) -> list[Action]:
-        takers = [session.node for session in live if session.takes_buckets and not session.draining]
-        nodes = [node for node in takers if self._is_well(now_s, node)]
+        eligible = [session.node for session in live if session.takes_buckets and not session.draining]
+        nodes = [node for node in eligible if self._is_healthy(now_s, node)]
         if nodes == self._balanced_among and now_s < self._balanced_until_s:
             return []
         moves = plan_moves(view.bucket_owners(), nodes)
         if not moves:
-            self._balanced_among, self._balanced_until_s = nodes, now_s + BALANCED_AGAIN_AFTER_S
+            self._balanced_among, self._balanced_until_s = nodes, now_s + BALANCE_CHECK_EVERY_S
             return []
         return [Action(key=("assign", "", 0), command=AssignBuckets(now_ms=now_ms, moves=moves))]
 
-    def _is_well(self, now_s: float, node: str) -> bool:
+    def _is_healthy(self, now_s: float, node: str) -> bool:
         """Return whether the node renews its session and has a correct clock.
 
         Skew counts only once it persists: after an outage, the first node to renew appears far ahead of the others.
         """
-        off_since_s = self._off_since_s.get(node, now_s)
-        return max(self.silent_s(now_s, node), now_s - off_since_s) < self._settings.suspect_after_s
+        skewed_since_s = self._skewed_since_s.get(node, now_s)
+        return max(self.silent_s(now_s, node), now_s - skewed_since_s) < self._settings.suspect_after_s
 
-    def _claim(self, key: ActionKey, now_s: float) -> bool:
+    def _may_propose(self, key: ActionKey, now_s: float) -> bool:
         """Allow one proposal per action at a time, because its effect is only visible after it commits."""
-        if now_s < self._proposed.get(key, float("-inf")) + DUTY_AGAIN_AFTER_S:
+        if now_s < self._proposed.get(key, float("-inf")) + ACTION_RETRY_S:
             return False
         self._proposed[key] = now_s
         return True

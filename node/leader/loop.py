@@ -41,15 +41,15 @@ class LeaderLoop:
         self._log = log
         self._source = source
         self._clock = clock
-        self._duties = Coordinator(config.cluster)
-        self._healer = Repairer()
-        self._heal_answered: list[RepairFinished] = []
+        self._coordinator = Coordinator(config.cluster)
+        self._repairer = Repairer()
+        self._finished_repairs: list[RepairFinished] = []
         self._term: int | None = None
         self._done: list[ActionDone] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._wakeup = Wakeup()
 
-    async def wait_answered(self) -> None:
+    async def wait_idle(self) -> None:
         """Wait until no proposal is in flight."""
         while self._tasks:
             await asyncio.wait(self._tasks)
@@ -60,62 +60,62 @@ class LeaderLoop:
 
     def on_buckets_moved(self) -> None:
         """Recheck the bucket distribution at the next regular step."""
-        self._duties.buckets_moved()
+        self._coordinator.buckets_moved()
 
     async def run(self) -> None:
         while True:
-            self.turn()
+            self.step()
             await self._wakeup.sleep(self._config.coordinator_every_s)
 
-    def turn(self) -> None:
+    def step(self) -> None:
         status = self._log.status
         if status.role is not Role.LEADER or status.term != self._term:
-            self._duties.step_down()
-            self._healer.step_down()
+            self._coordinator.step_down()
+            self._repairer.step_down()
         self._term = status.term
         if status.role is not Role.LEADER:
             return
         done, self._done = self._done, []
-        answered, self._heal_answered = self._heal_answered, []
+        finished, self._finished_repairs = self._finished_repairs, []
         now_s, now_ms = self._clock.boottime(), self._clock.wall_ms()
         with self._source.view() as view:
-            duties = self._duties.step(now_s, now_ms, view, done)
-            heal = self._healer.step(now_s, now_ms, view, answered)
-        for duty in duties:
-            self._spawn(self._propose(duty))
-        if heal is not None:
-            self._spawn(self._heal(heal))
+            actions = self._coordinator.step(now_s, now_ms, view, done)
+            repair = self._repairer.step(now_s, now_ms, view, finished)
+        for action in actions:
+            self._spawn(self._propose(action))
+        if repair is not None:
+            self._spawn(self._repair(repair))
 
     def _spawn(self, call: Coroutine[Any, Any, None]) -> None:
         task = asyncio.get_running_loop().create_task(call)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _heal(self, heal: Repair) -> None:
+    async def _repair(self, repair: Repair) -> None:
         try:
-            reply = await self._propose_once(heal, Lane.WORK)
+            reply = await self._propose_once(repair, Lane.WORK)
         except LogError as error:
             logger.warning("failed to propose repairs for stuck records: %s", error)
         else:
             codes = reply.codes if isinstance(reply, RepairReply) else ()
-            for item, code in zip(heal.items, codes, strict=False):
+            for item, code in zip(repair.items, codes, strict=False):
                 if code != HEALTHY:
                     subject = subject_of(item.place, item.key)
                     fields = {"run_id": subject} if item.place in RUN_ID_AT else {}
                     logger.warning("repaired %s in %s: %s", subject, item.place, code, extra=fields)
-        self._heal_answered.append(RepairFinished())
+        self._finished_repairs.append(RepairFinished())
 
-    async def _propose(self, duty: Action) -> None:
+    async def _propose(self, action: Action) -> None:
         try:
-            reply = await self._propose_once(duty.command, Lane.URGENT)
+            reply = await self._propose_once(action.command, Lane.URGENT)
             while isinstance(reply, SessionReply) and reply.remaining:
                 # Repeat without delay: a dead node may hold tens of thousands of claims.
-                reply = await self._propose_once(duty.command, Lane.URGENT)
+                reply = await self._propose_once(action.command, Lane.URGENT)
         except LogError as error:
-            logger.warning("failed to %s: %s", _describe(duty.command), error)
+            logger.warning("failed to %s: %s", _describe(action.command), error)
         else:
-            _log_result(duty.command, reply.code)
-        self._done.append(ActionDone(key=duty.key))
+            _log_result(action.command, reply.code)
+        self._done.append(ActionDone(key=action.key))
 
     async def _propose_once(self, command: Command, lane: Lane) -> AnyReply:
         data, timeout_s = encode_command(command), self._config.propose_timeout_s

@@ -46,7 +46,7 @@ REPORTED_MAX = 4_096
 
 logger = logging.getLogger(__name__)
 
-Place = tuple[int, int]
+OutboxKey = tuple[int, int]
 """(due time, number) of an outbox entry. A retry has a new key."""
 
 
@@ -111,16 +111,16 @@ class Notifier:
         self._source = source
         self._clock = clock
         self._sender = sender
-        self._under_way: dict[Place, tuple[str, str]] = {}
+        self._in_progress: dict[OutboxKey, tuple[str, str]] = {}
         """Team and receiver of each delivery in progress."""
-        self._reported: dict[Place, None] = {}
+        self._reported: dict[OutboxKey, None] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
         """Run until cancelled. Deliveries in progress are then abandoned, and the next leader repeats them."""
         try:
             while True:
-                self.turn()
+                self.step()
                 await asyncio.sleep(DELIVER_EVERY_S)
         finally:
             for task in self._tasks:
@@ -131,63 +131,65 @@ class Notifier:
         while self._tasks:
             await asyncio.wait(self._tasks)
 
-    def turn(self) -> None:
+    def step(self) -> None:
         """Start the due deliveries, within the concurrency limits."""
         if self._log.status.role is not Role.LEADER:
             return
         busy: defaultdict[str, list[str]] = defaultdict(list)
-        for team, receiver in self._under_way.values():
+        for team, receiver in self._in_progress.values():
             busy[team].append(receiver)
         with self._source.view() as view:
             for notification in view.notifications_until(self._clock.wall_ms()):
-                if len(self._under_way) >= DELIVERIES_MAX:
+                if len(self._in_progress) >= DELIVERIES_MAX:
                     return
                 self._maybe_start(notification, busy[notification.team])
 
     def _maybe_start(self, notification: Notification, busy: list[str]) -> None:
         """Start a delivery if the limits allow. `busy` lists the receivers of the team's deliveries in progress."""
-        place, receiver = (notification.next_ms, notification.number), host_of(notification.url)
-        if place in self._under_way or place in self._reported:
+        key, receiver = (notification.next_ms, notification.number), host_of(notification.url)
+        if key in self._in_progress or key in self._reported:
             return
-        has_room = within_share(held=len(busy), used=len(self._under_way), capacity=DELIVERIES_MAX, use_reserve=True)
-        if not has_room or busy.count(receiver) >= RECEIVER_MAX:
+        has_capacity = within_share(
+            held=len(busy), used=len(self._in_progress), capacity=DELIVERIES_MAX, use_reserve=True
+        )
+        if not has_capacity or busy.count(receiver) >= RECEIVER_MAX:
             return
         busy.append(receiver)
-        self._under_way[place] = notification.team, receiver
-        task = asyncio.get_running_loop().create_task(self._deliver(place, notification))
+        self._in_progress[key] = notification.team, receiver
+        task = asyncio.get_running_loop().create_task(self._deliver(key, notification))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _deliver(self, place: Place, notification: Notification) -> None:
+    async def _deliver(self, key: OutboxKey, notification: Notification) -> None:
         CURRENT_TEAM.set(notification.team)
         try:
             error = await self._send(notification)
             if error is not None:
                 fields = {"run_id": notification.run_id, "job_id": notification.job_id}
                 logger.warning("failed to deliver notification %s: %s", message_id(notification), error, extra=fields)
-            await self._report(place, error)
-        except Exception as bug:
-            contain("notification", f"job {notification.job_id}", bug)
-            await self._report(place, "internal error; see the node's log")  # Counts as a failed try.
+            await self._report(key, error)
+        except Exception as unexpected:
+            contain("notification", f"job {notification.job_id}", unexpected)
+            await self._report(key, "internal error; see the node's log")  # Counts as a failed try.
         finally:
-            del self._under_way[place]
+            del self._in_progress[key]
 
     async def _send(self, notification: Notification) -> str | None:
         """Return None on success, or an error message with secret values masked."""
         receiver = {"url": notification.url, "signing_secret": notification.signing_secret}
         try:
-            given = self._secrets.resolve(notification.team, receiver)
-            filled = msgspec.structs.replace(notification, **given.target)
+            resolved = self._secrets.resolve(notification.team, receiver)
+            filled = msgspec.structs.replace(notification, **resolved.target)
             body = body_of(filled)
             headers = headers_of(filled, body, self._clock.wall_ms())
         except (SecretMissing, ValueError) as invalid:
             return str(invalid)
         error = await self._sender.send(filled.url, body, headers)
-        return None if error is None else await given.told(error)
+        return None if error is None else await resolved.mask(error)
 
-    async def _report(self, place: Place, error: str | None) -> None:
+    async def _report(self, key: OutboxKey, error: str | None) -> None:
         """Commit the result. If that fails, the notification stays in the outbox and is sent again."""
-        at_ms, number = place
+        at_ms, number = key
         reason = None if error is None else error[:DETAIL_LENGTH_MAX]
         command = ReportNotification(now_ms=self._clock.wall_ms(), at_ms=at_ms, number=number, error=reason)
         try:
@@ -196,6 +198,6 @@ class Notifier:
         except LogError as failure:
             logger.warning("failed to record a notification result; it will be sent again: %s", failure)
             return
-        self._reported[place] = None
+        self._reported[key] = None
         if len(self._reported) > REPORTED_MAX:
             del self._reported[next(iter(self._reported))]

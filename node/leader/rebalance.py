@@ -18,12 +18,12 @@ def plan_moves(owners: Sequence[BucketOwner], nodes: Collection[str]) -> tuple[B
         return ()
     held = _held(owners, nodes)
     quotas = _quotas(held, len(owners))
-    homeless = [bucket for bucket, owner in enumerate(owners) if owner.node not in held]
+    unassigned = [bucket for bucket, owner in enumerate(owners) if owner.node not in held]
     for node, buckets in held.items():
-        homeless.extend(buckets[quotas[node] :])
+        unassigned.extend(buckets[quotas[node] :])
     return tuple(
         BucketMove(bucket=bucket, expected_epoch=owners[bucket].epoch, node=node)
-        for bucket, node in zip(sorted(homeless), _vacancies(held, quotas), strict=True)
+        for bucket, node in zip(sorted(unassigned), _vacancies(held, quotas), strict=True)
     )
 
 
@@ -37,9 +37,9 @@ def _held(owners: Sequence[BucketOwner], nodes: Collection[str]) -> dict[str, li
 
 def _quotas(held: Mapping[str, Sequence[int]], buckets: int) -> dict[str, int]:
     """Return each node's share. The remainder goes to the nodes that already own the most, which saves moves."""
-    share, left_over = divmod(buckets, len(held))
-    richest_first = sorted(held, key=lambda node: (-len(held[node]), node))
-    return {node: share + (rank < left_over) for rank, node in enumerate(richest_first)}
+    share, remainder = divmod(buckets, len(held))
+    largest_first = sorted(held, key=lambda node: (-len(held[node]), node))
+    return {node: share + (rank < remainder) for rank, node in enumerate(largest_first)}
 
 
 def _vacancies(held: Mapping[str, Sequence[int]], quotas: Mapping[str, int]) -> list[str]:

@@ -18,7 +18,7 @@ from statemachine.model.limits import REPAIR_AFTER_MS, REPAIR_ITEMS_MAX
 from statemachine.protocol.commands import Repair, RepairItem, RepairTable
 
 STEP_EVERY_S = 1.0
-GRANT_S = 600.0
+START_DELAY_S = 600.0
 """Delay before a new leader starts scanning. After an outage everything is overdue and must recover normally first."""
 STALLED_S = 60.0
 """A leader that did not step for this long has stalled, and waits for the start delay again."""
@@ -26,9 +26,9 @@ ROWS_MAX = 100
 """Rows per table and step, at about 10 µs each. Scanning a million jobs takes three hours."""
 RUNS_MAX = 1_000
 """Rows of `runs` per step. Most are finished and take about 2 µs. Scanning 100 million takes 28 hours."""
-AGAIN_AFTER_S = 600.0
+REPEAT_AFTER_S = 600.0
 """Time before the same item is proposed again, whatever the result."""
-SUGGESTED_MAX = 4_096
+PROPOSED_MAX = 4_096
 """Proposed items to remember. No new items are proposed while this many are remembered."""
 
 
@@ -38,7 +38,7 @@ class RepairFinished:
 
 
 @dataclass(slots=True)
-class _Walk:
+class _Cursor:
     """A scan position in one table. With `only_overdue`, the scan restarts at the first row that is not overdue."""
 
     place: RepairTable
@@ -47,31 +47,31 @@ class _Walk:
     last_key: bytes | None = None
 
 
-def _walks() -> list[_Walk]:
-    places: tuple[RepairTable, ...] = ("timers", "deadlines", "due")
+def _cursors() -> list[_Cursor]:
+    by_time: tuple[RepairTable, ...] = ("timers", "deadlines", "due")
     others: tuple[RepairTable, ...] = (
         *("stops", "claims", "parked", "active_by_job", "backfill_runs", "ended_sessions", "jobs"),
     )
-    overdue = [_Walk(place, only_overdue=True) for place in places]
-    return [*overdue, *(_Walk(place) for place in (*places, *others)), _Walk("runs", RUNS_MAX)]
+    overdue = [_Cursor(place, only_overdue=True) for place in by_time]
+    return [*overdue, *(_Cursor(place) for place in (*by_time, *others)), _Cursor("runs", RUNS_MAX)]
 
 
 @dataclass(slots=True)
 class Repairer:
     """The repair scan. Call `step` while this node is the leader and `step_down` otherwise."""
 
-    walks: list[_Walk] = field(default_factory=_walks)
-    _from_s: float | None = None
+    cursors: list[_Cursor] = field(default_factory=_cursors)
+    _start_s: float | None = None
     """Time at which scanning starts, or None on a follower."""
     _last_s: float = 0.0
     _next_s: float = 0.0
-    _is_answered: bool = True
-    _suggested: dict[RepairItem, float] = field(default_factory=dict)
+    _is_idle: bool = True
+    _proposed: dict[RepairItem, float] = field(default_factory=dict)
     """Time until which each item is not proposed again."""
 
     def step_down(self) -> None:
-        self._from_s = None
-        self._is_answered = True
+        self._start_s = None
+        self._is_idle = True
 
     def step(self, now_s: float, now_ms: int, view: RepairView, events: Sequence[RepairFinished] = ()) -> Repair | None:
         """Return a repair command, if one is needed and none is in flight.
@@ -79,36 +79,38 @@ class Repairer:
         `now_s` is CLOCK_BOOTTIME; `now_ms` is the wall clock, for the timestamp.
         """
         if events:
-            self._is_answered = True
-        if self._from_s is None or now_s - self._last_s > STALLED_S:
-            self._from_s = now_s + GRANT_S
+            self._is_idle = True
+        if self._start_s is None or now_s - self._last_s > STALLED_S:
+            self._start_s = now_s + START_DELAY_S
         self._last_s = now_s
-        if now_s < max(self._from_s, self._next_s) or not self._is_answered:
+        if now_s < max(self._start_s, self._next_s) or not self._is_idle:
             return None
         self._next_s = now_s + STEP_EVERY_S
         clock_ms = view.clock_ms()
-        items = [] if clock_ms is None else self._look(now_s, clock_ms, view)
+        items = [] if clock_ms is None else self._scan(now_s, clock_ms, view)
         if not items:
             return None
-        self._is_answered = False
+        self._is_idle = False
         return Repair(now_ms=now_ms, items=tuple(items))
 
-    def _look(self, now_s: float, clock_ms: int, view: RepairView) -> list[RepairItem]:
+    def _scan(self, now_s: float, clock_ms: int, view: RepairView) -> list[RepairItem]:
         """Scan the next rows of every table."""
-        self._suggested = {item: until_s for item, until_s in self._suggested.items() if now_s < until_s}
+        self._proposed = {item: until_s for item, until_s in self._proposed.items() if now_s < until_s}
         items: list[RepairItem] = []
-        for walk in self.walks:
-            room = min(SUGGESTED_MAX - len(self._suggested), REPAIR_ITEMS_MAX - len(items))
-            if room <= 0:
+        for cursor in self.cursors:
+            capacity = min(PROPOSED_MAX - len(self._proposed), REPAIR_ITEMS_MAX - len(items))
+            if capacity <= 0:
                 break  # The remaining cursors keep their positions.
-            found = self._walk_on(walk, room, clock_ms, view)
-            self._suggested |= dict.fromkeys(found, now_s + AGAIN_AFTER_S)
+            found = self._scan_table(cursor, capacity, clock_ms, view)
+            self._proposed |= dict.fromkeys(found, now_s + REPEAT_AFTER_S)
             items += found
         return items
 
-    def _walk_on(self, walk: _Walk, room: int, clock_ms: int, view: RepairView) -> list[RepairItem]:
-        until_ms = clock_ms - REPAIR_AFTER_MS if walk.only_overdue else None
-        looked = view.find_stuck(walk.place, walk.last_key, rows_max=walk.rows_max, keys_max=room, until_ms=until_ms)
-        walk.last_key = looked.last_key
-        found = [RepairItem(place=walk.place, key=key) for key in looked.keys]
-        return [item for item in found if item not in self._suggested]
+    def _scan_table(self, cursor: _Cursor, capacity: int, clock_ms: int, view: RepairView) -> list[RepairItem]:
+        until_ms = clock_ms - REPAIR_AFTER_MS if cursor.only_overdue else None
+        scan = view.find_stuck(
+            cursor.place, cursor.last_key, rows_max=cursor.rows_max, keys_max=capacity, until_ms=until_ms
+        )
+        cursor.last_key = scan.last_key
+        found = [RepairItem(place=cursor.place, key=key) for key in scan.keys]
+        return [item for item in found if item not in self._proposed]

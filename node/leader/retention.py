@@ -26,11 +26,11 @@ STEP_COST_MAX = 2_000
 """Cost limit of one step, in history rows (about 10 ms). Each job costs JOB_COST rows."""
 JOB_COST = 20
 JOBS_READ = 50
-SWEEP_EVERY_S = 60.0
+SCAN_EVERY_S = 60.0
 """Pause between two complete scans."""
-REST = 20
+SLEEP_RATIO = 20
 """Ratio of sleep to work between steps, which limits the scan to 5% of the event loop."""
-REST_S_MIN = 0.05
+SLEEP_S_MIN = 0.05
 
 logger = logging.getLogger(__name__)
 
@@ -40,9 +40,9 @@ class RetentionScan:
 
     def __init__(self, *, keep_days: float) -> None:
         self._keep_days = keep_days
-        self._among_deleted = False
+        self._scanning_deleted = False
         self._after_id = ""
-        self.is_over = False
+        self.is_finished = False
 
     def step(self, view: RetentionView) -> list[PruneItem]:
         """Return the next items to prune: at most one command's worth, and fewer if the cost limit is reached."""
@@ -50,36 +50,36 @@ class RetentionScan:
         if now_ms is None:
             return []
         items: list[PruneItem] = []
-        room, cost = PRUNED_RUNS_MAX, 0
-        while not self.is_over and room > 0 and cost < STEP_COST_MAX:
+        capacity, cost = PRUNED_RUNS_MAX, 0
+        while not self.is_finished and capacity > 0 and cost < STEP_COST_MAX:
             for job in self._next_jobs(view):
-                found = self._prunable(view, job, now_ms, room)
+                found = self._find_expired(view, job, now_ms, capacity)
                 cost += JOB_COST + found.looked_at
                 if found.item is not None:
                     items.append(found.item)
-                    room -= len(found.item.run_ids)
-                if room == 0:
+                    capacity -= len(found.item.run_ids)
+                if capacity == 0:
                     break  # The job may have more expired runs, so stay on it.
                 self._after_id = job.job_id
                 if cost >= STEP_COST_MAX:
                     break
         return items
 
-    def _prunable(self, view: RetentionView, job: Job, now_ms: int, room: int) -> ExpiredRecords:
+    def _find_expired(self, view: RetentionView, job: Job, now_ms: int, capacity: int) -> ExpiredRecords:
         try:
-            return view.find_expired(job, self._keep_of(view, job, now_ms), now_ms, room)
+            return view.find_expired(job, self._rule_of(view, job, now_ms), now_ms, capacity)
         except Exception as error:
             contain("retention", f"job {job.job_id}", error)
             return ExpiredRecords(None, 0)
 
     def _next_jobs(self, view: RetentionView) -> Sequence[Job]:
-        read = view.deleted_jobs if self._among_deleted else view.live_jobs
+        read = view.deleted_jobs if self._scanning_deleted else view.live_jobs
         jobs = read(self._after_id, JOBS_READ)
         if not jobs:
-            self.is_over, self._among_deleted, self._after_id = self._among_deleted, True, ""
+            self.is_finished, self._scanning_deleted, self._after_id = self._scanning_deleted, True, ""
         return jobs
 
-    def _keep_of(self, view: RetentionView, job: Job, now_ms: int) -> RetentionRule:
+    def _rule_of(self, view: RetentionView, job: Job, now_ms: int) -> RetentionRule:
         """Return the retention limits of the job, falling back to its team's and then the cluster's."""
         team = view.team(job.team)
         days, runs = job.keep_days, job.keep_runs
@@ -98,29 +98,29 @@ class RetentionLoop:
         self._log = log
         self._source = source
         self._clock = clock
-        self._sweep: RetentionScan | None = None
+        self._scan: RetentionScan | None = None
 
     async def run(self) -> None:
-        rest_s = SWEEP_EVERY_S
+        sleep_s = SCAN_EVERY_S
         while True:
-            await asyncio.sleep(rest_s)
-            began_s = self._clock.monotonic()
-            goes_on = await self.step()
-            took_s = self._clock.monotonic() - began_s
-            rest_s = max(REST_S_MIN, REST * took_s) if goes_on else SWEEP_EVERY_S
+            await asyncio.sleep(sleep_s)
+            started_s = self._clock.monotonic()
+            has_more = await self.step()
+            took_s = self._clock.monotonic() - started_s
+            sleep_s = max(SLEEP_S_MIN, SLEEP_RATIO * took_s) if has_more else SCAN_EVERY_S
 
     async def step(self) -> bool:
         """Run one step of the scan. Return whether the scan has more to do."""
         if self._log.status.role is not Role.LEADER:
-            self._sweep = None
+            self._scan = None
             return False
-        sweep = self._sweep or RetentionScan(keep_days=self._config.runs_keep_days)
+        scan = self._scan or RetentionScan(keep_days=self._config.runs_keep_days)
         with self._source.view() as view:
-            items = sweep.step(view)
+            items = scan.step(view)
         if items:
             await self._prune(items)
-        self._sweep = None if sweep.is_over else sweep
-        return not sweep.is_over
+        self._scan = None if scan.is_finished else scan
+        return not scan.is_finished
 
     async def _prune(self, items: Sequence[PruneItem]) -> None:
         command = PruneRuns(now_ms=self._clock.wall_ms(), items=tuple(items))

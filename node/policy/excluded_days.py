@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 from statemachine.model.limits import DAY_MAX
 from statemachine.model.records import Calendar
 
-COMPILED_KEPT_MAX = 1024
+CACHED_MAX = 1024
 FOREVER_MS = 253_402_300_800_000
 """Start of the year 10000, later than any tick. Open-ended exclusions end here."""
 
@@ -34,14 +34,14 @@ class ExcludedDays:
     def spans(self, from_ms: int, to_ms: int) -> Iterator[tuple[int, int]]:
         """Yield the excluded parts of a range in order, as half-open (start, end) pairs."""
         edges = sorted(
-            (_begin_ms(first, zone), _begin_ms(last + 1, zone))
+            (_start_ms(first, zone), _start_ms(last + 1, zone))
             for zone, spans in self._calendars
             for first, last in spans
         )
         at_ms = from_ms
-        for begin_ms, end_ms in edges:
-            if at_ms < end_ms and begin_ms < to_ms:
-                yield max(begin_ms, at_ms), min(end_ms, to_ms)
+        for start_ms, end_ms in edges:
+            if at_ms < end_ms and start_ms < to_ms:
+                yield max(start_ms, at_ms), min(end_ms, to_ms)
                 at_ms = end_ms
 
     def _edge(self, at_ms: int, *, first: bool) -> int | None:
@@ -56,19 +56,19 @@ class ExcludedDays:
     def _span_edge(self, at_ms: int, first: bool) -> int | None:
         for zone, spans in self._calendars:
             day = datetime.datetime.fromtimestamp(at_ms / 1000, zone).toordinal()
-            place = bisect_right(spans, (day, DAY_MAX)) - 1
-            if place >= 0 and spans[place][0] <= day <= spans[place][1]:
-                return _begin_ms(spans[place][0] if first else spans[place][1] + 1, zone)
+            index = bisect_right(spans, (day, DAY_MAX)) - 1
+            if index >= 0 and spans[index][0] <= day <= spans[index][1]:
+                return _start_ms(spans[index][0] if first else spans[index][1] + 1, zone)
         return None
 
 
-@lru_cache(maxsize=COMPILED_KEPT_MAX)
+@lru_cache(maxsize=CACHED_MAX)
 def excluded_days(calendars: tuple[Calendar, ...], tz: str) -> ExcludedDays:
     """Return a cached instance, shared by all jobs with the same calendars and time zone."""
     return ExcludedDays(calendars, tz)
 
 
-def _begin_ms(day: int, zone: ZoneInfo) -> int:
+def _start_ms(day: int, zone: ZoneInfo) -> int:
     """Return the first instant of a day. If midnight falls in a DST gap, that is the clock change."""
     if day > datetime.date.max.toordinal():
         return FOREVER_MS

@@ -92,10 +92,10 @@ def account_ticks(
         skips += _missed_skips(ticks, expected_ms, last_ms, runs_at_ms, excluded)
         due_ms = ticks.next(last_ms)
     while due_ms is not None and due_ms <= until_ms and len(runs) < runs_max and len(skips) < SKIPS_MAX:
-        closed_until_ms = None if excluded is None else excluded.excluded_until(due_ms)
-        if closed_until_ms is not None:
+        excluded_until_ms = None if excluded is None else excluded.excluded_until(due_ms)
+        if excluded_until_ms is not None:
             # A range is final, so it ends in the past. Future ticks get a record each, which an update can reopen.
-            past_ms = max(due_ms, min(closed_until_ms - 1, now_ms - jitter_ms))
+            past_ms = max(due_ms, min(excluded_until_ms - 1, now_ms - jitter_ms))
             skips.append(skip_range(ticks, due_ms, past_ms, SkipReason.CALENDAR))
             due_ms = ticks.next(skips[-1].until_ms)
             continue

@@ -21,44 +21,44 @@ START_REPORTED_MS = 2_000
 _HEADROOM = "the free slots are reserved for teams that use fewer"
 
 
-def with_pending_reason(snapshot: ReadView, run: Run) -> Run:
+def with_pending_reason(view: ReadView, run: Run) -> Run:
     """Return the run, with a `reason` added if it is overdue and blocked by more than its queue position."""
-    clock_ms = snapshot.clock_ms()
+    clock_ms = view.clock_ms()
     is_early = clock_ms is not None and run.release_ms > clock_ms
     if run.reason is not None or is_early:
         return run
-    why = None
+    reason = None
     if run.state is RunState.QUEUED:
-        live = _live(snapshot)
-        why = _unfit(live, run) or _quota(snapshot, run) or _headroom(snapshot, live, run) or _slow(run)
+        live = _live(view)
+        reason = _unmet_requirement(live, run) or _quota(view, run) or _headroom(view, live, run) or _slow(run)
     elif run.state is RunState.CLAIMED and max(run.release_ms, run.claimed_ms or 0) + START_REPORTED_MS < (
         clock_ms or 0
     ):
-        why = _node_queue(snapshot, run)
-    return run if why is None else msgspec.structs.replace(run, reason=f"waiting: {why}")
+        reason = _node_queue(view, run)
+    return run if reason is None else msgspec.structs.replace(run, reason=f"waiting: {reason}")
 
 
-def unplaceable(snapshot: ReadView) -> int:
+def unplaceable(view: ReadView) -> int:
     """Count the queued runs that no live node could run even with free slots."""
-    live = _live(snapshot)
-    count = snapshot.unmatched_depth(UNPLACEABLE_COUNTED_MAX)
-    for need, run in islice(snapshot.needs_waiting(), NEEDS_READ_MAX):
-        if _unfit(live, run) is not None:
-            count += snapshot.need_depth(need, UNPLACEABLE_COUNTED_MAX - count)
+    live = _live(view)
+    count = view.unmatched_depth(UNPLACEABLE_COUNTED_MAX)
+    for need, run in islice(view.needs_waiting(), NEEDS_READ_MAX):
+        if _unmet_requirement(live, run) is not None:
+            count += view.need_depth(need, UNPLACEABLE_COUNTED_MAX - count)
     return count
 
 
-def _live(snapshot: ReadView) -> list[Session]:
-    return [session for session in snapshot.sessions() if session.live]
+def _live(view: ReadView) -> list[Session]:
+    return [session for session in view.sessions() if session.live]
 
 
-def _unfit(live: Sequence[Session], run: Run) -> str | None:
+def _unmet_requirement(live: Sequence[Session], run: Run) -> str | None:
     """Return the requirement of the run that no live node meets, if any."""
     with_tags = [session for session in live if run.run_on.items() <= session.tags.items()]
     if not with_tags:
-        return f"no live node has the tags {_text(run.run_on)}" if run.run_on else "no node is live"
+        return f"no live node has the tags {_format_tags(run.run_on)}" if run.run_on else "no node is live"
     kind = kind_of_lane(run.lane)
-    where = f" with the tags {_text(run.run_on)}" if run.run_on else ""
+    where = f" with the tags {_format_tags(run.run_on)}" if run.run_on else ""
     if all(session.kind_slots.get(kind) == 0 for session in with_tags):
         return f"no live node{where} runs targets of type {kind}"
     if all(session.kind_slots.get(kind) == 0 or kind in session.down for session in with_tags):
@@ -66,29 +66,29 @@ def _unfit(live: Sequence[Session], run: Run) -> str | None:
     return None
 
 
-def _quota(snapshot: ReadView, run: Run) -> str | None:
-    team = snapshot.team(run.team)
-    if team is None or team.max_concurrent is None or snapshot.team_use(run.team).held < team.max_concurrent:
+def _quota(view: ReadView, run: Run) -> str | None:
+    team = view.team(run.team)
+    if team is None or team.max_concurrent is None or view.team_use(run.team).held < team.max_concurrent:
         return None
     return f"team {run.team} has reached its max_concurrent limit of {team.max_concurrent}"
 
 
-def _headroom(snapshot: ReadView, live: Sequence[Session], run: Run) -> str | None:
-    seats = [NodeState(session) for session in live if run.run_on.items() <= session.tags.items()]
-    rooms = Capacity((seat for seat in seats if seat.takes_claims), run.lane[1] & KIND_MASK)
-    use, team = snapshot.team_use(run.team), snapshot.team(run.team)
+def _headroom(view: ReadView, live: Sequence[Session], run: Run) -> str | None:
+    nodes = [NodeState(session) for session in live if run.run_on.items() <= session.tags.items()]
+    capacity = Capacity((node for node in nodes if node.takes_claims), run.lane[1] & KIND_MASK)
+    use, team = view.team_use(run.team), view.team(run.team)
     weight = 1 if team is None else team.weight
-    if run.parked or not rooms.has_free(ahead=False) or rooms.admit(use, weight, ahead=False):
+    if run.parked or not capacity.has_free(ahead=False) or capacity.admit(use, weight, ahead=False):
         return None
-    return f"team {run.team} holds {rooms.held_by(use, ahead=False)} slots; {_HEADROOM}"
+    return f"team {run.team} holds {capacity.held_by(use, ahead=False)} slots; {_HEADROOM}"
 
 
-def _node_queue(snapshot: ReadView, run: Run) -> str | None:
+def _node_queue(view: ReadView, run: Run) -> str | None:
     """Explain an overdue claim on a node that has more claims than unreserved slots.
 
     The node's own queue is not replicated, so this is inferred from the counts.
     """
-    session = None if run.node is None else snapshot.session(run.node)
+    session = None if run.node is None else view.session(run.node)
     code = run.lane[1] & KIND_MASK
     if session is None or not code or spare_fraction(NodeState(session), KINDS[code]) >= 0:
         return None
@@ -100,5 +100,5 @@ def _slow(run: Run) -> str | None:
     return "the target times out often and has used up its share of the slots" if is_slow else None
 
 
-def _text(tags: Mapping[str, str]) -> str:
+def _format_tags(tags: Mapping[str, str]) -> str:
     return ", ".join(f"{name}={value}" for name, value in sorted(tags.items()))

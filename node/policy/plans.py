@@ -46,17 +46,17 @@ class PlanCache:
 
     def plan(self, jobs: JobSource, job_id: str, version: int) -> Plan | None:
         """Return the plan for a job version, or None if the job was deleted or has another version."""
-        kept = self._plans.get(job_id)
-        if kept is not None and kept.job.version == version:
-            return self._as_closed_now(jobs, kept)
+        cached = self._plans.get(job_id)
+        if cached is not None and cached.job.version == version:
+            return self._refresh_exclusions(jobs, cached)
         job = jobs.job(job_id)
         if job is None or job.deleted_ms is not None or job.version != version:
             return None
         plan = self._make_plan(structs.replace(job, target=NoopTarget(), args=b"", labels={}, notify=None))
-        self._keep(job_id, plan)
-        return self._as_closed_now(jobs, plan)
+        self._store(job_id, plan)
+        return self._refresh_exclusions(jobs, plan)
 
-    def _as_closed_now(self, jobs: JobSource, plan: Plan) -> Plan:
+    def _refresh_exclusions(self, jobs: JobSource, plan: Plan) -> Plan:
         """Refresh the exclusions, because a calendar change applies to every tick that has not fired yet."""
         if not plan.job.exclude_calendars:
             return plan
@@ -65,7 +65,7 @@ class PlanCache:
             plan = self._plans[plan.job.job_id] = replace(plan, excluded=excluded)
         return plan
 
-    def _keep(self, job_id: str, plan: Plan) -> None:
+    def _store(self, job_id: str, plan: Plan) -> None:
         if len(self._plans) >= PLANS_KEPT_MAX:
             for old in list(self._plans)[: PLANS_KEPT_MAX // 2]:
                 del self._plans[old]

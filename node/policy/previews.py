@@ -32,7 +32,7 @@ def preview(
     if excluded is None:
         ticks_ms = list(schedule.between(from_ms, LAST_S * 1000, count))
     else:
-        ticks_ms, excluded_ms = _sorted_out(schedule, excluded, from_ms, count)
+        ticks_ms, excluded_ms = _partition(schedule, excluded, from_ms, count)
     return Preview(
         ticks_ms=ticks_ms,
         excluded_ms=excluded_ms,
@@ -42,7 +42,7 @@ def preview(
     )
 
 
-def _sorted_out(schedule: Schedule, excluded: ExcludedDays, at_ms: int, count: int) -> tuple[list[int], list[int]]:
+def _partition(schedule: Schedule, excluded: ExcludedDays, at_ms: int, count: int) -> tuple[list[int], list[int]]:
     """Return the next `count` allowed ticks, and up to `count` excluded ticks that precede the last of them."""
     ticks_ms: list[int] = []
     excluded_ms: list[int] = []

@@ -18,15 +18,15 @@ from statemachine.model.records import Backfill
 from statemachine.protocol.commands import StepBackfill
 from statemachine.store.keys import bucket_of
 
-LOOK_EVERY_MS = 200
+POLL_EVERY_MS = 200
 """Interval at which active backfills are read."""
 STEPS_IN_FLIGHT_MAX = 16
 """Steps in flight. They share the Raft work lane with the ticker's commands."""
-LOOK_S = 0.02
+POLL_BUDGET_S = 0.02
 """Computation time after which the remaining backfills wait for the next poll."""
 BACKLOG_MS = 1_000
 """Delay after a step was rejected or got no response."""
-POISON_MS = 60_000
+ERROR_DELAY_MS = 60_000
 """Delay after computing a backfill's ticks raised an error."""
 
 
@@ -48,7 +48,7 @@ class BackfillSteps:
         self._turn = 0
         self._node = node
         self._plans = plans
-        self._next_look_ms = 0
+        self._next_poll_ms = 0
         self._last_ms = 0
         self._waits: dict[str, int | None] = {}
         """Time until which each backfill is skipped, or None while its step is in flight."""
@@ -59,18 +59,20 @@ class BackfillSteps:
         """Return the steps to propose. `owned` maps this node's buckets to their epochs."""
         for event in events:
             self._waits[event.backfill_id] = now_ms + (0 if event.code == "ok" else BACKLOG_MS)
-        if self._last_ms <= now_ms < self._next_look_ms or not owned:
+        if self._last_ms <= now_ms < self._next_poll_ms or not owned:
             return []
         self._waits = {
-            key: until for key, until in self._waits.items() if until is None or now_ms < until <= now_ms + POISON_MS
+            key: until
+            for key, until in self._waits.items()
+            if until is None or now_ms < until <= now_ms + ERROR_DELAY_MS
         }
-        self._last_ms, self._next_look_ms = now_ms, now_ms + LOOK_EVERY_MS
+        self._last_ms, self._next_poll_ms = now_ms, now_ms + POLL_EVERY_MS
         steps: list[StepBackfill] = []
-        room = STEPS_IN_FLIGHT_MAX - sum(until is None for until in self._waits.values())
+        capacity = STEPS_IN_FLIGHT_MAX - sum(until is None for until in self._waits.values())
         backfills = self._in_fair_order(view.active_backfills())
-        deadline_s = self._monotonic() + LOOK_S
+        deadline_s = self._monotonic() + POLL_BUDGET_S
         for backfill in backfills:
-            if len(steps) >= room or self._monotonic() >= deadline_s:
+            if len(steps) >= capacity or self._monotonic() >= deadline_s:
                 break
             self._turns[backfill.backfill_id] = self._turn = self._turn + 1
             if (step := self._maybe_step(now_ms, view, backfill, owned)) is not None:
@@ -97,7 +99,7 @@ class BackfillSteps:
             due_ms, next_ms, version = self._next(view, backfill)
         except Exception as error:
             contain("backfill", f"backfill {backfill.backfill_id}", error)
-            self._waits[backfill.backfill_id] = now_ms + POISON_MS
+            self._waits[backfill.backfill_id] = now_ms + ERROR_DELAY_MS
             return None
         if next_ms == backfill.next_ms and not (
             next_ms is None and not view.backfill_outstanding(backfill.backfill_id)
@@ -123,8 +125,8 @@ class BackfillSteps:
             return (), None, 0  # The job was deleted, so any step ends the backfill.
         if backfill.next_ms is None:
             return (), None, job.version
-        room = BACKFILL_OUTSTANDING_MAX - view.backfill_outstanding(backfill.backfill_id)
-        ticks_ms, next_ms = ticks_of(plan, backfill.next_ms, backfill.to_ms, min(room, BACKFILL_SLICE_MAX))
+        capacity = BACKFILL_OUTSTANDING_MAX - view.backfill_outstanding(backfill.backfill_id)
+        ticks_ms, next_ms = ticks_of(plan, backfill.next_ms, backfill.to_ms, min(capacity, BACKFILL_SLICE_MAX))
         return tuple(ticks_ms), next_ms, job.version
 
 

@@ -10,7 +10,7 @@ from collections.abc import Collection
 from node.base.views import DeadlinesView
 from statemachine.protocol.commands import Deadline
 
-AGAIN_AFTER_S = 2.0
+REPEAT_AFTER_S = 2.0
 IN_FLIGHT_MAX = 256
 """Deadline commands in flight. Thousands of runs may share a deadline."""
 
@@ -20,20 +20,20 @@ class DeadlineWatch:
 
     def __init__(self) -> None:
         self._in_flight: set[tuple[int, str]] = set()
-        self._rest_until_s: dict[tuple[int, str], float] = {}
+        self._repeat_at_s: dict[tuple[int, str], float] = {}
 
     def step(self, now_s: float, now_ms: int, view: DeadlinesView, owned: Collection[int]) -> list[Deadline]:
         """Return the commands to propose. `now_s` is monotonic; `now_ms` is the wall clock, for timestamps."""
         clock_ms = view.clock_ms()
         if clock_ms is None or not owned:
             return []
-        self._rest_until_s = {due: until_s for due, until_s in self._rest_until_s.items() if until_s > now_s}
+        self._repeat_at_s = {due: until_s for due, until_s in self._repeat_at_s.items() if until_s > now_s}
         proposed: list[Deadline] = []
         for at_ms, bucket, run_id in view.deadlines_until(clock_ms):
             if len(self._in_flight) >= IN_FLIGHT_MAX:
                 break
             key = (at_ms, run_id)
-            if bucket in owned and key not in self._in_flight and key not in self._rest_until_s:
+            if bucket in owned and key not in self._in_flight and key not in self._repeat_at_s:
                 self._in_flight.add(key)
                 proposed.append(Deadline(now_ms=now_ms, run_id=run_id, at_ms=at_ms))
         return proposed
@@ -42,4 +42,4 @@ class DeadlineWatch:
         """Record that a proposal completed or failed. It is repeated later if the deadline is still in the state."""
         key = (command.at_ms, command.run_id)
         self._in_flight.discard(key)
-        self._rest_until_s[key] = now_s + AGAIN_AFTER_S
+        self._repeat_at_s[key] = now_s + REPEAT_AFTER_S

@@ -13,13 +13,21 @@ from node.base.views import StateSource, StateView
 from node.base.wakeup import Wakeup
 from node.scheduling.backfill_steps import BackfillStepResult, BackfillSteps
 from node.scheduling.deadline_watch import DeadlineWatch
-from node.scheduling.ticker import Appeared, Fired, Moved, Released, Ticker, TickerEvent, TickerStep
+from node.scheduling.ticker import (
+    BucketsReassigned,
+    DueAdded,
+    FireResult,
+    ReleaseResult,
+    Ticker,
+    TickerEvent,
+    TickerStep,
+)
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import Deadline, Fire, FireReply, Release, StepBackfill
 
-OWNED_AGAIN_AFTER_S = 5.0
+OWNED_REFRESH_S = 5.0
 """Interval for rereading this node's buckets, in case a move event was lost."""
 
 logger = logging.getLogger(__name__)
@@ -48,7 +56,7 @@ class TickLoop:
         self._session = session
         self._deadlines = DeadlineWatch()
         self._events: list[TickerEvent] = []
-        self._stepped: list[BackfillStepResult] = []
+        self._backfill_results: list[BackfillStepResult] = []
         self._wakeup = Wakeup()
         self._tasks: set[asyncio.Task[None]] = set()
         self._owned: Mapping[int, int] = {}
@@ -56,32 +64,32 @@ class TickLoop:
         self.last_step_s = clock.monotonic()
         """Monotonic time of the last step, used to detect a stall."""
 
-    def on_event(self, event: Appeared | Moved) -> None:
-        if isinstance(event, Moved):
+    def on_event(self, event: DueAdded | BucketsReassigned) -> None:
+        if isinstance(event, BucketsReassigned):
             self._owned_until_s = float("-inf")
-        self._tell(event)
+        self._enqueue(event)
 
-    def _tell(self, event: TickerEvent) -> None:
+    def _enqueue(self, event: TickerEvent) -> None:
         self._events.append(event)
         self._wakeup.wake()
 
     async def run(self) -> None:
         while True:
-            await self._wakeup.sleep(self.turn())
+            await self._wakeup.sleep(self.step())
 
-    def turn(self) -> float:
+    def step(self) -> float:
         """Run one step. Return the seconds until the next."""
         events, self._events = self._events, []
-        stepped, self._stepped = self._stepped, []
+        backfill_results, self._backfill_results = self._backfill_results, []
         self.last_step_s = self._clock.monotonic()
         with self._source.view() as view:
             self._read_owned(view)
             step = self._ticker.step(self._clock.wall_ms(), view, self._owned, events)
             deadlines = self._deadlines.step(self.last_step_s, self._clock.wall_ms(), view, self._owned)
-            backfills = self._backfills.step(self._clock.wall_ms(), view, self._owned, stepped)
+            backfills = self._backfills.step(self._clock.wall_ms(), view, self._owned, backfill_results)
             self._propose(step, view)
         for deadline in deadlines:
-            self._spawn(self._end(deadline))
+            self._spawn(self._enforce_deadline(deadline))
         for backfill in backfills:
             self._spawn(self._step_backfill(backfill))
         return self._sleep_s(step)
@@ -92,7 +100,7 @@ class TickLoop:
             self._owned_until_s = float("-inf")
         elif self.last_step_s >= self._owned_until_s:
             self._owned = view.owned_buckets(self._config.node)
-            self._owned_until_s = self.last_step_s + OWNED_AGAIN_AFTER_S
+            self._owned_until_s = self.last_step_s + OWNED_REFRESH_S
 
     def _sleep_s(self, step: TickerStep) -> float:
         if step.more:
@@ -123,19 +131,19 @@ class TickLoop:
                 logger.error("request to fire %d ticks was rejected: %s", len(fire.items), reply.code)
         except LogError as error:
             logger.warning("failed to fire %d ticks: %s", len(fire.items), error)
-        self._tell(Fired(fire=fire, codes=codes))
+        self._enqueue(FireResult(fire=fire, codes=codes))
 
     async def _release(self, release: Release, team: str) -> None:
-        answered = False
+        resolved = False
         try:
             # `clock_off` means that this node's clock is ahead of the cluster clock, or that the cluster clock is
             # stale.
-            answered = decode_reply(await self._propose_command(release, team)).code != "clock_off"
+            resolved = decode_reply(await self._propose_command(release, team)).code != "clock_off"
         except LogError as error:
             logger.warning("failed to release run %s: %s", release.run_id, error, extra={"run_id": release.run_id})
-        self._tell(Released(run_id=release.run_id, token=release.token, answered=answered))
+        self._enqueue(ReleaseResult(run_id=release.run_id, token=release.token, resolved=resolved))
 
-    async def _end(self, deadline: Deadline) -> None:
+    async def _enforce_deadline(self, deadline: Deadline) -> None:
         try:
             await self._propose_command(deadline)
         except LogError as error:
@@ -153,7 +161,7 @@ class TickLoop:
             code = decode_reply(await self._propose_command(step)).code
         except LogError as error:
             logger.warning("failed to advance backfill %s: %s", step.backfill_id, error)
-        self._stepped.append(BackfillStepResult(backfill_id=step.backfill_id, code=code))
+        self._backfill_results.append(BackfillStepResult(backfill_id=step.backfill_id, code=code))
         self._wakeup.wake()
 
     async def _propose_command(self, command: Deadline | Fire | Release | StepBackfill, team: str = "") -> bytes:

@@ -43,12 +43,12 @@ SCAN_ROWS_MAX = 4_096
 REREAD_ROWS_PER_MS = 50
 REREAD_DELAY_MAX_MS = 2_000
 """A long scan delays the next one in proportion, so that rereading a backlog does not crowd out firing it."""
-SWEEP_EVERY_MS = 500
-SWEEP_TEAM_MAX = 256
+BYPASS_EVERY_MS = 500
+BYPASS_TEAM_MAX = 256
 """Timers per team that one bypass scan releases ahead of another team's backlog."""
 BACKLOG_MS = 1_000
 """Delay for a job that is catching up and already has enough runs waiting."""
-POISON_MS = 60_000
+ERROR_DELAY_MS = 60_000
 """Delay for a job whose schedule cannot be computed. It stays in the index and counts as overdue."""
 CLOCK_STEP_MS = 1_000
 """A wall clock that moves back by more than this was stepped, not slewed."""
@@ -61,7 +61,7 @@ Key = TypeVar("Key")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Fired:
+class FireResult:
     """The result of a Fire: one code per item, or None if there was no response."""
 
     fire: Fire
@@ -69,30 +69,30 @@ class Fired:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Released:
+class ReleaseResult:
     """The result of a Release. `resolved` is False if the run may still need releasing."""
 
     run_id: str
     token: int
-    answered: bool
+    resolved: bool
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Appeared:
+class DueAdded:
     """Event: a tick or timer was added at a time that the scan may have passed."""
 
     at_ms: int
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Moved:
+class BucketsReassigned:
     """Event: buckets were reassigned, so ticks that the scan skipped may now belong to this node."""
 
 
 Memo = dict[tuple[object, ...], tuple[Ticks, Exclusions | None, Account]]
 """Results computed for one Fire. Values reference the objects whose `id` is in the key, so no id is reused."""
 
-TickerEvent = Fired | Released | Appeared | Moved
+TickerEvent = FireResult | ReleaseResult | DueAdded | BucketsReassigned
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -124,9 +124,9 @@ class Ticker:
         self._rewind_ms: int | None = None
         self._next_reread_ms = 0
         self._rows_read = 0
-        self._sweep_at: TimerDue | None = None
-        self._swept: Counter[str] = Counter()
-        self._next_sweep_ms = 0
+        self._bypass_at: TimerDue | None = None
+        self._bypassed: Counter[str] = Counter()
+        self._next_bypass_ms = 0
         self._node = node
         self._plans = plans
         self._look_ahead = look_ahead
@@ -144,7 +144,7 @@ class Ticker:
         self._fires_in_flight = 0
         self._pending: dict[tuple[str, int, int], int | None] = {}
         self._releasing: dict[tuple[str, int], int | None] = {}
-        self._refused: set[tuple[str, int]] = set()
+        self._rejected: set[tuple[str, int]] = set()
         """The entries of `_releasing` whose last Release was rejected or failed."""
         self._catching_up: set[str] = set()
         """Jobs with a catch-up Fire in flight."""
@@ -157,7 +157,7 @@ class Ticker:
             self._on_clock_set_back()
         self._last_ms = now_ms
         for event in events:
-            self._take(now_ms, event)
+            self._handle(now_ms, event)
         clock_ms = view.clock_ms()
         if is_clock_skewed(now_ms, clock_ms):
             # This clock is wrong or the state predates an outage. The cluster would reject any command.
@@ -165,25 +165,25 @@ class Ticker:
         self._past_ms = now_ms if clock_ms is None else min(now_ms, clock_ms)
         self._maybe_rescan(now_ms)
         fires = self._fires(now_ms, view, owned)
-        appeared_ms = {event.at_ms for event in events if isinstance(event, Appeared)}
-        releases, wake_ms = self._releases(now_ms, view, owned, appeared_ms)
+        added_ms = {event.at_ms for event in events if isinstance(event, DueAdded)}
+        releases, wake_ms = self._releases(now_ms, view, owned, added_ms)
         more = bool(owned) and (not self._read_all or (bool(self._queue) and self._fires_in_flight < self._fires_max))
-        return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more or self._sweep_at is not None)
+        return TickerStep(fires=fires, releases=releases, wake_ms=wake_ms, more=more or self._bypass_at is not None)
 
-    def _take(self, now_ms: int, event: TickerEvent) -> None:
+    def _handle(self, now_ms: int, event: TickerEvent) -> None:
         match event:
-            case Fired():
+            case FireResult():
                 self._on_fired(now_ms, event)
-            case Released():
+            case ReleaseResult():
                 key = (event.run_id, event.token)
-                self._releasing[key] = now_ms + (SETTLE_MS if event.answered else RETRY_MS)
-                self._refused = self._refused - {key} if event.answered else self._refused | {key}
-            case Appeared():
+                self._releasing[key] = now_ms + (SETTLE_MS if event.resolved else RETRY_MS)
+                self._rejected = self._rejected - {key} if event.resolved else self._rejected | {key}
+            case DueAdded():
                 self._read_from(event.at_ms)
-            case Moved():
+            case BucketsReassigned():
                 self._read_to = None
 
-    def _on_fired(self, now_ms: int, event: Fired) -> None:
+    def _on_fired(self, now_ms: int, event: FireResult) -> None:
         self._fires_in_flight -= 1
         self._catching_up -= {item.job_id for item in event.fire.items}
         codes = event.codes if event.codes is not None else ("no_answer",) * len(event.fire.items)
@@ -196,7 +196,7 @@ class Ticker:
 
     def _on_clock_set_back(self) -> None:
         """Drop all stored wake-up times. Waiting for them would stall jobs for as long as the clock jumped."""
-        self._next_rescan_ms = self._next_reread_ms = self._next_sweep_ms = 0
+        self._next_rescan_ms = self._next_reread_ms = self._next_bypass_ms = 0
         self._pending = {key: None for key, until in self._pending.items() if until is None}
         self._releasing = {key: None for key, until in self._releasing.items() if until is None}
         self._look_ahead.probe_now()
@@ -219,7 +219,7 @@ class Ticker:
         self._read_to = None
         self._pending = _unsettled(self._pending, now_ms)
         self._releasing = _unsettled(self._releasing, now_ms)
-        self._refused &= self._releasing.keys()
+        self._rejected &= self._releasing.keys()
 
     def _fires(self, now_ms: int, view: TickerView, owned: Mapping[int, int]) -> list[Fire]:
         horizon_ms = now_ms + self._look_ahead.reach_ms(now_ms, view)
@@ -299,7 +299,7 @@ class Ticker:
                 skips = tuple([without_recorded(plan.ticks, skip, recorded_ms) for skip in skips])
         except Exception as error:
             contain("schedule", f"job {tick.job_id}", error)
-            self._pending[tick.job_id, tick.version, tick.due_ms] = now_ms + POISON_MS
+            self._pending[tick.job_id, tick.version, tick.due_ms] = now_ms + ERROR_DELAY_MS
             return None
         if any(run.catch_up for run in account.runs):
             self._catching_up.add(tick.job_id)
@@ -314,7 +314,7 @@ class Ticker:
         )
 
     def _releases(
-        self, now_ms: int, view: TickerView, owned: Mapping[int, int], appeared_ms: set[int]
+        self, now_ms: int, view: TickerView, owned: Mapping[int, int], added_ms: set[int]
     ) -> tuple[list[Release], int | None]:
         """Return the Release commands for due timers, and the time of the next timer.
 
@@ -323,47 +323,47 @@ class Ticker:
         """
         releases: list[Release] = []
         held_back = set(self._catching_up)
-        sweep_at, self._sweep_at = self._sweep_at, None
+        bypass_at, self._bypass_at = self._bypass_at, None
         in_flight = sum(until is None for until in self._releasing.values())
         for timer in view.timers_until(now_ms + TIMER_AHEAD_MS) if owned else ():
             key = (timer.run_id, timer.token)
-            if timer.at_ms in appeared_ms and self._releasing.get(key) is not None and key not in self._refused:
+            if timer.at_ms in added_ms and self._releasing.get(key) is not None and key not in self._rejected:
                 del self._releasing[key]  # An update rescheduled a run that was just released, under the same token.
             until = self._releasing.get(key, 0)
-            job_id = _job_of(timer.run_id) if self._refused or held_back else ""
+            job_id = _job_of(timer.run_id) if self._rejected or held_back else ""
             is_held_back = job_id in held_back
-            if key in self._refused:
+            if key in self._rejected:
                 held_back.add(job_id)
             if is_held_back or timer.bucket not in owned or until is None or until > now_ms:
                 continue
             if timer.at_ms > now_ms:
                 return releases, timer.at_ms
             if in_flight + len(releases) >= self._releases_max:
-                if sweep_at is None and now_ms >= self._next_sweep_ms:
-                    sweep_at, self._swept = timer, Counter({timer.team: SWEEP_TEAM_MAX})
-                if sweep_at is not None and in_flight < 2 * self._releases_max:
-                    releases += self._sweep(now_ms, view.timers_until(now_ms, sweep_at), owned)
+                if bypass_at is None and now_ms >= self._next_bypass_ms:
+                    bypass_at, self._bypassed = timer, Counter({timer.team: BYPASS_TEAM_MAX})
+                if bypass_at is not None and in_flight < 2 * self._releases_max:
+                    releases += self._bypass(now_ms, view.timers_until(now_ms, bypass_at), owned)
                 break
             self._releasing[key] = None
             releases.append(Release(now_ms=now_ms, run_id=timer.run_id, token=timer.token))
         return releases, None
 
-    def _sweep(self, now_ms: int, timers: Iterable[TimerDue], owned: Mapping[int, int]) -> list[Release]:
+    def _bypass(self, now_ms: int, timers: Iterable[TimerDue], owned: Mapping[int, int]) -> list[Release]:
         """Skip past one team's backlog of timers and release the first timers of every other team."""
-        self._next_sweep_ms = now_ms + SWEEP_EVERY_MS
-        held_back = self._catching_up | {_job_of(run_id) for run_id, _ in self._refused}
+        self._next_bypass_ms = now_ms + BYPASS_EVERY_MS
+        held_back = self._catching_up | {_job_of(run_id) for run_id, _ in self._rejected}
         releases: list[Release] = []
         for rows, timer in enumerate(timers, 1):
             key = (timer.run_id, timer.token)
-            if self._swept[timer.team] < SWEEP_TEAM_MAX and timer.bucket in owned and key not in self._releasing:
+            if self._bypassed[timer.team] < BYPASS_TEAM_MAX and timer.bucket in owned and key not in self._releasing:
                 if _job_of(timer.run_id) in held_back:
-                    self._swept[timer.team] = SWEEP_TEAM_MAX  # later runs of that job must not overtake this one
+                    self._bypassed[timer.team] = BYPASS_TEAM_MAX  # later runs of that job must not overtake this one
                 else:
-                    self._swept[timer.team] += 1
+                    self._bypassed[timer.team] += 1
                     self._releasing[key] = None
                     releases.append(Release(now_ms=now_ms, run_id=timer.run_id, token=timer.token))
             if rows == SCAN_ROWS_MAX or len(releases) == self._releases_max:
-                self._sweep_at = timer
+                self._bypass_at = timer
                 break
         return releases
 
@@ -402,7 +402,7 @@ def _settle_ms(item: FireItem, code: str) -> int:
         return BACKLOG_MS
     if code == "malformed":
         logger.error("tick of job %s at %d was rejected as malformed", item.job_id, item.expected_ms)
-        return POISON_MS
+        return ERROR_DELAY_MS
     return RETRY_MS
 
 

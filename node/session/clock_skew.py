@@ -23,22 +23,22 @@ the replication delay, which makes other clocks appear late.
 """
 NEAR_MS = 2 * TRUSTED_MS
 """Distance within which two clocks agree. If no majority agrees, the previous cluster clock decides."""
-HEARD_KEPT = 8
+SAMPLES_MAX = 8
 """Renewals kept per node, about 12 s. The one with the least delay gives the best estimate of that node's clock."""
 DELAY_MAX_MS = 6_000
 """Longest plausible delay of a renewal (the session TTL). If one appears later, the sender's clock was set back."""
 RENEWALS_BEFORE_ALARM = 3
 """After an outage the stored clock and the first renewals are old, which makes a correct clock look ahead."""
-HEARD_FOR_S = 60.0
+SAMPLES_EXPIRE_S = 60.0
 """Time without a renewal after which a node's clock is ignored."""
 
 logger = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
-class _Heard:
+class _Samples:
     at_s: float
-    offsets_ms: deque[int] = field(default_factory=lambda: deque(maxlen=HEARD_KEPT))
+    offsets_ms: deque[int] = field(default_factory=lambda: deque(maxlen=SAMPLES_MAX))
 
 
 class ClockSkews:
@@ -47,44 +47,44 @@ class ClockSkews:
     def __init__(self, clock: Clock, node: str) -> None:
         self._clock = clock
         self._node = node
-        self._heard: dict[str, _Heard] = {}
+        self._samples: dict[str, _Samples] = {}
         self._others_ms: list[int] = []
         self._near_all_ms = range(0)
         """Offsets within TRUSTED_MS of every other node. A fast path for `time_ms`, which avoids computing the median.
         """
         self._agreed_ms: int | None = None
         """The replicated cluster clock as an offset. It breaks ties between clocks."""
-        self._followed = True
-        self._renewals_heard = 0
+        self._is_trusted = True
+        self._renewals_seen = 0
         """The largest number of renewals seen from any one other node."""
 
-    def heard(self, node: str, wall_ms: int, clock_ms: int | None) -> None:
+    def observe_renewal(self, node: str, wall_ms: int, clock_ms: int | None) -> None:
         """Record a renewal that `node` sent at `wall_ms` and that was just applied. `clock_ms` is the cluster clock."""
         now_s = self._clock.boottime()
-        heard = self._heard.setdefault(node, _Heard(now_s))
-        heard.at_s = now_s
+        samples = self._samples.setdefault(node, _Samples(now_s))
+        samples.at_s = now_s
         offset_ms = wall_ms - _milliseconds(now_s)
-        if heard.offsets_ms and offset_ms < max(heard.offsets_ms) - DELAY_MAX_MS:
+        if samples.offsets_ms and offset_ms < max(samples.offsets_ms) - DELAY_MAX_MS:
             # The clock was set back. Its old readings could form a majority with the next clock that goes wrong.
-            heard.offsets_ms.clear()
-        heard.offsets_ms.append(offset_ms)
+            samples.offsets_ms.clear()
+        samples.offsets_ms.append(offset_ms)
         if node != self._node:
-            self._renewals_heard = max(self._renewals_heard, len(heard.offsets_ms))
-        self._remember(clock_ms)
+            self._renewals_seen = max(self._renewals_seen, len(samples.offsets_ms))
+        self._set_cluster_clock(clock_ms)
         self._others_ms = [
-            max(heard.offsets_ms)
-            for other, heard in self._heard.items()
-            if other != self._node and now_s - heard.at_s < HEARD_FOR_S
+            max(samples.offsets_ms)
+            for other, samples in self._samples.items()
+            if other != self._node and now_s - samples.at_s < SAMPLES_EXPIRE_S
         ]
         self._near_all_ms = _near_all(self._others_ms)
-        self._maybe_tell()
+        self._log_change()
 
-    def caught_up(self, clock_ms: int | None) -> None:
+    def observe_cluster_clock(self, clock_ms: int | None) -> None:
         """Record the cluster clock, read from an up-to-date replica."""
-        self._remember(clock_ms)
-        self._maybe_tell()
+        self._set_cluster_clock(clock_ms)
+        self._log_change()
 
-    def _remember(self, clock_ms: int | None) -> None:
+    def _set_cluster_clock(self, clock_ms: int | None) -> None:
         if clock_ms is not None:
             self._agreed_ms = clock_ms - _milliseconds(self._clock.boottime())
 
@@ -93,7 +93,7 @@ class ClockSkews:
 
         This node's own renewals take the same path as the others', so the replication delay cancels out.
         """
-        offsets_ms = {node: self._heard[node].offsets_ms[-1] for node in live if node in self._heard}
+        offsets_ms = {node: self._samples[node].offsets_ms[-1] for node in live if node in self._samples}
         if not offsets_ms:
             return {}
         middle_ms = median(offsets_ms.values())
@@ -110,7 +110,7 @@ class ClockSkews:
         if self._others_ms:
             cluster_ms = boot_ms + self._cluster_offset_ms([own_ms - boot_ms, *self._others_ms])
         else:
-            cluster_ms = self._remembered_ms(own_ms, boot_ms)
+            cluster_ms = self._replicated_ms(own_ms, boot_ms)
         return own_ms if abs(own_ms - cluster_ms) <= TRUSTED_MS else cluster_ms
 
     def _cluster_offset_ms(self, offsets_ms: Collection[int]) -> int:
@@ -122,7 +122,7 @@ class ClockSkews:
         steady_ms = nearest_ms(offsets_ms, self._agreed_ms)
         return offset_ms if is_clock_skewed(steady_ms, self._agreed_ms) else steady_ms
 
-    def _remembered_ms(self, own_ms: int, boot_ms: int) -> int:
+    def _replicated_ms(self, own_ms: int, boot_ms: int) -> int:
         """Estimate the time from the replicated cluster clock, for the first seconds before any other node renews.
 
         That clock lags, after an outage by the whole outage, so a local clock far from it may be right and is used. If
@@ -132,19 +132,19 @@ class ClockSkews:
             return own_ms
         return boot_ms + self._agreed_ms
 
-    def _maybe_tell(self) -> None:
+    def _log_change(self) -> None:
         own_ms = self._clock.wall_ms()  # Read once, because two readings may differ.
         ahead_ms = own_ms - self._time_ms(own_ms)
-        if (ahead_ms == 0) == self._followed:
+        if (ahead_ms == 0) == self._is_trusted:
             return
-        if ahead_ms > 0 and self._renewals_heard < RENEWALS_BEFORE_ALARM:
+        if ahead_ms > 0 and self._renewals_seen < RENEWALS_BEFORE_ALARM:
             return
-        self._followed = ahead_ms == 0
-        if self._followed:
+        self._is_trusted = ahead_ms == 0
+        if self._is_trusted:
             logger.warning("clock skew resolved: using this node's own clock again")
         else:
             logger.error(
-                "clock skew detected: this node's clock is %.1f s %s the other nodes; using their time until it is fixed",
+                "clock skew detected: this node's clock is %.1f s %s the other nodes; using their time until fixed",
                 abs(ahead_ms) / 1000,
                 "ahead of" if ahead_ms > 0 else "behind",
             )

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from node.base.config import ClusterSettings
 
 RENEWALS_IN_FLIGHT_MAX = 4
-OPEN_AGAIN_AFTER_S = 0.5
+OPEN_RETRY_S = 0.5
 """Delay before retrying a failed open."""
 
 
@@ -61,7 +61,7 @@ class Ended:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Drain:
+class Shutdown:
     """Event: the node is shutting down. It drains and opens no further session."""
 
 
@@ -72,7 +72,7 @@ class SetDraining:
     on: bool
 
 
-SessionEvent = Opened | OpenFailed | Renewed | RenewFailed | Ended | Drain | SetDraining
+SessionEvent = Opened | OpenFailed | Renewed | RenewFailed | Ended | Shutdown | SetDraining
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -94,7 +94,7 @@ class KillAll:
     """Action: kill every attempt and drop every claim of this incarnation, because another node may take them over."""
 
     incarnation: int
-    why: str
+    reason: str
 
 
 SessionAction = Open | Renew | KillAll
@@ -109,8 +109,8 @@ class SessionKeeper:
         """The current incarnation, or None without a session."""
         self.renewal = 0
         """Number of the last renewal sent."""
-        self.draining = False
-        self._rests = False
+        self.shutting_down = False
+        self._draining = False
         self._opening = 0
         self._opening_sent_s: float | None = None
         self._open_not_before_s = float("-inf")
@@ -124,10 +124,10 @@ class SessionKeeper:
 
     def next_step_s(self, now_s: float) -> float:
         """Return the time at which `step` is next needed. Directly after a step, it is later than `now_s`."""
-        if self.incarnation is None and self.draining:
+        if self.incarnation is None and self.shutting_down:
             return float("inf")  # No further session is opened.
         if self.incarnation is None:
-            return self._open_not_before_s if self._opening_sent_s is None else now_s + OPEN_AGAIN_AFTER_S
+            return self._open_not_before_s if self._opening_sent_s is None else now_s + OPEN_RETRY_S
         kill_at_s = self._lease_from_s + self._settings.kill_s
         if len(self._sent_s) >= RENEWALS_IN_FLIGHT_MAX:
             return kill_at_s
@@ -139,32 +139,32 @@ class SessionKeeper:
         Events come first, so a late acknowledgement still extends the lease if its own send time is recent enough.
         """
         actions: list[SessionAction] = []
-        before = (self.draining, self._rests)
+        before = (self.shutting_down, self._draining)
         for event in events:
-            actions.extend(self._take(now_s, event))
+            actions.extend(self._handle(now_s, event))
         if self.incarnation is not None and now_s >= self._lease_from_s + self._settings.kill_s:
             actions.extend(self._lapse(now_s, "no renewal was acknowledged in time"))
-        actions.extend(self._maybe_renew(now_s, at_once=(self.draining, self._rests) != before))
+        actions.extend(self._maybe_renew(now_s, at_once=(self.shutting_down, self._draining) != before))
         actions.extend(self._maybe_open(now_s))
         return actions
 
-    def _take(self, now_s: float, event: SessionEvent) -> list[SessionAction]:
+    def _handle(self, now_s: float, event: SessionEvent) -> list[SessionAction]:
         match event:
             case Opened():
                 self._on_opened(now_s, event)
             case OpenFailed() if event.opening == self._opening:
                 self._opening_sent_s = None
-                self._open_not_before_s = now_s + OPEN_AGAIN_AFTER_S
+                self._open_not_before_s = now_s + OPEN_RETRY_S
             case Renewed() if event.incarnation == self.incarnation:
                 return self._on_renewed(now_s, event)
             case RenewFailed() if event.incarnation == self.incarnation:
                 self._sent_s.pop(event.renewal, None)
             case Ended() if event.incarnation == self.incarnation:
                 return self._lapse(now_s, "the cluster ended the session")
-            case Drain():
-                self.draining = True
+            case Shutdown():
+                self.shutting_down = True
             case SetDraining():
-                self._rests = event.on
+                self._draining = event.on
             case _:
                 pass
         return []
@@ -178,7 +178,7 @@ class SessionKeeper:
             self._sent_s.clear()
             self._lease_from_s = self._last_sent_s = self._opening_sent_s
         else:
-            self._open_not_before_s = now_s + OPEN_AGAIN_AFTER_S
+            self._open_not_before_s = now_s + OPEN_RETRY_S
         self._opening_sent_s = None
 
     def _on_renewed(self, now_s: float, event: Renewed) -> list[SessionAction]:
@@ -191,11 +191,11 @@ class SessionKeeper:
             return []
         return self._lapse(now_s, f"a renewal was rejected: {event.code}")
 
-    def _lapse(self, now_s: float, why: str) -> list[SessionAction]:
+    def _lapse(self, now_s: float, reason: str) -> list[SessionAction]:
         assert self.incarnation is not None
         # A new session ends the old one at once, so wait until the old attempts are killed.
         self._open_not_before_s = now_s + self._settings.kill_time_s
-        killed = KillAll(incarnation=self.incarnation, why=why)
+        killed = KillAll(incarnation=self.incarnation, reason=reason)
         self.incarnation = None
         self._sent_s.clear()
         self._lease_from_s = float("-inf")
@@ -208,10 +208,12 @@ class SessionKeeper:
             return []
         self.renewal += 1
         self._sent_s[self.renewal] = self._last_sent_s = now_s
-        return [Renew(incarnation=self.incarnation, renewal=self.renewal, draining=self.draining or self._rests)]
+        return [
+            Renew(incarnation=self.incarnation, renewal=self.renewal, draining=self.shutting_down or self._draining)
+        ]
 
     def _maybe_open(self, now_s: float) -> list[SessionAction]:
-        if self.incarnation is not None or self._opening_sent_s is not None or self.draining:
+        if self.incarnation is not None or self._opening_sent_s is not None or self.shutting_down:
             return []
         if now_s < self._open_not_before_s:
             return []

@@ -20,7 +20,7 @@ from statemachine.store.keys import KINDS
 
 logger = logging.getLogger(__name__)
 
-Tell = Callable[[SessionEvent], None]
+Notify = Callable[[SessionEvent], None]
 
 
 class SessionClient:
@@ -60,9 +60,9 @@ class SessionClient:
         self._draining = asyncio.Event()
         self._tokens_logged = False
 
-    def call(self, action: Open | Renew, tell: Tell) -> None:
+    def call(self, action: Open | Renew, notify: Notify) -> None:
         """Start the action in the background and pass its result to the callback."""
-        call = self._open(action, tell) if isinstance(action, Open) else self._renew(action, tell)
+        call = self._open(action, notify) if isinstance(action, Open) else self._renew(action, notify)
         self._spawn(call)
 
     def _spawn(self, call: Coroutine[Any, Any, None]) -> None:
@@ -70,29 +70,29 @@ class SessionClient:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _open(self, action: Open, tell: Tell) -> None:
+    async def _open(self, action: Open, notify: Notify) -> None:
         try:
             await self._log.read_index(timeout_s=self._config.propose_timeout_s)
             incarnation = self._last_incarnation() + 1
-            reply = await self._propose(self._opening(incarnation))
+            reply = await self._propose(self._open_command(incarnation))
         except LogError as error:
             logger.warning("failed to open a session: %s", error)
-            tell(OpenFailed(opening=action.opening))
+            notify(OpenFailed(opening=action.opening))
         else:
-            self._look_at_the_clock()
-            tell(Opened(opening=action.opening, incarnation=incarnation, code=reply.code))
+            self._observe_cluster_clock()
+            notify(Opened(opening=action.opening, incarnation=incarnation, code=reply.code))
 
     def _last_incarnation(self) -> int:
         with self._source.view() as view:
             session = view.session(self._config.node)
         return 0 if session is None else session.incarnation
 
-    def _look_at_the_clock(self) -> None:
+    def _observe_cluster_clock(self) -> None:
         """Record the cluster clock. The replica is current, because it has just applied this node's command."""
         with self._source.view() as view:
-            self._skews.caught_up(view.clock_ms())
+            self._skews.observe_cluster_clock(view.clock_ms())
 
-    def _opening(self, incarnation: int) -> OpenSession:
+    def _open_command(self, incarnation: int) -> OpenSession:
         return OpenSession(
             now_ms=self._clock.wall_ms(),
             node=self._config.node,
@@ -113,7 +113,7 @@ class SessionClient:
     def _down_now(self) -> tuple[str, ...]:
         return tuple(sorted(self._down()))
 
-    async def _renew(self, action: Renew, tell: Tell) -> None:
+    async def _renew(self, action: Renew, notify: Notify) -> None:
         with self._source.view() as view:
             applied_index = view.applied_index
             commands_failed = view.commands_failed_at(applied_index) or 0
@@ -135,10 +135,10 @@ class SessionClient:
             reply = await self._propose(command)
         except LogError as error:
             logger.warning("failed to renew the session (renewal %d): %s", action.renewal, error)
-            tell(RenewFailed(incarnation=action.incarnation, renewal=action.renewal))
+            notify(RenewFailed(incarnation=action.incarnation, renewal=action.renewal))
         else:
-            self._look_at_the_clock()
-            tell(Renewed(incarnation=action.incarnation, renewal=action.renewal, code=reply.code))
+            self._observe_cluster_clock()
+            notify(Renewed(incarnation=action.incarnation, renewal=action.renewal, code=reply.code))
             if action.draining:
                 self._draining.set()
 

@@ -26,18 +26,18 @@ class QuorumProbe:
         self._log = log
         self._clock = clock
         self._every_s = every_s
-        self._asked_s = float("-inf")
+        self._requested_s = float("-inf")
 
     @property
     def stale_s(self) -> float:
         """Upper bound on the age of a local read in seconds. Infinite until the first barrier succeeds."""
-        return max(self._clock.monotonic() - self._asked_s, 0.0)
+        return max(self._clock.monotonic() - self._requested_s, 0.0)
 
     async def barrier(self, timeout_s: float) -> int:
         """Wait for a read barrier and return its index. Raises LogError."""
-        asked_s = self._clock.monotonic()
+        requested_s = self._clock.monotonic()
         index = await self._log.read_index(timeout_s=timeout_s)
-        self._asked_s = max(self._asked_s, asked_s)
+        self._requested_s = max(self._requested_s, requested_s)
         return index
 
     async def run(self) -> None:
@@ -47,11 +47,11 @@ class QuorumProbe:
         leadership.
         """
         while True:
-            asked_s = self._clock.monotonic()
+            requested_s = self._clock.monotonic()
             try:
                 await self.barrier(timeout_s=max(self._every_s, PROBE_TIMEOUT_S))
             except LogClosed:
                 return
             except LogError as error:
                 logger.warning("cannot reach a majority of the cluster: %s", error)
-            await asyncio.sleep(max(asked_s + self._every_s - self._clock.monotonic(), 0.0))
+            await asyncio.sleep(max(requested_s + self._every_s - self._clock.monotonic(), 0.0))

@@ -42,7 +42,7 @@ class CertificateFile:
         first = min(one.not_valid_after_utc for one in found)
         return cls(setting=setting, path=path, expires_s=first.timestamp())
 
-    def fault(self, now_s: float) -> str | None:
+    def warning(self, now_s: float) -> str | None:
         """Return a warning if the certificate has expired, expires soon or has an unknown expiry time."""
         if self.expires_s is None:
             return "cannot determine the certificate's expiry time"
@@ -73,10 +73,10 @@ class CertificateExpiry:
         """Log each certificate's warning at most once a day."""
         now_s = self._wall_ms() / 1000
         for setting, file in self._used.items():
-            fault = file.fault(now_s)
-            if fault is not None and now_s - self._warned_s.get(setting, -WARN_EVERY_S) >= WARN_EVERY_S:
+            warning = file.warning(now_s)
+            if warning is not None and now_s - self._warned_s.get(setting, -WARN_EVERY_S) >= WARN_EVERY_S:
                 self._warned_s[setting] = now_s
-                logger.warning("%s %s: %s", setting, file.path, fault)
+                logger.warning("%s %s: %s", setting, file.path, warning)
 
     def metrics_text(self) -> bytes:
         """Return the metrics in Prometheus text format."""

@@ -31,7 +31,7 @@ class _NodeName(logging.Filter):
         return True
 
 
-_USUAL = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "node", "taskName"}
+_STANDARD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "node", "taskName"}
 """Standard record attributes. Any others were passed as `extra`, such as run_id."""
 
 
@@ -44,7 +44,9 @@ class _JsonFormatter(logging.Formatter):
             "logger": record.name,
             "message": record.getMessage(),
         }
-        fields = {name: value for name, value in vars(record).items() if name not in _USUAL and name not in line}
+        fields = {
+            name: value for name, value in vars(record).items() if name not in _STANDARD_FIELDS and name not in line
+        }
         if record.exc_info:
             line["exception"] = self.formatException(record.exc_info)
         return msgspec.json.encode(line | fields, enc_hook=str).decode()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-LOOK_EVERY_S = 0.05
+SAMPLE_EVERY_S = 0.05
 KEEP_S = 15.0
 """The worst lag is kept for one to two times this long, so a 15 s scrape interval misses no spike."""
 
@@ -16,7 +16,7 @@ class LoopLag:
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
         self._current_s = self._previous_s = 0.0
-        self._turn_over_s = monotonic() + KEEP_S
+        self._rotate_s = monotonic() + KEEP_S
 
     @property
     def worst_s(self) -> float:
@@ -24,13 +24,13 @@ class LoopLag:
 
     def observe(self, lag_s: float) -> None:
         now_s = self._monotonic()
-        if now_s >= self._turn_over_s:
+        if now_s >= self._rotate_s:
             self._previous_s, self._current_s = self._current_s, 0.0
-            self._turn_over_s = now_s + KEEP_S
+            self._rotate_s = now_s + KEEP_S
         self._current_s = max(self._current_s, lag_s)
 
     async def run(self) -> None:
         while True:
             slept_from_s = self._monotonic()
-            await asyncio.sleep(LOOK_EVERY_S)
-            self.observe(self._monotonic() - slept_from_s - LOOK_EVERY_S)
+            await asyncio.sleep(SAMPLE_EVERY_S)
+            self.observe(self._monotonic() - slept_from_s - SAMPLE_EVERY_S)

@@ -61,14 +61,14 @@ class Metrics:
         loop_lag_s: Callable[[], float],
         run_log_stats: Callable[[], LogFigures],
     ) -> None:
-        self._figures = state_gauges
+        self._state_gauges = state_gauges
         self._log_status = log_status
         self._running = running
         self._waiting = waiting
         self._executors_up = executors_up
         self._skew_s = skew_s
         self._loop_lag_s = loop_lag_s
-        self._log_figures = run_log_stats
+        self._run_log_stats = run_log_stats
         self._registry = CollectorRegistry()
         self._delays = Histogram(
             "horae_run_start_delay_seconds",
@@ -105,32 +105,32 @@ class Metrics:
         text = "Maximum event loop lag on this node over the last 15 to 30 seconds."
         yield GaugeMetricFamily("horae_loop_lag_seconds", text, value=self._loop_lag_s())
         yield from _raft(self._log_status())
-        yield from _logs(self._log_figures())
-        figures = self._figures()
-        if figures is not None:
-            yield from _counted(figures.counters)
-            yield from _state(figures)
-            skew_s = self._skew_s(figures.live_nodes)
+        yield from _logs(self._run_log_stats())
+        gauges = self._state_gauges()
+        if gauges is not None:
+            yield from _counters(gauges.counters)
+            yield from _state(gauges)
+            skew_s = self._skew_s(gauges.live_nodes)
             if skew_s is not None:
                 text = "Offset of this node's clock from the median of the live nodes. Positive means ahead."
                 yield GaugeMetricFamily("horae_clock_skew_seconds", text, value=skew_s)
 
 
-def _logs(figures: LogFigures) -> Iterable[Metric]:
+def _logs(stats: LogFigures) -> Iterable[Metric]:
     text = "Disk space used by run logs on this node."
-    yield GaugeMetricFamily("horae_run_log_bytes", text, value=float(figures.disk_bytes))
+    yield GaugeMetricFamily("horae_run_log_bytes", text, value=float(stats.disk_bytes))
     text = "Run logs that this node lost because of disk errors."
-    yield CounterMetricFamily("horae_run_logs_lost", text, value=float(figures.lost))
-    if figures.archive is None:
+    yield CounterMetricFamily("horae_run_logs_lost", text, value=float(stats.lost))
+    if stats.archive is None:
         return
-    archive = figures.archive
+    archive = stats.archive
     outcomes = {"uploaded": archive.uploaded, "failed": archive.failed, "dropped": archive.dropped}
     text = "Run log uploads from this node to the log store. Failed uploads are retried; dropped ones are not."
     yield _labelled(CounterMetricFamily, "horae_run_log_uploads", text, "outcome", outcomes)
     yield GaugeMetricFamily("horae_run_log_uploads_waiting", "Run logs waiting for upload.", value=archive.waiting)
 
 
-def _counted(counters: Counters) -> Iterable[Metric]:
+def _counters(counters: Counters) -> Iterable[Metric]:
     runs = {
         "succeeded": counters.runs_succeeded,
         "dead": counters.runs_dead,
@@ -161,22 +161,22 @@ def _counted(counters: Counters) -> Iterable[Metric]:
     yield _labelled(CounterMetricFamily, "horae_internal_errors", text, "component", errors)
 
 
-def _state(figures: StateGauges) -> Iterable[Metric]:
-    depth = {str(priority): figures.queue_depth.get(priority, 0) for priority in PRIORITIES}
+def _state(gauges: StateGauges) -> Iterable[Metric]:
+    depth = {str(priority): gauges.queue_depth.get(priority, 0) for priority in PRIORITIES}
     text = "Queued runs that no node has claimed. Excludes claimed runs that wait on a node (`horae_claims_waiting`)."
     yield _labelled(GaugeMetricFamily, "horae_queue_depth", text, "priority", depth)
-    claims = figures.team_claims
+    claims = gauges.team_claims
     yield _labelled(
         GaugeMetricFamily, "horae_team_claims", "Claimed or running runs per configured team.", "team", claims
     )
     for name, text, value in (
-        ("horae_runs_unplaceable", "Queued runs that no live node can run.", figures.unplaceable),
-        ("horae_slow_targets", "Targets throttled because they time out often.", figures.slow_targets),
-        ("horae_due_not_queued", "Past-due ticks that have no run yet.", figures.due_not_queued),
-        ("horae_jobs_overdue", "Jobs whose next tick is more than 10 seconds overdue.", figures.jobs_overdue),
-        ("horae_notifications_pending", "Notifications waiting for delivery.", figures.notifications_pending),
-        ("horae_lmdb_used_bytes", "Space used in the LMDB database.", figures.lmdb_used_bytes),
-        ("horae_lmdb_map_bytes", "Maximum size of the LMDB database.", figures.lmdb_map_bytes),
+        ("horae_runs_unplaceable", "Queued runs that no live node can run.", gauges.unplaceable),
+        ("horae_slow_targets", "Targets throttled because they time out often.", gauges.slow_targets),
+        ("horae_due_not_queued", "Past-due ticks that have no run yet.", gauges.due_not_queued),
+        ("horae_jobs_overdue", "Jobs whose next tick is more than 10 seconds overdue.", gauges.jobs_overdue),
+        ("horae_notifications_pending", "Notifications waiting for delivery.", gauges.notifications_pending),
+        ("horae_lmdb_used_bytes", "Space used in the LMDB database.", gauges.lmdb_used_bytes),
+        ("horae_lmdb_map_bytes", "Maximum size of the LMDB database.", gauges.lmdb_map_bytes),
     ):
         yield GaugeMetricFamily(name, text, value=value)
 

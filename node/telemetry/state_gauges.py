@@ -21,27 +21,27 @@ OVERDUE_AFTER_MS = 10_000
 def read_state_gauges(reader: StateReader, now_ms: Callable[[], int]) -> StateGauges:
     """Read all values from one read view."""
     space = reader.space()
-    with reader.read_view() as snapshot:
+    with reader.read_view() as view:
         now = now_ms()
         return StateGauges(
-            counters=snapshot.counters(),
-            queue_depth=dict(enumerate(snapshot.queue_depth())),
-            due_not_queued=_due_before(snapshot, now),
-            jobs_overdue=_due_before(snapshot, now - OVERDUE_AFTER_MS),
-            notifications_pending=snapshot.notifications_pending(),
+            counters=view.counters(),
+            queue_depth=dict(enumerate(view.queue_depth())),
+            due_not_queued=_due_before(view, now),
+            jobs_overdue=_due_before(view, now - OVERDUE_AFTER_MS),
+            notifications_pending=view.notifications_pending(),
             lmdb_used_bytes=space.used_bytes,
             lmdb_map_bytes=space.map_bytes,
-            unplaceable=unplaceable(snapshot),
-            slow_targets=len(snapshot.slow_targets()),
-            team_claims=_team_claims(snapshot),
-            live_nodes=[session.node for session in snapshot.sessions() if session.live],
+            unplaceable=unplaceable(view),
+            slow_targets=len(view.slow_targets()),
+            team_claims=_team_claims(view),
+            live_nodes=[session.node for session in view.sessions() if session.live],
         )
 
 
-def _team_claims(snapshot: ReadView) -> dict[str, int]:
-    with_settings = (name for name in snapshot.team_names() if snapshot.team(name) is not None)
-    return {name: snapshot.team_use(name).held for name in islice(with_settings, TEAMS_SHOWN_MAX)}
+def _team_claims(view: ReadView) -> dict[str, int]:
+    with_settings = (name for name in view.team_names() if view.team(name) is not None)
+    return {name: view.team_use(name).held for name in islice(with_settings, TEAMS_SHOWN_MAX)}
 
 
-def _due_before(snapshot: ReadView, time_ms: int) -> int:
-    return sum(1 for _ in islice(snapshot.due_until(time_ms), DUE_COUNTED_MAX))
+def _due_before(view: ReadView, time_ms: int) -> int:
+    return sum(1 for _ in islice(view.due_until(time_ms), DUE_COUNTED_MAX))

@@ -99,7 +99,7 @@ class AttemptBuilder:
         definition = self._definition(view, claim.job_id, claim.job_version)
         if definition is None:
             return None
-        args = _own_args(view, claim) or definition.job.args
+        args = _args_override(view, claim) or definition.job.args
         team = None if definition.kind == "noop" else view.team(definition.job.team)
         return ClaimedAttempt(
             claim=claim,
@@ -117,9 +117,9 @@ class AttemptBuilder:
         return completion_token(self._cluster_secret, claim.run_id, claim.token)
 
     def _definition(self, view: DefinitionView, job_id: str, version: int) -> Definition | None:
-        kept = self._definitions.get((job_id, version))
-        if kept is not None:
-            return kept[0]
+        cached = self._definitions.get((job_id, version))
+        if cached is not None:
+            return cached[0]
         job = view.job_version(job_id, version)
         if job is None:
             return None
@@ -133,7 +133,7 @@ class AttemptBuilder:
         return definition
 
 
-def _own_args(view: DefinitionView, claim: RunClaimed) -> bytes | None:
+def _args_override(view: DefinitionView, claim: RunClaimed) -> bytes | None:
     """Return the args override of a manual or backfill run. Scheduled runs have none and cost no read."""
     if claim.run_id == run_id_of(claim.job_id, claim.due_ms):
         return None

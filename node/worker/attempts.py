@@ -46,11 +46,11 @@ without the runs that were redelivered along with it."""
 class AttemptSink(Protocol):
     """Receiver of attempt lifecycle events, implemented by the worker."""
 
-    def commit_start(self, work: ClaimedAttempt) -> None:
+    def commit_start(self, attempt: ClaimedAttempt) -> None:
         """Ask the cluster to commit a start, then call `grant_start` or `drop_pending`."""
         ...
 
-    def started(self, work: ClaimedAttempt, started_ms: int) -> None:
+    def started(self, attempt: ClaimedAttempt, started_ms: int) -> None:
         """Record that an attempt is starting."""
         ...
 
@@ -58,11 +58,11 @@ class AttemptSink(Protocol):
         """Fail an attempt that raised an unexpected error."""
         ...
 
-    def lasting(self, team: str, start: Start) -> None:
+    def still_running(self, team: str, start: Start) -> None:
         """Report the start of an attempt that is still running after `start_report_after_s`."""
         ...
 
-    def open_log(self, work: ClaimedAttempt) -> LiveLog:
+    def open_log(self, attempt: ClaimedAttempt) -> LiveLog:
         """Open the run log that receives an attempt's output."""
         ...
 
@@ -71,7 +71,7 @@ class AttemptSink(Protocol):
         ...
 
     def ended(
-        self, work: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
+        self, attempt: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
     ) -> None:
         """Report an attempt that finished or was stopped."""
         ...
@@ -81,7 +81,7 @@ class AttemptSink(Protocol):
 class Running:
     """A running attempt."""
 
-    work: ClaimedAttempt
+    attempt: ClaimedAttempt
     task: asyncio.Task[Outcome]
     started_ms: int
 
@@ -138,58 +138,60 @@ class Attempts:
     def running_by_kind(self) -> dict[str, int]:
         return dict.fromkeys(self._executors, 0) | self._slots.used_by_kind
 
-    def take(self, works: Iterable[ClaimedAttempt]) -> None:
+    def take(self, attempts: Iterable[ClaimedAttempt]) -> None:
         """Queue attempts that are due."""
-        for work in works:
-            if work.definition.kind in self._instant_executors and not work.claim.commit_start:
-                self._instant.append(work)
+        for attempt in attempts:
+            if attempt.definition.kind in self._instant_executors and not attempt.claim.commit_start:
+                self._instant.append(attempt)
             else:
-                self._backlog.push(work)
-            self._note_deadline(work)
+                self._backlog.push(attempt)
+            self._note_deadline(attempt)
 
-    def _note_deadline(self, work: ClaimedAttempt) -> None:
-        start_by_ms = work.claim.start_by_ms
+    def _note_deadline(self, attempt: ClaimedAttempt) -> None:
+        start_by_ms = attempt.claim.start_by_ms
         if start_by_ms is not None and (self._start_by_ms is None or start_by_ms < self._start_by_ms):
             self._start_by_ms = start_by_ms
 
-    def give_up_late(self) -> list[ClaimedAttempt]:
+    def remove_late(self) -> list[ClaimedAttempt]:
         """Remove and return the waiting attempts whose start deadline has passed."""
         now_ms = self._clock.wall_ms()
         if self._start_by_ms is None or now_ms < self._start_by_ms:
             return []
-        late = self.give_up(lambda work: work.claim.start_by_ms is not None and work.claim.start_by_ms <= now_ms)
+        late = self.remove_waiting(
+            lambda attempt: attempt.claim.start_by_ms is not None and attempt.claim.start_by_ms <= now_ms
+        )
         self._start_by_ms = None
-        for work in (*self._instant, *self._backlog, *self._awaiting_isolation, *self._pending.values()):
-            self._note_deadline(work)
+        for attempt in (*self._instant, *self._backlog, *self._awaiting_isolation, *self._pending.values()):
+            self._note_deadline(attempt)
         return late
 
     def step(self) -> None:
         """Start as many attempts as the slots and the lease allow, and report the starts of long-running ones."""
         while self._instant and self._may_start():
             for _ in range(min(INSTANT_SLICE_MAX, len(self._instant))):
-                self._guarded(self._settle, self._instant.popleft())
+                self._guarded(self._run_instantly, self._instant.popleft())
         self._start_granted()
         if not self._is_isolating() and (suspect := self._awaiting_isolation.pop()) is not None:
             self._backlog.push(suspect)
         while self._backlog and self._may_start():
-            work = self._backlog.pop()
-            if work is None:
+            attempt = self._backlog.pop()
+            if attempt is None:
                 break
-            self._admit(work)
+            self._admit(attempt)
         self._report_starts()
 
-    def _admit(self, work: ClaimedAttempt) -> None:
-        if work.claim.losses >= ISOLATE_AFTER_LOSSES:
+    def _admit(self, attempt: ClaimedAttempt) -> None:
+        if attempt.claim.losses >= ISOLATE_AFTER_LOSSES:
             if self._is_isolating():
-                self._awaiting_isolation.push(work)
+                self._awaiting_isolation.push(attempt)
                 return
-            self._isolated = work.key
-        if work.claim.commit_start:
-            self._pending[work.key] = work
-            self._slots.count(work, 1)
-            self._sink.commit_start(work)
+            self._isolated = attempt.key
+        if attempt.claim.commit_start:
+            self._pending[attempt.key] = attempt
+            self._slots.count(attempt, 1)
+            self._sink.commit_start(attempt)
         else:
-            self._guarded(self._start, work)
+            self._guarded(self._start, attempt)
 
     def _is_isolating(self) -> bool:
         return self._isolated in self._running or self._isolated in self._pending
@@ -200,35 +202,37 @@ class Attempts:
 
     def drop_pending(self, key: ClaimKey) -> ClaimedAttempt | None:
         """Remove a pending attempt and free its slot. Return None if it was already removed."""
-        work = self._pending.pop(key, None)
-        if work is not None:
-            self._slots.count(work, -1)
-        return work
+        attempt = self._pending.pop(key, None)
+        if attempt is not None:
+            self._slots.count(attempt, -1)
+        return attempt
 
     def _start_granted(self) -> None:
         while self._granted and self._may_start():
-            work = self.drop_pending(self._granted.popleft())
-            if work is not None:
-                self._guarded(self._settle if work.definition.kind in self._instant_executors else self._start, work)
+            attempt = self.drop_pending(self._granted.popleft())
+            if attempt is not None:
+                self._guarded(
+                    self._run_instantly if attempt.definition.kind in self._instant_executors else self._start, attempt
+                )
 
     def next_report_s(self) -> float | None:
         """Return the monotonic time at which the next start report is due."""
         return self._unreported[0][0] if self._unreported else None
 
-    def give_up(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
+    def remove_waiting(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
         """Remove and return the matching attempts that have not started."""
-        instant = [work for work in self._instant if matches(work)]
+        instant = [attempt for attempt in self._instant if matches(attempt)]
         if instant:
-            self._instant = deque(work for work in self._instant if not matches(work))
-        pending = [work for work in self._pending.values() if matches(work)]
-        for work in pending:
-            self.drop_pending(work.key)
-        return instant + pending + self._backlog.take_out(matches) + self._awaiting_isolation.take_out(matches)
+            self._instant = deque(attempt for attempt in self._instant if not matches(attempt))
+        pending = [attempt for attempt in self._pending.values() if matches(attempt)]
+        for attempt in pending:
+            self.drop_pending(attempt.key)
+        return instant + pending + self._backlog.remove(matches) + self._awaiting_isolation.remove(matches)
 
     def kill(self, session: int) -> int:
         """Kill the session's attempts without reporting them. Return how many were killed."""
-        running = [one for one in self._running.values() if one.work.key not in self._stopping]
-        victims = [one for one in running if one.work.claim.session == session]
+        running = [one for one in self._running.values() if one.attempt.key not in self._stopping]
+        victims = [one for one in running if one.attempt.claim.session == session]
         for victim in victims:
             victim.task.cancel()
         return len(victims)
@@ -241,7 +245,7 @@ class Attempts:
         for key in (keys & self._running.keys()) - self._stopping:
             self._stopping.add(key)
             self._running[key].task.cancel()
-        return self.give_up(lambda work: work.key in keys)
+        return self.remove_waiting(lambda attempt: attempt.key in keys)
 
     async def wait_idle(self, timeout_s: float) -> bool:
         """Wait for the running attempts to finish. Return False on timeout."""
@@ -249,47 +253,52 @@ class Attempts:
             await asyncio.wait([running.task for running in self._running.values()], timeout=timeout_s)
         return not self._running
 
-    def _guarded(self, step: Callable[..., None], work: ClaimedAttempt, *arguments: object) -> None:
+    def _guarded(self, step: Callable[..., None], attempt: ClaimedAttempt, *arguments: object) -> None:
         """Run one step of an attempt. An unexpected error fails that attempt only."""
         try:
-            step(work, *arguments)
+            step(attempt, *arguments)
         except Exception as error:
-            self._sink.crashed(work.claim, error)
+            self._sink.crashed(attempt.claim, error)
 
-    def _settle(self, work: ClaimedAttempt) -> None:
-        executor = self._instant_executors[work.definition.kind]
+    def _run_instantly(self, attempt: ClaimedAttempt) -> None:
+        executor = self._instant_executors[attempt.definition.kind]
         started_ms = self._clock.wall_ms()
-        self._sink.started(work, started_ms)
-        span = self._begin_span(work, started_ms)
-        outcome = executor.run_instantly(work.assignment(started_ms))
+        self._sink.started(attempt, started_ms)
+        span = self._start_span(attempt, started_ms)
+        outcome = executor.run_instantly(attempt.assignment(started_ms))
         finished_ms = self._clock.wall_ms()
         if span is not None:
             span.end(outcome, finished_ms)
-        self._sink.ended(work, outcome, started_ms, finished_ms)
+        self._sink.ended(attempt, outcome, started_ms, finished_ms)
 
-    def _start(self, work: ClaimedAttempt) -> None:
+    def _start(self, attempt: ClaimedAttempt) -> None:
         started_ms = self._clock.wall_ms()
-        self._sink.started(work, started_ms)
-        log = self._sink.open_log(work)
-        span = self._begin_span(work, started_ms)
+        self._sink.started(attempt, started_ms)
+        log = self._sink.open_log(attempt)
+        span = self._start_span(attempt, started_ms)
         traceparent = None if span is None else span.traceparent
-        task = asyncio.get_running_loop().create_task(self._outcome(work, started_ms, log, traceparent))
+        task = asyncio.get_running_loop().create_task(self._outcome(attempt, started_ms, log, traceparent))
         # Use a callback, because a task cancelled before its first step never runs its own cleanup.
-        task.add_done_callback(lambda _: self._guarded(self._on_done, work, task, log, started_ms, span))
-        self._running[work.key] = Running(work=work, task=task, started_ms=started_ms)
-        self._slots.count(work, 1)
-        self._unreported.append((self._clock.monotonic() + self._start_report_after_s, work.key))
+        task.add_done_callback(lambda _: self._guarded(self._on_done, attempt, task, log, started_ms, span))
+        self._running[attempt.key] = Running(attempt=attempt, task=task, started_ms=started_ms)
+        self._slots.count(attempt, 1)
+        self._unreported.append((self._clock.monotonic() + self._start_report_after_s, attempt.key))
 
-    def _begin_span(self, work: ClaimedAttempt, started_ms: int) -> AttemptSpan | None:
-        return None if self._tracer is None else self._tracer.begin(work, started_ms)
+    def _start_span(self, attempt: ClaimedAttempt, started_ms: int) -> AttemptSpan | None:
+        return None if self._tracer is None else self._tracer.begin(attempt, started_ms)
 
     def _on_done(
-        self, work: ClaimedAttempt, task: asyncio.Task[Outcome], log: LiveLog, started_ms: int, span: AttemptSpan | None
+        self,
+        attempt: ClaimedAttempt,
+        task: asyncio.Task[Outcome],
+        log: LiveLog,
+        started_ms: int,
+        span: AttemptSpan | None,
     ) -> None:
-        if self._running.pop(work.key, None) is not None:
-            self._slots.count(work, -1)
-        was_stopped = work.key in self._stopping
-        self._stopping.discard(work.key)
+        if self._running.pop(attempt.key, None) is not None:
+            self._slots.count(attempt, -1)
+        was_stopped = attempt.key in self._stopping
+        self._stopping.discard(attempt.key)
         log_bytes = self._sink.close_log(log)
         finished_ms = self._clock.wall_ms()
         if span is not None and not task.cancelled() and task.exception() is not None:
@@ -300,32 +309,32 @@ class Attempts:
         if span is not None:
             span.end(outcome, finished_ms)
         if outcome is not None:
-            self._sink.ended(work, outcome, started_ms, finished_ms, log_bytes)
+            self._sink.ended(attempt, outcome, started_ms, finished_ms, log_bytes)
 
     async def _outcome(
-        self, work: ClaimedAttempt, started_ms: int, output: LiveLog, traceparent: str | None
+        self, attempt: ClaimedAttempt, started_ms: int, output: LiveLog, traceparent: str | None
     ) -> Outcome:
-        executor = self._executors.get(work.definition.kind)
+        executor = self._executors.get(attempt.definition.kind)
         if executor is None:
-            return Outcome(kind=OutcomeKind.FAILED, detail=describe_missing(work.definition.kind))
-        if denial := self._missing_grant(work.definition.job):
+            return Outcome(kind=OutcomeKind.FAILED, detail=describe_missing(attempt.definition.kind))
+        if denial := self._missing_grant(attempt.definition.job):
             return Outcome(kind=OutcomeKind.FAILED, detail=denial)
         try:
-            given = self._secrets.resolve(work.definition.job.team, work.definition.target)
+            resolved = self._secrets.resolve(attempt.definition.job.team, attempt.definition.target)
         except (SecretMissing, ValueError) as error:
             return Outcome(kind=OutcomeKind.FAILED, detail=one_line(str(error)))
-        assignment = replace(work.assignment(started_ms), target=given.target, traceparent=traceparent)
-        CURRENT_TEAM.set(work.definition.job.team)
-        with given.masking(output) as sink:
-            return await given.mask_outcome(await executor.run(assignment, sink))
+        assignment = replace(attempt.assignment(started_ms), target=resolved.target, traceparent=traceparent)
+        CURRENT_TEAM.set(attempt.definition.job.team)
+        with resolved.masking(output) as sink:
+            return await resolved.mask_outcome(await executor.run(assignment, sink))
 
     def _report_starts(self) -> None:
         now_s = self._clock.monotonic()
         while self._unreported and self._unreported[0][0] <= now_s:
             running = self._running.get(self._unreported.popleft()[1])
             if running is not None:
-                claim = running.work.claim
-                self._sink.lasting(
+                claim = running.attempt.claim
+                self._sink.still_running(
                     claim.team,
                     Start(
                         now_ms=self._clock.wall_ms(),

@@ -36,10 +36,10 @@ class Backlog:
         """Yield all waiting attempts, in no particular order."""
         return (entry[-1] for teams in self._heaps.values() for heap in teams.values() for entry in heap)
 
-    def push(self, work: ClaimedAttempt) -> None:
-        claim, team = work.claim, work.definition.job.team
-        heap = self._heaps.setdefault(work.definition.kind, OrderedDict()).setdefault(team, [])
-        heapq.heappush(heap, (-claim.priority, claim.release_ms, claim.run_id, claim.token, work))
+    def push(self, attempt: ClaimedAttempt) -> None:
+        claim, team = attempt.claim, attempt.definition.job.team
+        heap = self._heaps.setdefault(attempt.definition.kind, OrderedDict()).setdefault(team, [])
+        heapq.heappush(heap, (-claim.priority, claim.release_ms, claim.run_id, claim.token, attempt))
         self._turns.setdefault(team, next(self._sequence))
         self._length += 1
 
@@ -50,17 +50,17 @@ class Backlog:
             return None
         team = best[-1]
         heaps = [teams[team] for teams in self._heaps.values() if team in teams]
-        work = heapq.heappop(min(heap for heap in heaps if self._slots.admit(heap[0][-1])))[-1]
+        attempt = heapq.heappop(min(heap for heap in heaps if self._slots.admit(heap[0][-1])))[-1]
         self._length -= 1
         self._turns[team] = next(self._sequence)
-        self._heaps[work.definition.kind].move_to_end(team)
-        self._drop_if_empty(work.definition.kind, team)
-        return work
+        self._heaps[attempt.definition.kind].move_to_end(team)
+        self._drop_if_empty(attempt.definition.kind, team)
+        return attempt
 
-    def take_out(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
+    def remove(self, matches: Callable[[ClaimedAttempt], bool]) -> list[ClaimedAttempt]:
         """Remove and return the matching attempts."""
-        taken = [work for work in self if matches(work)]
-        for kind, team in {(work.definition.kind, work.definition.job.team) for work in taken}:
+        taken = [attempt for attempt in self if matches(attempt)]
+        for kind, team in {(attempt.definition.kind, attempt.definition.job.team) for attempt in taken}:
             heap = self._heaps[kind][team]
             heap[:] = [entry for entry in heap if not matches(entry[-1])]
             heapq.heapify(heap)

@@ -54,7 +54,7 @@ class Reaper:
         if ended:
             logger.warning("cleaned up %d orphans left by %s attempts", ended, kind)
 
-    def _set_unavailable(self, kind: str, why: str) -> None:
-        if self.unavailable.get(kind) != why:
-            logger.error("%s executor is unavailable: %s", kind, why)
-        self.unavailable[kind] = why
+    def _set_unavailable(self, kind: str, reason: str) -> None:
+        if self.unavailable.get(kind) != reason:
+            logger.error("%s executor is unavailable: %s", kind, reason)
+        self.unavailable[kind] = reason

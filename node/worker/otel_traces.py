@@ -24,12 +24,12 @@ from node.worker.assignment import ClaimedAttempt
 TRACES_PATH = "/v1/traces"
 SPANS_WAITING_MAX = 16_384
 """Queued spans, about 2 KB each; the oldest are dropped. Enough for a burst, but not for a collector outage."""
-SPANS_A_REQUEST = 512
+SPANS_PER_REQUEST = 512
 SEND_EVERY_S = 2.0
 REQUEST_S = 5.0
 CLOSE_S = 2.0
 """Time allowed for flushing spans at shutdown, so that an unreachable collector cannot delay it."""
-SAY_AGAIN_S = 60.0
+LOG_EVERY_S = 60.0
 TRACE_ID_BYTES = 16
 EXPORTER_LOGGER = "opentelemetry.exporter.otlp.proto.http.trace_exporter"
 HEADERS_LOGGER = "opentelemetry.util.re"
@@ -62,8 +62,8 @@ class OtelTracer:
         self._tracer = provider.get_tracer("horae")
         self._node = node
 
-    def begin(self, work: ClaimedAttempt, started_ms: int) -> OtelSpan:
-        claim, job, kind = work.claim, work.definition.job, work.definition.kind
+    def begin(self, attempt: ClaimedAttempt, started_ms: int) -> OtelSpan:
+        claim, job, kind = attempt.claim, attempt.definition.job, attempt.definition.kind
         self._trace_ids.run_id = claim.run_id
         span = self._tracer.start_span(
             f"attempt {kind}",
@@ -107,10 +107,10 @@ class OtelSpan:
             self._span.set_attribute("horae.outcome", "lost")
             self._span.set_status(Status(StatusCode.ERROR, "killed: the node's session lapsed"))
         else:
-            self._tell(outcome)
+            self._record_outcome(outcome)
         self._span.end(end_time=finished_ms * 1_000_000)
 
-    def _tell(self, outcome: Outcome) -> None:
+    def _record_outcome(self, outcome: Outcome) -> None:
         self._span.set_attribute("horae.outcome", outcome.kind.value)
         if outcome.status is not None:
             name = "http.response.status_code" if self._kind == "http" else "process.exit.code"
@@ -134,30 +134,30 @@ def tracer_of(processor: SpanProcessor, *, node: str, version: str) -> OtelTrace
 
 def sender_to(endpoint: str) -> SpanProcessor:
     """Return a processor that sends spans to the OTLP base URL `endpoint` from a background thread."""
-    logging.getLogger(EXPORTER_LOGGER).addFilter(_NowAndThen())
-    logging.getLogger(HEADERS_LOGGER).addFilter(_without_what_is_secret)
+    logging.getLogger(EXPORTER_LOGGER).addFilter(_RateLimitFilter())
+    logging.getLogger(HEADERS_LOGGER).addFilter(_redact_headers)
     base = endpoint.rstrip("/").removesuffix(TRACES_PATH)
     return BatchSpanProcessor(
         OTLPSpanExporter(endpoint=base + TRACES_PATH, timeout=REQUEST_S),
         max_queue_size=SPANS_WAITING_MAX,
         schedule_delay_millis=SEND_EVERY_S * 1000,
-        max_export_batch_size=SPANS_A_REQUEST,
+        max_export_batch_size=SPANS_PER_REQUEST,
     )
 
 
-class _NowAndThen(logging.Filter):
+class _RateLimitFilter(logging.Filter):
     """Filter that passes one record per minute. The SDK logs five for every failed request."""
 
     _last_s = 0.0
 
     def filter(self, record: logging.LogRecord) -> bool:
-        if 0 <= record.created - self._last_s < SAY_AGAIN_S:
+        if 0 <= record.created - self._last_s < LOG_EVERY_S:
             return False
         self._last_s = record.created
         return True
 
 
-def _without_what_is_secret(record: logging.LogRecord) -> bool:
+def _redact_headers(record: logging.LogRecord) -> bool:
     """Replace the SDK's message about a malformed header, which quotes the credential in it."""
     record.msg, record.args = "OTEL_EXPORTER_OTLP_HEADERS: must be NAME=VALUE, separated by commas", ()
     return True

@@ -23,7 +23,7 @@ _OUTCOMES = {
 
 
 def finish_of(
-    work: ClaimedAttempt,
+    attempt: ClaimedAttempt,
     outcome: Outcome,
     *,
     started_ms: int,
@@ -35,16 +35,16 @@ def finish_of(
     retries = outcome.kind in (OutcomeKind.FAILED, OutcomeKind.TIMED_OUT)
     return Finish(
         now_ms=finished_ms,
-        run_id=work.claim.run_id,
-        token=work.claim.token,
+        run_id=attempt.claim.run_id,
+        token=attempt.claim.token,
         outcome=_OUTCOMES[outcome.kind],
         status=outcome.status,
         detail=None if outcome.detail is None else outcome.detail[:DETAIL_LENGTH_MAX],
         started_ms=started_ms,
         finished_ms=max(finished_ms, started_ms),
         retry_at_ms=retry_at_ms(
-            work.definition.job,
-            work.claim.retries + 1,
+            attempt.definition.job,
+            attempt.claim.retries + 1,
             now_ms=finished_ms,
             retry_after_s=outcome.retry_after_s,
             random=random,
@@ -70,7 +70,7 @@ def internal_error_report(claim: RunClaimed, now_ms: int) -> Finish:
 
 
 def report_of(
-    work: ClaimedAttempt,
+    attempt: ClaimedAttempt,
     outcome: Outcome,
     *,
     started_ms: int,
@@ -80,11 +80,11 @@ def report_of(
 ) -> Finish | Detach:
     """Build the report for an attempt: Detach if the target completes it asynchronously, otherwise Finish."""
     report = detach_of if outcome.kind is OutcomeKind.ACCEPTED else finish_of
-    return report(work, outcome, started_ms=started_ms, finished_ms=finished_ms, log_bytes=log_bytes, random=random)
+    return report(attempt, outcome, started_ms=started_ms, finished_ms=finished_ms, log_bytes=log_bytes, random=random)
 
 
 def detach_of(
-    work: ClaimedAttempt,
+    attempt: ClaimedAttempt,
     outcome: Outcome,
     *,
     started_ms: int,
@@ -93,16 +93,16 @@ def detach_of(
     random: Callable[[], float],
 ) -> Detach:
     """Build the Detach command, with the remaining timeout and the backoff to apply if the target never reports."""
-    job = work.definition.job
+    job = attempt.definition.job
     timeout_ms = round(job.timeout_s * 1000)
-    heartbeat_s = work.definition.target.get("heartbeat_s")
+    heartbeat_s = attempt.definition.target.get("heartbeat_s")
     return Detach(
         now_ms=finished_ms,
-        run_id=work.claim.run_id,
-        token=work.claim.token,
+        run_id=attempt.claim.run_id,
+        token=attempt.claim.token,
         started_ms=started_ms,
         left_ms=max(timeout_ms - max(finished_ms - started_ms, 0), 0),
         heartbeat_ms=timeout_ms if heartbeat_s is None else round(heartbeat_s * 1000),
-        backoff_ms=round(backoff_s(job, work.claim.retries + 1, random) * 1000),
+        backoff_ms=round(backoff_s(job, attempt.claim.retries + 1, random) * 1000),
         log_bytes=log_bytes,
     )

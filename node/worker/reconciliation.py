@@ -18,7 +18,7 @@ from statemachine.protocol.events import RunClaimed
 
 SLICE_MAX = 2_000
 """Claims to read before yielding to the event loop."""
-REST = 50
+SLEEP_RATIO = 50
 """Minimum ratio of sleep to work between reconciliations."""
 
 
@@ -32,25 +32,25 @@ class Reconciliation:
         source: StateSource,
         clock: Clock,
         timers: ReleaseTimers,
-        tell: Callable[[Reconciled], None],
+        notify: Callable[[Reconciled], None],
     ) -> None:
         self._config = config
         self._source = source
         self._clock = clock
         self._timers = timers
-        self._tell = tell
+        self._notify = notify
         self._wakeup = Wakeup()
 
     def wake(self) -> None:
         self._wakeup.wake()
 
     async def run(self) -> None:
-        rest_s = 0.0
+        sleep_s = 0.0
         while True:
-            await self._wakeup.sleep(max(self._config.reconcile_every_s, rest_s))
-            began_s = self._clock.monotonic()
+            await self._wakeup.sleep(max(self._config.reconcile_every_s, sleep_s))
+            started_s = self._clock.monotonic()
             await self._reconcile()
-            rest_s = REST * (self._clock.monotonic() - began_s)
+            sleep_s = SLEEP_RATIO * (self._clock.monotonic() - started_s)
 
     async def _reconcile(self) -> None:
         session = self._timers.session
@@ -69,7 +69,7 @@ class Reconciliation:
                     await asyncio.sleep(0)
             stopped = [ClaimKey(run_id, token) for run_id, token in view.stops_of(self._config.node, session)]
         if session == self._timers.session:
-            self._tell(Reconciled(index=index, shown=shown, unknown=unknown, stopped=stopped))
+            self._notify(Reconciled(index=index, shown=shown, unknown=unknown, stopped=stopped))
 
 
 def _claims_of_run(view: ClaimsView, key: ClaimKey) -> Iterable[RunClaimed]:

@@ -18,10 +18,10 @@ from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import AnyReply, Detach, Finish, Start, Withdraw
 
-AGAIN_AFTER_S = 0.5
+RETRY_AFTER_S = 0.5
 REPORTS_IN_FLIGHT_MAX = 2_048
 """Reports in flight. The rest wait here so that they cannot overflow the Raft proposal queue."""
-REPORTS_BESIDE_STARTS_MAX = 256
+REPORTS_DURING_BURST_MAX = 256
 """The lower limit that applies while due claims wait to start, because starts are more urgent than reports. Not zero,
 because unreported attempts run again if this node dies.
 """
@@ -31,7 +31,7 @@ URGENT_STARTS_MAX = 64
 logger = logging.getLogger(__name__)
 
 Report = Finish | Start | Withdraw | Detach
-Answered = Callable[[Report, AnyReply], None]
+OnResponse = Callable[[Report, AnyReply], None]
 
 
 class Reporter:
@@ -55,32 +55,34 @@ class Reporter:
         """Count the reports that have no response yet."""
         return len(self._tasks) + len(self._waiting)
 
-    def report(self, report: Report, answered: Answered, team: str = "") -> None:
+    def report(self, report: Report, on_response: OnResponse, team: str = "") -> None:
         """Queue a report. The callback is called with the response."""
-        self._waiting.push(team, partial(self._propose, report, encode_command(report), answered, Lane.WORK, team))
+        self._waiting.push(team, partial(self._propose, report, encode_command(report), on_response, Lane.WORK, team))
         self._propose_waiting()
 
-    def request_start(self, intent: Start, team: str, answered: Answered) -> None:
+    def request_start(self, intent: Start, team: str, on_response: OnResponse) -> None:
         """Like `report`, but within the team's share it bypasses the backlog, because an attempt is waiting for it."""
         teams = self._urgent_teams
         if not within_share(held=teams.count(team), used=len(teams), capacity=URGENT_STARTS_MAX):
-            self.report(intent, answered, team)
+            self.report(intent, on_response, team)
             return
         teams.append(team)
-        task = self._propose(intent, encode_command(intent), answered, Lane.URGENT, team)
+        task = self._propose(intent, encode_command(intent), on_response, Lane.URGENT, team)
         task.add_done_callback(lambda _: teams.remove(team))
 
     def yield_to_starts(self, starts_wait: bool) -> None:
         """Lower the in-flight limit while due claims wait to start, and restore it afterwards."""
-        self._in_flight_max = REPORTS_BESIDE_STARTS_MAX if starts_wait else REPORTS_IN_FLIGHT_MAX
+        self._in_flight_max = REPORTS_DURING_BURST_MAX if starts_wait else REPORTS_IN_FLIGHT_MAX
         self._propose_waiting()
 
     def _propose_waiting(self) -> None:
         while self._waiting and len(self._tasks) < self._in_flight_max:
             self._waiting.pop()()
 
-    def _propose(self, report: Report, command: bytes, answered: Answered, lane: Lane, team: str) -> asyncio.Task[None]:
-        task = asyncio.create_task(self._report(report, command, answered, lane, team))
+    def _propose(
+        self, report: Report, command: bytes, on_response: OnResponse, lane: Lane, team: str
+    ) -> asyncio.Task[None]:
+        task = asyncio.create_task(self._report(report, command, on_response, lane, team))
         self._tasks.add(task)
         task.add_done_callback(self._on_done)
         return task
@@ -89,7 +91,7 @@ class Reporter:
         self._tasks.discard(task)
         self._propose_waiting()
 
-    async def wait_answered(self, timeout_s: float) -> bool:
+    async def wait_idle(self, timeout_s: float) -> bool:
         """Wait until every report has a response. Return False on timeout."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
@@ -103,7 +105,7 @@ class Reporter:
         for task in self._tasks:
             task.cancel()
 
-    async def _report(self, report: Report, command: bytes, answered: Answered, lane: Lane, team: str) -> None:
+    async def _report(self, report: Report, command: bytes, on_response: OnResponse, lane: Lane, team: str) -> None:
         while True:
             try:
                 reply = await self._log.propose(command, lane=lane, flow=team, timeout_s=self._timeout_s)
@@ -111,10 +113,10 @@ class Reporter:
                 return
             except LogError as error:
                 self._warn_once(report, error)
-                await asyncio.sleep(AGAIN_AFTER_S)
+                await asyncio.sleep(RETRY_AFTER_S)
             else:
                 self._failing = False
-                answered(report, decode_reply(reply))
+                on_response(report, decode_reply(reply))
                 return
 
     def _warn_once(self, report: Report, error: LogError) -> None:

@@ -28,9 +28,9 @@ class Slots:
         self._held: Counter[tuple[str, str | None]] = Counter()
         """By (team, kind); the kind None is the team's total."""
 
-    def count(self, work: ClaimedAttempt, change: int) -> None:
+    def count(self, attempt: ClaimedAttempt, change: int) -> None:
         """Occupy (+1) or release (-1) a slot."""
-        team, kind = work.definition.job.team, work.definition.kind
+        team, kind = attempt.definition.job.team, attempt.definition.kind
         self._used += change
         self.used_by_kind[kind] += change
         for key in ((team, None), (team, kind)):
@@ -42,13 +42,13 @@ class Slots:
         """Return whether a slot for this kind is free, reserved or not."""
         return self._used < self._total and self.used_by_kind[kind] < self._limits.get(kind, self._total)
 
-    def admit(self, work: ClaimedAttempt) -> bool:
+    def admit(self, attempt: ClaimedAttempt) -> bool:
         """Return whether the attempt's team may take another slot for its target type."""
-        team, kind = work.definition.job.team, work.definition.kind
-        if not admits(self._total, self._used, self._held[team, None], work.weight):
+        team, kind = attempt.definition.job.team, attempt.definition.kind
+        if not admits(self._total, self._used, self._held[team, None], attempt.weight):
             return False
         limit = self._limits.get(kind)
-        return limit is None or admits(limit, self.used_by_kind[kind], self._held[team, kind], work.weight)
+        return limit is None or admits(limit, self.used_by_kind[kind], self._held[team, kind], attempt.weight)
 
     def held_by(self, team: str, kind: str) -> int:
         """Count the team's slots; only those of this kind if the kind has its own limit."""

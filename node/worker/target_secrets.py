@@ -30,7 +30,7 @@ class SecretMissing(Exception):
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Given:
+class ResolvedTarget:
     """A target with its secret references resolved, and the values to mask in its output."""
 
     target: Mapping[str, Any] = field(repr=False)
@@ -40,7 +40,7 @@ class Given:
         """Return the outcome with secret values masked in its detail."""
         if outcome.detail is None or not self.values:
             return outcome
-        return replace(outcome, detail=await self.told(outcome.detail))
+        return replace(outcome, detail=await self.mask(outcome.detail))
 
     @contextmanager
     def masking(self, output: OutputSink) -> Iterator[OutputSink]:
@@ -51,7 +51,7 @@ class Given:
         with closing(MaskedOutput(output, self.values)) as sink:
             yield sink
 
-    async def told(self, text: str) -> str:
+    async def mask(self, text: str) -> str:
         """Return `text` with secret values masked."""
         return await masked_paced(text, self.values)
 
@@ -59,24 +59,24 @@ class Given:
 class TargetSecrets:
     """Resolver of secret references."""
 
-    def __init__(self, source: SecretsSource, sealer: SecretCipher) -> None:
+    def __init__(self, source: SecretsSource, cipher: SecretCipher) -> None:
         self._source = source
-        self._sealer = sealer
+        self._cipher = cipher
 
-    def resolve(self, team: str, target: Mapping[str, Any]) -> Given:
+    def resolve(self, team: str, target: Mapping[str, Any]) -> ResolvedTarget:
         """Substitute the team's secrets into a target. Raises SecretMissing, or ValueError if the result is invalid."""
         if not needs_filling(target):
-            return Given(target=target)
+            return ResolvedTarget(target=target)
         values: dict[str, str] = {}
         with self._source.view() as view:
 
             def value_of(name: str) -> str:
                 if name not in values:
-                    values[name] = self._opened(view.secret(team, name), team, name)
+                    values[name] = self._decrypt(view.secret(team, name), team, name)
                 return values[name]
 
-            whole = filled(target, value_of)
-        return Given(target=whole, values=tuple(values.values()))
+            expanded = filled(target, value_of)
+        return ResolvedTarget(target=expanded, values=tuple(values.values()))
 
     def values(self, team: str, target: Mapping[str, Any]) -> tuple[str, ...]:
         """Return the current values of the secrets that the target refers to, without those that are missing."""
@@ -85,17 +85,17 @@ class TargetSecrets:
 
             def value_of(name: str) -> str:
                 with suppress(SecretMissing):
-                    values[name] = self._opened(view.secret(team, name), team, name)
+                    values[name] = self._decrypt(view.secret(team, name), team, name)
                 return values.get(name, "")
 
             filled(target, value_of)
         return tuple(values.values())
 
-    def _opened(self, secret: Secret | None, team: str, name: str) -> str:
+    def _decrypt(self, secret: Secret | None, team: str, name: str) -> str:
         if secret is None:
             raise SecretMissing(f"team {team} has no secret {name}; run `horae secret set {name} --team {team}`")
         try:
-            return self._sealer.decrypt(secret)
+            return self._cipher.decrypt(secret)
         except DecryptionError:
             raise SecretMissing(
                 f"secret {name} of team {team} was encrypted with another cluster secret; run `horae secret set` again"

@@ -68,7 +68,7 @@ class Lapsed:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Leaving:
+class ShuttingDown:
     """Event: the node is shutting down. Unstarted claims, including any that arrive later, are withdrawn."""
 
 
@@ -83,7 +83,7 @@ class Reconciled:
     """Claims that were asked to stop, in case the event was lost."""
 
 
-TimerEvent = Claimed | Finished | Superseded | Stopped | Lapsed | Leaving | Reconciled
+TimerEvent = Claimed | Finished | Superseded | Stopped | Lapsed | ShuttingDown | Reconciled
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -96,7 +96,7 @@ class Due:
     start: Sequence[RunClaimed] = ()
     superseded: Sequence[RunClaimed] = ()
     stopped: Sequence[RunClaimed] = ()
-    given_back: Sequence[RunClaimed] = ()
+    returned: Sequence[RunClaimed] = ()
 
 
 @dataclass(slots=True)
@@ -118,7 +118,7 @@ class ReleaseTimers:
         self._due_ms = 0
         """The latest release time in `_due`."""
         self._done: dict[ClaimKey, int] = {}
-        self._leaving = False
+        self._shutting_down = False
         self._reconciled_index = 0
 
     def __len__(self) -> int:
@@ -126,7 +126,7 @@ class ReleaseTimers:
 
     def open(self, session: int) -> None:
         """Switch to a new session and drop the claims of the previous one."""
-        self._forget_all()
+        self._clear()
         self.session = session
 
     def knows(self, key: ClaimKey) -> bool:
@@ -147,16 +147,14 @@ class ReleaseTimers:
             if isinstance(event, Superseded):
                 versions[event.job_id] = max(versions.get(event.job_id, 0), event.version)
             elif isinstance(event, Stopped):
-                stopped += self._pass_over_one(event.key)
+                stopped += self._withhold_one(event.key)
             else:
-                self._take(event)
-        superseded = (
-            self._pass_over(lambda claim: claim.job_version < versions.get(claim.job_id, 0)) if versions else ()
-        )
-        given_back = self._pass_over(lambda claim: True) if self._leaving else ()
-        return Due(start=self._pop_due(now_ms), superseded=superseded, stopped=stopped, given_back=given_back)
+                self._handle(event)
+        superseded = self._withhold(lambda claim: claim.job_version < versions.get(claim.job_id, 0)) if versions else ()
+        returned = self._withhold(lambda claim: True) if self._shutting_down else ()
+        return Due(start=self._pop_due(now_ms), superseded=superseded, stopped=stopped, returned=returned)
 
-    def _take(self, event: TimerEvent) -> None:
+    def _handle(self, event: TimerEvent) -> None:
         match event:
             case Claimed():
                 if event.index > self._reconciled_index:
@@ -166,10 +164,10 @@ class ReleaseTimers:
                 if held is not None:
                     self._done[event.key] = held.index
             case Lapsed() if event.incarnation == self.session:
-                self._forget_all()
+                self._clear()
                 self.session = None
-            case Leaving():
-                self._leaving = True
+            case ShuttingDown():
+                self._shutting_down = True
             case Reconciled():
                 self._reconcile(event)
             case _:
@@ -182,7 +180,7 @@ class ReleaseTimers:
         self._held[key] = _Held(index, claim)
         heapq.heappush(self._heap, (claim.release_ms, -claim.priority, key))
 
-    def _pass_over(self, matches: Callable[[RunClaimed], bool]) -> list[RunClaimed]:
+    def _withhold(self, matches: Callable[[RunClaimed], bool]) -> list[RunClaimed]:
         """Return the matching unstarted claims. They never start, but stay held until their withdrawal completes."""
         taken = []
         for held in self._held.values():
@@ -191,7 +189,7 @@ class ReleaseTimers:
                 taken.append(held.claim)
         return taken
 
-    def _pass_over_one(self, key: ClaimKey) -> list[RunClaimed]:
+    def _withhold_one(self, key: ClaimKey) -> list[RunClaimed]:
         held = self._held.get(key)
         if held is None or held.started:
             return []
@@ -248,7 +246,7 @@ class ReleaseTimers:
                 heapq.heappush(self._due.setdefault(held.claim.team, []), (rank, release_ms, key))
                 self._due_ms = max(self._due_ms, release_ms)
 
-    def _forget_all(self) -> None:
+    def _clear(self) -> None:
         self._held.clear()
         self._heap.clear()
         self._due.clear()

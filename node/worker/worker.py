@@ -20,7 +20,7 @@ from node.base.views import StateSource
 from node.base.wakeup import Wakeup
 from node.runlogs.live_log import LiveLog
 from node.runlogs.store import RunLogs
-from node.session.lease import Drain, Ended, KillAll, Open, Renew, SessionEvent, SessionKeeper
+from node.session.lease import Ended, KillAll, Open, Renew, SessionEvent, SessionKeeper, Shutdown
 from node.session.lease_client import SessionClient
 from node.telemetry.metrics import Metrics
 from node.worker.assignment import AttemptBuilder, ClaimedAttempt
@@ -34,9 +34,9 @@ from node.worker.timers import (
     ClaimKey,
     Finished,
     Lapsed,
-    Leaving,
     Reconciled,
     ReleaseTimers,
+    ShuttingDown,
     Stopped,
     Superseded,
     TimerEvent,
@@ -47,14 +47,14 @@ from statemachine.model.records import Job, Session, SkipReason
 from statemachine.protocol.commands import AnyReply, Detach, Finish, Start, Withdraw
 from statemachine.protocol.events import RunClaimed
 
-DRAINING_TOLD_S = 1.0
+DRAIN_ACK_TIMEOUT_S = 1.0
 """Time allowed at shutdown for the cluster to acknowledge the drain."""
-HANDED_OVER_S = 1.0
+BUCKETS_MOVED_TIMEOUT_S = 1.0
 """Time allowed at shutdown for the leader to move this node's buckets."""
-HANDED_OVER_POLL_S = 0.02
+BUCKETS_MOVED_POLL_S = 0.02
 SESSION_END_S = 1.0
 """Time reserved at shutdown for ending the session."""
-LAST_TRY_S = 0.1
+SHUTDOWN_STEP_MIN_S = 0.1
 """Minimum timeout of a shutdown step when earlier steps used up the time."""
 
 logger = logging.getLogger(__name__)
@@ -76,7 +76,7 @@ class Worker:
         clock: Clock,
         random: Callable[[], float],
         metrics: Metrics,
-        session_calls: SessionClient,
+        session_client: SessionClient,
         tracer: AttemptTracer | None = None,
     ) -> None:
         self._config = config
@@ -85,10 +85,10 @@ class Worker:
         self._clock = clock
         self._random = random
         self._metrics = metrics
-        self._calls = session_calls
+        self._session_client = session_client
         self._keeper = SessionKeeper(config.cluster)
         self._timers = ReleaseTimers()
-        self._works = AttemptBuilder(config.api_url, cluster_secret=config.cluster_secret)
+        self._builder = AttemptBuilder(config.api_url, cluster_secret=config.cluster_secret)
         self._reporter = Reporter(log, timeout_s=config.propose_timeout_s)
         self.attempts = Attempts(
             slots=config.slots,
@@ -106,9 +106,9 @@ class Worker:
         self._timer_events: list[TimerEvent] = []
         self._wakeup = Wakeup()
         self.reconciliation = Reconciliation(
-            config=config, source=source, clock=clock, timers=self._timers, tell=self._on_reconciled
+            config=config, source=source, clock=clock, timers=self._timers, notify=self._on_reconciled
         )
-        self._left = False
+        self._ending_session = False
 
     # Events
 
@@ -142,12 +142,12 @@ class Worker:
     def on_session_ended(self, incarnation: int) -> None:
         self.on_session_event(Ended(incarnation=incarnation))
 
-    def on_state_replaced(self) -> None:
+    def on_snapshot_installed(self) -> None:
         """Recover the events that a snapshot install skipped. A snapshot older than this session does not end it."""
         with self._source.view() as view:
             session = view.session(self._config.node)
         held = self._keeper.incarnation
-        if held is not None and session is not None and _is_over(held, session):
+        if held is not None and session is not None and _has_ended(held, session):
             self.on_session_ended(held)
         self.reconciliation.wake()
 
@@ -161,23 +161,23 @@ class Worker:
     async def run(self) -> None:
         """Run until cancelled. Any exception is a broken invariant and must stop the node."""
         while True:
-            await self._wakeup.sleep(self.pulse())
+            await self._wakeup.sleep(self.step())
 
-    def pulse(self) -> float:
+    def step(self) -> float:
         """Renew, start and report once. Return the seconds until the next step."""
         now_s = self._clock.boottime()
-        self._act(self._keeper.step(now_s, _drained(self._session_events)))
+        self._act(self._keeper.step(now_s, _pop_all(self._session_events)))
         self._follow_session()
-        events = _drained(self._timer_events)
-        self._give_up_superseded(events)
+        events = _pop_all(self._timer_events)
+        self._withdraw_superseded(events)
         self._stop_attempts(events)
         # While fenced, pass time 0: the timers still process events, but no claim becomes due.
         due = self._timers.step(self._clock.wall_ms() if self._may_start_and_report() else 0, events)
         self._withdraw(due.superseded, SkipReason.SUPERSEDED)
         self._withdraw(due.stopped, None)
-        self._withdraw(due.given_back, None)
+        self._withdraw(due.returned, None)
         self._take(due.start)
-        self._withdraw([work.claim for work in self.attempts.give_up_late()], SkipReason.DEADLINE)
+        self._withdraw([attempt.claim for attempt in self.attempts.remove_late()], SkipReason.DEADLINE)
         self.attempts.step()
         self._reporter.yield_to_starts(self._starts_wait())
         return self._sleep_s(now_s)
@@ -198,19 +198,19 @@ class Worker:
         for action in actions:
             match action:
                 case Open() | Renew():
-                    self._calls.call(action, self.on_session_event)
+                    self._session_client.call(action, self.on_session_event)
                 case KillAll():
                     self._kill(action)
 
-    def _kill(self, order: KillAll) -> None:
-        if not self._left:
-            logger.warning("session %d lapsed: %s", order.incarnation, order.why)
-        self._timer_events.append(Lapsed(incarnation=order.incarnation))
-        unstarted = self.attempts.give_up(lambda work: work.claim.session == order.incarnation)
+    def _kill(self, action: KillAll) -> None:
+        if not self._ending_session:
+            logger.warning("session %d lapsed: %s", action.incarnation, action.reason)
+        self._timer_events.append(Lapsed(incarnation=action.incarnation))
+        unstarted = self.attempts.remove_waiting(lambda attempt: attempt.claim.session == action.incarnation)
         # If this arrives before the session ends, a start that was committed but not used does not count as lost.
-        self._withdraw([work.claim for work in unstarted if work.claim.commit_start], None)
+        self._withdraw([attempt.claim for attempt in unstarted if attempt.claim.commit_start], None)
         # Delay the kill so that results that arrived during a process pause are still read and reported.
-        asyncio.get_running_loop().call_later(self._config.late_result_grace_s, self.attempts.kill, order.incarnation)
+        asyncio.get_running_loop().call_later(self._config.late_result_grace_s, self.attempts.kill, action.incarnation)
 
     def _follow_session(self) -> None:
         """Reconcile when a session opens, because it may have received claims before this node saw the response."""
@@ -222,37 +222,39 @@ class Worker:
     def _take(self, claims: Sequence[RunClaimed]) -> None:
         if not claims:
             return
-        works: list[ClaimedAttempt] = []
+        attempts: list[ClaimedAttempt] = []
         lost: list[RunClaimed] = []
         with self._source.view() as view:
             for claim in claims:
                 try:
-                    work = self._works.build(view, claim)
+                    attempt = self._builder.build(view, claim)
                 except Exception as error:
                     self.crashed(claim, error)
                     continue
-                if work is None:
+                if attempt is None:
                     lost.append(claim)
                 else:
-                    works.append(work)
+                    attempts.append(attempt)
         self._withdraw(lost, SkipReason.SUPERSEDED)
-        self.attempts.take(works)
+        self.attempts.take(attempts)
 
-    def _give_up_superseded(self, events: Iterable[TimerEvent]) -> None:
+    def _withdraw_superseded(self, events: Iterable[TimerEvent]) -> None:
         versions = {event.job_id: event.version for event in events if isinstance(event, Superseded)}
         if versions:
-            given_up = self.attempts.give_up(lambda work: work.claim.job_version < versions.get(work.claim.job_id, 0))
-            self._withdraw([work.claim for work in given_up], SkipReason.SUPERSEDED)
+            given_up = self.attempts.remove_waiting(
+                lambda attempt: attempt.claim.job_version < versions.get(attempt.claim.job_id, 0)
+            )
+            self._withdraw([attempt.claim for attempt in given_up], SkipReason.SUPERSEDED)
 
     def _stop_attempts(self, events: Iterable[TimerEvent]) -> None:
         keys = {event.key for event in events if isinstance(event, Stopped)}
         if keys:
-            self._withdraw([work.claim for work in self.attempts.stop(keys)], None)
+            self._withdraw([attempt.claim for attempt in self.attempts.stop(keys)], None)
 
     def _withdraw(self, claims: Iterable[RunClaimed], reason: str | None) -> None:
         for claim in claims:
             command = Withdraw(now_ms=self._clock.wall_ms(), run_id=claim.run_id, token=claim.token, reason=reason)
-            self._reporter.report(command, self._on_answered, claim.team)
+            self._reporter.report(command, self._on_response, claim.team)
 
     def _sleep_s(self, now_s: float) -> float:
         waits = [self._config.step_every_s, self._keeper.next_step_s(now_s) - now_s]
@@ -266,58 +268,58 @@ class Worker:
 
     # AttemptSink
 
-    def commit_start(self, work: ClaimedAttempt) -> None:
-        now_ms, claim = self._clock.wall_ms(), work.claim
+    def commit_start(self, attempt: ClaimedAttempt) -> None:
+        now_ms, claim = self._clock.wall_ms(), attempt.claim
         intent = Start(now_ms=now_ms, run_id=claim.run_id, token=claim.token, started_ms=now_ms, intent=True)
-        self._reporter.request_start(intent, claim.team, lambda _, reply: self._on_start_decided(work, reply))
+        self._reporter.request_start(intent, claim.team, lambda _, reply: self._on_start_decided(attempt, reply))
 
-    def _on_start_decided(self, work: ClaimedAttempt, reply: AnyReply) -> None:
+    def _on_start_decided(self, attempt: ClaimedAttempt, reply: AnyReply) -> None:
         if reply.code == "ok":
-            self.attempts.grant_start(work.key)
-        elif self.attempts.drop_pending(work.key):
-            self._withdraw([work.claim], SkipReason.SUPERSEDED if reply.code == "stale_version" else None)
+            self.attempts.grant_start(attempt.key)
+        elif self.attempts.drop_pending(attempt.key):
+            self._withdraw([attempt.claim], SkipReason.SUPERSEDED if reply.code == "stale_version" else None)
         self._wakeup.wake()
 
-    def started(self, work: ClaimedAttempt, started_ms: int) -> None:
+    def started(self, attempt: ClaimedAttempt, started_ms: int) -> None:
         if logger.isEnabledFor(logging.DEBUG):
-            message, late_ms = "attempt %d of run %s started %d ms after release", started_ms - work.claim.release_ms
-            logger.debug(message, work.claim.attempt, work.claim.run_id, late_ms, extra=work.log_fields)
-        if not work.claim.has_started:
-            self._metrics.observe_start(work.claim.priority, (started_ms - work.claim.release_ms) / 1000)
+            message, late_ms = "attempt %d of run %s started %d ms after release", started_ms - attempt.claim.release_ms
+            logger.debug(message, attempt.claim.attempt, attempt.claim.run_id, late_ms, extra=attempt.log_fields)
+        if not attempt.claim.has_started:
+            self._metrics.observe_start(attempt.claim.priority, (started_ms - attempt.claim.release_ms) / 1000)
 
     def crashed(self, claim: RunClaimed, error: Exception) -> None:
         contain("attempt", f"run {claim.run_id}", error)
-        self._reporter.report(internal_error_report(claim, self._clock.wall_ms()), self._on_answered, claim.team)
+        self._reporter.report(internal_error_report(claim, self._clock.wall_ms()), self._on_response, claim.team)
         self._wakeup.wake()
 
-    def lasting(self, team: str, start: Start) -> None:
-        self._reporter.report(start, self._on_answered, team)
+    def still_running(self, team: str, start: Start) -> None:
+        self._reporter.report(start, self._on_response, team)
 
-    def open_log(self, work: ClaimedAttempt) -> LiveLog:
-        return self._logs.open(work.claim.run_id, work.claim.attempt, work.definition.job.team)
+    def open_log(self, attempt: ClaimedAttempt) -> LiveLog:
+        return self._logs.open(attempt.claim.run_id, attempt.claim.attempt, attempt.definition.job.team)
 
     def close_log(self, log: LiveLog) -> int | None:
         return self._logs.close(log)
 
     def ended(
-        self, work: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
+        self, attempt: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
     ) -> None:
         if logger.isEnabledFor(logging.DEBUG):
-            fields = work.log_fields | {"outcome": outcome.kind.value, "duration_ms": finished_ms - started_ms}
+            fields = attempt.log_fields | {"outcome": outcome.kind.value, "duration_ms": finished_ms - started_ms}
             message = "attempt %d of run %s finished: %s"
-            logger.debug(message, work.claim.attempt, work.claim.run_id, outcome.kind.value, extra=fields)
+            logger.debug(message, attempt.claim.attempt, attempt.claim.run_id, outcome.kind.value, extra=fields)
         report = report_of(
-            work,
+            attempt,
             outcome,
             started_ms=started_ms,
             finished_ms=finished_ms,
             log_bytes=log_bytes,
             random=self._random,
         )
-        self._reporter.report(report, self._on_answered, work.claim.team)
+        self._reporter.report(report, self._on_response, attempt.claim.team)
         self._wakeup.wake()
 
-    def _on_answered(self, report: Report, reply: AnyReply) -> None:
+    def _on_response(self, report: Report, reply: AnyReply) -> None:
         if reply.code != "ok":
             message, kind = "%s report for run %s was rejected: %s", type(report).__name__
             logger.debug(message, kind, report.run_id, reply.code, extra={"run_id": report.run_id})
@@ -329,43 +331,43 @@ class Worker:
     async def drain(self) -> None:
         """Stop accepting claims, let attempts finish, requeue the rest and end the session, within `drain_s`."""
         deadline_s = self._clock.monotonic() + self._config.drain_s
-        self.on_session_event(Drain())
-        await self._calls.wait_draining(timeout_s=DRAINING_TOLD_S)
-        await self._wait_handed_over()
-        self._timer_events.append(Leaving())
-        self._withdraw([work.claim for work in self.attempts.give_up(lambda work: True)], None)
+        self.on_session_event(Shutdown())
+        await self._session_client.wait_draining(timeout_s=DRAIN_ACK_TIMEOUT_S)
+        await self._wait_buckets_moved()
+        self._timer_events.append(ShuttingDown())
+        self._withdraw([attempt.claim for attempt in self.attempts.remove_waiting(lambda attempt: True)], None)
         # Step now, so that the withdrawals are proposed before the session ends.
-        self.pulse()
+        self.step()
         if not await self.attempts.wait_idle(self._config.drain_attempts_s) and self.session is not None:
             logger.warning(
                 "killing %d attempts that did not finish before shutdown; their runs are requeued", len(self.attempts)
             )
             self.attempts.kill(self.session)
-        await self._reporter.wait_answered(max(deadline_s - self._clock.monotonic() - SESSION_END_S, LAST_TRY_S))
+        await self._reporter.wait_idle(max(deadline_s - self._clock.monotonic() - SESSION_END_S, SHUTDOWN_STEP_MIN_S))
         if self._keeper.incarnation is not None:
-            self._left = True
-            left_s = max(deadline_s - self._clock.monotonic(), LAST_TRY_S)
-            await self._calls.leave(self._keeper.incarnation, self._keeper.renewal, timeout_s=left_s)
+            self._ending_session = True
+            left_s = max(deadline_s - self._clock.monotonic(), SHUTDOWN_STEP_MIN_S)
+            await self._session_client.leave(self._keeper.incarnation, self._keeper.renewal, timeout_s=left_s)
 
-    async def _wait_handed_over(self) -> None:
+    async def _wait_buckets_moved(self) -> None:
         """Wait until this node owns no buckets, unless no other node can take them."""
-        deadline_s = self._clock.monotonic() + HANDED_OVER_S
+        deadline_s = self._clock.monotonic() + BUCKETS_MOVED_TIMEOUT_S
         while self._clock.monotonic() < deadline_s:
             with self._source.view() as view:
-                takers = [one for one in view.sessions() if one.live and not one.draining]
-                if not takers or not view.owned_buckets(self._config.node):
+                eligible = [one for one in view.sessions() if one.live and not one.draining]
+                if not eligible or not view.owned_buckets(self._config.node):
                     return
-            await asyncio.sleep(HANDED_OVER_POLL_S)
+            await asyncio.sleep(BUCKETS_MOVED_POLL_S)
 
     def stop(self) -> None:
         self._reporter.stop()
 
 
-def _is_over(incarnation: int, session: Session) -> bool:
+def _has_ended(incarnation: int, session: Session) -> bool:
     return session.incarnation > incarnation or (session.incarnation == incarnation and not session.live)
 
 
-def _drained(events: list[T]) -> list[T]:
+def _pop_all(events: list[T]) -> list[T]:
     taken = events[:]
     events.clear()
     return taken

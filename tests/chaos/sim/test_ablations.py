@@ -63,8 +63,8 @@ def test_owners_that_release_nothing_are_caught_and_an_impatient_healer_makes_up
     drop_the_owners_duties(monkeypatch)
     seed = next(seed for seed in range(1, SEARCHED_MAX) if what_rests(seed))
     for module, name, value in (
-        (repair, "GRANT_S", 1.0),
-        (repair, "AGAIN_AFTER_S", 5.0),
+        (repair, "START_DELAY_S", 1.0),
+        (repair, "REPEAT_AFTER_S", 5.0),
         (repair, "REPAIR_AFTER_MS", 2000),
         (stuck, "REPAIR_AFTER_MS", 2000),
     ):

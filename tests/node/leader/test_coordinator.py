@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from node.base.config import ClusterSettings
-from node.leader.coordinator import BALANCED_AGAIN_AFTER_S, DUTY_AGAIN_AFTER_S, Action, ActionDone, Coordinator
+from node.leader.coordinator import ACTION_RETRY_S, BALANCE_CHECK_EVERY_S, Action, ActionDone, Coordinator
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import BucketOwner, Session
 from statemachine.protocol.commands import AssignBuckets, ExpireSession, SuspectSession
@@ -89,7 +89,7 @@ def watch(
 
 def test_a_healthy_balanced_cluster_needs_nothing(cluster: Cluster) -> None:
     assert watch(Coordinator(CLUSTER), cluster, from_s=0, until_s=30, renewing=("n1", "n2", "n3")) == []
-    assert cluster.looks <= 1 + 30 / BALANCED_AGAIN_AFTER_S, "all buckets are read when they moved, or now and then"
+    assert cluster.looks <= 1 + 30 / BALANCE_CHECK_EVERY_S, "all buckets are read when they moved, or now and then"
 
 
 @pytest.mark.parametrize("told", [True, False])
@@ -103,7 +103,7 @@ def test_buckets_that_others_moved_are_given_back(cluster: Cluster, told: bool) 
         duties.buckets_moved()
     moved_s, move = watch(duties, cluster, from_s=STEP_S, until_s=3, renewing=everybody)[0]
     assert isinstance(move.command, AssignBuckets)
-    assert moved_s == (STEP_S if told else BALANCED_AGAIN_AFTER_S)
+    assert moved_s == (STEP_S if told else BALANCE_CHECK_EVERY_S)
 
 
 def test_a_silent_node_loses_its_buckets_when_suspect_and_its_claims_after_the_ttl(cluster: Cluster) -> None:
@@ -183,7 +183,7 @@ def test_a_duty_is_proposed_once_until_its_result_or_for_a_while(cluster: Cluste
     assert duties.step(0.25, 250, cluster) == []
     assert duties.step(0.5, 500, cluster, [ActionDone(duty=duty.name)]) != []
     proposed = watch(duties, cluster, from_s=0.75, until_s=5, renewing=("n2", "n3"))
-    assert proposed[0][0] == 0.5 + DUTY_AGAIN_AFTER_S
+    assert proposed[0][0] == 0.5 + ACTION_RETRY_S
 
 
 def test_a_suspicion_is_said_until_it_is_applied(cluster: Cluster) -> None:
@@ -194,7 +194,7 @@ def test_a_suspicion_is_said_until_it_is_applied(cluster: Cluster) -> None:
         proposed = watch(duties, cluster, from_s=from_s, until_s=until_s, renewing=everybody_else)
         return sum(isinstance(duty.command, SuspectSession) for _, duty in proposed)
 
-    assert suspicions(0.0, 2.0 + DUTY_AGAIN_AFTER_S) == 2
+    assert suspicions(0.0, 2.0 + ACTION_RETRY_S) == 2
     cluster.nodes["n3"] = msgspec.structs.replace(cluster.nodes["n3"], suspect=True)
     assert suspicions(4.25, 5.75) == 0
 

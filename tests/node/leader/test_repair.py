@@ -9,13 +9,13 @@ import pytest
 
 from node.leader.loop import LeaderLoop
 from node.leader.repair import (
-    AGAIN_AFTER_S,
-    GRANT_S,
+    PROPOSED_MAX,
+    REPEAT_AFTER_S,
     ROWS_MAX,
     RUNS_MAX,
     STALLED_S,
+    START_DELAY_S,
     STEP_EVERY_S,
-    SUGGESTED_MAX,
     Repairer,
     RepairFinished,
 )
@@ -37,7 +37,7 @@ from statemachine.protocol.commands import (
 )
 from statemachine.queries.repair import RepairScan
 from statemachine.store.keys import U64
-from tests.node.leader.test_loop import loop_of, open_session, turn
+from tests.node.leader.test_loop import loop_of, open_session, step
 from tests.support.node.fixtures import LiveNode
 
 PLACES: tuple[RepairTable, ...] = RepairTable.__args__
@@ -77,9 +77,9 @@ def key_of(number: int, at_ms: int = 0) -> bytes:
 
 def led(healer: Repairer, view: Tables, now_s: float = 0.0) -> float:
     """Let the healer lead until it looks; the time at which it will."""
-    for second in range(0, round(GRANT_S), 30):
+    for second in range(0, round(START_DELAY_S), 30):
         assert healer.step(now_s + second, NOW_MS, view) is None
-    return now_s + GRANT_S
+    return now_s + START_DELAY_S
 
 
 def test_every_row_of_every_table_is_come_by_in_a_bounded_number_of_steps() -> None:
@@ -130,9 +130,9 @@ def test_what_was_suggested_is_left_alone_for_a_while() -> None:
     view, healer = Tables({"claims": [key_of(1)]}, ill={key_of(1)}), Repairer()
     now_s = led(healer, view)
     assert healer.step(now_s, NOW_MS, view) is not None
-    looks = [now_s + second for second in range(1, round(AGAIN_AFTER_S) + 1)]
+    looks = [now_s + second for second in range(1, round(REPEAT_AFTER_S) + 1)]
     found = [at_s for at_s in looks if healer.step(at_s, NOW_MS, view, [RepairFinished()]) is not None]
-    assert found == [now_s + AGAIN_AFTER_S]
+    assert found == [now_s + REPEAT_AFTER_S]
 
 
 def test_no_more_is_suggested_than_can_be_remembered() -> None:
@@ -143,7 +143,7 @@ def test_no_more_is_suggested_than_can_be_remembered() -> None:
     for second in range(200):
         heal = healer.step(now_s + second, NOW_MS, view, [RepairFinished()])
         suggested += 0 if heal is None else len(heal.items)
-    assert suggested == SUGGESTED_MAX
+    assert suggested == PROPOSED_MAX
 
 
 @pytest.mark.parametrize("is_deposed", [True, False], ids=["another led", "it stalled"])
@@ -169,7 +169,7 @@ async def lead_for(loop: LeaderLoop, idle: LiveNode, seconds: float, *, draining
     for _ in range(round(seconds / 5)):
         idle.clock.ahead_s += 5.0
         renew(idle, draining=draining)
-        await turn(loop)
+        await step(loop)
 
 
 def renew(idle: LiveNode, *, draining: bool = False) -> None:
@@ -239,8 +239,8 @@ async def test_a_retry_that_its_owner_drops_is_released_and_said_aloud(
     """The ablation: the owner's ticker does not run at all, only the leader's duties do."""
     run_id = await failed_run(idle)
     loop = loop_of(idle)
-    await turn(loop)
-    await lead_for(loop, idle, GRANT_S - 10)
+    await step(loop)
+    await lead_for(loop, idle, START_DELAY_S - 10)
     assert state_of(idle, run_id) is RunState.RETRYING
     with caplog.at_level(logging.WARNING):
         await lead_for(loop, idle, 30)
@@ -269,7 +269,7 @@ async def test_a_deadline_that_its_owner_drops_ends_the_run(idle: LiveNode) -> N
     idle.log.apply([encode_command(put), encode_command(run_now)])
     run_id = f"{now_ms:012x}-A-mx"
     loop = loop_of(idle)
-    await turn(loop)
+    await step(loop)
     await lead_for(loop, idle, REPAIR_AFTER_MS / 1000 + 30, draining=True)
     assert state_of(idle, run_id) is RunState.QUEUED
     await lead_for(loop, idle, 15, draining=True)
@@ -279,22 +279,22 @@ async def test_a_deadline_that_its_owner_drops_ends_the_run(idle: LiveNode) -> N
 async def test_a_suggestion_without_an_answer_is_made_again_later(idle: LiveNode) -> None:
     run_id = await failed_run(idle)
     loop = loop_of(idle)
-    await turn(loop)
-    await lead_for(loop, idle, GRANT_S - 10)
+    await step(loop)
+    await lead_for(loop, idle, START_DELAY_S - 10)
     idle.clock.ahead_s += 11
     renew(idle)
     idle.log.cut = OutcomeUnknown("cut")
-    await turn(loop)
+    await step(loop)
     idle.log.cut = None
     assert state_of(idle, run_id) is RunState.RETRYING
-    await lead_for(loop, idle, AGAIN_AFTER_S + 10)
+    await lead_for(loop, idle, REPEAT_AFTER_S + 10)
     assert state_of(idle, run_id) is not RunState.RETRYING
 
 
 async def test_a_node_that_does_not_lead_heals_nothing(idle: LiveNode) -> None:
     run_id = await failed_run(idle)
     idle.log.role = Role.FOLLOWER
-    await lead_for(loop_of(idle), idle, GRANT_S + 60)
+    await lead_for(loop_of(idle), idle, START_DELAY_S + 60)
     assert state_of(idle, run_id) is RunState.RETRYING
 
 
@@ -303,7 +303,7 @@ async def test_a_cluster_at_work_gives_the_healer_nothing_to_do(idle: LiveNode) 
     now_ms = idle.clock.wall_ms()
     idle.log.apply([open_session("n1", now_ms=now_ms)])
     loop = loop_of(idle)
-    await turn(loop)
+    await step(loop)
     idle.log.commands.clear()
-    await lead_for(loop, idle, GRANT_S + 60)
+    await lead_for(loop, idle, START_DELAY_S + 60)
     assert {type(one) for one in map(decode_command, idle.log.commands)} == {RenewSession}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 
 from node.interface import NoopTarget
-from node.leader import retention as sweep
+from node.leader import retention as scan
 from node.leader.retention import RetentionLoop, RetentionScan
 from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum
@@ -58,11 +58,11 @@ class Listed:
         return ExpiredRecords(PruneItem(job_id=job.job_id, version=1, run_ids=("r",) * count), count)
 
 
-def steps_of(sweep: RetentionScan, view: Listed) -> list[dict[str, int]]:
+def steps_of(scan: RetentionScan, view: Listed) -> list[dict[str, int]]:
     """How many runs of which jobs each step asks for."""
     steps = []
-    while not sweep.is_over:
-        steps.append({item.job_id: len(item.run_ids) for item in sweep.step(view)})
+    while not scan.is_finished:
+        steps.append({item.job_id: len(item.run_ids) for item in scan.step(view)})
     return steps
 
 
@@ -81,7 +81,7 @@ def test_a_long_history_takes_several_commands_and_the_next_job_waits_for_its_tu
 def test_a_step_is_bounded_however_little_it_finds() -> None:
     view = Listed([job(f"J{number:03d}") for number in range(130)])
     RetentionScan(keep_days=90).step(view)
-    assert len(view.asked) == sweep.STEP_COST_MAX // sweep.JOB_COST
+    assert len(view.asked) == scan.STEP_COST_MAX // scan.JOB_COST
 
 
 def test_the_jobs_own_word_counts_else_its_teams_else_the_clusters() -> None:

@@ -59,10 +59,10 @@ async def test_a_session_that_ended_in_the_copy_is_over_at_once(live: LiveNode) 
         now_ms=live.clock.wall_ms(), node="n1", incarnation=session.incarnation, renewal=session.renewal
     )
     live.log.apply([encode_command(expired)])
-    worker.pulse()
+    worker.step()
     assert worker.session == session.incarnation, "nobody told it"
     live.log.state_replaced()
-    worker.pulse()
+    worker.step()
     assert worker.session != session.incarnation
 
 
@@ -70,7 +70,7 @@ async def test_a_session_that_the_copy_still_has_goes_on(live: LiveNode) -> None
     worker = live.node.runtime.worker
     session = worker.session
     live.log.state_replaced()
-    worker.pulse()
+    worker.step()
     assert worker.session == session
 
 

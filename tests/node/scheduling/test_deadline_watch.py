@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from node.scheduling import deadline_watch
-from node.scheduling.deadline_watch import AGAIN_AFTER_S, DeadlineWatch
+from node.scheduling.deadline_watch import REPEAT_AFTER_S, DeadlineWatch
 from statemachine.protocol.commands import Deadline
 
 OWNED = {7}
@@ -48,9 +48,9 @@ def test_nothing_is_proposed_without_a_clock_or_buckets() -> None:
 def test_a_run_that_its_holder_has_not_let_go_of_is_proposed_again() -> None:
     watch, view = DeadlineWatch(), View(deadlines=[(900, 7, "a")])
     [proposed] = watch.step(0.0, 5000, view, OWNED)
-    watch.answered(1.0, proposed)
-    assert watch.step(1.0 + AGAIN_AFTER_S / 2, 5000, view, OWNED) == []
-    assert ids(watch.step(1.0 + AGAIN_AFTER_S, 5000, view, OWNED)) == ["a"]
+    watch.on_result(1.0, proposed)
+    assert watch.step(1.0 + REPEAT_AFTER_S / 2, 5000, view, OWNED) == []
+    assert ids(watch.step(1.0 + REPEAT_AFTER_S, 5000, view, OWNED)) == ["a"]
 
 
 def test_so_many_are_under_way_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -58,5 +58,5 @@ def test_so_many_are_under_way_and_no_more(monkeypatch: pytest.MonkeyPatch) -> N
     watch, view = DeadlineWatch(), View(deadlines=[(900, 7, name) for name in "abc"])
     first = watch.step(0.0, 5000, view, OWNED)
     assert (ids(first), watch.step(0.0, 5000, view, OWNED)) == (["a", "b"], [])
-    watch.answered(0.0, first[0])
+    watch.on_result(0.0, first[0])
     assert ids(watch.step(0.1, 5000, view, OWNED)) == ["c"]

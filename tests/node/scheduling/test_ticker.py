@@ -17,7 +17,16 @@ from node.policy.plans import Plan, PlanCache
 from node.policy.validation import make_plan
 from node.scheduling.backfill_steps import STEPS_IN_FLIGHT_MAX, BackfillSteps
 from node.scheduling.look_ahead import LookAhead
-from node.scheduling.ticker import RETRY_MS, SETTLE_MS, Appeared, Fired, Moved, Released, Ticker, TickerStep
+from node.scheduling.ticker import (
+    RETRY_MS,
+    SETTLE_MS,
+    BucketsReassigned,
+    DueAdded,
+    FireResult,
+    ReleaseResult,
+    Ticker,
+    TickerStep,
+)
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import Backfill, Calendar, Job, NoopTarget
 from statemachine.protocol.codec import encode_command
@@ -125,8 +134,8 @@ def items_of(step: TickerStep) -> list[tuple[str, int]]:
     return [(item.job_id, item.expected_ms) for fire in step.fires for item in fire.items]
 
 
-def answered(state: State, step: TickerStep) -> list[Fired]:
-    return [Fired(fire=fire, codes=state.apply(fire)) for fire in step.fires]
+def resolved(state: State, step: TickerStep) -> list[FireResult]:
+    return [FireResult(fire=fire, codes=state.apply(fire)) for fire in step.fires]
 
 
 @pytest.fixture
@@ -155,13 +164,13 @@ def test_nothing_is_proposed_twice_while_it_is_under_way(state: State) -> None:
     step = one.step(BEGIN_MS, state, OWNED)
     for later_ms in (0, 1500, 3000, 60_000):
         assert items_of(one.step(BEGIN_MS + later_ms, state, OWNED)) == []
-    assert items_of(one.step(BEGIN_MS + 60_001, state, OWNED, answered(state, step))) == [("a", BEGIN_MS + 8000)]
+    assert items_of(one.step(BEGIN_MS + 60_001, state, OWNED, resolved(state, step))) == [("a", BEGIN_MS + 8000)]
 
 
 def test_an_accepted_tick_that_a_lagging_state_still_shows_is_left_alone_for_a_while(state: State) -> None:
     one = ticker()
     step = one.step(BEGIN_MS, state, OWNED)
-    ok = Fired(fire=step.fires[0], codes=("ok", "ok"))
+    ok = FireResult(fire=step.fires[0], codes=("ok", "ok"))
     assert items_of(one.step(BEGIN_MS + 10, state, OWNED, [ok])) == []
     assert items_of(one.step(BEGIN_MS + 10 + SETTLE_MS - 1, state, OWNED)) == []
     assert items_of(one.step(BEGIN_MS + 10 + SETTLE_MS + 1000, state, OWNED)) == [("a", BEGIN_MS), ("b", BEGIN_MS)]
@@ -171,7 +180,7 @@ def test_an_accepted_tick_that_a_lagging_state_still_shows_is_left_alone_for_a_w
 def test_what_is_refused_or_lost_is_read_again_soon(state: State, codes: tuple[str, str] | None) -> None:
     one = ticker()
     step = one.step(BEGIN_MS, state, OWNED)
-    assert items_of(one.step(BEGIN_MS + 10, state, OWNED, [Fired(fire=step.fires[0], codes=codes)])) == []
+    assert items_of(one.step(BEGIN_MS + 10, state, OWNED, [FireResult(fire=step.fires[0], codes=codes)])) == []
     again = one.step(BEGIN_MS + 10 + RETRY_MS, state, OWNED)
     assert items_of(again) == [("a", BEGIN_MS), ("b", BEGIN_MS)]
 
@@ -180,7 +189,7 @@ def test_buckets_of_others_are_passed_over_until_they_are_ours(state: State) -> 
     state.add(job_of("c", "@every 1h"), BEGIN_MS, bucket=1)
     one = ticker()
     assert ("c", BEGIN_MS) not in items_of(one.step(BEGIN_MS, state, OWNED))
-    assert items_of(one.step(BEGIN_MS + 1, state, {0: 1, 1: 1}, [Moved()])) == [("c", BEGIN_MS)]
+    assert items_of(one.step(BEGIN_MS + 1, state, {0: 1, 1: 1}, [BucketsReassigned()])) == [("c", BEGIN_MS)]
 
 
 def test_without_buckets_it_does_nothing(state: State) -> None:
@@ -191,7 +200,7 @@ def test_without_buckets_it_does_nothing(state: State) -> None:
 def test_a_job_that_appears_behind_the_reading_is_found_at_once_or_with_the_next_full_reading(state: State) -> None:
     """(dkron#605)"""
     state.add(job_of("d", "@every 1h"), BEGIN_MS + 4000)
-    for events in ([Appeared(at_ms=BEGIN_MS + 100)], []):
+    for events in ([DueAdded(at_ms=BEGIN_MS + 100)], []):
         one = ticker()
         one.step(BEGIN_MS, state, OWNED)
         state.add(job_of("c", "@every 1h"), BEGIN_MS + 100)
@@ -227,7 +236,7 @@ def test_a_burst_is_packed_into_bounded_commands_a_few_at_a_time() -> None:
         fires += step.fires
         step = one.step(BEGIN_MS, state, OWNED)
     assert len(fires) == 8 and not step.more
-    assert one.step(BEGIN_MS, state, OWNED, [Fired(fire=fires[0], codes=state.apply(fires[0]))]).fires
+    assert one.step(BEGIN_MS, state, OWNED, [FireResult(fire=fires[0], codes=state.apply(fires[0]))]).fires
 
 
 @pytest.mark.plants_bug
@@ -244,7 +253,7 @@ def test_a_clock_that_is_set_back_stalls_nothing(state: State) -> None:
     """(pg_cron#105)"""
     one = ticker()
     step = one.step(BEGIN_MS, state, OWNED)
-    one.step(BEGIN_MS + 10, state, OWNED, [Fired(fire=step.fires[0], codes=("stale_epoch", "stale_epoch"))])
+    one.step(BEGIN_MS + 10, state, OWNED, [FireResult(fire=step.fires[0], codes=("stale_epoch", "stale_epoch"))])
     back_ms = BEGIN_MS - 3_600_000
     state.add(job_of("c", "@every 1h"), back_ms)
     assert items_of(one.step(back_ms, state, OWNED)) == [("c", back_ms)]
@@ -283,7 +292,10 @@ def test_what_was_refused_for_the_clock_is_proposed_again_soon(state: State) -> 
     """The others have not been heard since an outage: they will be, in a moment."""
     one = ticker()
     (refused,) = one.step(BEGIN_MS, state, OWNED).fires
-    assert items_of(one.step(BEGIN_MS + 1, state, OWNED, [Fired(fire=refused, codes=("clock_off", "clock_off"))])) == []
+    assert (
+        items_of(one.step(BEGIN_MS + 1, state, OWNED, [FireResult(fire=refused, codes=("clock_off", "clock_off"))]))
+        == []
+    )
     assert items_of(one.step(BEGIN_MS + 1 + RETRY_MS, state, OWNED)) == [("a", BEGIN_MS), ("b", BEGIN_MS)]
 
 
@@ -301,7 +313,7 @@ def test_timers_are_released_at_their_time_and_once() -> None:
     assert [(release.run_id, release.token) for release in step.releases] == [("r1", 1)]
     assert step.wake_ms == BEGIN_MS + 150
     assert one.step(BEGIN_MS + 5000, state, {}).releases == []
-    again = one.step(BEGIN_MS + 6000, state, OWNED, [Released(run_id="r1", token=1, answered=False)])
+    again = one.step(BEGIN_MS + 6000, state, OWNED, [ReleaseResult(run_id="r1", token=1, resolved=False)])
     assert [release.run_id for release in again.releases] == ["r2"]
     assert [release.run_id for release in one.step(BEGIN_MS + 6000 + RETRY_MS, state, OWNED).releases] == ["r1"]
 
@@ -312,7 +324,7 @@ def test_releases_under_way_are_bounded() -> None:
     one = ticker()
     assert len(one.step(BEGIN_MS, state, OWNED).releases) == 16
     assert len(one.step(BEGIN_MS, state, OWNED).releases) == 0
-    freed = [Released(run_id="r000", token=1, answered=True)]
+    freed = [ReleaseResult(run_id="r000", token=1, resolved=True)]
     assert [release.run_id for release in one.step(BEGIN_MS, state, OWNED, freed).releases] == ["r016"]
 
 
@@ -353,13 +365,13 @@ class Outages(RuleBasedStateMachine):
         step = self.tickers[which].step(self.now_ms, self.state, OWNED)
         self.under_way += [(which, fire) for fire in step.fires]
 
-    @rule(data=st.data(), fate=st.sampled_from(("answered", "applied and lost", "lost")))
+    @rule(data=st.data(), fate=st.sampled_from(("resolved", "applied and lost", "lost")))
     def resolve(self, data: st.DataObject, fate: str) -> None:
         if not self.under_way:
             return
         which, fire = self.under_way.pop(data.draw(st.integers(0, len(self.under_way) - 1)))
         codes = self.state.apply(fire) if fate != "lost" else None
-        fired = Fired(fire=fire, codes=codes if fate == "answered" else None)
+        fired = FireResult(fire=fire, codes=codes if fate == "resolved" else None)
         step = self.tickers[which].step(self.now_ms, self.state, OWNED, [fired])
         self.under_way += [(which, fire) for fire in step.fires]
 
@@ -383,7 +395,7 @@ class Outages(RuleBasedStateMachine):
             self.now_ms += 100
             for which, one in enumerate(self.tickers):
                 fires = [fire for owner, fire in self.under_way if owner == which]
-                fired = [Fired(fire=fire, codes=self.state.apply(fire)) for fire in fires]
+                fired = [FireResult(fire=fire, codes=self.state.apply(fire)) for fire in fires]
                 self.under_way = [(owner, fire) for owner, fire in self.under_way if owner != which]
                 self.under_way += [(which, fire) for fire in one.step(self.now_ms, self.state, OWNED, fired).fires]
         assert min(tick.due_ms for tick in self.state.due.values()) > self.now_ms + AHEAD_MS - 200
@@ -399,7 +411,7 @@ def test_a_backlog_of_one_team_does_not_delay_another_team() -> None:
         state.add(job_of(f"j{number}", "@every 1s"), BEGIN_MS - 50_000)
     state.add(replace(job_of("other", "@every 1s"), team="blue"), BEGIN_MS)
     one = ticker()
-    first, second = one.step(BEGIN_MS, state, OWNED), one.step(BEGIN_MS, state, OWNED, [Appeared(at_ms=0)])
+    first, second = one.step(BEGIN_MS, state, OWNED), one.step(BEGIN_MS, state, OWNED, [DueAdded(at_ms=0)])
     assert ("other", BEGIN_MS) in items_of(second)
     assert all(len(encode_command(fire)) < 64 * 1024 for fire in first.fires), "the log rejects oversized commands"
 

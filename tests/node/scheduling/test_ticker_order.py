@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 
 from node.base.views import TimerDue
-from node.scheduling.ticker import RETRY_MS, Released, TickerStep
+from node.scheduling.ticker import RETRY_MS, ReleaseResult, TickerStep
 from statemachine.store.keys import run_id_of
-from tests.node.scheduling.test_ticker import BEGIN_MS, OWNED, State, answered, job_of, ticker
+from tests.node.scheduling.test_ticker import BEGIN_MS, OWNED, State, job_of, resolved, ticker
 
 A, B = "01JDAAAAAAAAAAAAAAAAAAAAAA", "01JDBBBBBBBBBBBBBBBBBBBBBB"
 
@@ -20,10 +20,10 @@ def test_a_refused_release_holds_back_the_later_runs_of_its_job_and_no_others() 
     one = ticker()
     assert released(one.step(BEGIN_MS, state, OWNED)) == [first]
     state.timers += [TimerDue(BEGIN_MS + 10, 0, second, 0), TimerDue(BEGIN_MS + 10, 0, other, 0)]
-    refused = [Released(run_id=first, token=0, answered=False)]
+    refused = [ReleaseResult(run_id=first, token=0, resolved=False)]
     assert released(one.step(BEGIN_MS + 10, state, OWNED, refused)) == [other]
     assert released(one.step(BEGIN_MS + 10 + RETRY_MS, state, OWNED)) == [first]
-    accepted = [Released(run_id=first, token=0, answered=True)]
+    accepted = [ReleaseResult(run_id=first, token=0, resolved=True)]
     assert released(one.step(BEGIN_MS + 10 + RETRY_MS, state, OWNED, accepted)) == [second]
 
 
@@ -37,7 +37,7 @@ def test_missed_ticks_that_are_made_runs_of_hold_back_what_was_made_before() -> 
     step = one.step(BEGIN_MS + 5000, state, OWNED)
     assert step.fires[0].items[0].runs[0].catch_up
     assert released(step) == [other]
-    assert released(one.step(BEGIN_MS + 5001, state, OWNED, answered(state, step))) == [made]
+    assert released(one.step(BEGIN_MS + 5001, state, OWNED, resolved(state, step))) == [made]
 
 
 def released(step: TickerStep) -> list[str]:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from node.interface import CalendarRequest, Conflict, Invalid, RunKind, RunState
 from node.policy.plans import PlanCache
 from node.policy.validation import make_plan
-from node.scheduling.backfill_steps import BACKLOG_MS, LOOK_EVERY_MS, POISON_MS, BackfillStepResult, BackfillSteps
+from node.scheduling.backfill_steps import BACKLOG_MS, ERROR_DELAY_MS, POLL_EVERY_MS, BackfillStepResult, BackfillSteps
 from node.state_view import SnapshotView
 from node.worker.assignment import AttemptBuilder
 from statemachine.dispatch.dispatcher import claim_event
@@ -94,16 +94,16 @@ def test_one_step_at_a_time_and_a_refused_one_not_at_once() -> None:
     state, stepper = State(), steps()
     now_ms = NOW_MS
     assert len(stepper.step(now_ms, state, OWNED)) == 1
-    now_ms += LOOK_EVERY_MS
+    now_ms += POLL_EVERY_MS
     assert stepper.step(now_ms, state, OWNED) == []
-    now_ms += LOOK_EVERY_MS
+    now_ms += POLL_EVERY_MS
     assert len(stepper.step(now_ms, state, OWNED, [BackfillStepResult(backfill_id="b", code="ok")])) == 1
-    now_ms += LOOK_EVERY_MS
+    now_ms += POLL_EVERY_MS
     for code in ("backlog", None):
         assert stepper.step(now_ms, state, OWNED, [BackfillStepResult(backfill_id="b", code=code)]) == []
-        now_ms += BACKLOG_MS + LOOK_EVERY_MS
+        now_ms += BACKLOG_MS + POLL_EVERY_MS
         assert len(stepper.step(now_ms, state, OWNED)) == 1
-        now_ms += LOOK_EVERY_MS
+        now_ms += POLL_EVERY_MS
     assert stepper.step(now_ms, state, OWNED, [BackfillStepResult(backfill_id="b", code="backlog")]) == []
     assert len(stepper.step(now_ms - 10**9, state, OWNED)) == 1, "the clock was set back"
 
@@ -114,8 +114,8 @@ def test_ticks_that_cannot_be_computed_are_left_alone_for_a_while(caplog: pytest
     assert stepper.step(NOW_MS, state, OWNED) == []
     assert "internal error in backfill" in caplog.text
     state.known = State().known
-    assert stepper.step(NOW_MS + LOOK_EVERY_MS, state, OWNED) == []
-    assert len(stepper.step(NOW_MS + POISON_MS + LOOK_EVERY_MS, state, OWNED)) == 1
+    assert stepper.step(NOW_MS + POLL_EVERY_MS, state, OWNED) == []
+    assert len(stepper.step(NOW_MS + ERROR_DELAY_MS + POLL_EVERY_MS, state, OWNED)) == 1
 
 
 async def test_each_tick_of_a_range_gets_one_run(live: LiveNode) -> None:

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.interface import JobRequest, NoopTarget, RunState
-from node.session.clock_skew import HEARD_FOR_S, HEARD_KEPT, TRUSTED_MS, ClockSkews, CorrectedClock
+from node.session.clock_skew import SAMPLES_EXPIRE_S, SAMPLES_MAX, TRUSTED_MS, ClockSkews, CorrectedClock
 from tests.support.node.fixtures import LiveNode
 
 EPOCH_MS = 1_796_004_000_000
@@ -50,7 +50,7 @@ def renew(skews: ClockSkews, clock: SetClock, delay_ms: int = 0, **off_ms: int) 
         clock.passed_ms += 1000
         sent_ms = clock.right_ms() + off
         clock.passed_ms += delay_ms
-        skews.heard(node, sent_ms, clock.right_ms() - 1000)
+        skews.observe_renewal(node, sent_ms, clock.right_ms() - 1000)
 
 
 def test_a_wrong_clock_shows_against_the_median(clock: SetClock, skews: ClockSkews) -> None:
@@ -100,7 +100,7 @@ def test_of_two_clocks_the_one_that_the_cluster_had_is_right(clock: SetClock, sk
     clock.off_ms = jump_ms
     assert skews.time_ms() == clock.right_ms()
     clock.off_ms = 0
-    for _ in range(HEARD_KEPT):
+    for _ in range(SAMPLES_MAX):
         renew(skews, clock, n1=0, n2=jump_ms)
         assert skews.time_ms() == clock.right_ms()
 
@@ -115,7 +115,7 @@ def test_a_majority_that_is_set_is_followed(clock: SetClock, skews: ClockSkews) 
     renew(skews, clock, n1=0, n2=0, n3=0)
     for jump_ms in (HOUR, -HOUR):
         renew(skews, clock, n1=0, n2=jump_ms, n3=jump_ms)
-        skews.caught_up(clock.right_ms() + jump_ms)  # the state machine follows the same renewals
+        skews.observe_cluster_clock(clock.right_ms() + jump_ms)  # the state machine follows the same renewals
         assert skews.time_ms() == clock.right_ms() + jump_ms
 
 
@@ -155,17 +155,17 @@ def test_who_has_heard_nobody_yet_goes_by_what_the_state_says(clock: SetClock, s
     """A node with a wrong clock restarts: its first claims come before the others' next renewals."""
     clock.off_ms = jump_ms
     assert skews.time_ms() == clock.wall_ms()
-    skews.caught_up(clock.right_ms() - 1500)
+    skews.observe_cluster_clock(clock.right_ms() - 1500)
     assert skews.time_ms() == clock.right_ms() - 1500
     clock.off_ms = 0
     assert skews.time_ms() == clock.wall_ms()
-    skews.caught_up(None)
+    skews.observe_cluster_clock(None)
     assert skews.time_ms() == clock.wall_ms()
 
 
 def test_what_the_state_says_is_not_believed_after_an_outage(clock: SetClock, skews: ClockSkews) -> None:
     """Nor does it matter if the clock is wrong: the state machine gives such a session no work."""
-    skews.caught_up(clock.right_ms() - MINUTE)
+    skews.observe_cluster_clock(clock.right_ms() - MINUTE)
     assert skews.time_ms() == clock.wall_ms()
 
 
@@ -178,7 +178,7 @@ def test_who_is_alone_has_only_its_own_clock(clock: SetClock, skews: ClockSkews)
 
 def test_a_node_that_is_gone_has_no_vote(clock: SetClock, skews: ClockSkews) -> None:
     renew(skews, clock, n2=HOUR, n3=HOUR, n1=0)
-    clock.passed_ms += round(HEARD_FOR_S * 1000)
+    clock.passed_ms += round(SAMPLES_EXPIRE_S * 1000)
     renew(skews, clock, n1=0)
     assert skews.time_ms() == clock.wall_ms()
 
@@ -250,7 +250,7 @@ def test_a_clock_that_is_near_to_all_others_needs_no_median(own: int, others: li
     clock = SetClock()
     skews = ClockSkews(clock, "n1")
     for number, off_ms in enumerate(others, 2):
-        skews.heard(f"n{number}", clock.right_ms() + off_ms, clock.right_ms() + agreed)
+        skews.observe_renewal(f"n{number}", clock.right_ms() + off_ms, clock.right_ms() + agreed)
     clock.off_ms = own
     quickly = skews.time_ms()
     skews._near_all_ms = range(0)

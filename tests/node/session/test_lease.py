@@ -12,7 +12,6 @@ from hypothesis import strategies as st
 from node.base.config import ClusterSettings
 from node.session.lease import (
     RENEWALS_IN_FLIGHT_MAX,
-    Drain,
     Ended,
     KillAll,
     Open,
@@ -23,6 +22,7 @@ from node.session.lease import (
     RenewFailed,
     SessionKeeper,
     SetDraining,
+    Shutdown,
 )
 
 CLUSTER = ClusterSettings()
@@ -53,7 +53,7 @@ def test_it_starts_nothing_after_the_fence_and_kills_at_the_kill_instant() -> No
     assert not keeper.may_start(CLUSTER.fence_s)
     assert not any(isinstance(action, KillAll) for action in keeper.step(CLUSTER.kill_s - 0.01))
     actions = keeper.step(CLUSTER.kill_s)
-    assert KillAll(incarnation=1, why="no renewal was acknowledged in time") in actions
+    assert KillAll(incarnation=1, reason="no renewal was acknowledged in time") in actions
     assert keeper.incarnation is None
     assert not keeper.may_start(0.0)
 
@@ -137,7 +137,7 @@ def test_the_answer_to_an_earlier_opening_opens_nothing() -> None:
 def test_draining_is_said_at_once_and_no_new_session_is_opened_afterwards() -> None:
     keeper = SessionKeeper(CLUSTER)
     opened(keeper, 0.0)
-    assert keeper.step(0.2, [Drain()]) == [Renew(incarnation=1, renewal=1, draining=True)]
+    assert keeper.step(0.2, [Shutdown()]) == [Renew(incarnation=1, renewal=1, draining=True)]
     assert keeper.step(0.3) == []
     assert isinstance(keeper.step(CLUSTER.kill_s)[0], KillAll)
     assert keeper.step(CLUSTER.kill_s + 5) == []
@@ -168,7 +168,7 @@ def test_a_node_that_leaves_without_a_session_waits_for_nothing() -> None:
     """The simulator found it (seed 104): a drain while no session is held made the worker's loop spin until its end."""
     keeper = SessionKeeper(CLUSTER)
     opened(keeper, 0.0)
-    keeper.step(1.0, [Ended(incarnation=1), Drain()])
+    keeper.step(1.0, [Ended(incarnation=1), Shutdown()])
     keeper.step(5.0)
     assert keeper.next_step_s(5.0) == float("inf")
 
@@ -197,7 +197,7 @@ def test_a_step_leaves_nothing_to_do_now(turns: list[tuple[float, str]], drain_a
             "renew failed": [RenewFailed(incarnation=incarnation, renewal=keeper.renewal)],
             "ended": [Ended(incarnation=incarnation)],
         }
-        for action in keeper.step(now_s, [*happened.get(what, []), *([Drain()] if number == drain_at else [])]):
+        for action in keeper.step(now_s, [*happened.get(what, []), *([Shutdown()] if number == drain_at else [])]):
             opening = action.opening if isinstance(action, Open) else opening
         assert keeper.next_step_s(now_s) > now_s
 

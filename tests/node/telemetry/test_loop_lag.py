@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from node.telemetry.loop_lag import KEEP_S, LOOK_EVERY_S, LoopLag
+from node.telemetry.loop_lag import KEEP_S, SAMPLE_EVERY_S, LoopLag
 
 
 class FakeClock:
@@ -46,7 +46,7 @@ async def test_a_loop_that_is_held_up_shows() -> None:
     clock = FakeClock()
     lag = Watched(clock)
     watching = asyncio.create_task(lag.run())
-    asyncio.get_running_loop().call_soon(setattr, clock, "now_s", clock.now_s + LOOK_EVERY_S + 0.4)
+    asyncio.get_running_loop().call_soon(setattr, clock, "now_s", clock.now_s + SAMPLE_EVERY_S + 0.4)
     async with asyncio.timeout(5):
         await lag.looked.wait()
     watching.cancel()

@@ -47,7 +47,7 @@ class Told:
     def crashed(self, claim: RunClaimed, error: Exception) -> None:
         self.finished.append((claim.run_id, OutcomeKind.FAILED))
 
-    def lasting(self, team: str, start: Start) -> None:
+    def still_running(self, team: str, start: Start) -> None:
         self.lasted.append(start)
 
     def open_log(self, work: ClaimedAttempt) -> LiveLog:
@@ -183,14 +183,14 @@ async def test_what_must_not_begin_any_more_is_given_up_while_it_waits(bench: Be
     late, later = (limited(work(name), bench.clock.wall_ms() + by_ms) for name, by_ms in (("late", 0), ("later", 5000)))
     instant = limited(work("n", NoopTarget()), bench.clock.wall_ms())
     bench.attempts.take([work("a"), work("b"), late, later, instant, work("c")])
-    assert bench.attempts.give_up_late() == [instant, late]
+    assert bench.attempts.remove_late() == [instant, late]
     bench.attempts.step()
     assert bench.told.began == ["a", "b"]
     bench.clock.now_s += 4.9
-    assert bench.attempts.give_up_late() == []
+    assert bench.attempts.remove_late() == []
     bench.clock.now_s += 0.2
-    assert bench.attempts.give_up_late() == [later]
-    assert bench.attempts.give_up_late() == [] and bench.attempts.waiting == 1
+    assert bench.attempts.remove_late() == [later]
+    assert bench.attempts.remove_late() == [] and bench.attempts.waiting == 1
 
 
 async def test_instant_attempts_need_no_slot_and_no_task(bench: Bench) -> None:
@@ -301,7 +301,7 @@ async def test_a_kind_that_this_node_does_not_know_fails_the_attempt() -> None:
 async def test_what_waits_can_be_taken_back(bench: Bench) -> None:
     bench.holds[0] = False
     bench.attempts.take([work("a"), work("b", session=2), work("n", NoopTarget())])
-    taken = bench.attempts.give_up(lambda one: one.claim.session == 1)
+    taken = bench.attempts.remove_waiting(lambda one: one.claim.session == 1)
     assert {one.claim.run_id for one in taken} == {"a", "n"}
     assert bench.attempts.waiting == 1
 

@@ -101,6 +101,6 @@ def test_what_is_taken_out_is_gone() -> None:
     backlog = Backlog(Slots(1, {}))
     for run_id in ("a", "b", "c"):
         backlog.push(work(run_id))
-    assert backlog.take_out(lambda one: one.claim.run_id == "x") == []
-    assert [one.claim.run_id for one in backlog.take_out(lambda one: one.claim.run_id != "b")] == ["a", "c"]
+    assert backlog.remove(lambda one: one.claim.run_id == "x") == []
+    assert [one.claim.run_id for one in backlog.remove(lambda one: one.claim.run_id != "b")] == ["a", "c"]
     assert order(backlog) == ["b"]

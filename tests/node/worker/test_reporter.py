@@ -54,7 +54,7 @@ def report(run_id: str = "r") -> Withdraw:
 
 @pytest.fixture(autouse=True)
 def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "AGAIN_AFTER_S", 0.0)
+    monkeypatch.setattr(module, "RETRY_AFTER_S", 0.0)
 
 
 def reporter_of(log: Log) -> Reporter:
@@ -66,7 +66,7 @@ async def test_a_report_is_repeated_until_it_is_answered_and_answered_once() -> 
     answers: list[tuple[Report, AnyReply]] = []
     one = reporter_of(log)
     one.report(report(), lambda what, reply: answers.append((what, reply)))
-    assert await one.wait_answered(5.0)
+    assert await one.wait_idle(5.0)
     assert log.proposed == ["r", "r", "r"]
     assert answers == [(report(), PlainReply())]
     assert len(one) == 0
@@ -76,7 +76,7 @@ async def test_when_the_log_is_gone_a_report_is_given_up() -> None:
     answers: list[Report] = []
     one = reporter_of(Log(LogClosed()))
     one.report(report(), lambda what, reply: answers.append(what))
-    assert await one.wait_answered(5.0)
+    assert await one.wait_idle(5.0)
     assert answers == []
 
 
@@ -88,10 +88,10 @@ async def test_a_bounded_number_is_under_way_and_the_others_follow(monkeypatch: 
     for number in range(10):
         one.report(report(str(number)), lambda what, reply: None)
     assert len(one) == 10
-    assert not await one.wait_answered(0.01)
+    assert not await one.wait_idle(0.01)
     assert log.proposed == ["0", "1", "2"]
     log.gate.set()
-    assert await one.wait_answered(5.0)
+    assert await one.wait_idle(5.0)
     assert sorted(log.proposed) == [str(number) for number in range(10)]
     assert log.most_under_way == 3
 
@@ -103,7 +103,7 @@ async def test_stopping_gives_up_what_is_not_answered() -> None:
     one.report(report(), lambda what, reply: None)
     await asyncio.sleep(0)
     one.stop()
-    assert await one.wait_answered(5.0)
+    assert await one.wait_idle(5.0)
 
 
 async def test_reports_take_less_while_starts_wait_and_all_are_answered_after() -> None:
@@ -112,16 +112,16 @@ async def test_reports_take_less_while_starts_wait_and_all_are_answered_after() 
     log.gate.clear()
     one = reporter_of(log)
     one.yield_to_starts(True)
-    for number in range(module.REPORTS_BESIDE_STARTS_MAX + 100):
+    for number in range(module.REPORTS_DURING_BURST_MAX + 100):
         one.report(report(str(number)), lambda what, reply: answers.append(what))
     await asyncio.sleep(0)
-    assert log.under_way == module.REPORTS_BESIDE_STARTS_MAX
+    assert log.under_way == module.REPORTS_DURING_BURST_MAX
     one.yield_to_starts(False)
     await asyncio.sleep(0)
-    assert log.under_way == module.REPORTS_BESIDE_STARTS_MAX + 100
+    assert log.under_way == module.REPORTS_DURING_BURST_MAX + 100
     log.gate.set()
-    assert await one.wait_answered(5.0)
-    assert len(answers) == module.REPORTS_BESIDE_STARTS_MAX + 100
+    assert await one.wait_idle(5.0)
+    assert len(answers) == module.REPORTS_DURING_BURST_MAX + 100
 
 
 async def test_an_outage_is_one_line_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
@@ -130,14 +130,14 @@ async def test_an_outage_is_one_line_in_the_log(caplog: pytest.LogCaptureFixture
     answered: list[str] = []
     for number in range(10):
         reporter.report(report(f"r{number}"), lambda report, reply: answered.append(report.run_id))
-    assert await reporter.wait_answered(5.0)
+    assert await reporter.wait_idle(5.0)
     assert len(answered) == 10
     assert [record.getMessage() for record in caplog.records] == [
         "Withdraw of run r0: no answer; again until it is answered, as all others"
     ]
     log.errors = iter([OutcomeUnknown("no answer again")])
     reporter.report(report("later"), lambda report, reply: answered.append(report.run_id))
-    assert await reporter.wait_answered(5.0)
+    assert await reporter.wait_idle(5.0)
     assert len(caplog.records) == 2, "the next outage is said again"
 
 
@@ -154,10 +154,10 @@ async def test_a_start_request_bypasses_another_teams_backlog(monkeypatch: pytes
     for number in range(200):
         request(str(number), "flood")
     request("other", "other")
-    assert await reporter.wait_answered(5)
+    assert await reporter.wait_idle(5)
     assert log.proposed.index("other") <= module.URGENT_STARTS_MAX // 2
     request("later", "flood")
-    assert await reporter.wait_answered(5)
+    assert await reporter.wait_idle(5)
     assert [log.lanes[run_id] for run_id in ("199", "other", "later")] == [Lane.WORK, Lane.URGENT, Lane.URGENT]
 
 
@@ -167,5 +167,5 @@ async def test_teams_take_turns_in_the_backlog(monkeypatch: pytest.MonkeyPatch) 
     one = reporter_of(log)
     for run_id in ("a1", "a2", "a3", "a4", "b1"):
         one.report(report(run_id), lambda *_: None, team=run_id[0])
-    assert await one.wait_answered(5.0)
+    assert await one.wait_idle(5.0)
     assert log.proposed == ["a1", "a2", "b1", "a3", "a4"]

@@ -13,9 +13,9 @@ from node.worker.timers import (
     Due,
     Finished,
     Lapsed,
-    Leaving,
     Reconciled,
     ReleaseTimers,
+    ShuttingDown,
     Stopped,
     Superseded,
 )
@@ -97,7 +97,7 @@ def test_an_unstarted_claim_that_is_stopped_is_withdrawn_once_and_a_started_one_
     assert held.step(1000, [Claimed(index=1, claim=one) for one in (first, later)]).start == [first]
     stops = [Stopped(key=key(one)) for one in (first, later, claim("unknown"))]
     assert held.step(2000, stops).stopped == [later]
-    assert held.step(5000, stops) == Due(start=[], superseded=(), stopped=[], given_back=())
+    assert held.step(5000, stops) == Due(start=[], superseded=(), stopped=[], returned=())
 
 
 def test_after_a_lapse_nothing_that_was_held_starts() -> None:
@@ -135,9 +135,9 @@ def test_a_leaving_node_gives_back_what_has_not_started_now_and_later() -> None:
     held = timers()
     early, late = claim("a"), claim("b")
     held.step(0, [Claimed(index=1, claim=early)])
-    step = held.step(1000, [Leaving()])
-    assert (step.given_back, step.start) == ([early], [])
-    assert held.step(2000, [Claimed(index=2, claim=late)]).given_back == [late]
+    step = held.step(1000, [ShuttingDown()])
+    assert (step.returned, step.start) == ([early], [])
+    assert held.step(2000, [Claimed(index=2, claim=late)]).returned == [late]
 
 
 def test_a_claim_whose_event_was_lost_is_found_in_the_state() -> None:

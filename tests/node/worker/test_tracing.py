@@ -26,7 +26,7 @@ from node.interface import HttpTarget, JobRequest, NoopTarget, Run, RunState
 from node.worker import otel_traces
 from node.worker.assignment import ClaimedAttempt
 from node.worker.attempts import Attempts
-from node.worker.otel_traces import EXPORTER_LOGGER, HEADERS_LOGGER, SAY_AGAIN_S, trace_id_of
+from node.worker.otel_traces import EXPORTER_LOGGER, HEADERS_LOGGER, LOG_EVERY_S, trace_id_of
 from node.worker.tracing import AttemptSpan, open_tracer
 from statemachine.model.records import NoopTarget as KeptNoopTarget
 from tests.node.worker.test_attempts import NO_SECRETS, Clock, Gate, Told, settle, work
@@ -201,7 +201,7 @@ def test_neither_a_key_nor_a_line_a_second_reaches_the_log(
     assert "OTEL_EXPORTER_OTLP_HEADERS: must be NAME=VALUE" in caplog.text
     assert HEADERS_LOGGER in {record.name for record in caplog.records}
     passes = otel_traces._NowAndThen().filter
-    records = [logging.makeLogRecord({"created": 1e9 + after_s}) for after_s in (0, 1, SAY_AGAIN_S - 1, SAY_AGAIN_S)]
+    records = [logging.makeLogRecord({"created": 1e9 + after_s}) for after_s in (0, 1, LOG_EVERY_S - 1, LOG_EVERY_S)]
     assert [passes(record) for record in records] == [True, False, False, True]
 
 
