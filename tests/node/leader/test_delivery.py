@@ -54,7 +54,7 @@ def loop_of(idle: LiveNode, receiver: Receiver, config: NodeConfig = CONFIG) -> 
     return Notifier(config=config, log=idle.log, source=source, clock=idle.clock, sender=receiver)
 
 
-async def step(loop: Notifier) -> None:
+async def run_step(loop: Notifier) -> None:
     loop.step()
     await loop.wait_idle()
 
@@ -98,9 +98,9 @@ async def test_what_is_told_is_signed_when_there_is_a_secret(idle: LiveNode) -> 
     loop = loop_of(idle, receiver)
     die(idle, "A", secret=SECRET)
     receiver.error = "not now"
-    await step(loop)
+    await run_step(loop)
     idle.clock.ahead_s += 60
-    await step(loop)
+    await run_step(loop)
     (_, _, first), (_, _, second) = receiver.messages
     for (_, raw), headers in zip(receiver.raw, (first, second), strict=True):
         signed = f"{headers['webhook-id']}.{headers['webhook-timestamp']}.".encode() + raw
@@ -114,7 +114,7 @@ async def test_what_is_told_is_signed_when_there_is_a_secret(idle: LiveNode) -> 
 async def test_without_a_secret_nothing_is_signed(idle: LiveNode) -> None:
     receiver = Receiver()
     die(idle, "A")
-    await step(loop_of(idle, receiver))
+    await run_step(loop_of(idle, receiver))
     assert "webhook-signature" not in receiver.messages[0][2]
 
 
@@ -127,8 +127,8 @@ async def test_a_dead_run_is_told_once_and_leaves_the_outbox(idle: LiveNode) -> 
     receiver = Receiver()
     loop = loop_of(idle, receiver)
     die(idle, "A")
-    await step(loop)
-    await step(loop)
+    await run_step(loop)
+    await run_step(loop)
     [(url, body, headers)] = receiver.messages
     assert url == URL
     assert body["type"] == "run.dead"
@@ -145,14 +145,14 @@ async def test_what_was_refused_is_sent_again_later_under_the_same_id(idle: Live
     receiver.error = "HTTP 503"
     loop = loop_of(idle, receiver)
     die(idle, "A")
-    await step(loop)
-    await step(loop)
+    await run_step(loop)
+    await run_step(loop)
     assert len(receiver.messages) == 1
     [notification] = owed(idle)
     assert (notification.tries, notification.error) == (1, "HTTP 503")
     idle.clock.ahead_s = 6.0
     receiver.error = None
-    await step(loop)
+    await run_step(loop)
     assert len(receiver.messages) == 2 and len(set(receiver.ids())) == 1
     assert owed(idle) == []
 
@@ -163,10 +163,10 @@ async def test_a_delivery_whose_end_is_not_recorded_is_made_again(idle: LiveNode
     loop = loop_of(idle, receiver)
     die(idle, "A")
     idle.log.cut = NoQuorum()
-    await step(loop)
+    await run_step(loop)
     assert len(owed(idle)) == 1
     idle.log.cut = None
-    await step(loop_of(idle, receiver))
+    await run_step(loop_of(idle, receiver))
     assert len(receiver.messages) == 2 and len(set(receiver.ids())) == 1
     assert owed(idle) == []
 
@@ -176,7 +176,7 @@ async def test_only_beside_the_leader_is_anything_sent(idle: LiveNode) -> None:
     loop = loop_of(idle, receiver)
     die(idle, "A")
     idle.log.role = Role.FOLLOWER
-    await step(loop)
+    await run_step(loop)
     assert receiver.messages == []
 
 
@@ -193,7 +193,7 @@ async def test_a_receiver_that_hangs_holds_only_its_own_places(idle: LiveNode) -
     assert (urls.count("http://slow.example/"), urls.count(URL)) == (RECEIVER_MAX, 1)
     receiver.open.set()
     await loop.wait_idle()
-    await step(loop)
+    await run_step(loop)
     assert len(receiver.messages) == RECEIVER_MAX + 4
     assert owed(idle) == []
 
@@ -209,7 +209,7 @@ async def test_the_places_are_bounded(idle: LiveNode) -> None:
     assert len(receiver.messages) == DELIVERIES_MAX
     receiver.open.set()
     await loop.wait_idle()
-    await step(loop)
+    await run_step(loop)
     assert owed(idle) == []
 
 
@@ -240,7 +240,7 @@ async def test_nothing_that_is_owed_is_lost_over_crashes_and_lost_answers(idle: 
         idle.log.cut = dice.choice((None, None, NoQuorum()))
         idle.log.lose_answers = dice.choice((None, OutcomeUnknown()))
         idle.clock.ahead_s += dice.choice((0.0, 1.0, 3600.0))
-        await step(loop)
+        await run_step(loop)
         if receiver.error is None:
             taken.update(receiver.ids()[seen:])
         if dice.random() < 0.3:
@@ -249,7 +249,7 @@ async def test_nothing_that_is_owed_is_lost_over_crashes_and_lost_answers(idle: 
     idle.clock.ahead_s += 7200.0
     while owed(idle):
         seen = len(receiver.messages)
-        await step(loop_of(idle, receiver))
+        await run_step(loop_of(idle, receiver))
         taken.update(receiver.ids()[seen:])
     assert {message_id.split("-")[1].split(".")[0] for message_id in taken} == set(names)
     assert len(taken) == len(names)
@@ -260,7 +260,7 @@ async def test_one_teams_hanging_receivers_leave_room_for_others(idle: LiveNode)
     for number in range(DELIVERIES_MAX):
         die(idle, f"A{number}", url=f"http://hang{number}.example/")
     die(idle, "B", team="other")
-    await step(loop_of(idle, receiver))
+    await run_step(loop_of(idle, receiver))
     assert (len(receiver.messages), receiver.messages[-1][0]) == (DELIVERIES_MAX // 2 + 1, URL)
 
 
@@ -275,6 +275,6 @@ async def test_an_error_in_one_notification_costs_only_that_one(
     monkeypatch.setitem(error_counts, "notification", 0)
     die(idle, "A", url="http://u:p[@[::1]:9/")
     die(idle, "B")
-    await step(loop_of(idle, Buggy()))
+    await run_step(loop_of(idle, Buggy()))
     assert [(one.job_id, one.tries) for one in owed(idle)] == [("A", 1)]
     assert error_counts["notification"] == 1

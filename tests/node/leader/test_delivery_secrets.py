@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from node.interface import SecretRequest
-from tests.node.leader.test_delivery import Receiver, die, loop_of, owed, step
+from tests.node.leader.test_delivery import Receiver, die, loop_of, owed, run_step
 from tests.support.node.fixtures import CONFIG, LiveNode, made_node
 
 SEALING = replace(CONFIG, cluster_secret=b"s" * 32)
@@ -28,7 +28,7 @@ async def test_a_receiver_is_called_and_signed_for_with_the_secrets_of_the_team(
     await node.service.put_secret("path", SecretRequest(value=VALUE, team="t"))
     await node.service.put_secret("sign", SecretRequest(value="x" * 32, team="t"))
     die(node, "A", url="http://alerts.example/${secret:path}", secret="${secret:sign}")
-    await step(loop_of(node, receiver, SEALING))
+    await run_step(loop_of(node, receiver, SEALING))
     [(url, _, headers)] = receiver.messages
     assert url == "http://alerts.example/hunter2/and%20more"
     assert headers["webhook-signature"].startswith("v1,")
@@ -41,7 +41,7 @@ async def test_what_is_said_of_a_failed_try_holds_no_value(node: LiveNode, caplo
     receiver.error = "HTTP 302 Found to http://alerts.example/hunter2/and%20more/x: not followed"
     await node.service.put_secret("path", SecretRequest(value=VALUE, team="t"))
     die(node, "A", url="http://alerts.example/${secret:path}")
-    await step(loop_of(node, receiver, SEALING))
+    await run_step(loop_of(node, receiver, SEALING))
     [notification] = owed(node)
     assert notification.error == "HTTP 302 Found to http://alerts.example/***/x: not followed"
     assert notification.url == "http://alerts.example/${secret:path}"
@@ -60,11 +60,11 @@ async def test_without_a_secret_that_will_do_it_is_tried_again_and_says_why(
         await node.service.put_secret("sign", SecretRequest(value=value, team="t"))
     die(node, "A", secret="${secret:sign}")
     loop = loop_of(node, receiver, SEALING)
-    await step(loop)
+    await run_step(loop)
     assert receiver.messages == []
     [notification] = owed(node)
     assert (notification.error or "").startswith(error)
     await node.service.put_secret("sign", SecretRequest(value="x" * 32, team="t"))
     node.clock.ahead_s += 60
-    await step(loop)
+    await run_step(loop)
     assert len(receiver.messages) == 1 and owed(node) == []

@@ -36,14 +36,14 @@ def loop_of(idle: LiveNode) -> LeaderLoop:
     return LeaderLoop(config=CONFIG, log=idle.log, source=ReaderSource(idle.reader), clock=idle.clock)
 
 
-async def step(loop: LeaderLoop) -> None:
+async def run_step(loop: LeaderLoop) -> None:
     loop.step()
     await loop.wait_idle()
 
 
 async def test_the_leader_gives_every_bucket_an_owner(idle: LiveNode) -> None:
     idle.log.apply([open_session("n1"), open_session("n2")])
-    await step(loop_of(idle))
+    await run_step(loop_of(idle))
     with idle.read_view() as snapshot:
         assert Counter(owner.node for owner in snapshot.buckets()) == {"n1": 512, "n2": 512}
 
@@ -52,7 +52,7 @@ async def test_a_node_that_does_not_lead_does_nothing(idle: LiveNode) -> None:
     idle.log.role = Role.FOLLOWER
     idle.log.apply([open_session("n1")])
     index = idle.log.index
-    await step(loop_of(idle))
+    await run_step(loop_of(idle))
     assert idle.log.index == index
 
 
@@ -65,7 +65,7 @@ async def test_however_many_claims_a_dead_session_held_they_come_back_in_one_go(
     idle.log.apply([open_session("n2", incarnation=2, slots=0)])
     with idle.read_view() as snapshot:
         assert snapshot.ended_sessions() == [("n2", 1)]
-    await step(loop_of(idle))
+    await run_step(loop_of(idle))
     with idle.read_view() as snapshot:
         assert snapshot.ended_sessions() == []
         assert snapshot.queue_depth()[5] == count
@@ -75,9 +75,9 @@ async def test_a_duty_without_an_answer_is_taken_up_again(idle: LiveNode) -> Non
     idle.log.apply([open_session("n1")])
     loop = loop_of(idle)
     idle.log.cut = OutcomeUnknown("cut")
-    await step(loop)
+    await run_step(loop)
     idle.log.cut = None
-    await step(loop)
+    await run_step(loop)
     with idle.read_view() as snapshot:
         assert {owner.node for owner in snapshot.buckets()} == {"n1"}
 
@@ -113,12 +113,12 @@ async def test_a_node_that_is_not_heard_gets_no_further_runs_until_it_is(idle: L
     loop = loop_of(idle)
     for renewal in range(1, 4):
         renew("n1", renewal)
-        await step(loop)
+        await run_step(loop)
         idle.clock.ahead_s += 0.8
-    await step(loop)
+    await run_step(loop)
     assert suspects() == {"n2"}
     assert holders("x") == {"n1": 8, "n2": 0}
     renew("n2", 1)
-    await step(loop)
+    await run_step(loop)
     assert suspects() == set()
     assert holders("y") == {"n1": 8, "n2": 8}

@@ -37,7 +37,7 @@ from statemachine.protocol.commands import (
 )
 from statemachine.queries.repair import RepairScan
 from statemachine.store.keys import U64
-from tests.node.leader.test_loop import loop_of, open_session, step
+from tests.node.leader.test_loop import loop_of, open_session, run_step
 from tests.support.node.fixtures import LiveNode
 
 PLACES: tuple[RepairTable, ...] = RepairTable.__args__
@@ -169,7 +169,7 @@ async def lead_for(loop: LeaderLoop, idle: LiveNode, seconds: float, *, draining
     for _ in range(round(seconds / 5)):
         idle.clock.ahead_s += 5.0
         renew(idle, draining=draining)
-        await step(loop)
+        await run_step(loop)
 
 
 def renew(idle: LiveNode, *, draining: bool = False) -> None:
@@ -239,7 +239,7 @@ async def test_a_retry_that_its_owner_drops_is_released_and_said_aloud(
     """The ablation: the owner's ticker does not run at all, only the leader's duties do."""
     run_id = await failed_run(idle)
     loop = loop_of(idle)
-    await step(loop)
+    await run_step(loop)
     await lead_for(loop, idle, START_DELAY_S - 10)
     assert state_of(idle, run_id) is RunState.RETRYING
     with caplog.at_level(logging.WARNING):
@@ -269,7 +269,7 @@ async def test_a_deadline_that_its_owner_drops_ends_the_run(idle: LiveNode) -> N
     idle.log.apply([encode_command(put), encode_command(run_now)])
     run_id = f"{now_ms:012x}-A-mx"
     loop = loop_of(idle)
-    await step(loop)
+    await run_step(loop)
     await lead_for(loop, idle, REPAIR_AFTER_MS / 1000 + 30, draining=True)
     assert state_of(idle, run_id) is RunState.QUEUED
     await lead_for(loop, idle, 15, draining=True)
@@ -279,12 +279,12 @@ async def test_a_deadline_that_its_owner_drops_ends_the_run(idle: LiveNode) -> N
 async def test_a_suggestion_without_an_answer_is_made_again_later(idle: LiveNode) -> None:
     run_id = await failed_run(idle)
     loop = loop_of(idle)
-    await step(loop)
+    await run_step(loop)
     await lead_for(loop, idle, START_DELAY_S - 10)
     idle.clock.ahead_s += 11
     renew(idle)
     idle.log.cut = OutcomeUnknown("cut")
-    await step(loop)
+    await run_step(loop)
     idle.log.cut = None
     assert state_of(idle, run_id) is RunState.RETRYING
     await lead_for(loop, idle, REPEAT_AFTER_S + 10)
@@ -303,7 +303,7 @@ async def test_a_cluster_at_work_gives_the_healer_nothing_to_do(idle: LiveNode) 
     now_ms = idle.clock.wall_ms()
     idle.log.apply([open_session("n1", now_ms=now_ms)])
     loop = loop_of(idle)
-    await step(loop)
+    await run_step(loop)
     idle.log.commands.clear()
     await lead_for(loop, idle, START_DELAY_S + 60)
     assert {type(one) for one in map(decode_command, idle.log.commands)} == {RenewSession}

@@ -78,7 +78,7 @@ class AnsweringLog:
         return encode_reply(answer)
 
 
-async def step(loop: TickLoop) -> None:
+async def run_step(loop: TickLoop) -> None:
     """A step, and the answers to what it proposed."""
     loop.step()
     for _ in range(3):
@@ -109,11 +109,11 @@ async def test_a_release_that_moved_nothing_is_made_again_soon(answer: PlainRepl
         backfills=cast(Any, NoBackfills()),
         session=lambda: 1,
     )
-    await step(loop)
-    await step(loop)  # takes the answer
+    await run_step(loop)
+    await run_step(loop)  # takes the answer
     clock.passed_ms = again_ms - 1
-    await step(loop)
+    await run_step(loop)
     assert log.proposed == ["r1"]
     clock.passed_ms = again_ms
-    await step(loop)
+    await run_step(loop)
     assert log.proposed == ["r1", "r1"]
