@@ -14,7 +14,6 @@ from httpapi.middleware.rate_limit import REQUESTS_PER_S_DEFAULT, failures_rate_
 from httpapi.middleware.request_limits import REQUESTS_MAX, WRITES_MAX, bounded, with_tenant
 from httpapi.middleware.revocation import until_revoked
 from httpapi.middleware.tenancy import ScopedScheduler
-from httpapi.middleware.time_slices import TimeSlices
 from httpapi.routes.audit import AuditRoutes
 from httpapi.routes.backfills import BackfillRoutes
 from httpapi.routes.calendars import CalendarRoutes
@@ -28,9 +27,10 @@ from httpapi.routes.secrets import SecretRoutes
 from httpapi.routes.teams import TeamRoutes
 from httpapi.routes.tokens import TokenRoutes
 from httpapi.routes.ui import UiRoutes
-from httpapi.server.connections import CONNECTIONS, Connections
+from httpapi.web.connections import CONNECTIONS, Connections
 from httpapi.web.event_stream import EventStreams
 from httpapi.web.forwarding import Peers
+from httpapi.web.time_slices import TimeSlices
 from node.interface import Scheduler
 
 

@@ -13,7 +13,7 @@ from aiohttp.typedefs import Handler, Middleware
 from aiohttp.web_exceptions import HTTPException
 
 from httpapi.middleware.origin_check import Guard
-from httpapi.middleware.time_slices import TimeSlices
+from httpapi.web.time_slices import TimeSlices
 from httpapi.wire.problem import (
     MethodNotAllowed,
     NoSuchPath,

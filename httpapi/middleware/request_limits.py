@@ -8,10 +8,10 @@ from contextlib import AsyncExitStack, suppress
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
-from httpapi.middleware.time_slices import TimeSlices
-from httpapi.server.connections import CONNECTIONS
+from httpapi.web.connections import CONNECTIONS
 from httpapi.web.parsing import BODY_BYTES_MAX
 from httpapi.web.respond import WRITE_S
+from httpapi.web.time_slices import TimeSlices
 from httpapi.wire.problem import SAFE_METHODS
 from node.interface import CALLER, TENANT, UNAUTHENTICATED, NotFound, Overloaded, Scheduler, SharedLimit, Tenant
 

@@ -8,7 +8,6 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from httpapi.middleware.time_slices import TimeSlices
 from httpapi.web.batch import BATCH_BYTES_MAX, Batch, encoded, lines_of
 from httpapi.web.parameters import (
     CONSISTENCY,
@@ -38,6 +37,7 @@ from httpapi.web.parsing import (
 )
 from httpapi.web.query import Query
 from httpapi.web.respond import READ_HEADERS, json_response, page_response, read_headers, write_piece
+from httpapi.web.time_slices import TimeSlices
 from httpapi.wire import examples, render
 from httpapi.wire.decode import build
 from httpapi.wire.merge_patch import merged

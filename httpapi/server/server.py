@@ -16,8 +16,8 @@ from aiohttp import EMPTY_PAYLOAD, StreamReader, web
 from aiohttp.http_exceptions import ContentEncodingError, HttpProcessingError
 
 from httpapi.middleware.core import harden_headers
-from httpapi.server.connections import CONNECTIONS, Connections
 from httpapi.server.listener import Listener
+from httpapi.web.connections import CONNECTIONS, Connections
 from httpapi.web.parsing import has_undecoded_body
 from httpapi.wire.decode import shorten
 from httpapi.wire.problem import ExpectationFailed, Unexpected, problem_response

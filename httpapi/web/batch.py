@@ -14,8 +14,8 @@ import msgspec
 from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 
-from httpapi.middleware.time_slices import TimeSlices
 from httpapi.web.parsing import BODY_BYTES_MAX, BODY_TIMEOUT_S, check_idempotency_key, decode_json
+from httpapi.web.time_slices import TimeSlices
 from httpapi.wire import render
 from httpapi.wire.decode import build
 from httpapi.wire.problem import TooSlow, Unexpected, problem, unreadable_body

@@ -12,8 +12,8 @@ from collections.abc import AsyncIterator
 
 from aiohttp import web
 
-from httpapi.middleware.time_slices import TimeSlices
 from httpapi.web.respond import write_piece
+from httpapi.web.time_slices import TimeSlices
 from httpapi.wire.sse import HEARTBEAT, Event, encoded
 from node.interface import SharedLimit
 

@@ -13,10 +13,10 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from httpapi.app import build_app
 from httpapi.middleware import rate_limit
-from httpapi.middleware.time_slices import SLICE_S, TimeSlices
 from httpapi.server import connections
 from httpapi.server.server import serving
 from httpapi.web.parsing import VALUES_MAX, decode_json
+from httpapi.web.time_slices import SLICE_S, TimeSlices
 from httpapi.wire.decode import ERRORS_MAX
 from node.cron.schedule import ScheduleSpec, compile_schedule
 from node.interface import TENANT, Malformed, Tenant

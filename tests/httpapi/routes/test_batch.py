@@ -15,8 +15,8 @@ from aiohttp.test_utils import TestClient
 
 import httpapi.web.batch
 import httpapi.web.respond
-from httpapi.middleware.time_slices import TimeSlices
 from httpapi.web.batch import LINE_BYTES_MAX, Batch, lines_of
+from httpapi.web.time_slices import TimeSlices
 from httpapi.wire import examples
 from httpapi.wire.problem import TooSlow
 from node.interface import HoraeError, JobCreated, JobRequest, Malformed, Overloaded, TooLarge
