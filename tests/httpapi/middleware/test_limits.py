@@ -13,8 +13,8 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from httpapi.app import build_app
 from httpapi.middleware import rate_limit
-from httpapi.server import connections
 from httpapi.server.server import serving
+from httpapi.web import connections
 from httpapi.web.parsing import VALUES_MAX, decode_json
 from httpapi.web.time_slices import SLICE_S, TimeSlices
 from httpapi.wire.decode import ERRORS_MAX
