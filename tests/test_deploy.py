@@ -1,4 +1,4 @@
-"""deploy/: what it says is accepted by the tools that will read it, and by Horae itself."""
+"""The files in deploy/ are accepted by systemd, Prometheus and Horae."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def unit() -> dict[str, list[str]]:
 def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     analyze = shutil.which("systemd-analyze")
     if analyze is None:
-        pytest.skip("there is no systemd-analyze")
+        pytest.skip("systemd-analyze is not installed")
     text = (DEPLOY / "horae.service").read_text()
     [command] = unit()["ExecStart"]
     program = command.split()[0]
@@ -60,21 +60,21 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     assert run(analyze, "verify", str(tmp_path / "horae.service")) == ""
 
 
-def test_the_unit_leaves_a_node_the_time_to_drain_and_hears_of_it() -> None:
+def test_unit_allows_time_to_drain_and_uses_sd_notify() -> None:
     settings = unit()
     config = NodeConfig(node="n1", http="", raft="")
     assert float(settings["TimeoutStopSec"][0]) > config.drain_s + 2
     assert (settings["Type"], settings["NotifyAccess"], settings["KillMode"]) == (["notify"], ["main"], ["mixed"])
-    # Longer than a lease: a node that only lost its lease must not be killed for it.
+    # The watchdog must outlast a lease, so that losing a lease does not also kill the node.
     assert float(settings["WatchdogSec"][0]) > 2 * config.cluster.session_ttl_s
 
 
-def test_the_unit_starts_a_node_by_its_file() -> None:
+def test_unit_starts_the_node_with_the_config_file() -> None:
     [command] = unit()["ExecStart"]
     assert command.split()[1:] == ["serve", "--config", "/etc/horae/horae.toml"]
 
 
-def test_the_sample_of_settings_is_accepted() -> None:
+def test_sample_config_is_valid() -> None:
     result = CliRunner().invoke(main, ["serve", "--config", str(DEPLOY / "horae.toml"), "--print-config"])
     assert result.exit_code == 0, result.output
     assert "insecure = true  # file" in result.output
@@ -83,17 +83,17 @@ def test_the_sample_of_settings_is_accepted() -> None:
 # --- the image
 
 
-def test_the_image_has_all_packages_and_runs_as_nobody_special() -> None:
+def test_image_includes_all_packages_and_runs_as_non_root() -> None:
     lines = (DEPLOY / "Containerfile").read_text().replace("\\\n", " ").splitlines()
-    told = [line.split(None, 1) for line in lines if line and not line.startswith("#")]
-    copied = [words for name, words in told if name == "COPY" and not words.startswith("--from")]
+    parsed = [line.split(None, 1) for line in lines if line and not line.startswith("#")]
+    copied = [words for name, words in parsed if name == "COPY" and not words.startswith("--from")]
     sources = [source for words in copied for source in words.split()[:-1]]
     assert [source for source in sources if not (ROOT / source).exists()] == []
     packages = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["packages"]
     assert {pattern.rstrip("*") for pattern in packages["find"]["include"]} <= set(sources)
-    instructions = dict(told)
+    instructions = dict(parsed)
     assert instructions["USER"] == "horae"
-    assert all(words.split()[0].rpartition(":")[2] not in ("latest", "") for name, words in told if name == "FROM")
+    assert all(words.split()[0].rpartition(":")[2] not in ("latest", "") for name, words in parsed if name == "FROM")
     command = [*json.loads(instructions["ENTRYPOINT"]), *json.loads(instructions["CMD"])]
     assert command[0] == "horae"
     with pytest.raises(Exception, match="cannot be read"):  # there is no such file here; all else is understood
@@ -116,24 +116,24 @@ def expressions_of_dashboard() -> list[str]:
 def promtool() -> str:
     found = shutil.which("promtool") or shutil.which("promtool", path=str(Path(sys.executable).parent))
     if found is None:
-        pytest.skip("there is no promtool (make test-tools)")
+        pytest.skip("promtool is not installed (make test-tools)")
     return found
 
 
-def test_prometheus_accepts_the_rules_and_they_fire_when_they_should() -> None:
+def test_alert_rules_are_valid_and_fire() -> None:
     tool = promtool()
     assert "SUCCESS" in run(tool, "check", "rules", str(RULES))
     assert "SUCCESS" in run(tool, "test", "rules", "prometheus-rules.test.yml")
 
 
-def test_prometheus_accepts_the_scrape_configuration_that_is_shown(tmp_path: Path) -> None:
+def test_documented_scrape_config_is_valid(tmp_path: Path) -> None:
     tool = promtool()
     [shown] = re.findall(r"^```yaml\n(.*?)^```$", (DEPLOY / "README.md").read_text(), re.DOTALL | re.MULTILINE)
     (tmp_path / "prometheus.yml").write_text(shown)
     assert "SUCCESS" in run(tool, "check", "config", str(tmp_path / "prometheus.yml"))
 
 
-def test_prometheus_understands_every_query_of_the_dashboard(tmp_path: Path) -> None:
+def test_grafana_queries_are_valid(tmp_path: Path) -> None:
     tool = promtool()
     queries = [one.replace("$__rate_interval", "1m").replace("$job", "horae") for one in expressions_of_dashboard()]
     rules = [{"record": f"panel:{number}", "expr": query} for number, query in enumerate(queries)]
@@ -141,14 +141,14 @@ def test_prometheus_understands_every_query_of_the_dashboard(tmp_path: Path) -> 
     assert f"{len(queries)} rules found" in run(tool, "check", "rules", str(tmp_path / "panels.yml"))
 
 
-def test_every_alert_says_what_it_means_and_how_bad_it_is() -> None:
+def test_every_alert_has_a_summary_and_severity() -> None:
     for group in yaml.safe_load(RULES.read_text())["groups"]:
         for rule in group["rules"]:
             assert rule["labels"]["severity"] in ("critical", "warning", "info"), rule["alert"]
             assert rule["annotations"]["summary"], rule["alert"]
 
 
-def test_the_panels_have_ids_and_places_of_their_own() -> None:
+def test_grafana_panels_have_unique_ids_and_do_not_overlap() -> None:
     panels = json.loads(DASHBOARD.read_text())["panels"]
     assert len({panel["id"] for panel in panels}) == len(panels)
     taken: set[tuple[int, int]] = set()
@@ -171,7 +171,7 @@ def metrics_in(expression: str) -> Iterator[str]:
 
 @pytest.mark.cluster
 @pytest.mark.slow
-def test_every_metric_that_is_used_is_exported_by_a_node(dev: Any) -> None:
+def test_alerts_and_panels_use_the_exported_metrics(dev: Any) -> None:
     dev.horae("cluster", "status")  # returns when the node is ready
     with urllib.request.urlopen(f"{dev.address}/metrics", timeout=10) as answer:
         text = answer.read().decode()
@@ -180,4 +180,6 @@ def test_every_metric_that_is_used_is_exported_by_a_node(dev: Any) -> None:
     assert len(used) > 30
     assert used - exported == set()
     undrawn = {name for name in exported if name.startswith("horae_") and not name.endswith("_created")} - used
-    assert undrawn <= {"horae_raft_first_index", "horae_lmdb_map_bytes"}, "draw it, or say why not"
+    assert undrawn <= {"horae_raft_first_index", "horae_lmdb_map_bytes"}, (
+        "add a panel for the metric, or exempt it here"
+    )

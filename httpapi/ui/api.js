@@ -1,10 +1,10 @@
-// The API of this node. Every failure becomes a Problem; nothing else is thrown, but for a page that was left.
+// API client. Every failure is thrown as a Problem, except the abort error of a page that was closed.
 
-import { learnTime } from "./clock.js";
-import { askForToken, authorization, token } from "./token.js";
+import { syncClock } from "./clock.js";
+import { promptForToken, authorization, token } from "./token.js";
 
 export class Problem extends Error {
-  /** `errors`: [{path, message}], for fields. `outcome`: "indefinite" when a write may have happened all the same. */
+  /** `errors` is a list of {path, message}. `outcome` is "indefinite" if a failed write may have been applied. */
   constructor({ status = 0, detail, type = "", errors = [], outcome = null }) {
     super(detail);
     Object.assign(this, { status, type, errors, outcome });
@@ -15,28 +15,28 @@ export class Problem extends Error {
   }
 }
 
-/** Read JSON as the whole cluster knows it; where no majority answers, as this node knows it, with how old that may be.
- * Resolves to {body, staleSeconds, version}; staleSeconds is 0 for what is up to date, null when nobody knows. */
+/** Read JSON linearizably, and fall back to a local read if there is no quorum.
+ * Resolves to {body, staleSeconds, version}. staleSeconds is 0 for current data, and null if the age is unknown. */
 export async function read(path, { query = {}, signal } = {}) {
   try {
-    return await answerOf(await request("GET", path, { query, signal }));
+    return await parseResponse(await request("GET", path, { query, signal }));
   } catch (problem) {
     if (!(problem instanceof Problem) || !problem.isNoQuorum) throw problem;
-    return answerOf(await request("GET", path, { query: { ...query, consistency: "local" }, signal }));
+    return parseResponse(await request("GET", path, { query: { ...query, consistency: "local" }, signal }));
   }
 }
 
-/** The same from this node only, at once: for what many of are shown. */
-export async function readNearby(path, { query = {}, signal } = {}) {
-  return answerOf(await request("GET", path, { query: { ...query, consistency: "local" }, signal }));
+/** Read JSON from this node's replica, which is cheap enough to do for each row of a list. */
+export async function readLocal(path, { query = {}, signal } = {}) {
+  return parseResponse(await request("GET", path, { query: { ...query, consistency: "local" }, signal }));
 }
 
-/** What a schedule means, or what is to come of a job. It is computed, so no answer of it is ever stale. */
+/** Preview a schedule or a job's next ticks. The result is computed, so it is never stale. */
 export async function preview(query, signal) {
   return (await request("GET", "/v1/schedules:preview", { query, signal })).json();
 }
 
-async function answerOf(response) {
+async function parseResponse(response) {
   const stale = response.headers.get("Horae-Stale-Seconds");
   return {
     body: await response.json(),
@@ -45,53 +45,53 @@ async function answerOf(response) {
   };
 }
 
-/** Change something. `key`: repeats with the same one change nothing twice. */
+/** Send a write request. `key` is the idempotency key, and `version` the If-Match value. */
 export async function write(method, path, body, { version = null, key = null, signal } = {}) {
   const headers = { ...(version ? { "If-Match": version } : {}), ...(key ? { "Idempotency-Key": key } : {}) };
   const response = await request(method, path, { body, headers, signal });
   return response.json();
 }
 
-/** A key for a write. Not randomUUID: that is only there on https and localhost. */
-export function freshKey() {
+/** Return a new idempotency key. crypto.randomUUID is available only on HTTPS and localhost. */
+export function newIdempotencyKey() {
   return [...crypto.getRandomValues(new Uint8Array(16))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
-/** The response, when it is a good one. Asks for a token when the API does, and tries again. */
+/** Send a request and return its successful response. On 401, prompt for a token and retry. */
 export async function request(method, path, { query = {}, body, headers = {}, signal } = {}) {
-  const sent = { method, signal, cache: "no-store", credentials: "omit", headers: { ...headers } };
+  const options = { method, signal, cache: "no-store", credentials: "omit", headers: { ...headers } };
   if (body !== undefined) {
-    sent.headers["Content-Type"] = "application/json";
-    sent.body = JSON.stringify(body);
+    options.headers["Content-Type"] = "application/json";
+    options.body = JSON.stringify(body);
   }
   for (;;) {
     const used = token();
-    const response = await sending(addressOf(path, query), { ...sent, headers: { ...sent.headers, ...authorization() } });
-    learnTime(response);
+    const response = await send(buildUrl(path, query), { ...options, headers: { ...options.headers, ...authorization() } });
+    syncClock(response);
     if (response.ok) return response;
-    if (response.status === 401 && (await askForToken(used))) continue;
+    if (response.status === 401 && (await promptForToken(used))) continue;
     throw await problemOf(response);
   }
 }
 
-async function sending(address, options) {
+async function send(url, options) {
   try {
-    return await fetch(address, options);
-  } catch (fault) {
-    if (options.signal?.aborted) throw fault;
+    return await fetch(url, options);
+  } catch (error) {
+    if (options.signal?.aborted) throw error;
     const outcome = options.method === "GET" ? null : "indefinite";
-    throw new Problem({ detail: "This node does not answer. It may have stopped, or the network is cut.", outcome });
+    throw new Problem({ detail: "The node is unreachable. Check that it is running and that the network is up.", outcome });
   }
 }
 
 async function problemOf(response) {
-  const told = await response.json().catch(() => ({}));
-  const words = { 401: "A token is needed.", 403: "This token may not do that.", 404: "There is nothing here." };
-  const detail = told.detail || words[response.status] || `The node answered ${response.status}.`;
-  return new Problem({ ...told, status: response.status, detail });
+  const body = await response.json().catch(() => ({}));
+  const defaults = { 401: "A token is required.", 403: "The token does not permit this action.", 404: "Not found." };
+  const detail = body.detail || defaults[response.status] || `The node returned status ${response.status}.`;
+  return new Problem({ ...body, status: response.status, detail });
 }
 
-function addressOf(path, query) {
+function buildUrl(path, query) {
   const parameters = new URLSearchParams();
   for (const [name, value] of Object.entries(query)) {
     for (const one of Array.isArray(value) ? value : [value]) {

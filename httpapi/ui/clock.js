@@ -1,38 +1,38 @@
-// The cluster's time, and the one timer of the page. The timer only rewrites texts; it never asks the node.
+// Server time, and the shared one-second timer. The timer only updates text and never sends requests.
 
-const CORRECTED_FROM_MS = 2000;
+const MIN_CORRECTION_MS = 2000;
 let offset = 0;
 
-/** An answer's Date header: a browser whose clock is wrong still counts down to the right moment. */
-export function learnTime(response) {
-  const told = Date.parse(response.headers.get("Date") ?? "");
-  if (Number.isNaN(told)) return;
-  const difference = told - Date.now();
-  offset = Math.abs(difference) < CORRECTED_FROM_MS ? 0 : difference;
+/** Correct for a wrong browser clock, using a response's Date header. */
+export function syncClock(response) {
+  const serverTime = Date.parse(response.headers.get("Date") ?? "");
+  if (Number.isNaN(serverTime)) return;
+  const difference = serverTime - Date.now();
+  offset = Math.abs(difference) < MIN_CORRECTION_MS ? 0 : difference;
 }
 
 export function now() {
   return Date.now() + offset;
 }
 
-const waiting = new Set();
+const callbacks = new Set();
 let timer = null;
 
-/** Call each second while the page can be seen, until the signal. */
+/** Call `callback` every second while the page is visible, until `signal` aborts. */
 export function everySecond(callback, signal) {
   if (signal.aborted) return;
-  waiting.add(callback);
+  callbacks.add(callback);
   signal.addEventListener("abort", () => {
-    waiting.delete(callback);
-    adjust();
+    callbacks.delete(callback);
+    updateTimer();
   });
-  adjust();
+  updateTimer();
 }
 
-function adjust() {
-  const wanted = waiting.size > 0 && document.visibilityState === "visible";
+function updateTimer() {
+  const wanted = callbacks.size > 0 && document.visibilityState === "visible";
   if (wanted && timer === null) {
-    timer = setInterval(() => waiting.forEach((callback) => callback()), 1000);
+    timer = setInterval(() => callbacks.forEach((callback) => callback()), 1000);
   } else if (!wanted && timer !== null) {
     clearInterval(timer);
     timer = null;
@@ -40,18 +40,18 @@ function adjust() {
 }
 
 document.addEventListener("visibilitychange", () => {
-  adjust();
-  if (document.visibilityState === "visible") waiting.forEach((callback) => callback());
+  updateTimer();
+  if (document.visibilityState === "visible") callbacks.forEach((callback) => callback());
 });
 
-/** Resolves after so long, or rejects at the signal. */
-export function pause(ms, signal) {
+/** Resolve after `ms`, or reject when `signal` aborts. */
+export function sleep(ms, signal) {
   return new Promise((resolve, reject) => {
     const stop = () => {
-      clearTimeout(running);
+      clearTimeout(timeout);
       reject(signal.reason);
     };
-    const running = setTimeout(() => {
+    const timeout = setTimeout(() => {
       signal.removeEventListener("abort", stop);
       resolve();
     }, ms);
@@ -59,13 +59,13 @@ export function pause(ms, signal) {
   });
 }
 
-/** A function that runs `work` once, `ms` after the first call of a flurry; what is asked for meanwhile is not lost. */
-export function gathered(work, ms, signal) {
-  let running = null;
+/** Return a function that merges a burst of calls into one call of `work`, `ms` after the first. */
+export function coalesce(work, ms, signal) {
+  let timeout = null;
   return () => {
-    if (running !== null || signal.aborted) return;
-    running = setTimeout(() => {
-      running = null;
+    if (timeout !== null || signal.aborted) return;
+    timeout = setTimeout(() => {
+      timeout = null;
       if (!signal.aborted) work();
     }, ms);
   };

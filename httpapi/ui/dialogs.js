@@ -1,36 +1,37 @@
-// Questions before what cannot be taken back, and short words after what was done.
+// Confirmation dialogs and toast messages.
 
 import { element, freshId } from "./dom.js";
-import { refusalOf } from "./problems.js";
+import { errorNotice } from "./problems.js";
 
 const TOAST_MS = 7000;
 
-/** Ask before `act` is called. The dialog stays, with what went wrong, when `act` throws. `reason`: the label of a text
- * that `act` is given. Resolves to what `act` answers, or undefined when it was not wanted. */
-export function confirmed({ title, words, verb, danger = false, reason = null, act }) {
+/** Ask for confirmation, then call `act`. If `act` throws, the dialog stays open and shows the error.
+ * `reason` labels an optional text input whose value is passed to `act`.
+ * Resolves to the result of `act`, or undefined if the user declines. */
+export function confirmAction({ title, message, verb, danger = false, reason = null, act }) {
   const id = freshId("dialog");
   const input = reason ? element("input", { id: `${id}-reason`, type: "text", maxlength: 500, autocomplete: "off" }) : null;
   const problem = element("div", { role: "alert" });
-  const go = element("button", { type: "submit", class: danger ? "danger" : "primary" }, verb);
+  const submit = element("button", { type: "submit", class: danger ? "danger" : "primary" }, verb);
   const form = element(
     "form",
     { method: "dialog" },
     element("h2", { id }, title),
-    element("p", {}, words),
+    element("p", {}, message),
     input ? element("label", { for: input.id }, reason) : null,
     input,
     problem,
-    element("div", { class: "actions" }, go, element("button", { type: "button", on: { click: () => dialog.close() } }, "Keep as it is")),
+    element("div", { class: "actions" }, submit, element("button", { type: "button", on: { click: () => dialog.close() } }, "Go back")),
   );
   const dialog = element("dialog", { "aria-labelledby": id }, form);
-  let answer;
+  let result;
   form.addEventListener("submit", async (event) => {
     event.preventDefault();
     try {
-      answer = await busy(go, () => act(input?.value.trim() || null));
+      result = await busy(submit, () => act(input?.value.trim() || null));
       dialog.close();
-    } catch (fault) {
-      problem.replaceChildren(refusalOf(fault));
+    } catch (error) {
+      problem.replaceChildren(errorNotice(error));
     }
   });
   document.body.append(dialog);
@@ -38,12 +39,12 @@ export function confirmed({ title, words, verb, danger = false, reason = null, a
   return new Promise((resolve) => {
     dialog.addEventListener("close", () => {
       dialog.remove();
-      resolve(answer);
+      resolve(result);
     });
   });
 }
 
-/** Do something while its button says that it is under way, and cannot be pressed twice. */
+/** Run `act` with the button marked as busy, and ignore further clicks meanwhile. */
 export async function busy(button, act) {
   if (button.getAttribute("aria-busy") === "true") return undefined;
   button.setAttribute("aria-busy", "true");
@@ -56,20 +57,20 @@ export async function busy(button, act) {
   }
 }
 
-/** Say what was done, for a few seconds. */
-export function toast(words, tone = "good") {
-  const note = element("div", { class: `toast tone-${tone}` }, words);
+/** Show a message for a few seconds. */
+export function toast(message, tone = "good") {
+  const note = element("div", { class: `toast tone-${tone}` }, message);
   document.getElementById("toasts").append(note);
   setTimeout(() => note.remove(), TOAST_MS);
 }
 
-/** A button's action whose failure is said in a toast. */
-export function acting(button, act) {
+/** Run `act` when the button is clicked, and show any error in a toast. Returns the button. */
+export function withAction(button, act) {
   button.addEventListener("click", async () => {
     try {
       await busy(button, act);
-    } catch (fault) {
-      toast(fault.message, "bad");
+    } catch (error) {
+      toast(error.message, "bad");
     }
   });
   return button;

@@ -1,17 +1,17 @@
-// Elements from values. Text only ever becomes text nodes: nothing here, or anywhere, parses markup.
+// DOM construction. Strings always become text nodes; the dashboard never parses markup.
 
 const SVG = "http://www.w3.org/2000/svg";
 
-/** element("a", {href: "/ui", class: "x", on: {click: f}}, "text", other) */
+/** Create an HTML element, for example element("a", {href: "/ui", on: {click: f}}, "text", child). */
 export function element(tag, attributes = {}, ...children) {
-  return furnished(document.createElement(tag), attributes, children);
+  return populate(document.createElement(tag), attributes, children);
 }
 
 export function svg(tag, attributes = {}, ...children) {
-  return furnished(document.createElementNS(SVG, tag), attributes, children);
+  return populate(document.createElementNS(SVG, tag), attributes, children);
 }
 
-function furnished(node, attributes, children) {
+function populate(node, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) {
     if (name === "on") {
       for (const [event, handler] of Object.entries(value)) node.addEventListener(event, handler);
@@ -25,20 +25,19 @@ function furnished(node, attributes, children) {
   return node;
 }
 
-/** Draw anew without losing the place of somebody who works with the keyboard: the focus goes to the element with the
- * same data-key. */
-export function redrawn(container, draw) {
+/** Call `draw`, then restore the keyboard focus to the element with the same data-key. */
+export function keepFocus(container, draw) {
   const key = container.contains(document.activeElement) ? document.activeElement.dataset.key : undefined;
   draw();
   if (key === undefined) return;
-  const again = [...container.querySelectorAll("[data-key]")].find((node) => node.dataset.key === key);
-  again?.focus({ preventScroll: true });
+  const replacement = [...container.querySelectorAll("[data-key]")].find((node) => node.dataset.key === key);
+  replacement?.focus({ preventScroll: true });
 }
 
 let counter = 0;
 
-/** An id for a label or a description to refer to. */
-export function freshId(word) {
+/** Return a unique element ID. */
+export function freshId(prefix) {
   counter += 1;
-  return `${word}-${counter}`;
+  return `${prefix}-${counter}`;
 }

@@ -1,11 +1,11 @@
-// One field of a form: its label, control, hint and fault, and its value between text and JSON.
+// A form field: its label, control, hint and error, and the conversion between its text and JSON.
 
 import { element, freshId } from "./dom.js";
 
-/** A text that is no value of its field; said at the field. */
+/** An invalid field value. The message is shown next to the field. */
 export class FieldFault extends Error {}
 
-const AS_JSON = { kind: "json", rows: 6, hint: "As JSON, since a value is empty, or has line breaks or blanks at its ends." };
+const AS_JSON = { kind: "json", rows: 6, hint: "Shown as JSON because a value is empty, or has line breaks or surrounding spaces." };
 
 export class FormField {
   constructor(wanted, value) {
@@ -17,7 +17,7 @@ export class FormField {
     this.fault = element("p", { class: "field-error", id: `${id}-fault`, hidden: true });
     const hint = spec.hint ? element("p", { class: "hint", id: `${id}-hint` }, spec.hint) : null;
     this.control.setAttribute("aria-describedby", [`${id}-fault`, hint?.id].filter(Boolean).join(" "));
-    const mark = spec.required ? element("span", { class: "soft" }, " needed") : null;
+    const mark = spec.required ? element("span", { class: "soft" }, " required") : null;
     const label = element("label", { for: id }, spec.kind === "flag" ? [this.control, spec.label] : [spec.label, mark]);
     const classes = `field${spec.wide ? " wide" : ""}${spec.kind === "flag" ? " check" : ""}`;
     this.whole = element("div", { class: classes }, label, spec.kind === "flag" ? null : this.control, hint, this.fault);
@@ -28,13 +28,13 @@ export class FormField {
     return this.spec.path;
   }
 
-  /** The value as JSON; null for a field that is empty. Throws FieldFault. */
+  /** The JSON value, or null if the field is empty. Throws FieldFault if it is invalid. */
   get value() {
     if (this.spec.kind === "flag") return this.control.checked;
     return READERS[this.spec.kind](this.control.value, this.spec);
   }
 
-  /** Show what is wrong with it; null: nothing. */
+  /** Show an error message, or clear it if the argument is null. */
   complain(words) {
     this.fault.hidden = words === null;
     this.fault.textContent = words ?? "";
@@ -43,7 +43,7 @@ export class FormField {
   }
 }
 
-/** Whether a list or map, written an entry a line, would be read back as another. */
+/** Return true if a list or map would not survive a round trip through one entry per line. */
 function isLostInLines(spec, value) {
   const breaks = (text) => /[\r\n]/.test(text);
   if (spec.isList) return (value ?? []).some((one) => one === "" || breaks(one));
@@ -100,7 +100,7 @@ const READERS = {
     try {
       return JSON.parse(text);
     } catch (fault) {
-      throw new FieldFault(`is not JSON: ${fault.message}`);
+      throw new FieldFault(`is not valid JSON: ${fault.message}`);
     }
   },
 };

@@ -1,12 +1,12 @@
-// A job's runs, newest first, with how late they began and how long they took.
+// A job's run history, newest first, with charts of start delay and duration.
 
-import { element, redrawn } from "./dom.js";
+import { element, keepFocus } from "./dom.js";
 import { jobPath, read } from "./api.js";
 import { barPlot } from "./plots.js";
 import { runRow, runTable } from "./run_table.js";
 import { RUN_STATES } from "./states.js";
 import { empty, failed, loading } from "./view.js";
-import { durationOf, latenessOf } from "./words.js";
+import { durationOf, startDelayOf } from "./format.js";
 
 const PAGE = 60;
 
@@ -25,7 +25,7 @@ export class History {
     this.whole = element(
       "section",
       { "aria-label": "History" },
-      element("div", { class: "head" }, element("h2", {}, "History"), element("div", { class: "filter" }, element("label", { for: "history-state", class: "ear" }, "State of runs"), this.state)),
+      element("div", { class: "head" }, element("h2", {}, "History"), element("div", { class: "filter" }, element("label", { for: "history-state", class: "sr-only" }, "Run state"), this.state)),
       this.plots,
       this.list,
       this.more,
@@ -33,7 +33,7 @@ export class History {
     this.reload();
   }
 
-  /** Begin anew. */
+  /** Discard the loaded runs and load the first page. */
   reload() {
     this.runs.clear();
     this.cursor = null;
@@ -41,7 +41,7 @@ export class History {
     return this.#load({ cursor: null });
   }
 
-  /** Read the newest again; older ones that are shown stay. */
+  /** Reload the newest runs and keep the older ones. */
   refresh() {
     return this.#load({ cursor: null });
   }
@@ -57,7 +57,7 @@ export class History {
       this.#draw();
     } catch (problem) {
       if (this.signal.aborted) return;
-      if (problem.status === 404) this.list.replaceChildren(empty("Nothing is kept of its history."));
+      if (problem.status === 404) this.list.replaceChildren(empty("No history is available for this job."));
       else failed(this.list, problem, () => this.refresh());
     }
   }
@@ -68,15 +68,15 @@ export class History {
     this.more.hidden = this.cursor === null;
     if (runs.length === 0) {
       this.plots.replaceChildren();
-      this.list.replaceChildren(this.state.value ? empty("No run is in this state.", "Choose another one above.") : empty("This job has not run yet.", "Its runs show up here as they happen; “Run now” starts one."));
+      this.list.replaceChildren(this.state.value ? empty("No runs are in this state.", "Select a different state above.") : empty("This job has not run yet.", "Runs appear here as they start. Click “Run now” to start one."));
       return;
     }
     const ended = runs.filter((run) => run.state !== "skipped");
     this.plots.replaceChildren(
-      element("div", { class: "card" }, barPlot({ title: "How late runs began", runs: ended, valueOf: latenessOf })),
-      element("div", { class: "card" }, barPlot({ title: "How long runs took", runs: ended, valueOf: durationOf })),
+      element("div", { class: "card" }, barPlot({ title: "Start delay", runs: ended, valueOf: startDelayOf })),
+      element("div", { class: "card" }, barPlot({ title: "Duration", runs: ended, valueOf: durationOf })),
     );
-    redrawn(this.table.body, () => this.table.body.replaceChildren(...runs.map(runRow)));
+    keepFocus(this.table.body, () => this.table.body.replaceChildren(...runs.map(runRow)));
     if (this.list.childElementCount !== 1 || !this.table.whole.isConnected) this.list.replaceChildren(this.table.whole);
   }
 }

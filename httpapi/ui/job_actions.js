@@ -1,71 +1,71 @@
-// What can be done to a job: run it now, pause and resume it, change it, delete it.
+// Job action buttons: run, pause, resume, edit, release and delete.
 
 import { element } from "./dom.js";
-import { jobAddress, runAddress } from "./addresses.js";
-import { freshKey, jobPath, write } from "./api.js";
-import { acting, confirmed, toast } from "./dialogs.js";
+import { jobUrl, runUrl } from "./urls.js";
+import { newIdempotencyKey, jobPath, write } from "./api.js";
+import { withAction, confirmAction, toast } from "./dialogs.js";
 
-/** Buttons for a job; `changed` is called after each change. */
+/** Return the action buttons for a job. `changed` is called after each change. */
 export function jobActions(job, { changed, go }) {
-  const button = (words, attributes = {}) => element("button", { type: "button", "data-key": words, ...attributes }, words);
-  const run = acting(button("Run now"), async () => {
-    const made = await write("POST", jobPath(job.job_id, ":run"), {}, { key: freshKey() });
-    go(runAddress(made.run_id));
+  const button = (message, attributes = {}) => element("button", { type: "button", "data-key": message, ...attributes }, message);
+  const run = withAction(button("Run now"), async () => {
+    const created = await write("POST", jobPath(job.job_id, ":run"), {}, { key: newIdempotencyKey() });
+    go(runUrl(created.run_id));
   });
-  const held = job.state === "paused" ? resumeButton() : pauseButton();
-  const edit = element("a", { class: "button", href: jobAddress(job.job_id, "/edit"), "data-key": "Edit" }, "Edit");
+  const toggle = job.state === "paused" ? resumeButton() : pauseButton();
+  const edit = element("a", { class: "button", href: jobUrl(job.job_id, "/edit"), "data-key": "Edit" }, "Edit");
   const remove = button("Delete", { class: "danger" });
-  remove.addEventListener("click", () => deletion());
+  remove.addEventListener("click", () => confirmDelete());
   if (job.state === "quarantined") return element("div", { class: "head-side" }, releaseButton(), remove);
-  return element("div", { class: "head-side" }, run, held, edit, remove);
+  return element("div", { class: "head-side" }, run, toggle, edit, remove);
 
   function pauseButton() {
-    const made = button("Pause");
-    made.addEventListener("click", () =>
-      confirmed({
+    const pause = button("Pause");
+    pause.addEventListener("click", () =>
+      confirmAction({
         title: `Pause ${job.name}?`,
-        words: "Its schedule makes no runs until it is resumed. Runs that have begun go on.",
-        verb: "Pause the job",
-        reason: "Reason (others will see it; may be empty)",
+        message: "No runs are scheduled until you resume the job. Runs in progress continue.",
+        verb: "Pause job",
+        reason: "Reason (optional, visible to other users)",
         act: async (reason) => {
-          tell("Paused", await write("POST", jobPath(job.job_id, ":pause"), reason ? { reason } : {}, { key: freshKey() }));
+          showResult("Paused", await write("POST", jobPath(job.job_id, ":pause"), reason ? { reason } : {}, { key: newIdempotencyKey() }));
           changed();
         },
       }),
     );
-    return made;
+    return pause;
   }
 
   function resumeButton() {
-    return acting(button("Resume", { class: "primary" }), async () => {
-      tell("Resumed", await write("POST", jobPath(job.job_id, ":resume"), {}, { key: freshKey() }));
+    return withAction(button("Resume", { class: "primary" }), async () => {
+      showResult("Resumed", await write("POST", jobPath(job.job_id, ":resume"), {}, { key: newIdempotencyKey() }));
       changed();
     });
   }
 
   function releaseButton() {
-    return acting(button("Release from quarantine", { class: "primary" }), async () => {
+    return withAction(button("Release from quarantine", { class: "primary" }), async () => {
       await write("POST", jobPath(job.job_id, ":release"), {});
       toast("Released.");
       changed();
     });
   }
 
-  function deletion() {
-    confirmed({
+  function confirmDelete() {
+    confirmAction({
       title: `Delete ${job.name}?`,
-      words: "Nothing of it will start any more. Its history stays readable for as long as runs are kept.",
-      verb: "Delete the job",
+      message: "No further runs will start. The job's history is kept until its retention period ends.",
+      verb: "Delete job",
       danger: true,
       act: async () => {
-        tell("Deleted", await write("DELETE", jobPath(job.job_id), undefined));
+        showResult("Deleted", await write("DELETE", jobPath(job.job_id), undefined));
         go("/ui");
       },
     });
   }
 }
 
-function tell(done, answer) {
-  if (answer.effective) toast(`${done}.`);
-  else toast(`${done}. A node that does not answer may still start what it had, for a few seconds.`, "warn");
+function showResult(done, response) {
+  if (response.effective) toast(`${done}.`);
+  else toast(`${done}. An unreachable node may still start claimed runs for a few seconds.`, "warn");
 }

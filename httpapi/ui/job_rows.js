@@ -1,37 +1,37 @@
-// The rows of the list of jobs. A row asks for its job's last outcomes when it is seen, and again when something happened
-// to the job; never more than a few at once.
+// Rows of the job list. A row loads its recent outcomes when it scrolls into view or its job changes.
+// Only a few rows load at a time.
 
 import { element } from "./dom.js";
-import { jobAddress } from "./addresses.js";
-import { jobPath, readNearby } from "./api.js";
-import { pause } from "./clock.js";
+import { jobUrl } from "./urls.js";
+import { jobPath, readLocal } from "./api.js";
+import { sleep } from "./clock.js";
 import { badge } from "./states.js";
 import { strip, STRIP_RUNS } from "./strip.js";
 import { row, table } from "./table.js";
-import { countdown, scheduleLines } from "./words.js";
+import { count, countdown, scheduleLines } from "./format.js";
 
-const AT_ONCE = 3;
-const SETTLE_MS = 700; // what a job's history adds up to follows its runs a little later
+const MAX_CONCURRENT_LOADS = 3;
+const STATS_LAG_MS = 700; // Job statistics lag slightly behind the runs.
 const COLUMNS = [
   { title: "Job", class: "column-name" },
   { title: "Schedule", class: "column-schedule" },
   { title: "State", class: "column-state" },
   { title: "Next run", class: "column-next" },
-  { title: "Last runs", class: "column-strip" },
+  { title: "Recent runs", class: "column-strip" },
 ];
 
 export class JobRows {
   constructor(signal) {
     this.signal = signal;
     this.rows = new Map();
-    this.seen = new Set();
-    this.wanted = new Set();
-    this.working = 0;
-    const made = table("Jobs", COLUMNS);
-    this.whole = made.whole;
-    this.body = made.body;
-    this.watcher = new IntersectionObserver((entries) => entries.forEach((entry) => this.#saw(entry)), { rootMargin: "100px" });
-    signal.addEventListener("abort", () => this.watcher.disconnect());
+    this.visible = new Set();
+    this.pending = new Set();
+    this.loading = 0;
+    const created = table("Jobs", COLUMNS);
+    this.whole = created.whole;
+    this.body = created.body;
+    this.observer = new IntersectionObserver((entries) => entries.forEach((entry) => this.#onVisibilityChange(entry)), { rootMargin: "100px" });
+    signal.addEventListener("abort", () => this.observer.disconnect());
   }
 
   get size() {
@@ -40,8 +40,8 @@ export class JobRows {
 
   show(jobs, { append }) {
     if (!append) {
-      this.watcher.disconnect();
-      this.seen.clear();
+      this.observer.disconnect();
+      this.visible.clear();
       const before = this.rows;
       this.rows = new Map();
       for (const job of jobs) this.rows.set(job.job_id, before.get(job.job_id) ?? this.#row(job));
@@ -51,14 +51,14 @@ export class JobRows {
     }
     for (const job of jobs) {
       this.#fill(this.rows.get(job.job_id), job);
-      this.watcher.observe(this.rows.get(job.job_id));
+      this.observer.observe(this.rows.get(job.job_id));
     }
   }
 
-  /** Something became of a run of this job. Answers whether it is one of these. */
-  touched(id) {
+  /** Refresh a job's row after one of its runs changed. Returns false if the job is not listed. */
+  runChanged(id) {
     if (!this.rows.has(id)) return false;
-    if (this.seen.has(id)) this.#want(id, { settle: true });
+    if (this.visible.has(id)) this.#queueRefresh(id, { delayed: true });
     return true;
   }
 
@@ -68,14 +68,14 @@ export class JobRows {
   }
 
   #row(job) {
-    const made = row(COLUMNS, [[], [], [], [], element("span", { class: "strip-place" })]);
-    made.dataset.job = job.job_id;
-    return made;
+    const created = row(COLUMNS, [[], [], [], [], element("span", { class: "strip-place" })]);
+    created.dataset.job = job.job_id;
+    return created;
   }
 
-  #fill(made, job) {
-    const [name, schedule, state, next] = made.querySelectorAll(".cell");
-    const link = name.querySelector("a") ?? element("a", { class: "job-name", href: jobAddress(job.job_id) });
+  #fill(created, job) {
+    const [name, schedule, state, next] = created.querySelectorAll(".cell");
+    const link = name.querySelector("a") ?? element("a", { class: "job-name", href: jobUrl(job.job_id) });
     link.textContent = job.name;
     const where = element("span", { class: "soft" }, `${job.team} · ${job.target.type}`);
     if (!link.isConnected) name.replaceChildren(link, where);
@@ -83,51 +83,51 @@ export class JobRows {
     const zone = job.schedule === null || job.tz === "UTC" ? "" : job.tz;
     schedule.replaceChildren(...scheduleLines(job), element("span", { class: "soft" }, zone));
     state.replaceChildren(badge(job.state));
-    if (job.stats.consecutive_failures > 0) state.append(element("span", { class: "text-bad" }, `${job.stats.consecutive_failures} dead in a row`));
+    if (job.stats.consecutive_failures > 0) state.append(element("span", { class: "text-bad" }, count(job.stats.consecutive_failures, "consecutive failure")));
     next.replaceChildren(countdown(job.next_run_at));
   }
 
-  #saw(entry) {
+  #onVisibilityChange(entry) {
     const id = entry.target.dataset.job;
     if (!entry.isIntersecting) {
-      this.seen.delete(id);
-    } else if (!this.seen.has(id)) {
-      this.seen.add(id);
-      this.#want(id, { settle: false });
+      this.visible.delete(id);
+    } else if (!this.visible.has(id)) {
+      this.visible.add(id);
+      this.#queueRefresh(id, { delayed: false });
     }
   }
 
-  #want(id, { settle }) {
-    if (this.wanted.has(id)) return;
-    this.wanted.add(id);
-    if (settle) pause(SETTLE_MS, this.signal).then(() => this.#work(), () => {});
-    else this.#work();
+  #queueRefresh(id, { delayed }) {
+    if (this.pending.has(id)) return;
+    this.pending.add(id);
+    if (delayed) sleep(STATS_LAG_MS, this.signal).then(() => this.#processQueue(), () => {});
+    else this.#processQueue();
   }
 
-  async #work() {
-    if (this.working >= AT_ONCE || this.signal.aborted) return;
-    const [id] = this.wanted;
+  async #processQueue() {
+    if (this.loading >= MAX_CONCURRENT_LOADS || this.signal.aborted) return;
+    const [id] = this.pending;
     if (id === undefined) return;
-    this.wanted.delete(id);
-    this.working += 1;
+    this.pending.delete(id);
+    this.loading += 1;
     try {
       await this.#refresh(id);
     } catch {
-      // the row keeps what it shows; the light at the top says when the node is away
+      // Keep the old content. The connection indicator already shows that the node is unreachable.
     } finally {
-      this.working -= 1;
-      this.#work();
+      this.loading -= 1;
+      this.#processQueue();
     }
   }
 
   async #refresh(id) {
     const [job, runs] = await Promise.all([
-      readNearby(jobPath(id), { signal: this.signal }),
-      readNearby(jobPath(id, "/runs"), { query: { limit: STRIP_RUNS + 5 }, signal: this.signal }),
+      readLocal(jobPath(id), { signal: this.signal }),
+      readLocal(jobPath(id, "/runs"), { query: { limit: STRIP_RUNS + 5 }, signal: this.signal }),
     ]);
-    const made = this.rows.get(id);
-    if (!made) return;
-    this.#fill(made, job.body);
-    made.querySelector(".strip-place").replaceChildren(strip(runs.body.items));
+    const created = this.rows.get(id);
+    if (!created) return;
+    this.#fill(created, job.body);
+    created.querySelector(".strip-place").replaceChildren(strip(runs.body.items));
   }
 }

@@ -1,23 +1,23 @@
-// What becomes of runs, live: one stream a page, and the light at the top that says whether it is so.
+// Live run updates: one event stream per page, and the connection indicator in the header.
 
 import { follow } from "./stream.js";
 
-const WORDS = {
-  connecting: ["Connecting…", "Asking this node for live updates."],
-  live: ["Live", "This page follows the cluster."],
-  lost: ["Not live", "The connection is lost; trying again. What is shown may be out of date."],
-  paused: ["Paused", "Nobody looks at this page: it follows again when it is seen."],
+const LABELS = {
+  connecting: ["Connecting…", "Connecting to the node for live updates."],
+  live: ["Live", "This page updates automatically."],
+  lost: ["Not live", "Connection lost. Reconnecting; the data may be out of date."],
+  paused: ["Paused", "Updates are paused while this tab is hidden."],
 };
 
-/** Call `onRun(change)` for each change of a run, and `onGap()` when some may have been missed, until the signal. */
+/** Until `signal` aborts, call `onRun(change)` for each run change, and `onGap()` if changes may have been missed. */
 export function liveRuns({ query = {}, signal, onRun, onGap }) {
-  let begun = false;
-  let away = false;
+  let started = false;
+  let wasHidden = false;
   const state = (name) => {
     show(name);
-    // Jobs that were changed meanwhile are told by no event.
-    if (name === "live" && away) onGap();
-    away = name === "paused" || (away && name !== "live");
+    // There are no events for job changes, so reload after the tab was hidden.
+    if (name === "live" && wasHidden) onGap();
+    wasHidden = name === "paused" || (wasHidden && name !== "live");
   };
   follow("/v1/events", {
     query,
@@ -26,20 +26,20 @@ export function liveRuns({ query = {}, signal, onRun, onGap }) {
     onEvent: (event) => {
       if (event.name === "run") {
         onRun(event.data);
-      } else if (event.name === "gap" || (event.name === "start" && begun)) {
+      } else if (event.name === "gap" || (event.name === "start" && started)) {
         onGap();
       }
-      begun = true;
+      started = true;
     },
   });
   signal.addEventListener("abort", () => show("off"));
 }
 
 function show(state) {
-  const light = document.getElementById("live");
-  light.hidden = state === "off";
-  if (light.dataset.state === state) return;
-  light.dataset.state = state;
-  [light.textContent, light.title] = WORDS[state] ?? ["", ""];
+  const indicator = document.getElementById("live");
+  indicator.hidden = state === "off";
+  if (indicator.dataset.state === state) return;
+  indicator.dataset.state = state;
+  [indicator.textContent, indicator.title] = LABELS[state] ?? ["", ""];
   document.body.classList.toggle("not-live", state === "lost");
 }

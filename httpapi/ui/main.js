@@ -1,17 +1,17 @@
-// One page for all addresses: which one is shown, and going from one to the next.
+// Entry point: client-side navigation and keyboard shortcuts.
 
 import { element } from "./dom.js";
 import { routeOf } from "./routes.js";
-import { offerForgetting } from "./token.js";
+import { updateSignOutButton } from "./token.js";
 import { empty } from "./view.js";
 
 const main = document.getElementById("main");
-let leaving = new AbortController();
+let pageController = new AbortController();
 
-/** Show the page at the current address. What a page started ends with its signal. */
+/** Show the page for the current URL. The previous page's signal is aborted, which stops its work. */
 function showPage({ focus }) {
-  leaving.abort();
-  leaving = new AbortController();
+  pageController.abort();
+  pageController = new AbortController();
   const route = routeOf(location.pathname);
   for (const link of document.querySelectorAll("nav [data-page]")) {
     if (link.dataset.page === route?.name) link.setAttribute("aria-current", "page");
@@ -21,29 +21,29 @@ function showPage({ focus }) {
   const page = {
     id: route?.id ?? null,
     query: new URLSearchParams(location.search),
-    signal: leaving.signal,
+    signal: pageController.signal,
     heading,
-    /** The page's name, at its head and in the browser's tab. */
-    title(words) {
-      heading.textContent = words;
-      document.title = `${words} · Horae`;
+    /** Set the heading and the browser tab's title. */
+    title(text) {
+      heading.textContent = text;
+      document.title = `${text} · Horae`;
     },
     show: (...content) => main.replaceChildren(...content.flat().filter(Boolean)),
     go,
   };
   scrollTo(0, 0);
   if (route === null) {
-    page.title("Nothing here");
-    page.show(heading, empty("There is no page at this address.", element("a", { href: "/ui" }, "To the jobs")));
+    page.title("Page not found");
+    page.show(heading, empty("This page does not exist.", element("a", { href: "/ui" }, "Go to the job list")));
   } else {
     route.show(page);
   }
   if (focus && !main.contains(document.activeElement)) heading.focus({ preventScroll: true });
 }
 
-/** Go to an address of the dashboard. */
-function go(address, { replace = false } = {}) {
-  history[replace ? "replaceState" : "pushState"](null, "", address);
+/** Navigate to a dashboard URL. */
+function go(url, { replace = false } = {}) {
+  history[replace ? "replaceState" : "pushState"](null, "", url);
   showPage({ focus: true });
 }
 
@@ -67,5 +67,5 @@ document.addEventListener("keydown", (event) => {
 });
 
 addEventListener("popstate", () => showPage({ focus: true }));
-offerForgetting();
+updateSignOutButton();
 showPage({ focus: false });

@@ -1,12 +1,12 @@
-// The nodes: who leads, who is there, who owns how much, who lags, whose clock is off.
+// The Cluster page: each node's role, session, buckets, replication lag and clock skew.
 
 import { element, svg } from "./dom.js";
 import { read } from "./api.js";
-import { showRefreshed } from "./refreshed.js";
+import { showPolled } from "./polling.js";
 import { badge } from "./states.js";
 import { row, table } from "./table.js";
 
-const EVERY_MS = 10000; // nodes say nothing by themselves: there is no stream of them
+const POLL_MS = 10000; // Poll, because there is no event stream for node status.
 const SKEW_WARN_S = 0.5;
 const COLUMNS = [
   { title: "Node" },
@@ -14,50 +14,50 @@ const COLUMNS = [
   { title: "Session" },
   { title: "Buckets", class: "column-number" },
   { title: "Running", class: "column-number" },
-  { title: "Behind", class: "column-number" },
-  { title: "Clock", class: "column-number" },
+  { title: "Lag (entries)", class: "column-number" },
+  { title: "Clock skew", class: "column-number" },
   { title: "Address" },
   { title: "Version" },
 ];
 
 export function showCluster(page) {
   page.title("Cluster");
-  const ask = async (signal) => (await read("/v1/cluster", { signal })).body;
-  showRefreshed(page, { what: "the cluster", everyMs: EVERY_MS, ask, draw: drawn });
+  const fetchData = async (signal) => (await read("/v1/cluster", { signal })).body;
+  showPolled(page, { subject: "cluster status", intervalMs: POLL_MS, fetchData, draw: render });
 }
 
-function drawn(cluster) {
-  const most = Math.max(...cluster.nodes.map((node) => node.applied_index ?? 0), cluster.applied_index);
-  const made = table("Nodes", COLUMNS);
-  made.body.append(...cluster.nodes.map((node) => nodeRow(node, cluster, most)));
+function render(cluster) {
+  const maxIndex = Math.max(...cluster.nodes.map((node) => node.applied_index ?? 0), cluster.applied_index);
+  const nodes = table("Nodes", COLUMNS);
+  nodes.body.append(...cluster.nodes.map((node) => nodeRow(node, cluster, maxIndex)));
   const facts = [
-    ["Leader", cluster.leader ?? "none right now"],
+    ["Leader", cluster.leader ?? "none"],
     ["Term", String(cluster.term)],
     ["Applied index", cluster.applied_index.toLocaleString("en-GB")],
-    ["Answered by", cluster.node],
+    ["Served by", cluster.node],
     ["Time zone data", cluster.tzdata],
-    ["Cluster", element("code", {}, cluster.cluster_id)],
+    ["Cluster ID", element("code", {}, cluster.cluster_id)],
   ];
   return [
-    cluster.quorum ? null : element("p", { class: "notice failure", role: "alert" }, "This node reaches no majority: nothing can be changed here, and what is shown may be old. Start the nodes that are missing."),
-    element("section", { class: "card", "aria-label": "About the cluster" }, element("dl", { class: "facts" }, facts.map(([term, value]) => element("div", {}, element("dt", {}, term), element("dd", {}, value))))),
-    made.whole,
+    cluster.quorum ? null : element("p", { class: "notice failure", role: "alert" }, "This node cannot reach a quorum. Writes will fail, and the data may be stale. Start the missing nodes."),
+    element("section", { class: "card", "aria-label": "Cluster details" }, element("dl", { class: "facts" }, facts.map(([term, value]) => element("div", {}, element("dt", {}, term), element("dd", {}, value))))),
+    nodes.whole,
   ].filter(Boolean);
 }
 
-function nodeRow(node, cluster, most) {
-  const behind = node.applied_index === null ? null : most - node.applied_index;
+function nodeRow(node, cluster, maxIndex) {
+  const behind = node.applied_index === null ? null : maxIndex - node.applied_index;
   const skew = node.skew_s === null ? "–" : `${node.skew_s >= 0 ? "+" : "−"}${Math.abs(node.skew_s * 1000).toFixed(0)} ms`;
-  const isOff = node.skew_s !== null && Math.abs(node.skew_s) > SKEW_WARN_S;
+  const isSkewed = node.skew_s !== null && Math.abs(node.skew_s) > SKEW_WARN_S;
   const share = cluster.nodes.reduce((sum, one) => sum + one.buckets, 0);
   return row(COLUMNS, [
     [element("strong", {}, node.node), node.node === cluster.node ? element("span", { class: "soft" }, "this node") : null],
     [node.node === cluster.leader ? element("strong", {}, "leader") : node.role],
-    [badge(node.live ? "live" : "gone", node.live ? "live" : "not live"), node.disk_low ? element("span", { class: "text-bad" }, "disk full") : null],
+    [badge(node.live ? "live" : "gone", node.live ? "live" : "not live"), node.disk_low ? element("span", { class: "text-bad" }, "low disk space") : null],
     [meter(node.buckets, share), String(node.buckets)],
     `${node.running} / ${node.slots}`,
     behind === null ? "–" : behind.toLocaleString("en-GB"),
-    element("span", { class: isOff ? "text-bad" : null }, isOff ? `${skew}, off` : skew),
+    element("span", { class: isSkewed ? "text-bad" : null }, isSkewed ? `${skew}, too high` : skew),
     element("code", {}, node.http),
     node.version,
   ]);

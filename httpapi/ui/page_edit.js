@@ -1,8 +1,8 @@
-// A new job, or another definition for one.
+// The pages that create and edit a job.
 
 import { element } from "./dom.js";
-import { jobAddress } from "./addresses.js";
-import { freshKey, jobPath, Problem, read, write } from "./api.js";
+import { jobUrl } from "./urls.js";
+import { newIdempotencyKey, jobPath, Problem, read, write } from "./api.js";
 import { toast } from "./dialogs.js";
 import { hasInnerNull, patchOf } from "./job_body.js";
 import { JobForm } from "./job_form.js";
@@ -10,30 +10,30 @@ import { failure, loading } from "./view.js";
 
 export function showCreate(page) {
   page.title("New job");
-  let key = freshKey();
+  let key = newIdempotencyKey();
   let sent = null;
   const save = async (body) => {
-    // The same body under the same key makes one job, however often it is sent; another body needs another key.
+    // Reuse the idempotency key for a retry of the same body. A changed body needs a new key.
     const text = JSON.stringify(body);
-    if (sent !== null && sent !== text) key = freshKey();
+    if (sent !== null && sent !== text) key = newIdempotencyKey();
     sent = text;
-    const made = await write("POST", "/v1/jobs", body, { key });
-    toast("The job is made.");
-    page.go(jobAddress(made.job_id));
+    const created = await write("POST", "/v1/jobs", body, { key });
+    toast("Job created.");
+    page.go(jobUrl(created.job_id));
   };
   const zone = Intl.DateTimeFormat().resolvedOptions().timeZone ?? "UTC";
-  const form = new JobForm({ job: { tz: zone, target: { type: "http" } }, verb: "Create the job", save, cancelAddress: "/ui", signal: page.signal });
+  const form = new JobForm({ job: { tz: zone, target: { type: "http" } }, verb: "Create job", save, cancelAddress: "/ui", signal: page.signal });
   page.show(element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), " / new"), element("div", { class: "head" }, page.heading), form.whole);
 }
 
 export async function showEdit(page) {
-  page.title("Edit the job");
+  page.title("Edit job");
   page.show(page.heading, loading("the job"));
   try {
     const { body: job, version } = await read(jobPath(page.id), { signal: page.signal });
     page.title(`Edit ${job.name}`);
     page.show(
-      element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), " / ", element("a", { href: jobAddress(page.id) }, job.name)),
+      element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), " / ", element("a", { href: jobUrl(page.id) }, job.name)),
       element("div", { class: "head" }, page.heading),
       editForm(page, job, version).whole,
     );
@@ -47,35 +47,35 @@ function editForm(page, job, version) {
   const save = async (body) => {
     const patch = changes(before, body);
     if (patch === undefined) {
-      toast("Nothing was changed.", "calm");
+      toast("No changes to save.", "calm");
     } else {
       try {
-        tell(await write("PATCH", jobPath(page.id), patch, { version }));
+        showResult(await write("PATCH", jobPath(page.id), patch, { version }));
       } catch (problem) {
         if (problem.status !== 412) throw problem;
-        throw new Problem({ status: 412, detail: "Somebody has changed this job since you opened it. Open it anew, and make your change again." });
+        throw new Problem({ status: 412, detail: "The job was modified after you opened it. Reload the page and make your change again." });
       }
     }
-    page.go(jobAddress(page.id));
+    page.go(jobUrl(page.id));
   };
-  const form = new JobForm({ job, verb: "Save", jobId: page.id, save, cancelAddress: jobAddress(page.id), signal: page.signal });
+  const form = new JobForm({ job, verb: "Save", jobId: page.id, save, cancelAddress: jobUrl(page.id), signal: page.signal });
   before = form.body;
   return form;
 }
 
-/** What a form says now against what it said at first: fields that it does not show stay as they are. */
+/** Return the merge patch from the form's initial values to its current ones. Other job fields are unaffected. */
 function changes(before, after) {
   const patch = patchOf(before, after);
   if (patch === undefined) return undefined;
   if (patch.target && before.target.type !== after.target.type) patch.target = after.target;
   if (patch.args !== undefined && after.args !== undefined && hasInnerNull(after.args)) {
-    throw new Problem({ detail: "Some fields cannot be saved here.", errors: [{ path: "args", message: "has a null inside, which a change in this form cannot say; use horae job apply" }] });
+    throw new Problem({ detail: "Some fields cannot be saved here.", errors: [{ path: "args", message: "contains a nested null, which this form cannot save; use horae job apply" }] });
   }
   if (patch.team === null) patch.team = "default";
   return patch;
 }
 
-function tell(answer) {
-  if (answer.effective) toast("Saved.");
-  else toast("Saved. A node that does not answer may still start what the old definition made, for a few seconds.", "warn");
+function showResult(response) {
+  if (response.effective) toast("Saved.");
+  else toast("Saved. An unreachable node may still start runs of the old definition for a few seconds.", "warn");
 }

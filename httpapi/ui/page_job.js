@@ -1,46 +1,46 @@
-// One job: what it is, what comes next, how it went, and what can be done to it.
+// The job page: details, next runs, history and actions.
 
-import { element, redrawn } from "./dom.js";
+import { element, keepFocus } from "./dom.js";
 import { jobPath, preview, read } from "./api.js";
-import { everySecond, gathered, now } from "./clock.js";
+import { everySecond, coalesce, now } from "./clock.js";
 import { jobActions } from "./job_actions.js";
 import { History } from "./history.js";
 import { liveRuns } from "./live.js";
 import { previewOf } from "./preview.js";
 import { badge } from "./states.js";
-import { empty, failed, loading, place, staleness } from "./view.js";
-import { commandLine, count, countdown, refreshCountdowns, scheduleLines, timeElement } from "./words.js";
+import { empty, failed, loading, place, staleNotice } from "./view.js";
+import { commandLine, count, countdown, refreshCountdowns, scheduleLines, timeElement } from "./format.js";
 
-const GATHER_MS = 500;
-const SETTLE_MS = 2500; // what the job's history adds up to follows its runs by a second or two
+const COALESCE_MS = 500;
+const STATS_LAG_MS = 2500; // Job statistics lag a second or two behind the runs.
 
 export function showJob(page) {
   page.title("Job");
   const top = element("div", { class: "place" }, page.heading, loading("the job"));
   const history = new History(page.id, page.signal);
-  let coming = null;
+  let nextRuns = null;
   let settings = null;
   let version = null;
-  let comingKey = null;
+  let nextRunsKey = null;
 
   async function load() {
     try {
       const { body: job, staleSeconds } = await read(jobPath(page.id), { signal: page.signal });
       page.title(job.name);
       const key = `${job.version} ${job.state} ${job.next_run_at === null}`;
-      if (key !== comingKey || hasPassed(coming)) coming = comingCard(job, coming, page.signal);
-      comingKey = key;
+      if (key !== nextRunsKey || hasPassed(nextRuns)) nextRuns = nextRunsCard(job, nextRuns, page.signal);
+      nextRunsKey = key;
       if (version !== job.version) settings = settingsOf(job, settings?.open ?? false);
       version = job.version;
-      redrawn(top, () => top.replaceChildren(...content(job, staleSeconds)));
+      keepFocus(top, () => top.replaceChildren(...content(job, staleSeconds)));
     } catch (problem) {
       if (page.signal.aborted) return;
       if (problem.status !== 404) {
         failed(top, problem, load, page.heading);
         return;
       }
-      page.title("No such job");
-      redrawn(top, () => top.replaceChildren(page.heading, noSuchJob()));
+      page.title("Job not found");
+      keepFocus(top, () => top.replaceChildren(page.heading, noSuchJob()));
     }
   }
 
@@ -52,26 +52,26 @@ export function showJob(page) {
     return [
       element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), ` / ${job.team}`),
       element("div", { class: "head" }, page.heading, jobActions(job, { changed: done, go: page.go })),
-      staleness(staleSeconds),
-      element("div", { class: "cards" }, factsCard(job, settings), coming),
+      staleNotice(staleSeconds),
+      element("div", { class: "cards" }, factsCard(job, settings), nextRuns),
     ].filter(Boolean);
   }
 
   page.show(top, history.whole);
-  const again = () => {
+  const refresh = () => {
     load();
     history.refresh();
   };
-  const soon = gathered(again, GATHER_MS, page.signal);
-  const later = gathered(load, SETTLE_MS, page.signal);
+  const scheduleRefresh = coalesce(refresh, COALESCE_MS, page.signal);
+  const scheduleStatsLoad = coalesce(load, STATS_LAG_MS, page.signal);
   liveRuns({
     query: { job_id: page.id },
     signal: page.signal,
     onRun: () => {
-      soon();
-      later();
+      scheduleRefresh();
+      scheduleStatsLoad();
     },
-    onGap: again,
+    onGap: refresh,
   });
   everySecond(() => refreshCountdowns(top), page.signal);
   load();
@@ -79,7 +79,7 @@ export function showJob(page) {
 
 function noSuchJob() {
   const all = element("a", { href: "/ui" }, "All jobs");
-  return empty("There is no job with this id.", "It may have been deleted; what is kept of its history is below.", all);
+  return empty("No job has this ID.", "It may have been deleted. Any remaining history is shown below.", all);
 }
 
 function factsCard(job, settings) {
@@ -89,8 +89,8 @@ function factsCard(job, settings) {
     ["Next run", countdown(job.next_run_at)],
     ["Schedule", scheduleLines(job)],
     ["Time zone", job.tz],
-    ["Target", targetWords(job.target)],
-    ["Attempts", `${job.max_retries + 1}, each ${job.timeout_s} s at most`],
+    ["Target", describeTarget(job.target)],
+    ["Attempts", `up to ${job.max_retries + 1}, ${job.timeout_s} s timeout`],
     ["Delivery", job.delivery.replaceAll("_", " ")],
     ["Priority", String(job.priority)],
     ["Overlap", job.overlap_policy.replaceAll("_", " ")],
@@ -101,22 +101,22 @@ function factsCard(job, settings) {
   ];
   return element(
     "section",
-    { class: "card", "aria-label": "About the job" },
+    { class: "card", "aria-label": "Job details" },
     element("dl", { class: "facts" }, facts.map(([name, value]) => element("div", {}, element("dt", {}, name), element("dd", {}, value)))),
     settings,
   );
 }
 
-/** Made once a version, so that it stays open while the rest is drawn again. */
+/** Create the settings panel. It is created once per job version, so that it stays open across redraws. */
 function settingsOf(job, open) {
   const { stats: _, next_run_at: __, ...definition } = job;
   const text = element("pre", { class: "json", tabindex: "0" }, JSON.stringify(definition, null, 2));
   return element("details", { open }, element("summary", { "data-key": "definition" }, "All settings"), text);
 }
 
-function targetWords(target) {
-  const words = { http: `${target.method} ${target.url}`, container: target.image, command: commandLine(target.argv ?? []), noop: "does nothing" };
-  return element("span", {}, `${target.type}: `, element("code", {}, words[target.type] ?? ""));
+function describeTarget(target) {
+  const descriptions = { http: `${target.method} ${target.url}`, container: target.image, command: commandLine(target.argv ?? []), noop: "does nothing" };
+  return element("span", {}, `${target.type}: `, element("code", {}, descriptions[target.type] ?? ""));
 }
 
 function hasPassed(card) {
@@ -124,13 +124,13 @@ function hasPassed(card) {
   return first !== null && Date.parse(first.dateTime) < now();
 }
 
-/** A new card; until it has something to show it shows what the one `before` did. */
-function comingCard(job, before, signal) {
+/** Create the "Next runs" card. It shows the content of the `before` card while it loads. */
+function nextRunsCard(job, before, signal) {
   const load = async () => {
     if (job.state === "quarantined") return empty("The job is quarantined.", "It triggered an internal error and does not run until an admin releases it.");
-    if (job.state === "paused") return empty("The job is paused.", "Resume it, and what is to come is shown here.");
+    if (job.state === "paused") return empty("The job is paused.", "Resume it to see its next runs.");
     if (job.max_runs !== null && job.next_run_at === null) return empty("No more runs are scheduled.", `The job is limited to ${count(job.max_runs, "run")} (max_runs).`);
     return previewOf(await preview({ job_id: job.job_id, n: Math.min(10, job.max_runs ?? 10) }, signal));
   };
-  return element("section", { class: "card", "aria-label": "What is to come" }, element("h2", {}, "What is to come"), place("what is to come", load, signal, before?.querySelector(".place")));
+  return element("section", { class: "card", "aria-label": "Next runs" }, element("h2", {}, "Next runs"), place("next runs", load, signal, before?.querySelector(".place")));
 }

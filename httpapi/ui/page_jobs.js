@@ -1,15 +1,15 @@
-// All jobs: found, filtered, sorted; what comes next of each, and what became of the last ones.
+// The Jobs page: a searchable list with each job's next run and recent outcomes.
 
 import { element } from "./dom.js";
 import { read } from "./api.js";
-import { everySecond, gathered } from "./clock.js";
+import { everySecond, coalesce } from "./clock.js";
 import { JobRows } from "./job_rows.js";
 import { liveRuns } from "./live.js";
-import { empty, failed, loading, staleness } from "./view.js";
-import { count, refreshCountdowns } from "./words.js";
+import { empty, failed, loading, staleNotice } from "./view.js";
+import { count, refreshCountdowns } from "./format.js";
 
 const PAGE = 50;
-const TYPING_MS = 250;
+const DEBOUNCE_MS = 250;
 const NEW_JOBS_MS = 3000;
 
 export function showJobs(page) {
@@ -20,25 +20,25 @@ export function showJobs(page) {
   const total = element("p", { class: "soft", role: "status" });
   const more = element("button", { type: "button", hidden: true }, "Show more jobs");
   let cursor = null;
-  let asked = 0;
+  let latestRequest = 0;
 
   const filters = () => ({ q: controls.search.value.trim(), state: controls.state.value, sort: controls.sort.value });
   const filtered = () => Boolean(filters().q || filters().state);
 
   async function load({ append = false } = {}) {
-    const mine = ++asked;
+    const requestId = ++latestRequest;
     if (!rows.size) list.replaceChildren(loading("jobs"));
     try {
       const query = { ...filters(), limit: PAGE, cursor: append ? cursor : null };
       const { body, staleSeconds } = await read("/v1/jobs", { query, signal: page.signal });
-      if (mine !== asked || page.signal.aborted) return;
+      if (requestId !== latestRequest || page.signal.aborted) return;
       rows.show(body.items, { append });
       cursor = body.next_cursor;
-      list.replaceChildren(...[staleness(staleSeconds), rows.size ? rows.whole : nothing(filtered())].filter(Boolean));
+      list.replaceChildren(...[staleNotice(staleSeconds), rows.size ? rows.whole : emptyList(filtered())].filter(Boolean));
       more.hidden = cursor === null;
       total.textContent = `${count(rows.size, "job")}${cursor === null ? "" : ", and more"}`;
     } catch (problem) {
-      if (mine === asked && !page.signal.aborted) failed(list, problem, () => load());
+      if (requestId === latestRequest && !page.signal.aborted) failed(list, problem, () => load());
     }
   }
 
@@ -47,7 +47,7 @@ export function showJobs(page) {
     history.replaceState(null, "", kept.length ? `/ui?${new URLSearchParams(kept)}` : "/ui");
     load();
   };
-  controls.search.addEventListener("input", gathered(changed, TYPING_MS, page.signal));
+  controls.search.addEventListener("input", coalesce(changed, DEBOUNCE_MS, page.signal));
   controls.state.addEventListener("change", changed);
   controls.sort.addEventListener("change", changed);
   more.addEventListener("click", () => load({ append: true }));
@@ -59,34 +59,34 @@ export function showJobs(page) {
     more,
   );
   if (page.query.has("find")) controls.search.focus();
-  const newJobs = gathered(() => cursor === null && !filtered() && load(), NEW_JOBS_MS, page.signal);
-  liveRuns({ signal: page.signal, onRun: (run) => rows.touched(run.job_id) || newJobs(), onGap: () => load() });
+  const newJobs = coalesce(() => cursor === null && !filtered() && load(), NEW_JOBS_MS, page.signal);
+  liveRuns({ signal: page.signal, onRun: (run) => rows.runChanged(run.job_id) || newJobs(), onGap: () => load() });
   everySecond(() => refreshCountdowns(list), page.signal);
   load();
 }
 
 function controlsOf(query) {
-  const search = element("input", { type: "search", id: "search", placeholder: "Part of a name   /", autocomplete: "off", spellcheck: "false", value: query.get("q") ?? "" });
+  const search = element("input", { type: "search", id: "search", placeholder: "Search by name   /", autocomplete: "off", spellcheck: "false", value: query.get("q") ?? "" });
   const state = choice("state", [["", "Any state"], ["active", "Active"], ["paused", "Paused"], ["quarantined", "Quarantined"]], query.get("state"));
   const sort = choice("sort", [["", "Oldest first"], ["name", "By name"], ["next_run_at", "By next run"]], query.get("sort"));
   const labelled = [
     ["search", "Search jobs", search],
     ["state", "State", state],
-    ["sort", "Order", sort],
-  ].map(([id, words, control]) => element("div", { class: `filter filter-${id}` }, element("label", { for: id, class: "ear" }, words), control));
+    ["sort", "Sort by", sort],
+  ].map(([id, label, control]) => element("div", { class: `filter filter-${id}` }, element("label", { for: id, class: "sr-only" }, label), control));
   return { search, state, sort, labelled };
 }
 
-function choice(id, options, chosen) {
-  const known = options.some(([value]) => value === chosen) ? chosen : "";
-  return element("select", { id }, options.map(([value, words]) => element("option", { value, selected: value === known }, words)));
+function choice(id, options, selected) {
+  const known = options.some(([value]) => value === selected) ? selected : "";
+  return element("select", { id }, options.map(([value, label]) => element("option", { value, selected: value === known }, label)));
 }
 
-function nothing(filtered) {
-  if (filtered) return empty("No job fits.", element("a", { href: "/ui" }, "Show all jobs"));
+function emptyList(filtered) {
+  if (filtered) return empty("No matching jobs.", element("a", { href: "/ui" }, "Show all jobs"));
   return empty(
     "There are no jobs yet.",
-    element("a", { href: "/ui/new", class: "button primary" }, "Create the first one"),
+    element("a", { href: "/ui/new", class: "button primary" }, "Create a job"),
     element("p", {}, "or: ", element("code", {}, "horae job create --name hello --schedule '@every 5s' --noop")),
   );
 }

@@ -1,26 +1,26 @@
-// One run: what became of it, attempt by attempt, with its log.
+// The run page: details, attempts and log.
 
-import { element, redrawn } from "./dom.js";
-import { jobAddress } from "./addresses.js";
-import { jobPath, read, readNearby, runPath, write } from "./api.js";
-import { everySecond, gathered } from "./clock.js";
-import { acting, confirmed, toast } from "./dialogs.js";
+import { element, keepFocus } from "./dom.js";
+import { jobUrl } from "./urls.js";
+import { jobPath, read, readLocal, runPath, write } from "./api.js";
+import { everySecond, coalesce } from "./clock.js";
+import { withAction, confirmAction, toast } from "./dialogs.js";
 import { liveRuns } from "./live.js";
 import { logView } from "./log_view.js";
-import { whyOf } from "./run_table.js";
+import { reasonOf } from "./run_table.js";
 import { badge, FINAL } from "./states.js";
 import { row, table } from "./table.js";
-import { failed, loading, staleness } from "./view.js";
-import { count, countdown, duration, durationOf, latenessOf, refreshCountdowns, timeElement } from "./words.js";
+import { failed, loading, staleNotice } from "./view.js";
+import { count, countdown, duration, durationOf, startDelayOf, refreshCountdowns, timeElement } from "./format.js";
 
-const GATHER_MS = 150;
+const COALESCE_MS = 150;
 const COLUMNS = [
   { title: "Attempt", class: "column-titled" },
   { title: "Outcome" },
   { title: "Status", class: "column-number" },
   { title: "Node" },
-  { title: "Began", class: "column-time" },
-  { title: "Took", class: "column-number" },
+  { title: "Started", class: "column-time" },
+  { title: "Duration", class: "column-number" },
   { title: "Detail" },
 ];
 
@@ -38,7 +38,7 @@ export function showRun(page) {
       jobId = run.job_id;
       name ??= await nameOf(run.job_id, page.signal);
       page.title(`Run of ${name}`);
-      redrawn(top, () => top.replaceChildren(...content(run, staleSeconds)));
+      keepFocus(top, () => top.replaceChildren(...content(run, staleSeconds)));
       followLog(run);
     } catch (problem) {
       if (!page.signal.aborted) failed(top, problem, load, page.heading);
@@ -47,20 +47,20 @@ export function showRun(page) {
 
   function content(run, staleSeconds) {
     return [
-      element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), " / ", element("a", { href: jobAddress(run.job_id), "data-key": "job" }, name)),
+      element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), " / ", element("a", { href: jobUrl(run.job_id), "data-key": "job" }, name)),
       element("div", { class: "head" }, page.heading, actions(run, load)),
-      staleness(staleSeconds),
+      staleNotice(staleSeconds),
       run.state === "dead" && run.reason === "lost" && element("p", {}, "This run lost its node and may have done all, some or none of its work. Check the target before you redrive it."),
       factsCard(run),
       attemptsOf(run),
     ].filter(Boolean);
   }
 
-  /** One log at a time; a run that begins anew, after a redrive, is followed anew. */
+  /** Stream the log, at most once at a time. A redrive starts a new stream. */
   function followLog(run) {
-    const isOver = FINAL.has(run.state);
-    if (run.state === "skipped" || followed === "on" || (isOver && followed === "over")) return;
-    followed = isOver ? "over" : "on";
+    const isFinished = FINAL.has(run.state);
+    if (run.state === "skipped" || followed === "on" || (isFinished && followed === "over")) return;
+    followed = isFinished ? "over" : "on";
     const onEnd = () => {
       followed = "over";
       load();
@@ -69,15 +69,15 @@ export function showRun(page) {
   }
 
   page.show(top, bottom);
-  const soon = gathered(load, GATHER_MS, page.signal);
-  const changed = (change) => change.run_id === page.id && soon();
+  const scheduleLoad = coalesce(load, COALESCE_MS, page.signal);
+  const changed = (change) => change.run_id === page.id && scheduleLoad();
   load().then(() => page.signal.aborted || liveRuns({ query: { job_id: jobId }, signal: page.signal, onRun: changed, onGap: load }));
   everySecond(() => refreshCountdowns(top), page.signal);
 }
 
 async function nameOf(jobId, signal) {
   try {
-    return (await readNearby(jobPath(jobId), { signal })).body.name;
+    return (await readLocal(jobPath(jobId), { signal })).body.name;
   } catch (problem) {
     if (problem.status !== 404) throw problem;
     return "a deleted job";
@@ -85,26 +85,26 @@ async function nameOf(jobId, signal) {
 }
 
 function factsCard(run) {
-  const lateness = latenessOf(run);
+  const lateness = startDelayOf(run);
   const took = durationOf(run);
   const facts = [
     ["State", badge(run.state)],
-    ["Why", whyOf(run) ?? run.stop],
+    ["Reason", reasonOf(run) ?? run.stop],
     ["Due", timeElement(run.due_at)],
-    ["Begins", run.started_at === null && !FINAL.has(run.state) ? countdown(run.retry_at ?? run.release_at) : null],
-    ["Began", run.started_at && [timeElement(run.started_at), lateness === null ? null : element("span", { class: "soft below" }, run.attempts.length > 1 ? `the first attempt ${duration(lateness)} late` : `${duration(lateness)} late`)]],
-    ["Ended", run.finished_at && [timeElement(run.finished_at), took === null ? null : element("span", { class: "soft below" }, `after ${duration(took)}`)]],
+    ["Starts", run.started_at === null && !FINAL.has(run.state) ? countdown(run.retry_at ?? run.release_at) : null],
+    ["Started", run.started_at && [timeElement(run.started_at), lateness === null ? null : element("span", { class: "soft below" }, run.attempts.length > 1 ? `the first attempt ${duration(lateness)} late` : `${duration(lateness)} late`)]],
+    ["Finished", run.finished_at && [timeElement(run.finished_at), took === null ? null : element("span", { class: "soft below" }, `after ${duration(took)}`)]],
     ["Attempt", run.attempt > 0 && String(run.attempt)],
     ["Node", run.node],
-    ["Made by", { scheduled: "its schedule", manual: "hand (run now)", backfill: "a backfill" }[run.kind] ?? run.kind],
+    ["Trigger", { scheduled: "schedule", manual: "manual" }[run.kind] ?? run.kind],
     ["Fencing token", String(run.fence_token)],
     ["Job version", String(run.job_version)],
     ["Progress", run.progress],
-    ["Stands for", run.count > 1 && count(run.count, "skipped tick")],
+    ["Covers", run.count > 1 && count(run.count, "skipped tick")],
   ].filter(([, value]) => value);
   return element(
     "section",
-    { class: "card", "aria-label": "About the run" },
+    { class: "card", "aria-label": "Run details" },
     element("dl", { class: "facts" }, facts.map(([term, value]) => element("div", {}, element("dt", {}, term), element("dd", {}, value)))),
     element("p", { class: "soft" }, "Run ", element("code", {}, run.run_id)),
   );
@@ -112,8 +112,8 @@ function factsCard(run) {
 
 function attemptsOf(run) {
   if (run.attempts.length === 0) return null;
-  const made = table("Attempts that have ended", COLUMNS);
-  made.body.append(
+  const attempts = table("Finished attempts", COLUMNS);
+  attempts.body.append(
     ...run.attempts.map((attempt) =>
       row(COLUMNS, [
         String(attempt.attempt),
@@ -126,34 +126,34 @@ function attemptsOf(run) {
       ]),
     ),
   );
-  return element("section", { "aria-label": "Attempts" }, element("h2", {}, "Attempts"), made.whole);
+  return element("section", { "aria-label": "Attempts" }, element("h2", {}, "Attempts"), attempts.whole);
 }
 
 function actions(run, changed) {
   if (run.state === "dead") {
-    const again = element("button", { type: "button", class: "primary", "data-key": "redrive" }, "Redrive");
+    const redriveButton = element("button", { type: "button", class: "primary", "data-key": "redrive" }, "Redrive");
     return element(
       "div",
       { class: "head-side" },
-      acting(again, async () => {
+      withAction(redriveButton, async () => {
         await write("POST", runPath(run.run_id, ":redrive"), {});
-        toast("It is tried anew.");
+        toast("Run redriven.");
         await changed();
       }),
     );
   }
   if (FINAL.has(run.state)) return null;
-  const cancel = element("button", { type: "button", class: "danger", "data-key": "cancel" }, "Cancel the run");
+  const cancel = element("button", { type: "button", class: "danger", "data-key": "cancel" }, "Cancel run");
   cancel.addEventListener("click", () =>
-    confirmed({
+    confirmAction({
       title: "Cancel this run?",
-      words: "Its attempt is killed and none follows. What it did so far is not undone.",
-      verb: "Cancel the run",
+      message: "The running attempt is killed and not retried. Work that it has already done is not undone.",
+      verb: "Cancel run",
       danger: true,
-      reason: "Reason (others will see it; may be empty)",
+      reason: "Reason (optional, visible to other users)",
       act: async (reason) => {
-        const answer = await write("POST", runPath(run.run_id, ":cancel"), reason ? { reason } : {});
-        toast(answer.effective ? "Cancelled." : "It will be cancelled: its node has not said yet that it stopped.");
+        const response = await write("POST", runPath(run.run_id, ":cancel"), reason ? { reason } : {});
+        toast(response.effective ? "Cancelled." : "Cancellation requested. The node has not yet confirmed it.");
         await changed();
       },
     }),

@@ -1,22 +1,22 @@
-// What starts within the next hour: a lane a job, and the same as a list.
+// The Upcoming page: the next hour's runs, as a timeline with one lane per job and as a list.
 
 import { element, svg } from "./dom.js";
-import { jobAddress, runAddress } from "./addresses.js";
+import { jobUrl, runUrl } from "./urls.js";
 import { read } from "./api.js";
 import { everySecond, now } from "./clock.js";
-import { showRefreshed } from "./refreshed.js";
+import { showPolled } from "./polling.js";
 import { badge } from "./states.js";
 import { row, table } from "./table.js";
-import { empty, staleness } from "./view.js";
-import { count, countdown, instantWords, refreshCountdowns, timeElement } from "./words.js";
+import { empty, staleNotice } from "./view.js";
+import { count, countdown, formatTime, refreshCountdowns, timeElement } from "./format.js";
 
 const WITHIN_MS = 3600000;
-const EVERY_MS = 60000;
+const POLL_MS = 60000;
 const PAGE = 500;
 const STARTS_MAX = 2000;
 const LANES_MAX = 40;
 const LIST_MAX = 20;
-const TICKS_APART_MAX = 120; // more are one band
+const TICKS_APART_MAX = 120; // More ticks than this are drawn as one band.
 const COLUMNS = [
   { title: "Starts", class: "column-next" },
   { title: "Due", class: "column-time column-plain" },
@@ -25,12 +25,12 @@ const COLUMNS = [
 
 export function showUpcoming(page) {
   page.title("Upcoming");
-  const intro = element("p", { class: "soft" }, "The next hour, job by job.");
-  const content = showRefreshed(page, { what: "what is to come", everyMs: EVERY_MS, ask: upcoming, draw: drawn, intro });
+  const intro = element("p", { class: "soft" }, "Runs that start in the next hour, by job.");
+  const content = showPolled(page, { subject: "upcoming runs", intervalMs: POLL_MS, fetchData: upcoming, draw: render, intro });
   everySecond(() => refreshCountdowns(content), page.signal);
 }
 
-/** What starts within the hour, in order, and the same by job. */
+/** Load the starts of the next hour, both in time order and grouped by job. */
 async function upcoming(signal) {
   const from = now();
   const until = from + WITHIN_MS;
@@ -48,12 +48,12 @@ async function upcoming(signal) {
     if (!lanes.has(start.job_id)) lanes.set(start.job_id, { job: start, ticks: [] });
     lanes.get(start.job_id).ticks.push(start.at);
   }
-  return { starts, lanes: [...lanes.values()], from, until, isCut: cursor !== null, staleSeconds: stale };
+  return { starts, lanes: [...lanes.values()], from, until, isTruncated: cursor !== null, staleSeconds: stale };
 }
 
-function drawn({ starts, lanes, from, until, isCut, staleSeconds }) {
-  const stale = staleness(staleSeconds);
-  if (lanes.length === 0) return [stale, empty("Nothing starts within the next hour.", element("a", { href: "/ui/new" }, "Create a job"), " or look at ", element("a", { href: "/ui?sort=next_run_at" }, "what comes later"), ".")].filter(Boolean);
+function render({ starts, lanes, from, until, isTruncated, staleSeconds }) {
+  const stale = staleNotice(staleSeconds);
+  if (lanes.length === 0) return [stale, empty("No runs start in the next hour.", element("a", { href: "/ui/new" }, "Create a job"), " or see ", element("a", { href: "/ui?sort=next_run_at" }, "later runs"), ".")].filter(Boolean);
   const hours = [0, 15, 30, 45, 60].map((minutes) => element("span", {}, minutes === 0 ? "now" : `${minutes} min`));
   const figure = element(
     "div",
@@ -64,7 +64,7 @@ function drawn({ starts, lanes, from, until, isCut, staleSeconds }) {
   return [
     stale,
     element("section", { "aria-label": "Timeline" }, figure),
-    isCut ? element("p", { class: "notice" }, `Only the first ${count(starts.length, "start")} are shown, until ${instantWords(starts.at(-1).at)}.`) : null,
+    isTruncated ? element("p", { class: "notice" }, `Only the first ${count(starts.length, "start")} are shown, until ${formatTime(starts.at(-1).at)}.`) : null,
     lanes.length > LANES_MAX ? element("p", { class: "soft" }, `The first ${LANES_MAX} of ${count(lanes.length, "job")} are shown.`) : null,
     list(starts),
   ].filter(Boolean);
@@ -79,21 +79,21 @@ function laneOf({ job, ticks }, from, until) {
   return element(
     "div",
     { class: "lane" },
-    element("div", { class: "lane-name" }, element("a", { href: jobAddress(job.job_id) }, job.name), " ", element("span", { class: "soft" }, count(ticks.length, "start"))),
+    element("div", { class: "lane-name" }, element("a", { href: jobUrl(job.job_id) }, job.name), " ", element("span", { class: "soft" }, count(ticks.length, "start"))),
     figure,
   );
 }
 
 function list(starts) {
   const shown = starts.slice(0, LIST_MAX);
-  const made = table("Next starts", COLUMNS, "dense");
-  made.body.append(
+  const startsTable = table("Next starts", COLUMNS, "dense");
+  startsTable.body.append(
     ...shown.map((start) => {
-      const words = start.run_id === null ? timeElement(start.due_at) : element("a", { href: runAddress(start.run_id) }, timeElement(start.due_at));
-      const name = element("a", { href: jobAddress(start.job_id), class: "job-name" }, start.name);
-      const again = start.state === "retrying" ? badge("retrying", `attempt ${start.attempt}`) : null;
-      return row(COLUMNS, [countdown(start.at), words, [name, again]]);
+      const due = start.run_id === null ? timeElement(start.due_at) : element("a", { href: runUrl(start.run_id) }, timeElement(start.due_at));
+      const name = element("a", { href: jobUrl(start.job_id), class: "job-name" }, start.name);
+      const retry = start.state === "retrying" ? badge("retrying", `attempt ${start.attempt}`) : null;
+      return row(COLUMNS, [countdown(start.at), due, [name, retry]]);
     }),
   );
-  return element("section", { "aria-label": "Next starts" }, element("h2", {}, `Next ${count(shown.length, "start")}`), made.whole);
+  return element("section", { "aria-label": "Next starts" }, element("h2", {}, `Next ${count(shown.length, "start")}`), startsTable.whole);
 }

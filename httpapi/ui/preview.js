@@ -1,21 +1,21 @@
-// What a schedule means: in words, and its next ticks.
+// Schedule preview: a description and the next ticks.
 
 import { element } from "./dom.js";
-import { countdown, instantWords } from "./words.js";
+import { countdown, formatTime } from "./format.js";
 
-/** `preview`: as the API answers it. */
+/** Render a response of /v1/schedules:preview. */
 export function previewOf(preview) {
   const { ticks, tz, description, special, excluded, jitter_s: jitter } = preview;
   return [
-    element("p", { class: "preview-words" }, description),
-    special.length ? element("ul", { class: "soft" }, special.map((words) => element("li", {}, words))) : null,
+    element("p", { class: "preview-description" }, description),
+    special.length ? element("ul", { class: "soft" }, special.map((note) => element("li", {}, note))) : null,
     ticks.length
-      ? element("ol", { class: "ticks" }, ticks.map((tick) => element("li", {}, element("time", { datetime: tick, title: `${tick} (UTC)` }, instantWords(tick, tz)), element("span", { class: "soft" }, countdown(tick)))))
-      : element("p", { class: "soft" }, "There is nothing to come."),
+      ? element("ol", { class: "ticks" }, ticks.map((tick) => element("li", {}, element("time", { datetime: tick, title: `${tick} (UTC)` }, formatTime(tick, tz)), element("span", { class: "soft" }, countdown(tick)))))
+      : element("p", { class: "soft" }, "No future ticks."),
     element("p", { class: "soft" }, [
       `Times in ${tz}.`,
-      jitter ? ` Each run starts up to ${jitter} s later, always as much for the same job.` : "",
-      excluded.length ? ` Left out for calendars: ${excluded.map((tick) => instantWords(tick, tz)).join("; ")}.` : "",
+      jitter ? ` Jitter delays each run by a fixed offset of up to ${jitter} s.` : "",
+      excluded.length ? ` Excluded by calendars: ${excluded.map((tick) => formatTime(tick, tz)).join("; ")}.` : "",
     ].join("")),
   ];
 }

@@ -1,4 +1,4 @@
-// Addresses ⇄ pages. The node answers the same page at each of them (httpapi/routes_ui.py).
+// Client-side routes. The server returns index.html for each of these paths (httpapi/routes/ui.py).
 
 import { showCluster } from "./page_cluster.js";
 import { showCreate, showEdit } from "./page_edit.js";
@@ -19,7 +19,7 @@ const ROUTES = [
   [/^\/ui\/cluster$/, "cluster", showCluster],
 ];
 
-/** {name, show, id} of a path; null when there is no such page. */
+/** Return {name, show, id} for a path, or null if no route matches. */
 export function routeOf(path) {
   for (const [pattern, name, show] of ROUTES) {
     const found = pattern.exec(path);

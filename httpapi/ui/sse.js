@@ -1,14 +1,14 @@
-// Server-sent events out of a response. Not EventSource: that cannot send a token.
+// Server-sent event parser. EventSource is not used because it cannot send a token.
 
-/** Yields {name, id, data} until the stream ends; `heard` is called for anything that comes, heartbeats too. */
-export async function* eventsOf(response, heard) {
+/** Yield {name, id, data} until the stream ends. `onActivity` is called for every chunk, including heartbeats. */
+export async function* eventsOf(response, onActivity) {
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
   try {
     for (;;) {
       const { value, done } = await reader.read();
       if (done) return;
-      heard();
+      onActivity();
       rest += value;
       const blocks = rest.split(/\r?\n\r?\n/);
       rest = blocks.pop();

@@ -1,4 +1,4 @@
-// States and outcomes: a word, a shape and a colour each, so that none of them has to carry the meaning alone.
+// State badges. Each has a label, a shape and a colour, so that the meaning never depends on colour alone.
 
 import { element, svg } from "./dom.js";
 
@@ -30,8 +30,8 @@ export function toneOf(state) {
   return SHAPES[state]?.[0] ?? "calm";
 }
 
-export function badge(state, words = state.replaceAll("_", " ")) {
+export function badge(state, label = state.replaceAll("_", " ")) {
   const path = SHAPES[state]?.[1] ?? "M4 8h8";
   const shape = svg("svg", { viewBox: "0 0 16 16", class: "badge-shape", "aria-hidden": "true" }, svg("path", { d: path }));
-  return element("span", { class: `badge tone-${toneOf(state)}`, "data-state": state }, shape, words);
+  return element("span", { class: `badge tone-${toneOf(state)}`, "data-state": state }, shape, label);
 }

@@ -1,64 +1,64 @@
-// A stream that is followed for as long as a page is shown: it comes back by itself, behind the last event that it saw.
+// Event stream that reconnects automatically and resumes after the last event received.
 
-import { pause } from "./clock.js";
+import { sleep } from "./clock.js";
 import { request } from "./api.js";
 import { eventsOf } from "./sse.js";
 
-const SILENCE_MS = 45000; // the node sends a heartbeat each 15 s
-const WAIT_LEAST_MS = 500;
-const WAIT_MOST_MS = 15000;
+const IDLE_TIMEOUT_MS = 45000; // The node sends a heartbeat every 15 s.
+const MIN_BACKOFF_MS = 500;
+const MAX_BACKOFF_MS = 15000;
 
-/** Follow `path` until the signal, or until `onEvent` answers "end". `onState` is told "connecting", "live", "lost" or
- * "paused": a page that nobody sees holds no connection (a browser has six for all of its tabs). */
+/** Stream `path` until `signal` aborts or `onEvent` returns "end". `onState` receives "connecting", "live", "lost" or
+ * "paused". A hidden tab disconnects, because a browser allows only six connections per host across all tabs. */
 export async function follow(path, { query = {}, signal, onEvent, onState }) {
   let lastId = null;
-  let wait = WAIT_LEAST_MS;
+  let wait = MIN_BACKOFF_MS;
   while (!signal.aborted) {
     if (document.visibilityState === "hidden") {
       onState("paused");
-      await visibleAgain(signal);
+      await untilVisible(signal);
       continue;
     }
-    onState(wait === WAIT_LEAST_MS ? "connecting" : "lost", null);
+    onState(wait === MIN_BACKOFF_MS ? "connecting" : "lost", null);
     try {
-      await once();
+      await connect();
       if (signal.aborted) return;
-    } catch (fault) {
+    } catch (error) {
       if (signal.aborted) return;
-      if (fault === ENDED) return;
-      onState(document.visibilityState === "hidden" ? "paused" : "lost", fault);
-      if (fault.status >= 400 && fault.status < 500 && fault.status !== 429) {
-        if (fault.status !== 400 || lastId === null) return;
-        lastId = null; // the place is not understood: begin anew
+      if (error === ENDED) return;
+      onState(document.visibilityState === "hidden" ? "paused" : "lost", error);
+      if (error.status >= 400 && error.status < 500 && error.status !== 429) {
+        if (error.status !== 400 || lastId === null) return;
+        lastId = null; // The node rejected the event ID, so start over.
       }
     }
     if (document.visibilityState === "hidden") continue;
-    await pause(wait * (0.75 + Math.random() / 2), signal).catch(() => {});
-    wait = Math.min(wait * 2, WAIT_MOST_MS);
+    await sleep(wait * (0.75 + Math.random() / 2), signal).catch(() => {});
+    wait = Math.min(wait * 2, MAX_BACKOFF_MS);
   }
 
-  async function once() {
+  async function connect() {
     const ended = new AbortController();
     const stop = () => ended.abort();
     const hide = () => document.visibilityState === "hidden" && stop();
     signal.addEventListener("abort", stop);
     document.addEventListener("visibilitychange", hide);
-    let silence = setTimeout(stop, SILENCE_MS);
-    const heard = () => {
-      clearTimeout(silence);
-      silence = setTimeout(stop, SILENCE_MS);
+    let idleTimer = setTimeout(stop, IDLE_TIMEOUT_MS);
+    const resetIdleTimer = () => {
+      clearTimeout(idleTimer);
+      idleTimer = setTimeout(stop, IDLE_TIMEOUT_MS);
     };
     try {
       const headers = lastId === null ? {} : { "Last-Event-ID": lastId };
       const response = await request("GET", path, { query, headers, signal: ended.signal });
       onState("live", null);
-      for await (const event of eventsOf(response, heard)) {
-        wait = WAIT_LEAST_MS;
+      for await (const event of eventsOf(response, resetIdleTimer)) {
+        wait = MIN_BACKOFF_MS;
         if (event.id !== null) lastId = event.id;
         if (onEvent(event) === "end") throw ENDED;
       }
     } finally {
-      clearTimeout(silence);
+      clearTimeout(idleTimer);
       signal.removeEventListener("abort", stop);
       document.removeEventListener("visibilitychange", hide);
       ended.abort();
@@ -66,18 +66,18 @@ export async function follow(path, { query = {}, signal, onEvent, onState }) {
   }
 }
 
-const ENDED = new Error("the stream is over");
+const ENDED = new Error("the stream ended");
 
-function visibleAgain(signal) {
+function untilVisible(signal) {
   return new Promise((resolve) => {
-    const look = () => {
+    const check = () => {
       if (document.visibilityState === "visible" || signal.aborted) {
-        document.removeEventListener("visibilitychange", look);
-        signal.removeEventListener("abort", look);
+        document.removeEventListener("visibilitychange", check);
+        signal.removeEventListener("abort", check);
         resolve();
       }
     };
-    document.addEventListener("visibilitychange", look);
-    signal.addEventListener("abort", look);
+    document.addEventListener("visibilitychange", check);
+    signal.addEventListener("abort", check);
   });
 }

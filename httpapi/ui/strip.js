@@ -1,4 +1,4 @@
-// The last outcomes of a job, oldest first: one small figure for the eye, one sentence for the ear.
+// A job's recent outcomes, oldest first, as a small chart with a summary for screen readers.
 
 import { svg } from "./dom.js";
 import { RUN_STATES, toneOf } from "./states.js";
@@ -8,13 +8,13 @@ const STEP = 7;
 const HEIGHT = 20;
 const HEIGHTS = { succeeded: 20, dead: 20, cancelled: 8, skipped: 4, running: 14, retrying: 14, claimed: 8, queued: 8, scheduled: 4 };
 
-/** `runs`: newest first, as the API lists them. */
+/** Draw the chart. `runs` is in API order, newest first. */
 export function strip(runs) {
   const shown = runs.filter((run) => run.state !== "scheduled" && run.state !== "claimed").slice(0, STRIP_RUNS).reverse();
   const figure = svg("svg", {
     class: "strip",
     role: "img",
-    "aria-label": sentence(shown),
+    "aria-label": summary(shown),
     width: STRIP_RUNS * STEP,
     height: HEIGHT,
     viewBox: `0 0 ${STRIP_RUNS * STEP} ${HEIGHT}`,
@@ -34,8 +34,8 @@ function bar(run, x) {
   return svg("g", {}, title, ...parts);
 }
 
-function sentence(runs) {
+function summary(runs) {
   if (runs.length === 0) return "No runs yet";
   const counts = RUN_STATES.map((state) => [state, runs.filter((run) => run.state === state).length]).filter(([, number]) => number > 0);
-  return `Last ${runs.length} runs: ${counts.map(([state, number]) => `${number} ${state}`).join(", ")}; the last: ${runs.at(-1).state}`;
+  return `Last ${runs.length} runs: ${counts.map(([state, number]) => `${number} ${state}`).join(", ")}; latest: ${runs.at(-1).state}`;
 }

@@ -1,12 +1,13 @@
-// Tables that are tables to a screen reader, also on a phone, where a row becomes a card (roles are said, since CSS that
-// changes how rows are laid out takes them away).
+// Accessible tables. On a phone, CSS turns each row into a card, which removes the implicit table semantics, so the
+// ARIA roles are explicit.
 
 import { element } from "./dom.js";
 
-/** `shape`: "dense" for rows that are two columns on a phone. `columns`: [{title, class}]; a column without a title for the eye still has one for the ear (`hidden`). */
+/** Create a table. `columns` is a list of {title, class, hidden}; a hidden title is shown only to screen readers.
+ * `shape` is "dense" for rows that use two columns on a phone. */
 export function table(label, columns, shape = null) {
   const heads = columns.map((column) =>
-    element("th", { scope: "col", role: "columnheader", class: column.class }, column.hidden ? element("span", { class: "ear" }, column.title) : column.title),
+    element("th", { scope: "col", role: "columnheader", class: column.class }, column.hidden ? element("span", { class: "sr-only" }, column.title) : column.title),
   );
   const body = element("tbody", { role: "rowgroup" });
   const whole = element(
@@ -18,7 +19,7 @@ export function table(label, columns, shape = null) {
   return { whole, body };
 }
 
-/** `cells`: for each column a text, an element or a list of them. The first is the row's header. */
+/** Create a row. Each cell is a string, an element or a list of them. The first cell is the row header. */
 export function row(columns, cells, attributes = {}) {
   return element(
     "tr",

@@ -1,22 +1,22 @@
-// The token of whoever looks: asked for when the API wants one, kept for this tab only, sent with every request.
+// The user's API token: requested when the API needs one, stored for this tab only, and sent with every request.
 
 import { element } from "./dom.js";
 
 const KEY = "horae-token";
-let asking = null;
+let pendingPrompt = null;
 
 export function token() {
   return sessionStorage.getItem(KEY);
 }
 
 export function authorization() {
-  const known = token();
-  return known === null ? {} : { Authorization: `Bearer ${known}` };
+  const stored = token();
+  return stored === null ? {} : { Authorization: `Bearer ${stored}` };
 }
 
-/** Show or hide the button that forgets it. */
-export function offerForgetting() {
-  const button = document.getElementById("forget-token");
+/** Show the Sign out button if a token is stored. */
+export function updateSignOutButton() {
+  const button = document.getElementById("sign-out");
   button.hidden = token() === null;
   button.onclick = () => {
     sessionStorage.removeItem(KEY);
@@ -24,33 +24,33 @@ export function offerForgetting() {
   };
 }
 
-/** Ask for a token, once for all requests that wait. `refused` is the one that the API did not take. Resolves to whether
- * there is another one now. */
-export function askForToken(refused) {
-  if (token() !== refused) return Promise.resolve(true);
-  asking ??= ask(refused !== null).finally(() => {
-    asking = null;
-    offerForgetting();
+/** Prompt for a token, once for all waiting requests. `rejected` is the token that the API rejected.
+ * Resolves to true if a new token is available. */
+export function promptForToken(rejected) {
+  if (token() !== rejected) return Promise.resolve(true);
+  pendingPrompt ??= showDialog(rejected !== null).finally(() => {
+    pendingPrompt = null;
+    updateSignOutButton();
   });
-  return asking;
+  return pendingPrompt;
 }
 
-function ask(wasRefused) {
+function showDialog(wasRejected) {
   const input = element("input", { type: "password", id: "token", autocomplete: "off", required: true, spellcheck: "false" });
   const form = element(
     "form",
     { method: "dialog" },
-    element("h2", { id: "token-title" }, "Token needed"),
-    element("p", {}, "This cluster asks who you are. Paste an API token; ", element("code", {}, "horae token create"), " makes one."),
-    wasRefused ? element("p", { class: "field-error", role: "alert" }, "The token that was used is not accepted.") : null,
+    element("h2", { id: "token-title" }, "Authentication required"),
+    element("p", {}, "This cluster requires an API token. You can create one with ", element("code", {}, "horae token create"), "."),
+    wasRejected ? element("p", { class: "field-error", role: "alert" }, "The token is invalid or has expired.") : null,
     element("label", { for: "token" }, "API token"),
     input,
-    element("p", { class: "hint" }, "It stays in this tab and is forgotten when you close it."),
+    element("p", { class: "hint" }, "The token is stored in this tab until you close it."),
     element(
       "div",
       { class: "actions" },
-      element("button", { type: "submit", class: "primary", value: "use" }, "Use this token"),
-      element("button", { type: "button", on: { click: () => dialog.close("") } }, "Not now"),
+      element("button", { type: "submit", class: "primary", value: "use" }, "Sign in"),
+      element("button", { type: "button", on: { click: () => dialog.close("") } }, "Cancel"),
     ),
   );
   const dialog = element("dialog", { "aria-labelledby": "token-title" }, form);

@@ -1,19 +1,19 @@
-// What a page shows when it has nothing else to show: loading, empty, failed; and that what it shows is old.
+// Loading, empty, error and stale states of a page.
 
-import { element, redrawn } from "./dom.js";
-import { instantWords } from "./words.js";
+import { element, keepFocus } from "./dom.js";
+import { formatTime } from "./format.js";
 import { now } from "./clock.js";
 
-export function loading(what) {
-  return element("div", { class: "state", role: "status", "aria-busy": "true" }, element("span", { class: "spinner", "aria-hidden": "true" }), `Loading ${what}…`);
+export function loading(subject) {
+  return element("div", { class: "state", role: "status", "aria-busy": "true" }, element("span", { class: "spinner", "aria-hidden": "true" }), `Loading ${subject}…`);
 }
 
-/** `next`: what to do about it, as text or elements. */
+/** Render an empty state. `next` suggests what to do, as text or elements. */
 export function empty(title, ...next) {
   return element("div", { class: "state" }, element("p", { class: "state-title" }, title), element("div", { class: "soft" }, ...next));
 }
 
-/** What went wrong, and a way to try again. */
+/** Render an error, with an optional retry button. */
 export function failure(problem, retry = null) {
   return element(
     "div",
@@ -25,46 +25,46 @@ export function failure(problem, retry = null) {
 }
 
 function titleOf(problem) {
-  if (problem.status === 401) return "A token is needed";
-  if (problem.status === 403) return "Not allowed";
+  if (problem.status === 401) return "Authentication required";
+  if (problem.status === 403) return "Permission denied";
   if (problem.status === 404) return "Not found";
-  return problem.status === 0 ? "No answer" : "That did not work";
+  return problem.status === 0 ? "Node unreachable" : "Request failed";
 }
 
-/** The banner over data that may be old; `staleSeconds` as api.js tells it. */
-export function staleness(staleSeconds) {
+/** Render a warning for stale data, or return null for current data. See read() in api.js for `staleSeconds`. */
+export function staleNotice(staleSeconds) {
   if (staleSeconds === 0) return null;
-  const age = staleSeconds === null ? "nobody can say how old it is" : `it may be ${Math.ceil(staleSeconds)} s old`;
-  return element("p", { class: "notice stale", role: "status" }, `Stale: no majority of the cluster answers. This is what this node knows; ${age}.`);
+  const age = staleSeconds === null ? "Its age is unknown" : `It may be ${Math.ceil(staleSeconds)} s old`;
+  return element("p", { class: "notice stale", role: "status" }, `Stale data: the cluster has no quorum, so this page shows the node's local copy. ${age}.`);
 }
 
-/** A read that went wrong: what is shown stays, with a note that it is old; where nothing was shown yet, only what went
- * wrong, below the page's `heading` if that is part of it. */
+/** Handle a failed read. Existing content stays and is marked as stale. If there is none, show the error instead,
+ * below `heading` if one is given. */
 export function failed(box, problem, retry, heading = null) {
   const first = [...box.children].find((node) => node !== heading);
   if (!first || problem.status === 404 || first.matches(".failure, [aria-busy]")) {
-    redrawn(box, () => box.replaceChildren(...[heading, failure(problem, retry)].filter(Boolean)));
+    keepFocus(box, () => box.replaceChildren(...[heading, failure(problem, retry)].filter(Boolean)));
     return;
   }
   box.querySelector(":scope > .old")?.remove();
-  const again = element("button", { type: "button", class: "small", "data-key": "retry", on: { click: retry } }, "Try again");
-  box.prepend(element("div", { class: "notice stale old", role: "alert" }, `Stale: this could not be read again. ${problem.message} `, again));
+  const retryButton = element("button", { type: "button", class: "small", "data-key": "retry", on: { click: retry } }, "Try again");
+  box.prepend(element("div", { class: "notice stale old", role: "alert" }, `Stale data: the refresh failed. ${problem.message} `, retryButton));
 }
 
-/** "as of 12:03:04", for data that does not come live. */
+/** Render the update time of polled data, such as "as of 12:03:04". */
 export function asOf() {
-  return element("span", { class: "soft" }, `as of ${instantWords(now()).split(", ").pop()}`);
+  return element("span", { class: "soft" }, `as of ${formatTime(now()).split(", ").pop()}`);
 }
 
-/** A place whose content comes later: `load` makes it, and is called again by whoever tries again. `before`: a place whose content is shown until
- * then. */
-export function place(what, load, signal, before = null) {
+/** Create a container that `load` fills asynchronously, with a retry button on failure. Until then, it shows the
+ * content of the `before` container. */
+export function place(subject, load, signal, before = null) {
   const box = element("div", { class: "place" }, ...(before?.childNodes ?? []));
   const show = async () => {
-    if (box.childElementCount === 0 || box.firstElementChild.classList.contains("failure")) box.replaceChildren(loading(what));
+    if (box.childElementCount === 0 || box.firstElementChild.classList.contains("failure")) box.replaceChildren(loading(subject));
     try {
-      const made = await load();
-      if (!signal.aborted) box.replaceChildren(...[made].flat().filter(Boolean));
+      const content = await load();
+      if (!signal.aborted) box.replaceChildren(...[content].flat().filter(Boolean));
     } catch (problem) {
       if (signal.aborted) return;
       box.replaceChildren(failure(problem, show));

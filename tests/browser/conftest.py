@@ -1,4 +1,4 @@
-"""A real node and a real Chromium, one of each for all tests of this folder."""
+"""Fixtures that share one real node and one Chromium across the browser tests."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.browser.node_process import NodeProcess
 from tests.support.browser.screen import Screen
 
 FLAGS = ("--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars")
-PHOTOGRAPHS = Path(__file__).parent.parent.parent / "build" / "dashboard"
+SCREENSHOTS = Path(__file__).parent.parent.parent / "build" / "dashboard"
 
 
 @pytest.fixture(scope="session")
@@ -42,10 +42,10 @@ def driver(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chrome]:
 
 @pytest.fixture
 def screen(driver: Chrome, node: NodeProcess) -> Iterator[Screen]:
-    """The dashboard of the node. Whatever a test does there: nothing goes to another origin, and no script fails."""
-    looking = Screen(driver, node.url)
-    looking.console_faults(), looking.requested()
-    with looking.looked_at():
-        yield looking
-    assert looking.console_faults() == []
-    assert [url for url in looking.requested() if not url.startswith(f"{node.url}/")] == []
+    """Open the node's dashboard, and check afterwards that no script failed and no other origin was contacted."""
+    dashboard = Screen(driver, node.url)
+    dashboard.console_faults(), dashboard.requested()
+    with dashboard.looked_at():
+        yield dashboard
+    assert dashboard.console_faults() == []
+    assert [url for url in dashboard.requested() if not url.startswith(f"{node.url}/")] == []

@@ -1,4 +1,4 @@
-"""Values with blanks, line breaks or nothing in them are shown, and saved again, as they are."""
+"""The job form preserves empty values, spaces and line breaks."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.browser.screen import Screen
         ("blanks", "Environment", {"env": {"PROMPT": "old> "}}, {"env": {"PROMPT": "new> "}}),
     ],
 )
-def test_to_change_a_word_of_a_field_changes_nothing_else_in_it(
+def test_editing_one_word_preserves_the_rest_of_the_field(
     screen: Screen, node: NodeProcess, name: str, label: str, before: dict[str, Any], after: dict[str, Any]
 ) -> None:
     job_id = node.create(f"exact-{name}", target={"type": "command", "argv": ["true"], **before})

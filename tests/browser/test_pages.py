@@ -1,5 +1,4 @@
-"""Each page on each kind of screen: it fits, it can be read, it can be used without eyes or mouse, and it asks nobody
-else for anything. Photographs of all of them are left in build/dashboard/."""
+"""Layout, contrast and accessibility of every page, on desktop and phone. Screenshots go to build/dashboard/."""
 
 from __future__ import annotations
 
@@ -7,7 +6,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.browser.conftest import PHOTOGRAPHS
+from tests.browser.conftest import SCREENSHOTS
 from tests.support.browser.node_process import NodeProcess
 from tests.support.browser.screen import Screen
 
@@ -16,7 +15,7 @@ LONG = "a-name-that-is-much-longer-than-any-phone-is-wide-" * 2
 
 @dataclass(frozen=True, kw_only=True)
 class Sample:
-    """Something of each kind to look at."""
+    """Sample jobs and runs for the pages to show."""
 
     job: str
     paused: str
@@ -27,14 +26,14 @@ class Sample:
 def sample(node: NodeProcess) -> Sample:
     failing = {"type": "command", "argv": ["sh", "-c", "echo this is not going well; exit 3"]}
     job = node.create(LONG, team="warehouse", schedule=["*/15 * * * *", "7 4 * * *"], tz="Europe/Berlin")
-    frail = node.create("frail", team="billing", target=failing, max_retries=0)
-    for one in (job, job, frail):
+    flaky = node.create("frail", team="billing", target=failing, max_retries=0)
+    for one in (job, job, flaky):
         run_id = node.run(one)
     for name in ("nightly-report", "hourly-import"):
         node.create(name, team="billing", schedule="0 2 * * *" if name.startswith("nightly") else "@hourly")
     node.wait_for_state(run_id, "dead")
-    paused = node.create("rests-a-while", schedule="@every 30s")
-    node.call("POST", f"/v1/jobs/{paused}:pause", {"reason": "the database moves"})
+    paused = node.create("paused-job", schedule="@every 30s")
+    node.call("POST", f"/v1/jobs/{paused}:pause", {"reason": "database migration"})
     return Sample(job=job, paused=paused, dead_run=run_id)
 
 
@@ -59,43 +58,43 @@ CHECKS = {
     ("phone", "dark"): ("contrast",),
     ("phone", "light"): ("overflow", "overlap", "contrast", "accessibility", "targets"),
 }
-"""What depends on the theme is looked at in both, what depends on the size on both."""
+"""Contrast is checked in both themes, and layout at both sizes."""
 
 
-def test_each_page_fits_and_can_be_read_and_used(screen: Screen, sample: Sample) -> None:
-    wrong = []
-    with screen.looked_at(motion="reduce"):  # so that no colour is half way
+def test_every_page_passes_layout_and_accessibility_checks(screen: Screen, sample: Sample) -> None:
+    violations = []
+    with screen.looked_at(motion="reduce"):  # Disable transitions, so that colours are final.
         for name, path in PAGES.items():
             screen.open(path.format(job=sample.job, paused=sample.paused, dead_run=sample.dead_run))
             for (size, theme), checks in CHECKS.items():
                 with screen.looked_at(size=size, theme=theme, motion="reduce"):
-                    found = [(check, fault) for check in checks for fault in screen.check(check)]
-                    screen.photograph(PHOTOGRAPHS / f"{name}-{size}-{theme}.png")
-                wrong += [f"{name} on a {size}, {theme}: {check}: {fault}" for check, fault in found]
-    assert wrong == []
+                    found = [(check, error) for check in checks for error in screen.check(check)]
+                    screen.screenshot(SCREENSHOTS / f"{name}-{size}-{theme}.png")
+                violations += [f"{name} on a {size}, {theme}: {check}: {error}" for check, error in found]
+    assert violations == []
 
 
-def test_dialogs_and_faults_can_be_read_and_used(screen: Screen, sample: Sample) -> None:
-    wrong = []
+def test_dialogs_and_field_errors_pass_accessibility_checks(screen: Screen, sample: Sample) -> None:
+    violations = []
     for size, theme in (("phone", "dark"), ("desktop", "light")):
         with screen.looked_at(size=size, theme=theme):
             screen.open(f"/ui/jobs/{sample.job}")
             screen.press("Pause")
-            screen.see("Pause the job", "dialog")
-            wrong += [*screen.check("contrast"), *screen.check("overflow"), *screen.check("accessibility")]
-            screen.photograph(PHOTOGRAPHS / f"dialog-{size}-{theme}.png")
-            screen.press("Keep as it is")
+            screen.see("Pause job", "dialog")
+            violations += [*screen.check("contrast"), *screen.check("overflow"), *screen.check("accessibility")]
+            screen.screenshot(SCREENSHOTS / f"dialog-{size}-{theme}.png")
+            screen.press("Go back")
             screen.open("/ui/new")
             screen.fill("Schedule", "61 * * * *")
             screen.see("61", "#preview")
-            screen.press("Create the job")
-            screen.see("is needed", ".field-error")
-            wrong += [*screen.check("contrast"), *screen.check("overflow"), *screen.check("accessibility")]
-            screen.photograph(PHOTOGRAPHS / f"faults-{size}-{theme}.png")
-    assert wrong == []
+            screen.press("Create job")
+            screen.until("a field error is shown", "return !!document.querySelector('[name=name][aria-invalid]')")
+            violations += [*screen.check("contrast"), *screen.check("overflow"), *screen.check("accessibility")]
+            screen.screenshot(SCREENSHOTS / f"errors-{size}-{theme}.png")
+    assert violations == []
 
 
-def test_nothing_moves_for_who_wants_it_so(screen: Screen) -> None:
+def test_reduced_motion_disables_animations(screen: Screen) -> None:
     with screen.looked_at(motion="reduce"):
         screen.open("/ui")
         screen.driver.execute_script(  # type: ignore[no-untyped-call]
@@ -106,7 +105,7 @@ def test_nothing_moves_for_who_wants_it_so(screen: Screen) -> None:
         assert screen.check("motion") != []
 
 
-def test_names_and_links_go_where_they_say_without_a_reload(screen: Screen, sample: Sample) -> None:
+def test_links_navigate_without_a_reload(screen: Screen, sample: Sample) -> None:
     screen.open("/ui/dead")
     screen.driver.execute_script("window.sameDocument = true")  # type: ignore[no-untyped-call]
     screen.press("Jobs", "nav")

@@ -82,10 +82,10 @@ def test_a_token_is_asked_for_once_kept_in_the_tab_and_forgotten(looking: Screen
 
     with served(asks_tokens) as looking.url:
         looking.driver.get(looking.url + "/ui")
-        looking.see("Token needed", "dialog")
+        looking.see("Authentication required", "dialog")
         assert looking.check("accessibility") + looking.check("contrast") == []
         looking.driver.switch_to.active_element.send_keys("wrong", Keys.ENTER)
-        looking.see("is not accepted", "dialog")
+        looking.see("is invalid", "dialog")
         looking.driver.switch_to.active_element.send_keys(tokens[0], Keys.ENTER)
         looking.see("guarded", "tbody")
         looking.see("Live", "#live")
@@ -94,14 +94,14 @@ def test_a_token_is_asked_for_once_kept_in_the_tab_and_forgotten(looking: Screen
         looking.press("Jobs", "nav")
         looking.press("guarded")
         looking.press("Pause")
-        looking.press("Pause the job", "dialog")
+        looking.press("Pause job", "dialog")
         looking.see("This needs the role operator", "dialog")
-        looking.press("Keep as it is", "dialog")
+        looking.press("Go back", "dialog")
         assert tokens[0] not in looking.driver.page_source
-        looking.press("Forget token")
-        looking.see("Token needed", "dialog")
-        looking.press("Not now", "dialog")
-        looking.see("A token is needed", "[role=alert]")
+        looking.press("Sign out")
+        looking.see("Authentication required", "dialog")
+        looking.press("Cancel", "dialog")
+        looking.see("Authentication required", "[role=alert]")
         looking.driver.get("about:blank")
 
 
@@ -120,7 +120,7 @@ def test_a_long_log_can_be_downloaded_where_tokens_are_asked_for(looking: Screen
     looking.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
     with served(asks_tokens) as looking.url:
         looking.driver.get(f"{looking.url}/ui/runs/{known['run_id']}")
-        looking.see("Token needed", "dialog")
+        looking.see("Authentication required", "dialog")
         looking.driver.switch_to.active_element.send_keys(known["token"], Keys.ENTER)
         looking.press("Download the last attempt's log")
         file = tmp_path / f"{known['run_id']}.log"
@@ -137,7 +137,7 @@ def test_without_a_majority_it_shows_what_the_node_knows_and_says_how_old_that_i
 
     with served(cut_off) as looking.url:
         looking.open("/ui")
-        looking.see("Stale: no majority of the cluster answers.", "[role=status]")
-        looking.see("it may be 13 s old")
+        looking.see("no quorum", "[role=status]")
+        looking.see("13 s")
         assert looking.check("contrast") == []
         looking.driver.get("about:blank")

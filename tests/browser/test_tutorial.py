@@ -1,4 +1,4 @@
-"""docs/tutorial.md, done as it says: its blocks in one shell, its steps in a browser; what it shows is what happens."""
+"""Run docs/tutorial.md in a shell and a browser, and compare the results with the page."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ STEPS = re.compile(r"^- (.*)$", re.MULTILINE)
 BLOCK_TIMEOUT_S = 60.0
 TICK = timedelta(seconds=2)
 LEASE = timedelta(seconds=10)
-"""Of a node, and somewhat more."""
+"""The lease duration plus a margin."""
 NOT_RUN = "make install"
-"""The environment is there: it is what runs this test."""
+"""The installation step, which is skipped because the tests already run in that environment."""
 
 
 class Block(NamedTuple):
@@ -45,7 +45,7 @@ def blocks_of(page: str) -> list[Block]:
 
 
 def missing_from(printed: str, shown: Sequence[str]) -> list[str]:
-    """Which of the lines that a page shows did not come, in their order. '…' is anything, on its own any lines."""
+    """Return the `shown` lines that do not appear in order in `printed`. '…' matches any text or any lines."""
     lines = [" ".join(line.split()) for line in printed.splitlines()]
     missing = []
     for line in shown:
@@ -61,13 +61,13 @@ def missing_from(printed: str, shown: Sequence[str]) -> list[str]:
 
 
 class Ports:
-    """Free ports in the place of 8101 to 8103 and 7101 to 7103, which end as those do."""
+    """Free ports that replace 8101-8103 and 7101-7103 and have the same last digits."""
 
     def __init__(self) -> None:
         self._blocks = {"810": PortBlock(BLOCK), "710": PortBlock(BLOCK)}
         self._stems = {old: str(-(-block.ports[0] // 10)) for old, block in self._blocks.items()}
 
-    def put_into(self, text: str) -> str:
+    def substitute(self, text: str) -> str:
         return re.sub(r"127\.0\.0\.1:(810|710)", lambda match: f"127.0.0.1:{self._stems[match[1]]}", text)
 
     def release(self) -> None:
@@ -75,8 +75,8 @@ class Ports:
             block.release()
 
 
-class Reader:
-    """Whoever goes through the page: waits where it says that something takes a few seconds, and looks closely."""
+class TutorialUser:
+    """A simulated user who runs the tutorial's blocks and checks their output."""
 
     def __init__(self, shell: ShellSession, ports: Ports) -> None:
         self._shell = shell
@@ -84,8 +84,8 @@ class Reader:
         self.killed_at = datetime.now(UTC)
 
     def do(self, block: Block) -> None:
-        printed = self._shell.run(self._ports.put_into(block.script), timeout_s=BLOCK_TIMEOUT_S)
-        shown = [self._ports.put_into(line) for line in block.shown]
+        printed = self._shell.run(self._ports.substitute(block.script), timeout_s=BLOCK_TIMEOUT_S)
+        shown = [self._ports.substitute(line) for line in block.shown]
         assert missing_from(printed, shown) == [], f"{block.script}printed:\n{printed}"
         if "kill -9" in block.script:
             self.killed_at = datetime.now(UTC)
@@ -95,35 +95,35 @@ class Reader:
         return self._shell.run('echo "$HORAE_TOKEN"', timeout_s=BLOCK_TIMEOUT_S).strip()
 
     def runs(self, job: str) -> list[Any]:
-        """Newest first, from whichever node is up."""
-        [found] = self._ask(f"/v1/jobs?name={job}")
-        return self._ask(f"/v1/jobs/{found['job_id']}/runs?limit=100")
+        """Return the job's runs, newest first, from any reachable node."""
+        [found] = self._list(f"/v1/jobs?name={job}")
+        return self._list(f"/v1/jobs/{found['job_id']}/runs?limit=100")
 
-    def _ask(self, path: str) -> list[Any]:
+    def _list(self, path: str) -> list[Any]:
         for node in (1, 2, 3):
-            url = self._ports.put_into(f"http://127.0.0.1:810{node}{path}")
+            url = self._ports.substitute(f"http://127.0.0.1:810{node}{path}")
             request = urllib.request.Request(url, headers={"Authorization": f"Bearer {self.token}"})
             try:
-                with urllib.request.urlopen(request, timeout=BLOCK_TIMEOUT_S) as answer:
-                    return list(json.load(answer)["items"])
-            except OSError as fault:
-                gone = fault
-        raise gone
+                with urllib.request.urlopen(request, timeout=BLOCK_TIMEOUT_S) as response:
+                    return list(json.load(response)["items"])
+            except OSError as error:
+                last_error = error
+        raise last_error
 
-    def over(self, job: str) -> list[Any]:
-        """The same without those at the top, which are still to come."""
+    def finished_runs(self, job: str) -> list[Any]:
+        """Return the job's runs, starting at the newest successful one."""
         return list(dropwhile(lambda run: run["state"] != "succeeded", self.runs(job)))
 
-    def wait(self, what: str, look: Callable[[], Any]) -> None:
-        wait_until(what, look, BLOCK_TIMEOUT_S, lambda: self._shell.run("tail -n 20 n?.log", timeout_s=BLOCK_TIMEOUT_S))
+    def wait(self, what: str, condition: Callable[[], Any]) -> None:
+        wait_until(
+            what, condition, BLOCK_TIMEOUT_S, lambda: self._shell.run("tail -n 20 n?.log", timeout_s=BLOCK_TIMEOUT_S)
+        )
 
     def wait_for(self, job: str, state: str) -> None:
         self.wait(f"{job} {state}", lambda: any(run["state"] == state for run in self.runs(job)))
 
 
-def test_the_tutorial(driver: Chrome, tmp_path: Path) -> None:
-    """Within ten minutes: a cluster that asks for tokens, a job by command, API and browser, one that failed, a
-    crontab, a killed leader and nothing lost. (I1, I2, I4)"""
+def test_tutorial_runs_as_written(driver: Chrome, tmp_path: Path) -> None:
     (tmp_path / "tmp").mkdir()
     environment = os.environ | {
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
@@ -134,66 +134,69 @@ def test_the_tutorial(driver: Chrome, tmp_path: Path) -> None:
     ports = Ports()
     try:
         with ShellSession(tmp_path, environment) as shell:
-            go_through(Reader(shell, ports), Screen(driver, ports.put_into("http://127.0.0.1:8101")))
+            run_tutorial(TutorialUser(shell, ports), Screen(driver, ports.substitute("http://127.0.0.1:8101")))
     finally:
         ports.release()
         driver.get("about:blank")
-    assert list((tmp_path / "tmp").iterdir()) == [], "it leaves something behind"
+    assert list((tmp_path / "tmp").iterdir()) == [], "the tutorial left files behind"
 
 
-def go_through(reader: Reader, screen: Screen) -> None:
+def run_tutorial(user: TutorialUser, screen: Screen) -> None:
     before: dict[str, Callable[[], None]] = {
-        "horae run list heartbeat\n": lambda: reader.wait_for("heartbeat", "succeeded"),
-        "horae run list by-hand\n": lambda: create_in_the_browser(reader, screen),
-        "horae run list --state dead\n": lambda: reader.wait_for("report", "dead"),
-        "echo 'anvils 3'": lambda: look_at_the_dead(screen),
-        "horae run list heartbeat --limit 15\n": lambda: reader.wait(
-            "what was held is done", lambda: caught_up(reader)
+        "horae run list heartbeat\n": lambda: user.wait_for("heartbeat", "succeeded"),
+        "horae run list by-hand\n": lambda: create_in_the_browser(user, screen),
+        "horae run list --state dead\n": lambda: user.wait_for("report", "dead"),
+        "echo 'anvils 3'": lambda: check_dead_runs_page(screen),
+        "horae run list heartbeat --limit 15\n": lambda: user.wait(
+            "the killed node's runs are finished", lambda: caught_up(user)
         ),
-        "kill $(cat n1.pid": lambda: nothing_is_missing(reader),
+        "kill $(cat n1.pid": lambda: assert_no_tick_is_missing(user),
     }
     for block in blocks_of(PAGE):
         for beginning in [one for one in before if block.script.startswith(one)]:
             before.pop(beginning)()
-        reader.do(block)
+        user.do(block)
     assert not before, "the page no longer has these blocks"
 
 
-def create_in_the_browser(reader: Reader, screen: Screen) -> None:
-    """Each step of the page's list: what is **bold** after 'press' is pressed, else it is a field, and `code` its
-    value."""
+def create_in_the_browser(user: TutorialUser, screen: Screen) -> None:
+    """Follow the list in step 5: click each **label** after "click", and fill each **field** with its `value`."""
     screen.driver.get(f"{screen.url}/ui")
     for step in STEPS.findall(PAGE.partition("## 5.")[2].partition("## 6.")[0]):
         if field := re.match(r"\*\*(.+?)\*\*: (?:`(.+?)`)?", step):
-            value = field[2] or reader.token
+            value = field[2] or user.token
             control = screen.field(field[1])
             control.send_keys(value) if control.tag_name == "select" else screen.fill(field[1], value)
-        for words in re.findall(r'preview shows "(.+?)"', step):
-            screen.see(words, "#preview")
-        for words in re.findall(r"(?:[Cc]lick|then) \*\*(.+?)\*\*", step):
-            screen.press(words)
+        for label in re.findall(r'preview shows "(.+?)"', step):
+            screen.see(label, "#preview")
+        for label in re.findall(r"(?:[Cc]lick|then) \*\*(.+?)\*\*", step):
+            screen.press(label)
     screen.see("Run of by-hand", "h1")
     screen.see("succeeded", "dl .badge")
 
 
-def look_at_the_dead(screen: Screen) -> None:
+def check_dead_runs_page(screen: Screen) -> None:
     screen.press("Dead runs")
     screen.see("exit code 1", "tbody")
     screen.see("report", "tbody")
 
 
-def caught_up(reader: Reader) -> bool:
-    """Whether what was due until the end of the dead node's lease is over, and something after it. Not asked before."""
-    over = reader.over("heartbeat")
-    return bool(over) and instant(over[0]["due_at"]) > reader.killed_at + LEASE and all_succeeded(over)
+def caught_up(user: TutorialUser) -> bool:
+    """Return True once all runs have succeeded up to a time after the killed node's lease expired."""
+    finished_runs = user.finished_runs("heartbeat")
+    return (
+        bool(finished_runs)
+        and instant(finished_runs[0]["due_at"]) > user.killed_at + LEASE
+        and all_succeeded(finished_runs)
+    )
 
 
-def nothing_is_missing(reader: Reader) -> None:
-    over = reader.over("heartbeat")
-    due = [instant(run["due_at"]) for run in reversed(over)]
+def assert_no_tick_is_missing(user: TutorialUser) -> None:
+    finished_runs = user.finished_runs("heartbeat")
+    due = [instant(run["due_at"]) for run in reversed(finished_runs)]
     assert due == [due[0] + number * TICK for number in range(len(due))]
     assert len(due) > LEASE / TICK
-    assert all_succeeded(over)
+    assert all_succeeded(finished_runs)
 
 
 def all_succeeded(runs: Sequence[Any]) -> bool:
@@ -214,11 +217,11 @@ def instant(text: str) -> datetime:
         ([], []),
     ],
 )
-def test_what_is_shown_is_looked_for_in_its_order(shown: list[str], missing: list[str]) -> None:
+def test_expected_output_is_matched_in_order(shown: list[str], missing: list[str]) -> None:
     assert missing_from("a   b c\n  d\n", shown) == missing
 
 
-def test_the_page_has_what_one_should_have_done() -> None:
+def test_tutorial_covers_the_main_commands() -> None:
     scripts = "".join(block.script for block in blocks_of(PAGE))
     for command in ("token bootstrap", "job create", "/v1/jobs", "--state dead", "run logs", "redrive", "--dry-run"):
         assert command in scripts

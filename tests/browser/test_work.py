@@ -1,4 +1,4 @@
-"""What people do with the dashboard, done in a browser against a real node."""
+"""User workflows in the dashboard, against a real node."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.browser.screen import Screen
 HOSTILE = "<img src=x onerror=alert(1)>"
 
 
-def test_a_job_is_created_and_its_schedule_explained_while_it_is_written(screen: Screen, node: NodeProcess) -> None:
+def test_create_job_with_a_live_schedule_preview(screen: Screen, node: NodeProcess) -> None:
     screen.open("/ui")
     screen.press("New job")
     screen.fill("Name", "made-in-a-browser")
@@ -24,34 +24,34 @@ def test_a_job_is_created_and_its_schedule_explained_while_it_is_written(screen:
     screen.until("ten ticks", "return document.querySelectorAll('#preview li').length >= 10")
     screen.field("Kind").send_keys("Nothing")
     screen.fill("Labels", "env=prod")
-    screen.press("Create the job")
+    screen.press("Create job")
     screen.see("made-in-a-browser", "h1")
     [job] = node.call("GET", "/v1/jobs?name=made-in-a-browser")["items"]
     assert (job["schedule"], job["tz"], job["labels"]) == ("0 2 * * mon-fri", "Europe/Berlin", {"env": "prod"})
     assert screen.driver.current_url == f"{node.url}/ui/jobs/{job['job_id']}"
 
 
-def test_what_the_api_refuses_is_said_at_its_field(screen: Screen, node: NodeProcess) -> None:
+def test_validation_errors_appear_at_their_fields(screen: Screen, node: NodeProcess) -> None:
     screen.open("/ui/new")
     screen.fill("Schedule", "61 * * * *")
     screen.see("61", "#preview")
-    assert fault_at(screen, "Schedule")
+    assert error_at(screen, "Schedule")
     screen.fill("Schedule", "@hourly")
-    screen.until("the fault is gone", "return !document.querySelector('[aria-invalid]')")
+    screen.until("the error is gone", "return !document.querySelector('[aria-invalid]')")
     screen.fill("Name", "refused")
     screen.field("Kind").send_keys("Nothing")
     screen.fill("Timeout of an attempt (s)", "-5")
-    screen.press("Create the job")
+    screen.press("Create job")
     screen.see("Timeout of an attempt", "[role=alert]")
-    assert "must be" in fault_at(screen, "Timeout of an attempt (s)")
+    assert "must be" in error_at(screen, "Timeout of an attempt (s)")
     assert screen.driver.switch_to.active_element == screen.field("Timeout of an attempt (s)")
     screen.fill("Timeout of an attempt (s)", "soon")
-    screen.press("Create the job")
-    assert "number" in fault_at(screen, "Timeout of an attempt (s)")
+    screen.press("Create job")
+    assert "number" in error_at(screen, "Timeout of an attempt (s)")
     assert node.call("GET", "/v1/jobs?name=refused")["items"] == []
 
 
-def test_a_change_leaves_alone_what_it_does_not_name(screen: Screen, node: NodeProcess) -> None:
+def test_edit_preserves_untouched_fields(screen: Screen, node: NodeProcess) -> None:
     secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
     target = {"type": "http", "url": "https://a.example", "headers": {"X-A": "1"}, "signing_secret": secret}
     job_id = node.create("changed", target=target, args={"kind": "daily"}, run_on={"zone": "a"})
@@ -60,30 +60,30 @@ def test_a_change_leaves_alone_what_it_does_not_name(screen: Screen, node: NodeP
     screen.fill("Timeout of an attempt (s)", "90")
     screen.press("Save")
     screen.see("changed", "h1")
-    screen.see("90 s at most")
+    screen.see("90 s", "dl")
     after = node.call("GET", f"/v1/jobs/{job_id}")
     kept = [name for name in before if name not in ("version", "updated_at", "timeout_s", "stats", "next_run_at")]
     assert {name: after[name] for name in kept} == {name: before[name] for name in kept}
     assert (after["timeout_s"], after["version"]) == (90, before["version"] + 1)
 
 
-def test_a_change_of_what_somebody_else_changed_is_refused(screen: Screen, node: NodeProcess) -> None:
+def test_edit_is_rejected_after_a_concurrent_change(screen: Screen, node: NodeProcess) -> None:
     job_id = node.create("contested")
     screen.open(f"/ui/jobs/{job_id}/edit")
     node.call("PATCH", f"/v1/jobs/{job_id}", {"priority": 8})
     screen.fill("Retries", "1")
     screen.press("Save")
-    screen.see("Somebody has changed this job", "[role=alert]")
+    screen.see("modified", "[role=alert]")
     assert node.call("GET", f"/v1/jobs/{job_id}")["max_retries"] == 3
 
 
-def test_a_command_is_shown_as_a_shell_would_take_it(screen: Screen, node: NodeProcess) -> None:
+def test_command_is_shown_with_shell_quoting(screen: Screen, node: NodeProcess) -> None:
     argv = ["/bin/sh", "-c", "echo it's $HOME", ""]
     screen.open(f"/ui/jobs/{node.create('quoted', target={'type': 'command', 'argv': argv})}")
     assert screen.find("dd code", "/bin/sh").text == shlex.join(argv)
 
 
-def test_a_running_log_is_seen_live(screen: Screen, node: NodeProcess, tmp_path: Path) -> None:
+def test_run_log_streams_live_as_plain_text(screen: Screen, node: NodeProcess, tmp_path: Path) -> None:
     go_on = shlex.quote(str(tmp_path / "go-on"))
     script = f"echo '{HOSTILE}'; until test -e {go_on}; do sleep 0.05; done; echo the end"
     job_id = node.create(f"talks {HOSTILE}", target={"type": "command", "argv": ["sh", "-c", script]})
@@ -100,17 +100,17 @@ def test_a_running_log_is_seen_live(screen: Screen, node: NodeProcess, tmp_path:
     assert screen.driver.execute_script("return document.querySelectorAll('main img').length") == 0  # type: ignore[no-untyped-call]
 
 
-def test_a_run_is_cancelled(screen: Screen, node: NodeProcess) -> None:
+def test_cancel_run(screen: Screen, node: NodeProcess) -> None:
     run_id = node.run(node.create("sleeps", target={"type": "command", "argv": ["sleep", "60"]}))
     screen.open(f"/ui/runs/{run_id}")
-    screen.press("Cancel the run", "main")
+    screen.press("Cancel run", "main")
     screen.see("Cancel this run?", "dialog")
-    screen.press("Cancel the run", "dialog")
+    screen.press("Cancel run", "dialog")
     screen.see("cancelled", "dl .badge")
     node.wait_for_state(run_id, "cancelled")
 
 
-def test_failed_runs_are_found_under_dead_runs_and_redriven(screen: Screen, node: NodeProcess, tmp_path: Path) -> None:
+def test_redrive_single_and_selected_dead_runs(screen: Screen, node: NodeProcess, tmp_path: Path) -> None:
     repaired = shlex.quote(str(tmp_path / "repaired"))
     target = {"type": "command", "argv": ["sh", "-c", f"test -e {repaired}"]}
     job_id = node.create("dies", team="morgue", target=target, max_retries=0)
@@ -125,7 +125,7 @@ def test_failed_runs_are_found_under_dead_runs_and_redriven(screen: Screen, node
     screen.find("tbody button", "Redrive").click()
     screen.see("3 dead runs")
     screen.driver.execute_script("[...document.querySelectorAll('tbody input')].slice(0, 2).forEach(e => e.click())")  # type: ignore[no-untyped-call]
-    screen.press("Redrive 2 chosen runs")
+    screen.press("Redrive 2 selected runs")
     screen.see("1 dead run")
     last = screen.find("tbody tr td a")
     last.click()
@@ -136,48 +136,48 @@ def test_failed_runs_are_found_under_dead_runs_and_redriven(screen: Screen, node
         node.wait_for_state(run_id, "succeeded")
 
 
-def test_all_dead_runs_of_a_team_are_redriven(screen: Screen, node: NodeProcess) -> None:
+def test_redrive_all_dead_runs_of_a_team(screen: Screen, node: NodeProcess) -> None:
     job_id = node.create("dies-again", team="tomb", target={"type": "command", "argv": ["false"]}, max_retries=0)
     for run_id in [node.run(job_id) for _ in range(2)]:
         node.wait_for_state(run_id, "dead")
     screen.open("/ui/dead")
     screen.find("input[type=search]").send_keys("tomb", Keys.ENTER)
     screen.see("2 dead runs")
-    screen.press("Redrive all of team tomb")
+    screen.press("Redrive all for team tomb")
     screen.press("Redrive all", "dialog")
-    screen.see("2 runs are tried anew", ".toast")
+    screen.see("2 runs redriven", ".toast")
     node.call("DELETE", f"/v1/jobs/{job_id}")
 
 
-def test_a_job_is_paused_found_by_its_state_and_resumed(screen: Screen, node: NodeProcess) -> None:
-    job_id = node.create("rests")
+def test_pause_filter_by_state_and_resume(screen: Screen, node: NodeProcess) -> None:
+    job_id = node.create("pausable")
     screen.open(f"/ui/jobs/{job_id}")
     screen.press("Pause")
-    screen.field("Reason (others will see it; may be empty)").send_keys("the database moves", Keys.ENTER)
+    screen.field("Reason (optional, visible to other users)").send_keys("database migration", Keys.ENTER)
     screen.see("paused", "dl .badge")
-    screen.see("the database moves", "dl")
-    screen.open("/ui?state=paused&q=rests")
-    screen.see("rests", "tbody")
-    screen.press("rests")
+    screen.see("database migration", "dl")
+    screen.open("/ui?state=paused&q=pausable")
+    screen.see("pausable", "tbody")
+    screen.press("pausable")
     screen.press("Resume")
     screen.see("active", "dl .badge")
     assert node.call("GET", f"/v1/jobs/{job_id}")["state"] == "active"
 
 
-def test_a_job_is_deleted_after_a_question(screen: Screen, node: NodeProcess) -> None:
+def test_delete_job_requires_confirmation(screen: Screen, node: NodeProcess) -> None:
     job_id = node.create("goes")
     screen.open(f"/ui/jobs/{job_id}")
     screen.press("Delete")
-    screen.press("Keep as it is")
+    screen.press("Go back")
     assert node.call("GET", f"/v1/jobs/{job_id}")["name"] == "goes"
     screen.press("Delete")
-    screen.press("Delete the job", "dialog")
+    screen.press("Delete job", "dialog")
     screen.see("Jobs", "h1")
     screen.open(f"/ui/jobs/{job_id}")
-    screen.see("There is no job with this id.")
+    screen.see("Job not found", "h1")
 
 
-def test_the_list_follows_what_becomes_of_runs(screen: Screen, node: NodeProcess) -> None:
+def test_job_list_updates_when_a_run_finishes(screen: Screen, node: NodeProcess) -> None:
     job_id = node.create("listed")
     screen.open("/ui?q=LISTED")
     screen.see("1 job")
@@ -187,10 +187,10 @@ def test_the_list_follows_what_becomes_of_runs(screen: Screen, node: NodeProcess
     screen.until("the run", "return document.querySelector('svg.strip').ariaLabel.includes('1 succeeded')")
 
 
-def test_a_job_is_created_with_the_keyboard_alone(screen: Screen, node: NodeProcess) -> None:
+def test_create_job_with_keyboard_only(screen: Screen, node: NodeProcess) -> None:
     screen.open("/ui")
     screen.keys(Keys.TAB)
-    assert screen.driver.switch_to.active_element.text == "Skip to the content"
+    assert screen.driver.switch_to.active_element.text == "Skip to content"
     screen.keys("/")
     assert screen.driver.switch_to.active_element.get_attribute("id") == "search"
     screen.open("/ui")
@@ -203,25 +203,25 @@ def test_a_job_is_created_with_the_keyboard_alone(screen: Screen, node: NodeProc
     screen.keys("@every 1h")
     screen.tab_to("Kind")
     screen.keys("Nothing")
-    screen.tab_to("Create the job")
+    screen.tab_to("Create job")
     screen.keys(Keys.ENTER)
     screen.see("by-hand", "h1")
     assert len(node.call("GET", "/v1/jobs?name=by-hand")["items"]) == 1
 
 
-def fault_at(screen: Screen, label: str) -> str:
-    """What is said at this field, which a screen reader is told with it."""
+def error_at(screen: Screen, label: str) -> str:
+    """Return the error and hint that a screen reader announces for the field."""
     control = screen.field(label)
     assert control.get_attribute("aria-invalid") == "true"
     script = (
         "const ids = arguments[0].getAttribute('aria-describedby').split(' ');"
         "return ids.map(id => document.getElementById(id).innerText)"
     )
-    said: list[str] = screen.driver.execute_script(script, control)  # type: ignore[no-untyped-call]
-    return " ".join(said)
+    texts: list[str] = screen.driver.execute_script(script, control)  # type: ignore[no-untyped-call]
+    return " ".join(texts)
 
 
 def test_a_job_that_reached_max_runs_shows_no_future_ticks(screen: Screen, node: NodeProcess) -> None:
     job_id = node.create("limited", schedule="@every 1s", max_runs=1)
     screen.open(f"/ui/jobs/{job_id}")
-    screen.see("max_runs", "[aria-label='What is to come']")
+    screen.see("max_runs", "[aria-label='Next runs']")

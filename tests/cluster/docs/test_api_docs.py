@@ -1,4 +1,4 @@
-"""The examples of docs/api.md, as a shell runs them, against a real node."""
+"""Run the examples in docs/api.md against a real node."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ PAGE = ROOT / "docs" / "api.md"
 EXAMPLES = re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
 
 
-async def test_the_examples_run(tmp_path: Path) -> None:
+async def test_api_examples_run(tmp_path: Path) -> None:
     assert len(EXAMPLES) >= 5
     async with LocalCluster(tmp_path, size=1) as cluster:
         [url] = cluster.urls.values()

@@ -1,4 +1,4 @@
-"""The programs of the documentation, as they stand there, against a real node."""
+"""Run the example programs in the documentation against a real node."""
 
 from __future__ import annotations
 
@@ -13,8 +13,9 @@ import aiohttp
 from bench.harness.api import Api
 from bench.harness.local_cluster import LocalCluster
 from bench.harness.ports import PortBlock
-from tests.cluster.docs.test_docs_run import BLOCKS, ROOT, run
 from tests.support.cluster.conditions import until
+from tests.support.cluster.docs_shell import BLOCKS, run
+from tests.support.paths import ROOT
 
 DOCS = ROOT / "docs"
 
@@ -24,8 +25,8 @@ def block(page: str, kind: str) -> str:
     return str(found)
 
 
-async def test_the_server_of_idempotent_targets_books_each_run_once(tmp_path: Path) -> None:
-    """Called by a real run, then again as a repeat and as a zombie would. (I3, I4)"""
+async def test_idempotent_target_example_records_each_run_once(tmp_path: Path) -> None:
+    """Call the server from a real run, then simulate a repeat and a stale attempt."""
     ports = PortBlock(1)
     [port] = ports.ports
     (tmp_path / "ledger.py").write_text(block("idempotent-targets.md", "python"))
@@ -36,10 +37,10 @@ async def test_the_server_of_idempotent_targets_books_each_run_once(tmp_path: Pa
     try:
         async with LocalCluster(tmp_path / "cluster", size=1) as cluster, Api(cluster.urls) as api:
             commands = block("idempotent-targets.md", "sh").replace("http://127.0.0.1:9000/", url)
-            await until("the server answers", lambda: answers(url), 20)
+            await until("the server is listening", lambda: is_listening(url), 20)
             await run(f"set -eu\n{commands}", tmp_path, next(iter(cluster.urls.values())))
-            [made] = await until("it is booked", lambda: rows(tmp_path / "ledger.db"), 20)
-            run_id, due_at, amount = made
+            [entry] = await until("the run is recorded", lambda: rows(tmp_path / "ledger.db"), 20)
+            run_id, due_at, amount = entry
             assert amount == 7
 
             async def succeeded() -> bool:
@@ -49,17 +50,17 @@ async def test_the_server_of_idempotent_targets_books_each_run_once(tmp_path: Pa
             assert await post(url, run_id, due_at, token=1) == (200, "already booked")
             assert await post(url, run_id, due_at, token=2) == (200, "already booked")
             assert (await post(url, run_id, due_at, token=1))[0] == 409
-            assert await rows(tmp_path / "ledger.db") == [made]
+            assert await rows(tmp_path / "ledger.db") == [entry]
     finally:
         server.kill()
         await server.wait()
         ports.release()
 
 
-async def answers(url: str) -> bool:
+async def is_listening(url: str) -> bool:
     try:
-        async with aiohttp.ClientSession() as session, session.get(url) as answer:
-            return answer.status == 501  # it knows POST alone
+        async with aiohttp.ClientSession() as session, session.get(url) as response:
+            return response.status == 501  # The server implements only POST.
     except aiohttp.ClientError:
         return False
 
@@ -76,12 +77,12 @@ async def post(url: str, run_id: str, due_at: str, *, token: int) -> tuple[int, 
     headers = {"Idempotency-Key": run_id, "Horae-Fence-Token": str(token), "Horae-Due-At": due_at}
     async with (
         aiohttp.ClientSession() as session,
-        session.post(url, headers=headers, json={"amount": 7}) as answer,
+        session.post(url, headers=headers, json={"amount": 7}) as response,
     ):
-        return answer.status, await answer.text()
+        return response.status, await response.text()
 
 
-async def test_the_program_of_the_python_client_does_what_it_shows(tmp_path: Path) -> None:
+async def test_python_client_example_prints_the_documented_output(tmp_path: Path) -> None:
     (tmp_path / "program.py").write_text(block("python-client.md", "python"))
     async with LocalCluster(tmp_path / "cluster", size=1) as cluster:
         [url] = cluster.urls.values()

@@ -1,21 +1,17 @@
-"""The commands of the documentation, as a shell runs them, against a real node. docs/api.md has test_api_docs.py, the
-tutorial tests/browser/test_tutorial.py, the pages about migrating tests/horae/cli/apply/test_migration_docs.py."""
+"""Run the documentation's shell commands against a real node. ELSEWHERE lists the pages that other tests cover."""
 
 from __future__ import annotations
 
-import asyncio
-import os
 import re
 import shutil
-import sys
 from itertools import product
 from pathlib import Path
 
 from bench.harness.local_cluster import LocalCluster
+from tests.support.cluster.docs_shell import BLOCKS, run
 from tests.support.cluster.sink import Sink
 from tests.support.paths import ROOT
 
-BLOCKS = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 COMMANDS = re.compile(r"^(horae|curl) ", re.MULTILINE)
 ELSEWHERE = {
     "docs/api.md": "tests/cluster/docs/test_api_docs.py",
@@ -27,11 +23,11 @@ ELSEWHERE = {
     "docs/migrate-from-crontab.md": "tests/horae/cli/apply/test_migration_docs.py",
     "docs/members.md": "tests/cluster/operations/test_members.py",
     "docs/schedules.md": "tests/node/cron/test_docs.py",
-    "docs/chaos.md": "tests/chaos/: they take minutes",
-    "docs/cli.md": "tests/horae/cli/test_examples.py: they are the commands' own examples",
+    "docs/chaos.md": "tests/chaos/: the commands take minutes",
+    "docs/cli.md": "tests/horae/cli/test_examples.py: the examples come from the help text",
 }
 NOT_HERE = ("horae dev", "horae serve", "make ", "pip install")
-"""Blocks that start nodes, or install: the tutorial does."""
+"""Blocks that install Horae or start nodes are skipped. The tutorial test covers those steps."""
 CREATED = re.compile(r"job create --name ([\w-]+)")
 
 
@@ -49,7 +45,7 @@ HERE = [page for page in PAGES if page not in ELSEWHERE]
 
 
 def prepared(page: str, folder: Path) -> str:
-    """What a page takes for granted: jobs in files, a run, a backfill."""
+    """Create the files that a page assumes, and return the commands that create its jobs and runs."""
     if page == "docs/jobs-as-files.md":
         [jobs] = [text for kind, text in BLOCKS.findall((ROOT / page).read_text()) if kind == "yaml"]
         (folder / "jobs").mkdir()
@@ -66,7 +62,7 @@ def prepared(page: str, folder: Path) -> str:
 
 
 def script_of(page: str, folder: Path) -> str:
-    """All blocks; a name that was used for another example before is free again."""
+    """Join a page's blocks into one script. Jobs are deleted first, because examples reuse names."""
     lines = ["set -euo pipefail", prepared(page, folder)]
     for block in blocks_of(ROOT / page):
         for name, team in product(CREATED.findall(block), ("default", "billing")):
@@ -79,8 +75,8 @@ def script_of(page: str, folder: Path) -> str:
         ("RUN_ID", "$run_id"),
         ("BACKFILL_ID", "$(horae backfill list report -o yaml | awk '$2 == \"backfill_id:\" {print $3}')"),
         ("nightly-report … ", "nightly-report --schedule @daily --tz UTC --noop "),
-        ("--team billing --prune", "--team billing --prune --yes"),  # a person is asked
-        ("horae secret set", "printf 'what a person types' | horae secret set"),
+        ("--team billing --prune", "--team billing --prune --yes"),  # Skip the confirmation prompt.
+        ("horae secret set", "printf 'example value' | horae secret set"),
         ("/var/lib/horae", str(folder)),
         ("export HORAE_URL=", "shown_url="),
     ):
@@ -88,29 +84,8 @@ def script_of(page: str, folder: Path) -> str:
     return script
 
 
-async def run(script: str, folder: Path, url: str, **variables: str) -> str:
-    process = await asyncio.create_subprocess_exec(
-        *("bash", "-c", script),
-        stdin=asyncio.subprocess.DEVNULL,
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.STDOUT,
-        cwd=folder,
-        env={
-            **os.environ,
-            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-            "PYTHONPATH": str(ROOT),
-            "HORAE_URL": url,
-            **variables,
-        },
-    )
-    async with asyncio.timeout(90):
-        output = (await process.communicate())[0].decode()
-    assert process.returncode == 0, f"{script}\n{output}"
-    return output
-
-
-async def test_the_commands_of_the_pages_run(tmp_path: Path) -> None:
-    """One node for all: a page finds what those before it left, as a reader's cluster has jobs of its own."""
+async def test_documented_commands_run(tmp_path: Path) -> None:
+    """All pages share one node, so each must work on a cluster that already has jobs."""
     async with LocalCluster(tmp_path / "cluster", size=1, flags=["--allow-commands"]) as cluster:
         [url] = cluster.urls.values()
         for page in HERE:
@@ -123,8 +98,8 @@ async def test_the_commands_of_the_pages_run(tmp_path: Path) -> None:
             assert "urn:horae:error" not in output, page
 
 
-async def test_a_target_finishes_later_as_the_page_says(tmp_path: Path) -> None:
-    """What docs/http-targets.md sends completes the attempt. The node asks for no tokens, so any will do."""
+async def test_documented_async_completion_completes_the_attempt(tmp_path: Path) -> None:
+    """The node does not require tokens, so any completion token works."""
     page = "docs/http-targets.md"
     sink = Sink()
     await sink.open()
@@ -148,8 +123,8 @@ async def test_a_target_finishes_later_as_the_page_says(tmp_path: Path) -> None:
         await sink.close()
 
 
-def test_every_page_with_commands_is_run_somewhere() -> None:
+def test_every_page_with_commands_is_covered() -> None:
     assert len(HERE) >= 9
-    assert set(ELSEWHERE) <= {*PAGES}, "these have no commands any more"
+    assert set(ELSEWHERE) <= {*PAGES}, "a listed page no longer has commands"
     for place in ELSEWHERE.values():
         assert (ROOT / place.partition(":")[0]).exists()

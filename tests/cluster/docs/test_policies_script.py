@@ -1,4 +1,4 @@
-"""docs/policies.sh does what it says."""
+"""Run docs/policies.sh, which exits with an error at the first unexpected result."""
 
 from __future__ import annotations
 
@@ -13,8 +13,7 @@ from tests.support.paths import ROOT
 TIMEOUT_S = 240.0
 
 
-def test_the_walk_through_the_policies(tmp_path: Path) -> None:
-    """It ends with an error as soon as something is not as it says, and shows it. (M3, M4, M9, M18, M19)"""
+def test_policies_script_passes(tmp_path: Path) -> None:
     ports = PortBlock(1)
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     try:
@@ -30,4 +29,4 @@ def test_the_walk_through_the_policies(tmp_path: Path) -> None:
     finally:
         ports.release()
     assert ended.returncode == 0, ended.stdout
-    assert list(tmp_path.iterdir()) == [], "it leaves something behind"
+    assert list(tmp_path.iterdir()) == [], "the script left files behind"

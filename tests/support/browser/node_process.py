@@ -1,4 +1,4 @@
-"""One real node, `horae dev`, for a browser to look at; it can be killed and started again."""
+"""A real `horae dev` node that browser tests can kill and restart."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ POLL_EVERY_S = 0.05
 
 
 class NodeProcess:
-    """A node below `root` that may run commands. Use `start` and `kill`."""
+    """A node that stores its data under `root` and allows command targets."""
 
     def __init__(self, root: Path, program: Sequence[str] = (sys.executable, "-c", ENTRY)) -> None:
         self._program = program
@@ -30,7 +30,7 @@ class NodeProcess:
         self.url = f"http://127.0.0.1:{_free_port()}"
 
     def start(self) -> None:
-        """Returns when it is ready."""
+        """Start the node and wait until it is ready."""
         address = self.url.removeprefix("http://")
         flags = ["dev", "--data-dir", str(self._root / "data"), "--http", address, "--allow-commands"]
         with (self._root / "log").open("ab") as log:
@@ -41,10 +41,10 @@ class NodeProcess:
                 start_new_session=True,
                 preexec_fn=death_signal(),
             )
-        self.wait_until("the node is ready", lambda: self._answers("/readyz"), START_TIMEOUT_S)
+        self.wait_until("the node is ready", lambda: self._responds("/readyz"), START_TIMEOUT_S)
 
     def kill(self) -> None:
-        """As by kill -9: nothing is cleaned up."""
+        """Kill the node with SIGKILL."""
         if self._process is not None:
             self._process.send_signal(signal.SIGKILL)
             self._process.wait()
@@ -57,16 +57,16 @@ class NodeProcess:
             self._process = None
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
-        """One call of the API; its JSON."""
+        """Send an API request and return the JSON response."""
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.url + path, data, {"Content-Type": "application/json"}, method=method)
-        with urllib.request.urlopen(request, timeout=30) as answer:
-            return json.load(answer)
+        with urllib.request.urlopen(request, timeout=30) as response:
+            return json.load(response)
 
     def create(self, name: str, **fields: Any) -> str:
-        """A job that by itself does nothing for a long time, unless `fields` say otherwise; its id."""
-        draft = {"name": name, "schedule": "0 0 1 1 *", "tz": "UTC", "target": {"type": "noop"}} | fields
-        return str(self.call("POST", "/v1/jobs", draft)["job_id"])
+        """Create a job and return its ID. By default it is a yearly no-op; `fields` override that."""
+        spec = {"name": name, "schedule": "0 0 1 1 *", "tz": "UTC", "target": {"type": "noop"}} | fields
+        return str(self.call("POST", "/v1/jobs", spec)["job_id"])
 
     def run(self, job_id: str) -> str:
         return str(self.call("POST", f"/v1/jobs/{job_id}:run", {})["run_id"])
@@ -77,10 +77,10 @@ class NodeProcess:
 
         self.wait_until(f"run {run_id} is {state}", reached, 20)
 
-    def wait_until(self, what: str, look: Any, timeout_s: float) -> None:
-        wait_until(what, look, timeout_s, self._log_tail)
+    def wait_until(self, what: str, condition: Any, timeout_s: float) -> None:
+        wait_until(what, condition, timeout_s, self._log_tail)
 
-    def _answers(self, path: str) -> bool:
+    def _responds(self, path: str) -> bool:
         try:
             self.call("GET", path)
         except (urllib.error.URLError, OSError):
@@ -91,10 +91,10 @@ class NodeProcess:
         return (self._root / "log").read_text(errors="replace")[-3000:]
 
 
-def wait_until(what: str, look: Callable[[], Any], timeout_s: float, explain: Callable[[], str]) -> None:
-    """There is no signal to wait for in another process: look again and again. `explain`: what is told of a failure."""
+def wait_until(what: str, condition: Callable[[], Any], timeout_s: float, explain: Callable[[], str]) -> None:
+    """Poll `condition` until it is true. On timeout, raise AssertionError with the output of `explain`."""
     deadline = time.monotonic() + timeout_s
-    while not look():
+    while not condition():
         if time.monotonic() > deadline:
             raise AssertionError(f"not within {timeout_s} s: {what}\n{explain()}")
         time.sleep(POLL_EVERY_S)

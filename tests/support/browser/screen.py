@@ -1,4 +1,4 @@
-"""What a person does with the dashboard, in a real Chromium, and what can be said about a page that they see."""
+"""Helpers that drive and inspect the dashboard in Chromium."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ class Screen:
     def __init__(self, driver: Chrome, url: str) -> None:
         self.driver = driver
         self.url = url
-        self._look = ("desktop", "light", "no-preference")
+        self._emulation = ("desktop", "light", "no-preference")
 
     def open(self, path: str) -> None:
-        """Go there, and wait until nothing is loading any more."""
+        """Open `path` and wait until the page has loaded."""
         self.driver.get(self.url + path)
         self.settled()
 
@@ -43,25 +43,25 @@ class Screen:
         )
 
     def until(self, what: str, script: str, *values: Any) -> Any:
-        """The first true answer of a script."""
+        """Poll a script and return its first truthy result."""
 
-        def look(driver: Chrome) -> Any:
+        def condition(driver: Chrome) -> Any:
             return driver.execute_script(script, *values)  # type: ignore[no-untyped-call]
 
         try:
-            return self._waiting.until(look)
+            return self._waiting.until(condition)
         except TimeoutException:
             raise AssertionError(f"not within {TIMEOUT_S} s: {what}\n{self.text()}") from None
 
     def see(self, text: str, within: str = "body") -> None:
-        """Wait until an element that the selector finds shows the text."""
+        """Wait until an element that matches `within` contains the text."""
         script = "return [...document.querySelectorAll(arguments[0])].some(e => e.innerText.includes(arguments[1]))"
         self.until(f"{within} shows {text!r}", script, within, text)
 
     def find(self, selector: str, text: str = "") -> WebElement:
-        """The first element that is shown and has the text."""
+        """Return the first visible element that matches the selector and contains the text."""
 
-        def look(driver: Chrome) -> WebElement | None:
+        def condition(driver: Chrome) -> WebElement | None:
             try:
                 found = driver.find_elements(By.CSS_SELECTOR, selector)
                 return next((one for one in found if one.is_displayed() and text in one.text), None)
@@ -69,22 +69,22 @@ class Screen:
                 return None
 
         try:
-            return self._waiting.until(look)
+            return self._waiting.until(condition)
         except TimeoutException:
             raise AssertionError(f"no {selector} with {text!r}\n{self.text()}") from None
 
-    def press(self, words: str, within: str = "main, dialog, header") -> None:
-        """Press the button, or follow the link, with exactly these words."""
+    def press(self, label: str, within: str = "main, dialog, header") -> None:
+        """Click the button or link with exactly this label."""
         script = (
             "const places = [...document.querySelectorAll(arguments[0])];"
             "const found = places.flatMap(e => [...e.querySelectorAll('button, a')])"
             ".find(e => e.checkVisibility() && (e.ariaLabel ?? e.innerText).trim() === arguments[1]);"
             "if (found) { found.scrollIntoView({block: 'center'}); found.click(); } return Boolean(found)"
         )
-        self.until(f"{words!r} can be pressed", script, within, words)
+        self.until(f"{label!r} can be pressed", script, within, label)
 
     def field(self, label: str) -> WebElement:
-        """The control with this label."""
+        """Return the form control with this label."""
         script = (
             "return [...document.querySelectorAll('label')].filter(e => e.checkVisibility() && "
             "e.firstChild?.textContent.trim() === arguments[0]).map(e => e.control)[0]"
@@ -100,8 +100,8 @@ class Screen:
     def keys(self, *keys: str) -> None:
         self.driver.switch_to.active_element.send_keys(*keys)
 
-    def tab_to(self, words: str) -> None:
-        """Press Tab until what has the focus says these words; each stop on the way must be seen to have it."""
+    def tab_to(self, label: str) -> None:
+        """Press Tab until the element with this label has the focus. Each stop must have a visible focus ring."""
         script = (
             "const e = document.activeElement, s = getComputedStyle(e), r = e.getBoundingClientRect();"
             "const seen = s.outlineStyle !== 'none' && parseFloat(s.outlineWidth) >= 2 && r.width > 0;"
@@ -110,17 +110,17 @@ class Screen:
         )
         for _ in range(TABS_MAX):
             self.keys(Keys.TAB)
-            said, is_seen, markup = self.driver.execute_script(script)  # type: ignore[no-untyped-call]
-            assert is_seen, f"one cannot see that this has the focus: {markup}"
-            if said == words:
+            texts, is_visible, markup = self.driver.execute_script(script)  # type: ignore[no-untyped-call]
+            assert is_visible, f"no visible focus ring: {markup}"
+            if texts == label:
                 return
-        raise AssertionError(f"Tab never came to {words!r}\n{self.text()}")
+        raise AssertionError(f"Tab never reached {label!r}\n{self.text()}")
 
     def text(self) -> str:
         return str(self.driver.execute_script("return document.body.innerText"))  # type: ignore[no-untyped-call]
 
     def check(self, name: str) -> list[str]:
-        """What a check of page_checks.js finds wrong on the page."""
+        """Run a check from page_checks.js and return its violations."""
         found: list[str] = self.driver.execute_script(f"{CHECKS}; return {name}()")  # type: ignore[no-untyped-call]
         return found
 
@@ -128,37 +128,37 @@ class Screen:
     def looked_at(
         self, *, size: str = "desktop", theme: str = "light", motion: str = "no-preference"
     ) -> Iterator[None]:
-        """On a screen of that size, by somebody who likes it so; then again as before."""
-        before, self._look = self._look, (size, theme, motion)
+        """Temporarily emulate a screen size, colour scheme and motion preference."""
+        before, self._emulation = self._emulation, (size, theme, motion)
         self._emulate()
         try:
             yield
         finally:
-            self._look = before
+            self._emulation = before
             self._emulate()
 
     def _emulate(self) -> None:
-        size, theme, motion = self._look
+        size, theme, motion = self._emulation
         width, height = SIZES[size]
         metrics = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": size == "phone"}
-        wishes = {"prefers-color-scheme": theme, "prefers-reduced-motion": motion}
-        features = [{"name": name, "value": value} for name, value in wishes.items()]
+        preferences = {"prefers-color-scheme": theme, "prefers-reduced-motion": motion}
+        features = [{"name": name, "value": value} for name, value in preferences.items()]
         self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
         self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
 
-    def photograph(self, path: Path) -> None:
-        """The whole page, not only what fits the screen."""
-        answer = self.driver.execute_cdp_cmd("Page.captureScreenshot", {"captureBeyondViewport": True})
+    def screenshot(self, path: Path) -> None:
+        """Save a screenshot of the full page."""
+        response = self.driver.execute_cdp_cmd("Page.captureScreenshot", {"captureBeyondViewport": True})
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(base64.b64decode(answer["data"]))
+        path.write_bytes(base64.b64decode(response["data"]))
 
     def console_faults(self) -> list[str]:
-        """What the browser complained about since the last call, but for answers that say no."""
+        """Return the console messages since the last call, except network errors."""
         entries = self.driver.get_log("browser")  # type: ignore[no-untyped-call]
         return [entry["message"] for entry in entries if entry["source"] != "network"]
 
     def requested(self) -> list[str]:
-        """The address of each request since the last call."""
+        """Return the URLs requested since the last call."""
         events = [json.loads(entry["message"])["message"] for entry in self.driver.get_log("performance")]  # type: ignore[no-untyped-call]
         return [event["params"]["request"]["url"] for event in events if event["method"] == "Network.requestWillBeSent"]
 

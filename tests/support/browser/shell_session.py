@@ -1,5 +1,4 @@
-"""One bash in a terminal of its own, as a reader of the documentation has it: blocks go in one by one, and what they
-print comes out."""
+"""A persistent bash session on a pseudo-terminal, for running documentation blocks."""
 
 from __future__ import annotations
 
@@ -19,7 +18,7 @@ READ_BYTES = 65_536
 
 
 class ShellSession:
-    """A context manager. `folder`: where it begins, and where its blocks are kept. A command that fails ends it."""
+    """A bash session that starts in `folder` and exits when a command fails. Use it as a context manager."""
 
     def __init__(self, folder: Path, environment: Mapping[str, str]) -> None:
         self._folder = folder
@@ -42,18 +41,18 @@ class ShellSession:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        # What it started is of its group, and the nodes of a page that failed must not stay.
+        # Kill the whole process group, so that a failed test leaves no nodes running.
         with suppress(ProcessLookupError):
             os.killpg(self._process.pid, signal.SIGKILL)
         self._process.communicate()
         os.close(self._terminal)
 
     def run(self, block: str, *, timeout_s: float) -> str:
-        """What the block prints. AssertionError, with that, when it fails or takes too long."""
+        """Run a block and return its output. Raise AssertionError if it fails or times out."""
         self._blocks += 1
         script = self._folder / f"block-{self._blocks}.sh"
         script.write_text(block)
-        mark = f"--- the end of it: {secrets.token_hex(8)}"
+        mark = f"--- end of block: {secrets.token_hex(8)}"
         assert self._process.stdin is not None
         self._process.stdin.write(f"source '{script}' < /dev/null; printf '\\n%s\\n' '{mark}'\n".encode())
         self._process.stdin.flush()
@@ -63,9 +62,9 @@ class ShellSession:
         text = ""
         while mark not in text:
             readable, _, _ = select.select([self._terminal], [], [], max(deadline - time.monotonic(), 0))
-            assert readable, f"takes too long:\n{block}\nprinted so far:\n{text}"
+            assert readable, f"timed out:\n{block}\nprinted so far:\n{text}"
             try:
                 text += os.read(self._terminal, READ_BYTES).decode(errors="replace").replace("\r\n", "\n")
-            except OSError:  # how a terminal tells that nobody writes to it any more
+            except OSError:  # A pseudo-terminal raises EIO when its last writer exits.
                 raise AssertionError(f"ended with {self._process.wait()}:\n{block}\nprinted:\n{text}") from None
         return text.partition(f"\n{mark}")[0]

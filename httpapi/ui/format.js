@@ -1,4 +1,4 @@
-// Times, durations and counts, in words.
+// Formatting of times, durations and counts.
 
 import { element } from "./dom.js";
 import { now } from "./clock.js";
@@ -10,7 +10,7 @@ const UNITS = [
   ["s", 1000],
 ];
 
-/** 340 ms · 1.2 s · 4 min 10 s · 2 h 5 min · 3 d 4 h */
+/** Format a duration, such as "340 ms", "1.2 s", "4 min 10 s" or "3 d 4 h". */
 export function duration(ms) {
   const size = Math.abs(ms);
   if (size < 1000) return `${Math.round(size)} ms`;
@@ -18,7 +18,7 @@ export function duration(ms) {
   return wholeDuration(size);
 }
 
-/** The same without fractions: for countdowns. */
+/** Format a duration in whole seconds, for countdowns. */
 export function wholeDuration(ms) {
   const size = Math.round(Math.abs(ms) / 1000) * 1000;
   const first = UNITS.findIndex(([, unit]) => size >= unit);
@@ -31,7 +31,7 @@ export function wholeDuration(ms) {
   return parts.join(" ");
 }
 
-export function untilWords(ms) {
+export function formatCountdown(ms) {
   if (ms > 500) return `in ${wholeDuration(ms)}`;
   return ms > -5500 ? "now" : `due ${wholeDuration(ms)} ago`;
 }
@@ -40,40 +40,40 @@ const formats = new Map();
 
 function formatIn(zone) {
   if (!formats.has(zone)) {
-    const wanted = { year: "numeric", month: "short", day: "2-digit", hour: "2-digit", minute: "2-digit", second: "2-digit" };
-    let made;
+    const options = { year: "numeric", month: "short", day: "2-digit", hour: "2-digit", minute: "2-digit", second: "2-digit" };
+    let format;
     try {
-      made = new Intl.DateTimeFormat("en-GB", { ...wanted, hourCycle: "h23", timeZone: zone });
+      format = new Intl.DateTimeFormat("en-GB", { ...options, hourCycle: "h23", timeZone: zone });
     } catch {
-      made = new Intl.DateTimeFormat("en-GB", { ...wanted, hourCycle: "h23", timeZone: "UTC" });
+      format = new Intl.DateTimeFormat("en-GB", { ...options, hourCycle: "h23", timeZone: "UTC" });
     }
-    formats.set(zone, made);
+    formats.set(zone, format);
   }
   return formats.get(zone);
 }
 
-/** 30 Nov 2026, 02:00:00 in that zone; absent: the browser's own. */
-export function instantWords(iso, zone = undefined) {
+/** Format a time as "30 Nov 2026, 02:00:00". The default zone is the browser's. */
+export function formatTime(iso, zone = undefined) {
   return formatIn(zone).format(new Date(iso));
 }
 
-/** A <time> that shows local time, and UTC to who asks for more. */
+/** Create a <time> element that shows local time, with UTC in its tooltip. */
 export function timeElement(iso, { zone, missing = "–" } = {}) {
   if (!iso) return element("span", { class: "soft" }, missing);
-  return element("time", { datetime: iso, title: `${iso} (UTC)` }, instantWords(iso, zone));
+  return element("time", { datetime: iso, title: `${iso} (UTC)` }, formatTime(iso, zone));
 }
 
-/** A <time> that says how long until then; `refreshCountdowns` keeps it true. */
+/** Create a <time> element that counts down. refreshCountdowns() updates it. */
 export function countdown(iso) {
   if (!iso) return element("span", { class: "soft" }, "–");
-  const title = `${instantWords(iso)}, ${iso} (UTC)`;
-  return element("time", { datetime: iso, title, class: "countdown" }, untilWords(Date.parse(iso) - now()));
+  const title = `${formatTime(iso)}, ${iso} (UTC)`;
+  return element("time", { datetime: iso, title, class: "countdown" }, formatCountdown(Date.parse(iso) - now()));
 }
 
 export function refreshCountdowns(container) {
   for (const node of container.querySelectorAll("time.countdown")) {
-    const words = untilWords(Date.parse(node.dateTime) - now());
-    if (node.textContent !== words) node.textContent = words;
+    const text = formatCountdown(Date.parse(node.dateTime) - now());
+    if (node.textContent !== text) node.textContent = text;
   }
 }
 
@@ -81,24 +81,24 @@ export function count(number, one, many = `${one}s`) {
   return `${number.toLocaleString("en-GB")} ${number === 1 ? one : many}`;
 }
 
-/** A job's schedule as it was written, an expression a line. */
+/** Render a job's schedule, one expression per line. */
 export function scheduleLines(job) {
   const lines = job.schedule === null ? [job.run_at === null ? "once" : `once, ${job.run_at}`] : [job.schedule].flat();
   return lines.map((line) => element("code", { class: "below" }, line));
 }
 
-/** A program and its arguments as a shell would take them, so that one sees where each ends. */
+/** Format a program and its arguments with shell quoting. */
 export function commandLine(argv) {
   return argv.map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'"'"'`)}'`)).join(" ");
 }
 
-/** How late a run's first attempt began, in ms; null where that is not known. */
-export function latenessOf(run) {
-  const began = (run.attempts.find((attempt) => attempt.outcome !== "lost" || attempt.started_at) ?? run).started_at;
-  return began === null ? null : Math.max(Date.parse(began) - Date.parse(run.release_at), 0);
+/** Return the start delay of a run's first attempt in milliseconds, or null if it is unknown. */
+export function startDelayOf(run) {
+  const startedAt = (run.attempts.find((attempt) => attempt.outcome !== "lost" || attempt.started_at) ?? run).started_at;
+  return startedAt === null ? null : Math.max(Date.parse(startedAt) - Date.parse(run.release_at), 0);
 }
 
-/** How long a run's last attempt, or this attempt, took in ms; null where that is not known. */
+/** Return the duration of an attempt, or of a run's last attempt, in milliseconds, or null if it is unknown. */
 export function durationOf(run) {
   return run.started_at === null || run.finished_at === null ? null : Date.parse(run.finished_at) - Date.parse(run.started_at);
 }

@@ -1,0 +1,36 @@
+"""Helpers for running the documentation's code blocks in a shell."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import sys
+from pathlib import Path
+
+from tests.support.paths import ROOT
+
+BLOCKS = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
+"""A fenced Markdown code block, as (language, text)."""
+
+
+async def run(script: str, folder: Path, url: str, **variables: str) -> str:
+    """Run a bash script in `folder` against the node at `url`. Assert that it succeeds, and return its output."""
+    process = await asyncio.create_subprocess_exec(
+        *("bash", "-c", script),
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+        cwd=folder,
+        env={
+            **os.environ,
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+            "PYTHONPATH": str(ROOT),
+            "HORAE_URL": url,
+            **variables,
+        },
+    )
+    async with asyncio.timeout(90):
+        output = (await process.communicate())[0].decode()
+    assert process.returncode == 0, f"{script}\n{output}"
+    return output
