@@ -11,7 +11,6 @@ from executor import validation
 from executor.base import environment
 from executor.http import signing
 from executor.process import validation as admission_processes
-from httpapi.app import build_app
 from httpapi.openapi.document import described_routes, document
 from node.interface import ARGS_BYTES_MAX, LABELS_MAX
 from node.runlogs.archiver import ArchiveFigures
@@ -21,7 +20,7 @@ from node.telemetry.metrics import Metrics, StateGauges
 from raftlog.base.interface import LogStatus, Role
 from statemachine.model.limits import JOB_CALENDARS_MAX, RUN_ON_MAX
 from statemachine.model.records import Counters
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import open_backend
 
 MADE = "Made of {source} by `HORAE_REWRITE=1 pytest tests/test_reference_pages.py`.\n"
 TARGETS = ("HttpTarget", "ContainerTarget", "CommandTarget")
@@ -57,7 +56,8 @@ CHECKED_ELSEWHERE: Mapping[str, str] = {
 
 
 def jobs_page() -> str:
-    schemas = document(described_routes(build_app(Twin())), version="")["components"]["schemas"]
+    with open_backend() as backend:
+        schemas = document(described_routes(backend.app()), version="")["components"]["schemas"]
     parts = [
         "# The fields of a job\n",
         MADE.format(source="the types that validate a job"),

@@ -2,84 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import socket
-import threading
-from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from unittest.mock import patch
 
 import click
-import msgspec
 import pytest
-from aiohttp import web
-from click.testing import CliRunner, Result
-from msgspec.structs import replace
 
-from horae.cli.main import main
 from horae.cli.support.output import cell, table
-from httpapi.app import build_app
-from node.interface import OutcomeUnknown, RunState, Unavailable
+from node.interface import OutcomeUnknown, Unavailable
 from node.interface.errors import TargetNotGranted
-from statemachine.model.records import Quarantine
-from tests.support.httpapi.twin import NOW_MS, Twin
-
-Horae = Callable[..., Result]
-
-
-class Server:
-    """A node in a thread of its own, since a command runs a loop of its own."""
-
-    def __init__(self, twin: Twin) -> None:
-        self.twin = twin
-        self.address = ""
-        self._started = threading.Event()
-        self._loop = asyncio.new_event_loop()
-        self._stop = asyncio.Event()
-        self._thread = threading.Thread(target=self._loop.run_until_complete, args=(self._serve(),))
-
-    async def _serve(self) -> None:
-        runner = web.AppRunner(build_app(self.twin, node=self.twin.node), access_log=None)
-        await runner.setup()
-        await web.TCPSite(runner, "127.0.0.1", 0).start()
-        host, port = runner.addresses[0][:2]
-        self.address = f"http://{host}:{port}"
-        self._started.set()
-        await self._stop.wait()
-        await runner.cleanup()
-
-    def __enter__(self) -> Server:
-        self._thread.start()
-        assert self._started.wait(5)
-        return self
-
-    def __exit__(self, *failure: object) -> None:
-        self._loop.call_soon_threadsafe(self._stop.set)
-        self._thread.join()
-        self._loop.close()
-
-
-@pytest.fixture
-def server() -> Iterator[Server]:
-    with Server(Twin()) as server:
-        yield server
-
-
-@pytest.fixture
-def horae(server: Server) -> Horae:
-    def run(*arguments: str, exit_code: int = 0, **options: Any) -> Result:
-        result = CliRunner(env={"HORAE_URL": server.address}).invoke(main, list(arguments), **options)
-        assert result.exit_code == exit_code, (result.output, result.exception)
-        return result
-
-    return run
-
-
-def create(horae: Horae, *more: str) -> dict[str, Any]:
-    result = horae("job", "create", "--name", "beat", "--schedule", "@every 5s", "--noop", *more)
-    created: dict[str, Any] = json.loads(result.stdout)
-    return created
+from tests.support.horae.cli import Horae, create
+from tests.support.httpapi.threaded import Server
 
 
 def test_create_sends_every_option(horae: Horae) -> None:
@@ -132,7 +67,7 @@ def test_a_refusal_names_the_fields_and_exits_with_1(horae: Horae) -> None:
 def test_a_taken_name_exits_with_1(horae: Horae) -> None:
     create(horae)
     result = horae("job", "create", "--name", "beat", "--schedule", "@every 9s", "--noop", exit_code=1)
-    assert "beat" in result.stderr
+    assert "name" in result.stderr
 
 
 def test_jobs_are_listed_as_json_in_a_pipe_and_as_a_table_when_asked(horae: Horae) -> None:
@@ -147,15 +82,13 @@ def test_jobs_are_listed_as_json_in_a_pipe_and_as_a_table_when_asked(horae: Hora
 def test_a_jobs_history_is_shown_added_up(horae: Horae, server: Server) -> None:
     job_id = create(horae)["job_id"]
     assert "none yet" in horae("job", "show", job_id, "-o", "table").stdout
-    run_id = server.twin.fire(job_id, NOW_MS).run_id
-    server.twin.finish(run_id)
+    run_id = server.backend.finish(server.backend.fire(job_id))
     assert horae("job", "list", "-o", "table").stdout.splitlines()[1].split()[-2:] == ["succeeded", job_id]
     shown = dict(line.split(maxsplit=1) for line in horae("job", "show", job_id, "-o", "table").stdout.splitlines())
     assert shown["runs"] == "1 succeeded"
-    assert shown["last_success"] == f"2026-11-30T01:00:01.004Z {run_id}"
+    assert shown["last_success"] == f"2026-11-30T01:00:06.004Z {run_id}"
     assert "last_failure" not in shown and "consecutive_failures" not in shown
-    twin_run = server.twin.fire(job_id, NOW_MS + 5000)
-    server.twin.put_run(msgspec.structs.replace(twin_run, state=RunState.DEAD, finished_ms=NOW_MS + 6000))
+    server.backend.exhaust(server.backend.fire(job_id))
     shown = dict(line.split(maxsplit=1) for line in horae("job", "show", job_id, "-o", "table").stdout.splitlines())
     assert (shown["runs"], shown["consecutive_failures"]) == ("1 succeeded, 1 dead", "1")
 
@@ -216,12 +149,12 @@ def test_run_now_and_its_history(horae: Horae) -> None:
 
 def test_runs_are_filtered_and_shown_with_their_attempts(horae: Horae, server: Server) -> None:
     job_id = create(horae)["job_id"]
-    first, second = (server.twin.fire(job_id, NOW_MS + number * 5000).run_id for number in range(2))
-    server.twin.finish(first, output=b"hello\nworld\n", status=204)
+    first, second = (server.backend.fire(job_id) for _ in range(2))
+    server.backend.finish(first, b"hello\nworld\n", status=204)
     table_of_runs = horae("run", "list", "beat", "--state", "succeeded", "-o", "table").stdout.splitlines()
     assert len(table_of_runs) == 2
-    assert table_of_runs[1].split()[:2] == ["2026-11-30T01:00:00.000Z", "succeeded"]
-    assert horae("run", "list", "beat", "--from", "2026-11-30T01:00:05Z", "-o", "table").stdout.count(second) == 1
+    assert table_of_runs[1].split()[:2] == ["2026-11-30T01:00:05.000Z", "succeeded"]
+    assert horae("run", "list", "beat", "--from", "2026-11-30T01:00:10Z", "-o", "table").stdout.count(second) == 1
     text = horae("run", "show", first, "-o", "table").stdout
     assert "fence_token" in text
     assert "204" in text.splitlines()[-1]
@@ -235,16 +168,15 @@ def test_a_run_is_cancelled(horae: Horae, server: Server) -> None:
     cancelled = json.loads(horae("run", "cancel", first, "--reason", "typo").stdout)
     assert (cancelled["state"], cancelled["reason"], cancelled["effective"]) == ("cancelled", "cancelled: typo", True)
     assert horae("run", "cancel", first, "-o", "table").stdout == f"run {first} is cancelled\n"
-    server.twin.put_run(replace(server.twin.runs_by_id[second], state=RunState.RUNNING, node="n1"))
+    server.backend.start(second)
     assert "n1 has not confirmed" in horae("run", "cancel", second, "-o", "table").stdout
-    server.twin.finish(second)
-    assert "ended" in horae("run", "cancel", second, exit_code=1).stderr
+    finished = server.backend.finish(json.loads(horae("job", "run", "beat").stdout)["run_id"])
+    assert "succeeded" in horae("run", "cancel", finished, exit_code=1).stderr
 
 
 def test_a_log_is_followed_with_output_on_stdout_and_all_else_on_stderr(horae: Horae, server: Server) -> None:
     """(M4)"""
-    run_id = server.twin.fire(create(horae)["job_id"], NOW_MS).run_id
-    server.twin.finish(run_id, output=b"gr\xc3\xbc\xc3\x9fe\n\xff")
+    run_id = server.backend.finish(server.backend.fire(create(horae)["job_id"]), b"gr\xc3\xbc\xc3\x9fe\n\xff")
     followed = horae("run", "logs", "-f", run_id)
     assert followed.stdout_bytes == b"gr\xc3\xbc\xc3\x9fe\n\xff"
     assert followed.stderr.splitlines() == ["--- attempt 1 on n1", "--- succeeded"]
@@ -252,44 +184,41 @@ def test_a_log_is_followed_with_output_on_stdout_and_all_else_on_stderr(horae: H
 
 
 def test_run_show_prints_the_full_attempt_detail(horae: Horae, server: Server) -> None:
-    run = server.twin.finish(server.twin.fire(create(horae)["job_id"], NOW_MS).run_id)
-    attempt = replace(run.attempts[0], detail="x" * 200 + "\x1bremedy")
-    server.twin.put_run(replace(run, attempts=(attempt,)))
-    assert "x" * 200 + " remedy" in horae("run", "show", run.run_id, "-o", "table").stdout
+    run_id = server.backend.finish(server.backend.fire(create(horae)["job_id"]), detail="x" * 200 + "\x1bremedy")
+    assert "x" * 200 + " remedy" in horae("run", "show", run_id, "-o", "table").stdout
 
 
 def test_dead_runs_are_listed_and_redriven(horae: Horae, server: Server) -> None:
     job_id = create(horae)["job_id"]
-    runs = [server.twin.fire(job_id, NOW_MS + number * 5000) for number in range(3)]
-    for run in runs:
-        server.twin.put_run(replace(run, state=RunState.DEAD))
+    runs = [server.backend.exhaust(server.backend.fire(job_id)) for _ in range(3)]
     listed = json.loads(horae("run", "list", "--state", "dead", "--team", "default").stdout)["items"]
-    assert [one["run_id"] for one in listed] == [run.run_id for run in reversed(runs)]
-    assert horae("run", "redrive", runs[0].run_id, "-o", "table").stdout == "1 redriven\n"
+    assert [one["run_id"] for one in listed] == runs[::-1]
+    assert horae("run", "redrive", runs[0], "-o", "table").stdout == "1 redriven\n"
     assert json.loads(horae("run", "redrive", "--job", "beat").stdout)["redriven"] == 2
     assert json.loads(horae("run", "redrive", "--team", "default").stdout)["redriven"] == 0
-    assert "dead" in horae("run", "redrive", runs[0].run_id, exit_code=1).stderr
+    assert "dead" in horae("run", "redrive", runs[0], exit_code=1).stderr
     for wrong in (("run", "list"), ("run", "list", "--state", "queued"), ("run", "redrive")):
         horae(*wrong, exit_code=2)
 
 
 def test_dead_runs_of_all_jobs_are_listed_with_team_and_job(horae: Horae, server: Server) -> None:
     job_id = create(horae, "--team", "red")["job_id"]
-    server.twin.put_run(replace(server.twin.fire(job_id, NOW_MS), state=RunState.DEAD))
+    server.backend.exhaust(server.backend.fire(job_id))
     header, row = horae("run", "list", "--state", "dead", "-o", "table").stdout.splitlines()
     assert (header.split()[:3], row.split()[:2]) == (["TEAM", "JOB", "ID"], ["red", job_id])
     assert horae("run", "list", "beat", "--state", "dead", "-o", "table").stdout.startswith("DUE")
 
 
-def test_what_cannot_be_redriven_does_not_stand_in_the_way_of_older_runs(horae: Horae, server: Server) -> None:
-    server.twin.redrive_max = 2
+def test_what_cannot_be_redriven_does_not_stand_in_the_way_of_older_runs(
+    horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.service.runs.REDRIVE_MAX", 2)
     kept, gone = create(horae)["job_id"], create(horae, "--name", "gone")["job_id"]
-    for number, job_id in enumerate([kept] * 3 + [gone] * 5):
-        run = server.twin.fire(job_id, NOW_MS + number * 5000)
-        server.twin.put_run(replace(run, state=RunState.DEAD))
+    for job_id in [kept] * 3 + [gone] * 8:
+        server.backend.exhaust(server.backend.fire(job_id))
     horae("job", "delete", gone)
     result = horae("run", "redrive", "--team", "default", exit_code=1)
-    assert json.loads(result.stdout) == {"redriven": 3, "refused": 5, "remaining": False}
+    assert json.loads(result.stdout) == {"redriven": 3, "refused": 8, "remaining": False}
     assert "Run `horae run redrive RUN_ID` to see the reason." in result.stderr
 
 
@@ -316,10 +245,10 @@ def test_the_cluster_is_shown(horae: Horae) -> None:
 
 
 def test_the_leadership_is_handed_over(horae: Horae, server: Server) -> None:
-    server.twin.addresses["n2"] = "127.0.0.1:8102"
+    server.backend.add_peer("n2")
     assert horae("cluster", "transfer", "n2", "-o", "table").stdout == "node n2 leads\n"
-    assert server.twin.leader == "n2"
-    server.twin.leader = "n1"
+    assert server.backend.log.leader == "n2"
+    server.backend.log.leader = "n1"
     refused = horae("cluster", "transfer", "n9", exit_code=1)
     assert "to: is no member" in refused.stderr
 
@@ -336,7 +265,7 @@ def test_no_node_exits_with_3(horae: Horae) -> None:
 def test_no_quorum_exits_with_3_and_says_whether_to_look(
     horae: Horae, server: Server, error: Exception, repeat: bool
 ) -> None:
-    server.twin.broken = error
+    server.backend.fail_with(error)
     result = horae("job", "create", "--name", "a", "--schedule", "@every 5s", "--noop", exit_code=3)
     assert str(error) in result.stderr
     assert ("It may have happened" in result.stderr) is repeat
@@ -361,7 +290,7 @@ def test_states_are_coloured_and_columns_still_align() -> None:
 
 
 def test_a_job_is_paused_and_resumed(horae: Horae, server: Server) -> None:
-    create(horae)
+    job_id = create(horae)["job_id"]
     paused = json.loads(horae("job", "pause", "beat", "--reason", "flood", "--version", "1").stdout)
     assert (paused["state"], paused["pause_reason"], paused["effective"]) == ("paused", "flood", True)
     assert "paused" in horae("job", "list", "-o", "table").stdout
@@ -369,7 +298,7 @@ def test_a_job_is_paused_and_resumed(horae: Horae, server: Server) -> None:
     assert resumed.startswith("resumed beat, next run 2026-")
     horae("job", "resume", "beat", "--from", "then", exit_code=2)
     horae("job", "pause", "beat", "--version", "1", exit_code=1)
-    server.twin.effective = False
+    server.backend.claim(server.backend.fire(job_id))
     assert "not effective yet" in horae("job", "pause", "beat", "-o", "table").stderr
     assert "not effective yet" in horae("job", "delete", "beat").stderr
 
@@ -415,14 +344,16 @@ def test_the_name_of_a_job_is_no_run(horae: Horae, verb: str) -> None:
 
 
 def test_a_missing_grant_is_reported_once_without_a_token_hint(horae: Horae, server: Server) -> None:
-    server.twin.broken = TargetNotGranted.of_field("target.type", "team red may not use command targets")
+    server.backend.fail_with(TargetNotGranted.of_field("target.type", "team red may not use command targets"))
     refused = horae("job", "list", env={"HORAE_TOKEN": "t"}, exit_code=1)
     assert refused.stderr == "Error: Team red may not use command targets.\n"
 
 
+@pytest.mark.plants_bug
 def test_release_reports_a_job_that_is_not_quarantined(horae: Horae, server: Server) -> None:
     job_id = create(horae)["job_id"]
     assert horae("job", "release", "beat").stderr == "Job beat was not quarantined.\n"
-    jobs = server.twin.jobs_by_id
-    jobs[job_id] = replace(jobs[job_id], quarantine=Quarantine(since_ms=NOW_MS, reason="KeyError"))
+    with patch("statemachine.jobs.fire._move_on", side_effect=KeyError), pytest.raises(AssertionError):
+        server.backend.fire(job_id)
+    assert json.loads(horae("job", "show", job_id).stdout)["state"] == "quarantined"
     assert horae("job", "release", "beat").stderr == ""

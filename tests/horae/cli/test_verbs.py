@@ -7,10 +7,8 @@ import pytest
 
 from horae.cli.main import main
 from horae.cli.support.output import fields, table
-from tests.horae.cli.test_calls import Horae, horae, server
 from tests.horae.cli.test_main import commands
-
-__all__ = ["horae", "server"]
+from tests.support.horae.cli import Horae
 
 VERBS = {
     "": "serve dev demo bench audit",

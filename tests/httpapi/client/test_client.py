@@ -13,11 +13,11 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 from aiohttp.typedefs import Handler
 
-from httpapi.app import build_app
 from httpapi.client.client import BadAddress, BadHeader, Client, NoQuorum, Refused, Unreachable
 from httpapi.client.transport import parse_addresses
-from node.interface import JobRequest, NoopTarget, Unavailable
-from tests.support.httpapi.twin import NOW_MS, Twin
+from node.interface import Unavailable
+from statemachine.protocol.commands import DeleteJob
+from tests.support.httpapi.backend import NOW_MS, Backend
 from tests.support.one_answer import dying_server
 
 DRAFT: dict[str, Any] = {"name": "beat", "schedule": "@every 5s", "target": {"type": "noop"}}
@@ -36,8 +36,8 @@ def closed_address() -> str:
 
 
 @asynccontextmanager
-async def node(twin: Twin) -> AsyncIterator[str]:
-    async with TestServer(build_app(twin, node=twin.node)) as server:
+async def node(backend: Backend) -> AsyncIterator[str]:
+    async with TestServer(backend.app()) as server:
         yield f"127.0.0.1:{server.port}"
 
 
@@ -77,19 +77,19 @@ async def test_the_cluster_and_previews(client: Client) -> None:
     assert preview["ticks"] == ["2026-12-01T02:00:00.000Z"]
 
 
-async def test_ready_returns_or_says_why_not(twin: Twin) -> None:
-    async with node(twin) as address, Client(address) as client:
+async def test_ready_returns_or_says_why_not(backend: Backend) -> None:
+    async with node(backend) as address, Client(address) as client:
         await client.ready()
-        twin.unready = "scheduling has stalled"
+        backend.not_ready = "scheduling has stalled"
         with pytest.raises(NoQuorum, match="scheduling has stalled"):
             await client.ready()
 
 
-async def test_runs_are_filtered_and_paged(twin: Twin, twin_api: TestClient) -> None:
-    async with Client(str(twin_api.make_url("/"))) as client:
+async def test_runs_are_filtered_and_paged(backend: Backend, api: TestClient) -> None:
+    async with Client(str(api.make_url("/"))) as client:
         job_id = (await client.create_job(DRAFT))["job_id"]
-        runs = [twin.fire(job_id, NOW_MS + number * 1000).run_id for number in range(3)]
-        twin.finish(runs[1], output=b"done\n")
+        runs = [backend.fire(job_id) for _ in range(3)]
+        backend.finish(runs[1], b"done\n")
         page = await client.runs(job_id, states=["succeeded", "dead"], from_="2026-11-30T02:00:00+01:00", limit=5)
         assert [run["run_id"] for run in page["items"]] == [runs[1]]
         assert (await client.runs(job_id, to="2026-11-30T01:00:00Z"))["items"] == []
@@ -116,29 +116,29 @@ async def test_the_callers_key_is_kept(client: Client) -> None:
     assert await client.create_job(DRAFT | {"idempotency_key": "k"}) == first
 
 
-async def test_the_callers_key_of_a_run_is_kept(twin: Twin) -> None:
-    async with node(twin) as address, Client(address) as client:
+async def test_the_callers_key_of_a_run_is_kept(backend: Backend) -> None:
+    async with node(backend) as address, Client(address) as client:
         job_id = (await client.create_job(DRAFT))["job_id"]
         run = await client.run_job(job_id, idempotency_key="r")
         assert (await client.run_job(job_id, idempotency_key="r"))["run_id"] == run["run_id"]
 
 
-async def test_a_dead_address_is_passed_over_and_then_left_alone(twin: Twin, closed_address: str) -> None:
-    async with node(twin) as address, Client(f"{closed_address},{address}") as client:
+async def test_a_dead_address_is_passed_over_and_then_left_alone(backend: Backend, closed_address: str) -> None:
+    async with node(backend) as address, Client(f"{closed_address},{address}") as client:
         await client.create_job(DRAFT)
         assert client.address == f"http://{address}"
 
 
-async def test_a_node_without_a_quorum_is_passed_over(twin: Twin) -> None:
-    cut_off = Twin(node="n2")
-    cut_off.broken = Unavailable()
-    async with node(cut_off) as first, node(twin) as second, Client(f"{first},{second}") as client:
+async def test_a_node_without_a_quorum_is_passed_over(backend: Backend) -> None:
+    cut_off = backend.add_peer("n2")
+    cut_off.fail_with(Unavailable())
+    async with node(cut_off) as first, node(backend) as second, Client(f"{first},{second}") as client:
         assert (await client.create_job(DRAFT))["version"] == 1
 
 
-async def test_no_quorum_anywhere_is_one_error(twin: Twin, closed_address: str) -> None:
-    twin.broken = Unavailable()
-    async with node(twin) as address, Client(f"{closed_address},{address}") as client:
+async def test_no_quorum_anywhere_is_one_error(backend: Backend, closed_address: str) -> None:
+    backend.fail_with(Unavailable())
+    async with node(backend) as address, Client(f"{closed_address},{address}") as client:
         with pytest.raises(NoQuorum) as refusal:
             await client.create_job(DRAFT)
         assert refusal.value.definite
@@ -153,8 +153,8 @@ async def test_nobody_there_is_definite(closed_address: str) -> None:
     assert closed_address in str(silence.value)
 
 
-async def test_a_lost_answer_is_asked_again_under_the_same_key(twin: Twin) -> None:
-    async with node(twin) as real:
+async def test_a_lost_answer_is_asked_again_under_the_same_key(backend: Backend) -> None:
+    async with node(backend) as real:
 
         async def lose_the_answer(request: web.Request) -> web.StreamResponse:
             async with Client(real) as inner:
@@ -165,16 +165,17 @@ async def test_a_lost_answer_is_asked_again_under_the_same_key(twin: Twin) -> No
 
         async with foreign(lose_the_answer) as lossy, Client(f"{lossy},{real}") as client:
             created = await client.create_job(DRAFT)
-    assert list(twin.jobs_by_id) == [created["job_id"]]
+    assert [job.job_id for job in backend.jobs()] == [created["job_id"]]
 
 
-async def test_a_delete_whose_answer_was_lost_is_done(twin: Twin) -> None:
-    async with node(twin) as real:
+async def test_a_delete_whose_answer_was_lost_is_done(backend: Backend) -> None:
+    async with node(backend) as real:
         async with Client(real) as client:
             job_id = (await client.create_job(DRAFT))["job_id"]
 
         async def lose_the_answer(request: web.Request) -> web.StreamResponse:
-            twin.mark_deleted(job_id)
+            if backend.jobs():  # aiohttp repeats a DELETE whose connection broke.
+                backend.apply(DeleteJob(now_ms=NOW_MS, job_id=job_id))
             assert request.transport is not None
             request.transport.close()
             return web.Response()
@@ -185,8 +186,8 @@ async def test_a_delete_whose_answer_was_lost_is_done(twin: Twin) -> None:
                 await client.delete_job(job_id)
 
 
-async def test_a_delete_that_the_library_repeats_is_done(twin: Twin) -> None:
-    job_id = (await twin.create_job(JobRequest(name="a", schedule="@daily", target=NoopTarget()))).job_id
+async def test_a_delete_that_the_library_repeats_is_done(backend: Backend) -> None:
+    job_id = await backend.create_job()
 
     @web.middleware
     async def lose_the_first_answer(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -196,11 +197,11 @@ async def test_a_delete_that_the_library_repeats_is_done(twin: Twin) -> None:
             request.transport.close()
         return response
 
-    app = build_app(twin)
+    app = backend.app()
     app.middlewares.insert(0, lose_the_first_answer)
     async with TestServer(app) as server, Client(f"127.0.0.1:{server.port}") as client:
         await client.delete_job(job_id)
-    assert twin.jobs_by_id[job_id].deleted_ms is not None
+    assert backend.jobs() == []
 
 
 async def test_a_write_that_the_library_repeats_to_nobody_is_indefinite() -> None:
@@ -211,8 +212,8 @@ async def test_a_write_that_the_library_repeats_to_nobody_is_indefinite() -> Non
     assert not silence.value.definite
 
 
-async def test_a_version_that_moved_by_an_earlier_try_is_no_definite_refusal(twin: Twin) -> None:
-    job_id = (await twin.create_job(JobRequest(name="beat", schedule="@daily", target=NoopTarget()))).job_id
+async def test_a_version_that_moved_by_an_earlier_try_is_no_definite_refusal(backend: Backend) -> None:
+    job_id = await backend.create_job()
     lost = 0
 
     @web.middleware
@@ -225,7 +226,7 @@ async def test_a_version_that_moved_by_an_earlier_try_is_no_definite_refusal(twi
             request.transport.close()
         return response
 
-    app = build_app(twin)
+    app = backend.app()
     app.middlewares.insert(0, lose_the_first_answer)
     async with TestServer(app) as server, Client(f"127.0.0.1:{server.port}") as client:
         with pytest.raises(Refused) as moved:

@@ -10,8 +10,7 @@ from aiohttp.test_utils import TestClient
 
 from httpapi.client.client import Client, Unreachable
 from tests.httpapi.client.test_client import DRAFT, foreign, node
-from tests.httpapi.routes.test_audit import entry
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import Backend
 from tests.support.one_answer import dying_server
 
 
@@ -53,10 +52,10 @@ async def test_what_answers_something_else_is_not_believed(text: str) -> None:
     assert not silence.value.definite
 
 
-async def test_changes_are_found_page_after_page() -> None:
-    twin = Twin()
-    twin.changes = [entry(1, "red"), entry(2, "blue"), entry(3, "red")]
-    async with node(twin) as address, Client(address) as client:
+async def test_changes_are_found_page_after_page(backend: Backend) -> None:
+    for job_id, team in (("A", "red"), ("B", "blue"), ("C", "red")):
+        backend.audit_put_job(job_id, team=team)
+    async with node(backend) as address, Client(address) as client:
         assert [one["number"] async for one in client.all_audit(team="red")] == [3, 1]
         page = await client.audit(limit=1, since="2026-11-30T01:00:00Z", until="2026-11-30T01:00:01Z")
         assert [one["number"] for one in page["items"]] == [3]

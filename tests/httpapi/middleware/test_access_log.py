@@ -7,12 +7,13 @@ import logging
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
-from httpapi.app import build_app
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import Backend
 
 
-async def test_requests_are_logged_with_their_values_as_fields(twin: Twin, caplog: pytest.LogCaptureFixture) -> None:
-    app = build_app(twin, access_log=True)
+async def test_requests_are_logged_with_their_values_as_fields(
+    backend: Backend, caplog: pytest.LogCaptureFixture
+) -> None:
+    app = backend.app(access_log=True)
     with caplog.at_level(logging.INFO, logger="horae.http.access"):
         async with TestClient(TestServer(app)) as client:
             await client.get("/v1/jobs")
@@ -28,7 +29,7 @@ async def test_requests_are_logged_with_their_values_as_fields(twin: Twin, caplo
     assert all(record["duration_ms"] >= 0 for record in records)
 
 
-async def test_nothing_is_logged_by_default(twin_api: TestClient, caplog: pytest.LogCaptureFixture) -> None:
+async def test_nothing_is_logged_by_default(api: TestClient, caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.DEBUG, logger="horae"):
-        await twin_api.get("/v1/jobs")
+        await api.get("/v1/jobs")
     assert [record for record in caplog.records if record.name.startswith("horae")] == []

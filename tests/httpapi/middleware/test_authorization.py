@@ -6,58 +6,49 @@ import asyncio
 import re
 from collections.abc import AsyncIterator
 from typing import Any
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
 from aiohttp import ClientPayloadError
-from aiohttp.test_utils import TestClient, TestServer
+from aiohttp.test_utils import TestClient
 
-from httpapi.app import build_app
 from httpapi.client.client import Client, Refused
 from httpapi.middleware import revocation
 from httpapi.middleware.authorization import Access
 from httpapi.middleware.roles import NEEDS
 from httpapi.web import event_stream
+from node.base.access_keys import completion_token
 from node.interface import (
     ROLES,
-    EventGap,
-    EventPlace,
-    HttpTarget,
-    JobRequest,
     Run,
-    RunEvent,
-    TokenRequest,
+    Unauthorized,
     Unavailable,
 )
-from statemachine.protocol.events import change_of
-from tests.support.httpapi.described import held_to_its_description
-from tests.support.httpapi.twin import NOW_MS, Twin
-from tests.support.httpapi.twin_access import completion_token
+from statemachine.protocol.commands import DeleteJob, RevokeToken
+from tests.support.httpapi.backend import CLUSTER_SECRET, NOW_MS, Backend
+from tests.support.httpapi.fixtures import serve
 
 ASKING = Access(asks_tokens=True)
 
 
 @pytest.fixture
-async def api(twin: Twin) -> AsyncIterator[TestClient]:
+async def api(backend: Backend) -> AsyncIterator[TestClient]:
     """A node that asks for tokens."""
-    app = held_to_its_description(build_app(twin, node=twin.node, access=ASKING))
-    async with TestClient(TestServer(app)) as client:
+    async with serve(backend, access=ASKING) as client:
         yield client
 
 
-async def shown(twin: Twin, role: Any = "admin", team: str | None = None) -> dict[str, str]:
-    """The header of somebody with that role."""
-    made = await twin.create_token(TokenRequest(name=f"{role}-{team}", role=role, team=team))
-    return {"Authorization": f"Bearer {made.text}"}
+async def run_of(backend: Backend, team: str) -> Run:
+    return backend.run(backend.fire(await backend.create_job(team=team)))
 
 
-async def job_of(twin: Twin, team: str, name: str = "a") -> str:
-    draft = JobRequest(name=name, team=team, schedule="@every 5s", target=HttpTarget(url="https://a.example"))
-    return (await twin.create_job(draft)).job_id
+def token_id_of(headers: dict[str, str]) -> str:
+    return headers["Authorization"].split("_")[1]
 
 
-async def run_of(twin: Twin, team: str) -> Run:
-    return twin.fire(await job_of(twin, team), NOW_MS)
+def revoke(backend: Backend, headers: dict[str, str]) -> None:
+    backend.apply(RevokeToken(now_ms=NOW_MS, token_id=token_id_of(headers)))
 
 
 # --- nobody without a token
@@ -86,57 +77,58 @@ async def test_every_call_is_refused_without_a_token(api: TestClient, headers: d
         assert (await answer.json())["type"] == "urn:horae:error:unauthorized"
 
 
-async def test_what_is_not_there_is_not_told_to_strangers(api: TestClient, twin: Twin) -> None:
+async def test_what_is_not_there_is_not_told_to_strangers(api: TestClient, backend: Backend) -> None:
     assert (await api.get("/v1/nothing")).status == 401
-    assert (await api.get("/v1/nothing", headers=await shown(twin, "viewer"))).status == 404
+    assert (await api.get("/v1/nothing", headers=await backend.auth("viewer"))).status == 404
 
 
-async def test_health_and_the_document_need_no_token_but_metrics_do(api: TestClient, twin: Twin) -> None:
+async def test_health_and_the_document_need_no_token_but_metrics_do(api: TestClient, backend: Backend) -> None:
     for path in ("/healthz", "/readyz", "/openapi.json", "/docs"):
         assert (await api.get(path)).status == 200, path
     assert (await api.get("/metrics")).status == 401
-    assert (await api.get("/metrics", headers=await shown(twin, "viewer"))).status == 200
+    assert (await api.get("/metrics", headers=await backend.auth("viewer"))).status == 200
 
 
-async def test_which_probes_are_open_is_configured(twin: Twin) -> None:
+async def test_which_probes_are_open_is_configured(backend: Backend) -> None:
     access = Access(asks_tokens=True, open_probes=("metrics",))
-    async with TestClient(TestServer(build_app(twin, access=access))) as api:
+    async with serve(backend, access=access) as api:
         statuses = [(await api.get(f"/{name}")).status for name in ("metrics", "healthz", "readyz")]
     assert statuses == [200, 401, 401]
 
 
-async def test_a_revoked_token_lets_nobody_in(api: TestClient, twin: Twin) -> None:
-    headers = await shown(twin, "viewer")
+async def test_a_revoked_token_lets_nobody_in(api: TestClient, backend: Backend) -> None:
+    headers = await backend.auth("viewer")
     assert (await api.get("/v1/jobs", headers=headers)).status == 200
-    await twin.revoke_token(next(iter(twin.tokens_by_id)))
+    revoke(backend, headers)
     assert (await api.get("/v1/jobs", headers=headers)).status == 401
 
 
-async def test_a_node_that_asks_for_nothing_lets_anybody_do_everything(twin_api: TestClient) -> None:
-    assert (await twin_api.put("/v1/teams/red", json={"weight": 2})).status == 200
+async def test_a_node_that_asks_for_nothing_lets_anybody_do_everything(backend: Backend) -> None:
+    async with serve(backend) as api:
+        assert (await api.put("/v1/teams/red", json={"weight": 2})).status == 200
 
 
-async def test_one_connections_callers_are_told_apart(api: TestClient, twin: Twin) -> None:
+async def test_one_connections_callers_are_told_apart(api: TestClient, backend: Backend) -> None:
     """Requests of a connection share a task."""
-    headers = await shown(twin, "admin")
+    headers = await backend.auth("admin")
     for _ in range(2):
         assert (await api.get("/v1/jobs", headers=headers)).status == 200
         assert (await api.get("/v1/jobs")).status == 401
 
 
 async def test_a_stream_ends_when_its_token_is_revoked(
-    api: TestClient, twin: Twin, monkeypatch: pytest.MonkeyPatch
+    api: TestClient, backend: Backend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(revocation, "RECHECK_S", 0.001)
     monkeypatch.setattr(event_stream, "HEARTBEAT_S", 0.01)
     monkeypatch.setattr(event_stream, "FIRST_EVENT_S", 0.01)
-    headers = await shown(twin, "viewer")
+    headers = await backend.auth("viewer")
     async with api.get("/v1/events", headers=headers) as answer:
         assert await answer.content.readany()
-        twin.broken = Unavailable()
+        backend.fail_with(Unavailable())
         assert await answer.content.readany(), "what cannot be asked is no refusal"
-        twin.broken = None
-        await twin.revoke_token(next(iter(twin.tokens_by_id)))
+        backend.fail_with(None)
+        revoke(backend, headers)
         async with asyncio.timeout(10):
             with pytest.raises(ClientPayloadError):
                 await answer.content.read()
@@ -146,8 +138,8 @@ async def test_a_stream_ends_when_its_token_is_revoked(
 
 
 @pytest.mark.parametrize("role", ROLES)
-async def test_each_role_may_do_what_it_is_for_and_no_more(api: TestClient, twin: Twin, role: Any) -> None:
-    headers = await shown(twin, role)
+async def test_each_role_may_do_what_it_is_for_and_no_more(api: TestClient, backend: Backend, role: Any) -> None:
+    headers = await backend.auth(role)
     for call, need in NEEDS.items():
         method, path = call.split(" ")
         if need in ("nothing", "probe") or path == "/v1/events":
@@ -163,9 +155,9 @@ async def test_each_role_may_do_what_it_is_for_and_no_more(api: TestClient, twin
 # --- teams
 
 
-async def test_another_teams_things_are_not_there(api: TestClient, twin: Twin) -> None:
-    headers = await shown(twin, "admin", team="blue")
-    run = await run_of(twin, "red")
+async def test_another_teams_things_are_not_there(api: TestClient, backend: Backend) -> None:
+    headers = await backend.auth("admin", team="blue")
+    run = await run_of(backend, "red")
     job = f"/v1/jobs/{run.job_id}"
     draft = {"name": "a", "team": "blue", "schedule": "@every 5s", "target": {"type": "noop"}}
     calls: list[tuple[str, str, Any]] = [
@@ -194,22 +186,22 @@ async def test_another_teams_things_are_not_there(api: TestClient, twin: Twin) -
         answer = await api.request(method, path, headers=headers, json=body)
         assert answer.status == 404, (method, path, await answer.text())
         assert "red" not in (await answer.json())["detail"].replace("/v1/teams/red", "").replace("team red", "")
-    assert (await twin.job(run.job_id))[0].job.version == 1
+    assert [job.version for job in backend.jobs()] == [1]
 
 
-async def test_a_deleted_jobs_history_is_its_teams(api: TestClient, twin: Twin) -> None:
-    run = await run_of(twin, "red")
-    await twin.delete_job(run.job_id)
+async def test_a_deleted_jobs_history_is_its_teams(api: TestClient, backend: Backend) -> None:
+    run = await run_of(backend, "red")
+    backend.apply(DeleteJob(now_ms=NOW_MS, job_id=run.job_id))
     for team, status in (("blue", 404), ("red", 200)):
-        headers = await shown(twin, "viewer", team=team)
+        headers = await backend.auth("viewer", team=team)
         assert (await api.get(f"/v1/jobs/{run.job_id}/runs", headers=headers)).status == status
 
 
-async def test_lists_are_of_the_team_alone(api: TestClient, twin: Twin) -> None:
+async def test_lists_are_of_the_team_alone(api: TestClient, backend: Backend) -> None:
     for team in ("red", "blue"):
-        await job_of(twin, team)
-        await shown(twin, "viewer", team)
-    headers = await shown(twin, "admin", team="blue")
+        await backend.create_job(team=team)
+        await backend.auth("viewer", team)
+    headers = await backend.auth("admin", team="blue")
     for path, name in (("/v1/jobs", "team"), ("/v1/teams", "team"), ("/v1/tokens", "team")):
         items = (await (await api.get(path, headers=headers)).json())["items"]
         assert {item[name] for item in items} == {"blue"}, path
@@ -219,21 +211,21 @@ async def test_lists_are_of_the_team_alone(api: TestClient, twin: Twin) -> None:
         assert "for team blue" in (await answer.json())["detail"]
 
 
-async def test_a_team_without_anything_has_an_empty_list(api: TestClient, twin: Twin) -> None:
+async def test_a_team_without_anything_has_an_empty_list(api: TestClient, backend: Backend) -> None:
     """Its settings alone are one that does not exist."""
-    answer = await api.get("/v1/teams", headers=await shown(twin, "viewer", "new"))
+    answer = await api.get("/v1/teams", headers=await backend.auth("viewer", "new"))
     assert (answer.status, await answer.json()) == (200, {"items": [], "next_cursor": None})
 
 
-async def test_what_is_made_belongs_to_the_team(api: TestClient, twin: Twin) -> None:
-    headers = await shown(twin, "admin", team="blue")
+async def test_what_is_made_belongs_to_the_team(api: TestClient, backend: Backend) -> None:
+    headers = await backend.auth("admin", team="blue")
     draft = {"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}}
     statuses = [
         (await api.post("/v1/jobs", headers=headers, json=draft | fields)).status
         for fields in ({}, {"team": "red"}, {"team": "blue"})
     ]
     assert statuses == [403, 403, 201]
-    job_id = next(iter(twin.jobs_by_id))
+    job_id = backend.jobs()[0].job_id
     moved = await api.patch(f"/v1/jobs/{job_id}", headers=headers, json={"team": "red"})
     assert moved.status == 403
     for team, status in ((None, 403), ("red", 403), ("blue", 201)):
@@ -241,8 +233,8 @@ async def test_what_is_made_belongs_to_the_team(api: TestClient, twin: Twin) -> 
         assert (await api.post("/v1/tokens", headers=headers, json=body)).status == status
 
 
-async def test_a_batch_is_judged_line_by_line(api: TestClient, twin: Twin) -> None:
-    headers = await shown(twin, "editor", team="blue") | {"Content-Type": "application/x-ndjson"}
+async def test_a_batch_is_judged_line_by_line(api: TestClient, backend: Backend) -> None:
+    headers = await backend.auth("editor", team="blue") | {"Content-Type": "application/x-ndjson"}
     lines = [
         msgspec.json.encode({"name": "a", "team": team, "schedule": "@every 5s", "target": {"type": "noop"}})
         for team in ("red", "blue")
@@ -252,8 +244,9 @@ async def test_a_batch_is_judged_line_by_line(api: TestClient, twin: Twin) -> No
     assert verdicts == [403, 201]
 
 
-async def test_what_belongs_to_no_team_is_changed_by_tokens_of_all_teams(api: TestClient, twin: Twin) -> None:
-    one, every = await shown(twin, "admin", team="blue"), await shown(twin, "admin")
+async def test_what_belongs_to_no_team_is_changed_by_tokens_of_all_teams(api: TestClient, backend: Backend) -> None:
+    backend.add_peer("n2")
+    one, every = await backend.auth("admin", team="blue"), await backend.auth("admin")
     calls: list[tuple[str, str, Any]] = [
         ("PUT", "/v1/teams/blue", {"weight": 9}),
         ("DELETE", "/v1/teams/blue", None),
@@ -272,19 +265,18 @@ async def test_what_belongs_to_no_team_is_changed_by_tokens_of_all_teams(api: Te
     assert (await api.get("/v1/calendars", headers=one)).status == 200
 
 
-async def test_a_token_is_revoked_by_its_team_or_by_all(api: TestClient, twin: Twin) -> None:
-    await shown(twin, "viewer", team="red")
-    token_id = next(iter(twin.tokens_by_id))
+async def test_a_token_is_revoked_by_its_team_or_by_all(api: TestClient, backend: Backend) -> None:
+    token_id = token_id_of(await backend.auth("viewer", team="red"))
     statuses = [
-        (await api.delete(f"/v1/tokens/{token_id}", headers=await shown(twin, "admin", team=team))).status
+        (await api.delete(f"/v1/tokens/{token_id}", headers=await backend.auth("admin", team=team))).status
         for team in ("blue", "red")
     ]
     assert statuses == [404, 204]
 
 
-async def test_secrets_are_the_teams(api: TestClient, twin: Twin) -> None:
+async def test_secrets_are_the_teams(api: TestClient, backend: Backend) -> None:
     """Of a team's token, its own team is meant unless it says otherwise."""
-    red, blue = await shown(twin, "editor", team="red"), await shown(twin, "editor", team="blue")
+    red, blue = await backend.auth("editor", team="red"), await backend.auth("editor", team="blue")
     path, body = "/v1/secrets/key", {"value": "hunter2"}
     assert (await (await api.put(path, headers=red, json=body)).json())["team"] == "red"
     assert (await api.get(path, headers=red)).status == 200
@@ -298,48 +290,45 @@ async def test_secrets_are_the_teams(api: TestClient, twin: Twin) -> None:
         api.delete(f"{path}?team=red", headers=blue),
     ):
         assert (await call).status == 403
-    viewer = await shown(twin, "viewer", team="red")
+    viewer = await backend.auth("viewer", team="red")
     assert (await api.get(path, headers=viewer)).status == 200
     assert (await api.put(path, headers=viewer, json=body)).status == 403
     assert (await api.delete(path, headers=red)).status == 204
 
 
-async def test_events_are_the_teams(api: TestClient, twin: Twin) -> None:
-    headers = await shown(twin, "viewer", team="blue")
-    for number, team in enumerate(("red", "blue"), 1):
-        run = await run_of(twin, team)
-        twin.told.put_nowait(RunEvent(place=EventPlace(number, 0), change=change_of(run)))
-    twin.told.put_nowait(EventGap(after=EventPlace(2, 0), place=EventPlace(3, 0)))
+async def test_events_are_the_teams(api: TestClient, backend: Backend) -> None:
+    headers = await backend.auth("viewer", team="blue")
     async with api.get("/v1/events", headers=headers) as answer:
-        seen = b""
-        async for chunk in answer.content.iter_any():
-            seen += chunk
-            if b"event: gap" in seen:
-                break
+        await answer.content.readuntil(b"event: start")
+        for team in ("red", "blue"):
+            await run_of(backend, team)
+        seen = await answer.content.readuntil(b'"team":"blue"')
     assert b'"team":"blue"' in seen
     assert b'"team":"red"' not in seen
 
 
-async def test_a_backfill_of_another_team_is_not_cancelled(api: TestClient, twin: Twin) -> None:
-    job_id = await job_of(twin, "red")
-    begun = await twin.start_backfill(job_id, from_ms=NOW_MS - 60_000, to_ms=NOW_MS - 30_000)
-    path = f"/v1/backfills/{begun.backfill.backfill_id}:cancel"
-    assert (await api.post(path, headers=await shown(twin, "admin", team="blue"), json={})).status == 404
-    assert (await api.post(path, headers=await shown(twin, "operator", team="red"), json={})).status == 200
+async def test_a_backfill_of_another_team_is_not_cancelled(api: TestClient, backend: Backend) -> None:
+    job_id = await backend.create_job(team="red")
+    span = {"from": "2026-11-30T00:59:00Z", "to": "2026-11-30T00:59:30Z"}
+    started = await api.post(f"/v1/jobs/{job_id}:backfill", headers=await backend.auth(), json=span)
+    path = f"/v1/backfills/{(await started.json())['backfill_id']}:cancel"
+    assert (await api.post(path, headers=await backend.auth("admin", team="blue"), json={})).status == 404
+    assert (await api.post(path, headers=await backend.auth("operator", team="red"), json={})).status == 200
 
 
 # --- targets that report
 
 
-async def test_a_target_reports_of_its_attempt_with_what_it_was_handed(api: TestClient, twin: Twin) -> None:
-    run = await run_of(twin, "red")
-    twin.put_run(msgspec.structs.replace(run, token=2))
+async def test_a_target_reports_of_its_attempt_with_what_it_was_handed(api: TestClient, backend: Backend) -> None:
+    run = await run_of(backend, "red")
+    backend.claim(backend.finish(run.run_id, outcome="failed"))
     path, body = f"/v1/runs/{run.run_id}:heartbeat", {"fence_token": 2}
-    for text, status in ((f"hrc_2_{run.run_id}x", 401), (completion_token(run.run_id, 1), 403)):
+    forged, outdated = completion_token(b"x" * 32, run.run_id, 2), completion_token(CLUSTER_SECRET, run.run_id, 1)
+    for text, status in ((forged, 401), (outdated, 403)):
         answer = await api.post(path, headers={"Authorization": f"Bearer {text}"}, json=body)
         assert answer.status == status, text
-    own = {"Authorization": f"Bearer {completion_token(run.run_id, 2)}"}
-    assert (await api.post(path, headers=own, json=body)).status not in (401, 403)
+    own = {"Authorization": f"Bearer {completion_token(CLUSTER_SECRET, run.run_id, 2)}"}
+    assert (await api.post(path, headers=own, json=body)).status == 200
     for method, other in (("GET", f"/v1/runs/{run.run_id}"), ("POST", f"/v1/runs/{run.run_id}:cancel")):
         assert (await api.request(method, other, headers=own)).status == 401
 
@@ -347,26 +336,20 @@ async def test_a_target_reports_of_its_attempt_with_what_it_was_handed(api: Test
 # --- nodes that ask one another, and the client
 
 
-async def test_the_callers_own_token_goes_along_to_another_node() -> None:
+async def test_the_callers_own_token_goes_along_to_another_node(api: TestClient, backend: Backend) -> None:
     """And is judged there anew: no node takes another's word for who somebody is."""
-    twins = {name: Twin(node=name) for name in ("n1", "n2")}
-    servers = {name: TestServer(build_app(twin, node=name, access=ASKING)) for name, twin in twins.items()}
-    for server in servers.values():
-        await server.start_server()
-    for twin in twins.values():
-        twin.addresses = {name: f"127.0.0.1:{server.port}" for name, server in servers.items()}
-        twin.leader = "n2"
-    headers = await shown(twins["n1"], "admin")
-    async with TestClient(servers["n1"]) as api:
-        stranger = await api.post("/v1/cluster:transfer", headers=headers)
-        await shown(twins["n2"], "admin")
-        known = await api.post("/v1/cluster:transfer", headers=headers)
-    await servers["n2"].close()
-    assert (stranger.status, known.status) == (401, 200)
+    leader = backend.add_peer("n2")
+    backend.log.leader = leader.log.leader = "n2"
+    headers = await backend.auth("admin")
+    async with serve(leader, access=ASKING):
+        accepted = await api.post("/v1/cluster:transfer", headers=headers)
+        leader.intercept("caller_of", AsyncMock(side_effect=Unauthorized))
+        rejected = await api.post("/v1/cluster:transfer", headers=headers)
+    assert (accepted.status, rejected.status) == (200, 401)
 
 
-async def test_the_client_shows_its_token(api: TestClient, twin: Twin) -> None:
-    text = (await shown(twin, "editor"))["Authorization"].partition(" ")[2]
+async def test_the_client_shows_its_token(api: TestClient, backend: Backend) -> None:
+    text = await backend.create_token("editor")
     url = str(api.make_url("/"))
     async with Client(url, token=text) as client:
         made = await client.create_job({"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}})

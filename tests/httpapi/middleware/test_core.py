@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from aiohttp.test_utils import TestClient
 
-from node.interface import JobCreated, JobRequest
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import Backend
 
 JOB: dict[str, Any] = {"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}}
 
@@ -17,13 +17,10 @@ JOB: dict[str, Any] = {"name": "a", "schedule": "@every 5s", "target": {"type": 
     "fault", [RuntimeError("a secret"), BaseExceptionGroup("unhandled errors in a TaskGroup", [GeneratorExit()])]
 )
 async def test_what_nobody_expected_stays_with_its_request(
-    twin: Twin, twin_api: TestClient, monkeypatch: pytest.MonkeyPatch, fault: BaseException
+    backend: Backend, api: TestClient, fault: BaseException
 ) -> None:
-    async def broken(draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
-        raise fault
-
-    monkeypatch.setattr(twin, "create_job", broken)
-    answer = await twin_api.post("/v1/jobs", json=JOB)
+    backend.intercept("create_job", AsyncMock(side_effect=fault))
+    answer = await api.post("/v1/jobs", json=JOB)
     assert answer.status == 500
     body = await answer.json()
     assert body["outcome"] == "indefinite"

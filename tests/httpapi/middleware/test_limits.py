@@ -6,13 +6,12 @@ import asyncio
 import gzip
 import socket
 import tracemalloc
-from collections.abc import Awaitable, Callable
 
 import pytest
-from aiohttp.test_utils import TestClient, TestServer
+from aiohttp.test_utils import TestClient
 
-from httpapi.app import build_app
 from httpapi.middleware import rate_limit
+from httpapi.middleware.authorization import Access
 from httpapi.server.server import serving
 from httpapi.web import connections
 from httpapi.web.parsing import VALUES_MAX, decode_json
@@ -20,15 +19,10 @@ from httpapi.web.time_slices import SLICE_S, TimeSlices
 from httpapi.wire.decode import ERRORS_MAX
 from node.cron.schedule import ScheduleSpec, compile_schedule
 from node.interface import TENANT, Malformed, Tenant
-from tests.httpapi.middleware.test_authorization import ASKING, shown
-from tests.support.httpapi.twin import NOW_MS, Twin
+from tests.support.httpapi.backend import NOW_MS, Backend
+from tests.support.httpapi.fixtures import serve
 
 JOB = {"schedule": "@daily", "tz": "UTC", "target": {"type": "noop"}}
-
-
-@pytest.fixture
-async def api(api_of: Callable[[str], Awaitable[TestClient]]) -> TestClient:
-    return await api_of("service")
 
 
 async def test_a_busy_tenant_blocks_neither_the_loop_nor_another_tenant(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -50,11 +44,11 @@ async def test_a_busy_tenant_blocks_neither_the_loop_nor_another_tenant(monkeypa
     assert (order.index("blue"), len(order)) == (2, 201)
 
 
-async def test_idle_connections_evict_each_other(twin: Twin, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_idle_connections_evict_each_other(backend: Backend, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connections, "CONNECTIONS_MAX", 4)
     listening = socket.create_server(("127.0.0.1", 0))
     request = b"HEAD /v1/jobs HTTP/1.1\r\nHost: localhost\r\n\r\n"
-    async with serving(build_app(twin), listening, close_s=1.0), asyncio.timeout(10):
+    async with serving(backend.app(), listening, close_s=1.0), asyncio.timeout(10):
         reader, writer = await asyncio.open_connection(*listening.getsockname())
         writer.write(request)
         await reader.readuntil(b"\r\n\r\n")
@@ -66,10 +60,12 @@ async def test_idle_connections_evict_each_other(twin: Twin, monkeypatch: pytest
             one.close()
 
 
-async def test_teams_at_one_address_have_separate_rate_limits(twin: Twin, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_teams_at_one_address_have_separate_rate_limits(
+    backend: Backend, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(rate_limit, "client_of", lambda address: "10.0.0.7")
-    red, blue = await shown(twin, "viewer", "red"), await shown(twin, "viewer", "blue")
-    async with TestClient(TestServer(build_app(twin, access=ASKING, requests_per_s=0.01))) as client:
+    red, blue = await backend.auth("viewer", "red"), await backend.auth("viewer", "blue")
+    async with serve(backend, access=Access(asks_tokens=True), requests_per_s=0.01) as client:
         statuses = [(await client.get("/v1/jobs", headers=who)).status for who in ({}, {}, red, red, blue)]
     assert statuses == [401, 429, 200, 429, 200]
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from aiohttp.test_utils import TestClient, TestServer
+from aiohttp.test_utils import TestClient
 
-from httpapi.app import build_app
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.fixtures import serve
 
 JOB = {"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}}
 
@@ -27,8 +27,8 @@ async def test_loopback_names_are_accepted_at_any_port(api: TestClient, host: st
     ("address", "host", "status"),
     [("10.0.0.8:8101", "horae.example", 200), ("0.0.0.0:8101", "x", 200), ("localhost:8101", "x", 403)],
 )
-async def test_only_a_node_on_loopback_judges_the_host(twin: Twin, address: str, host: str, status: int) -> None:
-    async with TestClient(TestServer(build_app(twin, address=address))) as client:
+async def test_only_a_node_on_loopback_judges_the_host(backend: Backend, address: str, host: str, status: int) -> None:
+    async with serve(backend, address=address) as client:
         assert (await client.get("/v1/jobs", headers={"Host": host})).status == status
 
 

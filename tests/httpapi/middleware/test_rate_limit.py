@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from aiohttp.test_utils import TestClient, TestServer
 
-from httpapi.app import build_app
 from httpapi.middleware import rate_limit
 from httpapi.middleware.rate_limit import RateLimit, client_of
-from tests.support.httpapi.described import held_to_its_description
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.fixtures import serve
 
 
 class Clock:
@@ -65,10 +63,9 @@ def test_who_a_client_is(address: str | None, client: str | None) -> None:
     assert client_of(address) == client
 
 
-async def test_beyond_it_a_429_says_how_long_to_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_beyond_it_a_429_says_how_long_to_wait(backend: Backend, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rate_limit, "client_of", lambda address: "10.0.0.7")
-    app = held_to_its_description(build_app(Twin(), requests_per_s=0.25))
-    async with TestClient(TestServer(app)) as api:
+    async with serve(backend, requests_per_s=0.25) as api:
         assert (await api.get("/v1/jobs")).status == 200
         refused = await api.post("/v1/jobs", json={})
         assert (refused.status, refused.headers["Retry-After"]) == (429, "4")
@@ -80,6 +77,6 @@ async def test_beyond_it_a_429_says_how_long_to_wait(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.parametrize("per_s", [0.0, 0.25])
-async def test_no_limit_and_the_machines_own(per_s: float) -> None:
-    async with TestClient(TestServer(build_app(Twin(), requests_per_s=per_s))) as api:
+async def test_no_limit_and_the_machines_own(backend: Backend, per_s: float) -> None:
+    async with serve(backend, requests_per_s=per_s) as api:
         assert [(await api.get("/v1/jobs")).status for _ in range(5)] == [200] * 5

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from httpapi.app import build_app
 from httpapi.middleware.roles import NEEDS
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import Backend
 
 
-def test_every_call_is_in_the_table_and_nothing_else() -> None:
+def test_every_call_is_in_the_table_and_nothing_else(backend: Backend) -> None:
     """A new call needs the greatest role until somebody has thought about it: this is where."""
     routes = {
         f"{route.method} {route.resource.canonical}"
-        for route in build_app(Twin()).router.routes()
+        for route in backend.app().router.routes()
         if route.resource is not None and route.method != "HEAD"
     }
     assert routes == set(NEEDS)

@@ -19,7 +19,7 @@ from httpapi.wire.decode import build
 from httpapi.wire.responses import JobStatsResponse
 from node.interface import JobRequest
 from node.policy.validation import admit
-from tests.support.httpapi.twin import NOW_MS
+from tests.support.httpapi.backend import NOW_MS
 from tests.support.paths import ROOT
 
 BLOCKS = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)

@@ -32,8 +32,8 @@ class Page(html.parser.HTMLParser):
             self.ids.append(values["id"] or "")
 
 
-async def test_the_page_asks_for_its_style_only(twin_api: TestClient) -> None:
-    answer = await twin_api.get("/docs")
+async def test_the_page_asks_for_its_style_only(api: TestClient) -> None:
+    answer = await api.get("/docs")
     text = await answer.text()
     page = Page()
     page.feed(text)
@@ -42,16 +42,16 @@ async def test_the_page_asks_for_its_style_only(twin_api: TestClient) -> None:
     assert page.tags.isdisjoint({"script", "style", "img", "iframe"})
     assert "default-src 'none'" in answer.headers["Content-Security-Policy"]
     assert "width=device-width" in text
-    style = await twin_api.get("/docs/style.css")
+    style = await api.get("/docs/style.css")
     assert style.content_type == "text/css"
     assert "url(" not in await style.text()
 
 
-async def test_each_call_is_on_it_and_each_link_leads_somewhere(twin_api: TestClient) -> None:
-    text = await (await twin_api.get("/docs")).text()
+async def test_each_call_is_on_it_and_each_link_leads_somewhere(api: TestClient) -> None:
+    text = await (await api.get("/docs")).text()
     page = Page()
     page.feed(text)
-    document = await (await twin_api.get("/openapi.json")).json()
+    document = await (await api.get("/openapi.json")).json()
     for path, operations in document["paths"].items():
         assert path in text
         assert all(operation["operationId"] in page.ids for operation in operations.values())

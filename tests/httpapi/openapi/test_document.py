@@ -11,19 +11,18 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient
 
-from httpapi.app import build_app
 from httpapi.openapi.document import described_routes, document
 from httpapi.wire.operations import operation_of
+from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.described import DIALECT
-from tests.support.httpapi.twin import Twin
 
 FOR_BROWSERS = re.compile(r"/$|/docs/|/ui\b")
 """Paths that serve pages and what belongs to them."""
 
 
 @pytest.fixture
-def app() -> web.Application:
-    return build_app(Twin(), version="1.2.3")
+def app(backend: Backend) -> web.Application:
+    return backend.app(version="1.2.3")
 
 
 @pytest.fixture
@@ -71,7 +70,7 @@ def test_bodies_are_the_types_that_requests_are_read_into(made: dict[str, Any]) 
 
 
 def test_a_patch_may_leave_all_out_and_take_all_back(made: dict[str, Any]) -> None:
-    patch = _validator(made, {"$ref": "#/components/schemas/JobDraftPatch"})
+    patch = _validator(made, {"$ref": "#/components/schemas/JobRequestPatch"})
     assert patch.is_valid({})
     assert patch.is_valid({"timeout_s": None, "target": {"url": "https://a.example"}})
     assert not patch.is_valid({"timeout": 3})
@@ -92,8 +91,8 @@ def test_each_body_has_an_example(made: dict[str, Any]) -> None:
     assert [where for *where, media in _bodies(made) if "example" not in media] == []
 
 
-async def test_the_document_is_served(twin_api: TestClient) -> None:
-    answer = await twin_api.get("/openapi.json")
+async def test_the_document_is_served(api: TestClient) -> None:
+    answer = await api.get("/openapi.json")
     assert answer.status == 200
     assert answer.content_type == "application/json"
     body = await answer.json()
@@ -101,8 +100,8 @@ async def test_the_document_is_served(twin_api: TestClient) -> None:
     assert "/v1/jobs/{job_id}:pause" in body["paths"]
 
 
-async def test_only_described_parameters_are_known(twin_api: TestClient) -> None:
-    answer = await twin_api.get("/v1/jobs?teem=a")
+async def test_only_described_parameters_are_known(api: TestClient) -> None:
+    answer = await api.get("/v1/jobs?teem=a")
     assert answer.status == 400
     assert (await answer.json())["errors"] == [
         {"path": "teem", "message": 'unknown parameter; did you mean "team"?'},

@@ -4,27 +4,17 @@ from __future__ import annotations
 
 import inspect
 import re
-from collections.abc import Awaitable, Callable
 
-from aiohttp.test_utils import TestClient, TestServer
+from aiohttp.test_utils import TestClient
 
-from httpapi.app import build_app
 from httpapi.middleware.authorization import Access
-from node.interface import AuditEntry
 from statemachine.access import audit
 from statemachine.protocol import commands
-from tests.httpapi.middleware.test_authorization import shown
-from tests.support.httpapi.twin import NOW_MS, Twin
+from tests.support.httpapi.backend import NOW_MS, Backend
+from tests.support.httpapi.fixtures import serve
 
 
-def entry(number: int, team: str | None = None) -> AuditEntry:
-    return AuditEntry(
-        number=number, at_ms=NOW_MS, caller_id="T1", caller="ci", address="::1", verb="put_job", about="A", team=team
-    )
-
-
-async def test_a_change_over_http_is_somebodys(api_of: Callable[[str], Awaitable[TestClient]]) -> None:
-    api = await api_of("service")
+async def test_a_change_over_http_is_somebodys(api: TestClient) -> None:
     assert (await api.put("/v1/teams/red", json={"weight": 2})).status == 200
     [one] = (await (await api.get("/v1/audit?verb=put_team&about=red")).json())["items"]
     assert one == {
@@ -45,28 +35,30 @@ async def test_a_change_over_http_is_somebodys(api_of: Callable[[str], Awaitable
         assert (await (await api.get(f"/v1/audit?{nothing}")).json())["items"] == []
 
 
-async def test_changes_are_the_teams(twin: Twin) -> None:
-    twin.changes = [entry(1, "red"), entry(2, "blue"), entry(3)]
-    async with TestClient(TestServer(build_app(twin, access=Access(asks_tokens=True)))) as api:
+async def test_changes_are_the_teams(backend: Backend) -> None:
+    backend.audit_put_job("A", team="red")
+    backend.audit_put_job("B", team="blue")
+    backend.audit(commands.NoteAction(now_ms=NOW_MS, verb="backup"))
+    async with serve(backend, access=Access(asks_tokens=True)) as api:
         seen = {}
         for team in ("blue", None):
-            answer = await api.get("/v1/audit", headers=await shown(twin, "admin", team))
+            answer = await api.get("/v1/audit", headers=await backend.auth("admin", team))
             seen[team] = [one["number"] for one in (await answer.json())["items"]]
         assert seen == {"blue": [2], None: [3, 2, 1]}
-        assert (await api.get("/v1/audit", headers=await shown(twin, "editor"))).status == 403
+        assert (await api.get("/v1/audit", headers=await backend.auth("editor"))).status == 403
 
 
-async def test_a_misspelt_verb_is_not_answered_with_nobody_did_that(twin_api: TestClient) -> None:
-    answer = await twin_api.get("/v1/audit?verb=delete_jobs")
+async def test_a_misspelt_verb_is_not_answered_with_nobody_did_that(api: TestClient) -> None:
+    answer = await api.get("/v1/audit?verb=delete_jobs")
     assert answer.status == 400
     [error] = (await answer.json())["errors"]
     assert error["path"] == "verb"
     assert error["message"].endswith('did you mean "delete_job"?')
 
 
-async def test_each_command_that_records_tell_about_can_be_asked_for(twin_api: TestClient) -> None:
+async def test_each_command_that_records_tell_about_can_be_asked_for(api: TestClient) -> None:
     names = set(re.findall(r"\bc\.(\w+)\(\)(?=:| \|)", inspect.getsource(audit))) - {"NoteAction"}
     assert {"PutJob", "PauseJob"} < names
     for name in names:
         verb = getattr(commands, name).__struct_config__.tag
-        assert (await twin_api.get(f"/v1/audit?verb={verb}")).status == 200, verb
+        assert (await api.get(f"/v1/audit?verb={verb}")).status == 200, verb

@@ -2,22 +2,32 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+
 from aiohttp.test_utils import TestClient
 
 from httpapi.client.client import Client
 from node.interface import Unavailable
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import Backend
 
 
-async def test_the_backup_is_streamed(twin: Twin, twin_api: TestClient) -> None:
-    answer = await twin_api.get("/v1/cluster/snapshot")
+async def test_the_backup_is_streamed(backend: Backend, api: TestClient) -> None:
+    await backend.create_job(name="backed-up")
+    answer = await api.get("/v1/cluster/snapshot")
     assert (answer.status, answer.content_type) == (200, "application/octet-stream")
-    assert await answer.read() == b"onetwo"
-    async with Client(str(twin_api.make_url("/")).rstrip("/")) as client:
+    assert await answer.read()
+
+    async def two_parts(_: object) -> AsyncIterator[bytes]:
+        yield b"one"
+        yield b"two"
+
+    backend.intercept("backup", two_parts)
+    assert await (await api.get("/v1/cluster/snapshot")).read() == b"onetwo"
+    async with Client(str(api.make_url("/")).rstrip("/")) as client:
         assert b"".join([part async for part in client.backup()]) == b"onetwo"
 
 
-async def test_what_cannot_be_done_is_a_proper_error(twin: Twin, twin_api: TestClient) -> None:
-    twin.broken = Unavailable()
-    answer = await twin_api.get("/v1/cluster/snapshot")
+async def test_what_cannot_be_done_is_a_proper_error(backend: Backend, api: TestClient) -> None:
+    backend.fail_with(Unavailable())
+    answer = await api.get("/v1/cluster/snapshot")
     assert (answer.status, answer.content_type) == (503, "application/problem+json")

@@ -8,6 +8,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from aiohttp import ClientPayloadError, web
@@ -19,8 +20,8 @@ from httpapi.web.batch import LINE_BYTES_MAX, Batch, lines_of
 from httpapi.web.time_slices import TimeSlices
 from httpapi.wire import examples
 from httpapi.wire.problem import TooSlow
-from node.interface import HoraeError, JobCreated, JobRequest, Malformed, Overloaded, TooLarge
-from tests.support.httpapi.twin import Twin
+from node.interface import HoraeError, JobCreated, Malformed, Overloaded, TooLarge
+from tests.support.httpapi.backend import Backend
 
 NDJSON = {"Content-Type": "application/x-ndjson"}
 
@@ -71,7 +72,7 @@ async def test_a_bad_key_is_refused_alone(api: TestClient) -> None:
     assert [one["status"] for one in verdicts] == [422, 201]
 
 
-async def test_verdicts_leave_while_lines_are_still_coming(twin_api: TestClient) -> None:
+async def test_verdicts_leave_while_lines_are_still_coming(api: TestClient) -> None:
     seen = asyncio.Event()
 
     async def lines() -> AsyncIterator[bytes]:
@@ -79,20 +80,18 @@ async def test_verdicts_leave_while_lines_are_still_coming(twin_api: TestClient)
         await seen.wait()
         yield line("b").encode()
 
-    async with twin_api.post("/v1/jobs:batch", data=lines(), headers=NDJSON) as answer:
+    async with api.post("/v1/jobs:batch", data=lines(), headers=NDJSON) as answer:
         first = json.loads(await answer.content.readline())
         seen.set()
         second = json.loads(await answer.content.readline())
     assert [(one["line"], one["status"]) for one in (first, second)] == [(1, 201), (2, 201)]
 
 
-async def test_who_reads_no_verdicts_any_more_ends_the_batch_in_order(
-    twin: Twin, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_who_reads_no_verdicts_any_more_ends_the_batch_in_order(backend: Backend) -> None:
     """What escaped here once was no Exception, and ended the node."""
     begun, cancelled = asyncio.Event(), asyncio.Event()
 
-    async def slow(draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
+    async def slow(*_: Any, **__: Any) -> JobCreated:
         begun.set()
         try:
             await asyncio.Event().wait()
@@ -105,9 +104,9 @@ async def test_who_reads_no_verdicts_any_more_ends_the_batch_in_order(
         yield line("a").encode()
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(twin, "create_job", slow)
+    backend.intercept("create_job", slow)
     before = asyncio.all_tasks()
-    verdicts = Batch(twin, TimeSlices(), key=None).verdicts(lines())
+    verdicts = Batch(backend.service, TimeSlices(), key=None).verdicts(lines())
     assert (await anext(verdicts))["status"] == 400
     await begun.wait()
     await verdicts.aclose()
@@ -116,7 +115,7 @@ async def test_who_reads_no_verdicts_any_more_ends_the_batch_in_order(
 
 
 async def test_a_client_that_takes_no_verdicts_is_cut_off_and_sees_that_some_are_missing(
-    twin_api: TestClient, monkeypatch: pytest.MonkeyPatch
+    api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(httpapi.web.respond, "WRITE_S", 0.1)
     closed = asyncio.Event()
@@ -129,73 +128,68 @@ async def test_a_client_that_takes_no_verdicts_is_cut_off_and_sees_that_some_are
             closed.set()
 
     monkeypatch.setattr(Batch, "verdicts", endless)
-    async with twin_api.post("/v1/jobs:batch", data=line("a"), headers=NDJSON) as answer:
+    async with api.post("/v1/jobs:batch", data=line("a"), headers=NDJSON) as answer:
         await closed.wait()
         with pytest.raises(ClientPayloadError):
             await answer.read()
 
 
-async def test_reading_does_not_wait_for_whoever_takes_the_verdicts(twin_api: TestClient) -> None:
+async def test_reading_does_not_wait_for_whoever_takes_the_verdicts(api: TestClient) -> None:
     """A client that sends all before it reads must not wait for ever."""
     body = "\n".join(line(f"job-{number}") for number in range(2_000))
-    verdicts = await send(twin_api, body)
+    verdicts = await send(api, body)
     assert [one["line"] for one in verdicts] == list(range(1, 2_001))
 
 
-async def test_too_many_lines_end_it(twin_api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_too_many_lines_end_it(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(httpapi.web.batch, "BATCH_LINES_MAX", 2)
-    verdicts = await send(twin_api, "\n".join(line(name) for name in "abcd"))
+    verdicts = await send(api, "\n".join(line(name) for name in "abcd"))
     assert [(one["line"], one["status"]) for one in verdicts] == [(1, 201), (2, 201), (3, 413)]
 
 
 @pytest.mark.parametrize("limit", ["BATCH_BYTES_MAX", "LINE_BYTES_MAX"])
-async def test_too_many_bytes_end_it(twin_api: TestClient, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+async def test_too_many_bytes_end_it(api: TestClient, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
     monkeypatch.setattr(httpapi.web.batch, limit, 200)
 
     async def body() -> AsyncIterator[bytes]:
         yield line("a").encode() + b"\n"
         yield b" " * 300
 
-    verdicts = await send(twin_api, body())
+    verdicts = await send(api, body())
     assert [one["status"] for one in verdicts][-1] == 413
 
 
 async def test_a_body_that_says_it_is_too_large_is_refused_at_once(
-    twin_api: TestClient, monkeypatch: pytest.MonkeyPatch
+    api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("httpapi.routes.jobs.BATCH_BYTES_MAX", 10)
-    answer = await twin_api.post("/v1/jobs:batch", data=line("a"), headers=NDJSON)
+    answer = await api.post("/v1/jobs:batch", data=line("a"), headers=NDJSON)
     assert answer.status == 413
 
 
-async def test_other_types_are_refused(twin_api: TestClient) -> None:
-    answer = await twin_api.post("/v1/jobs:batch", data=line("a"), headers={"Content-Type": "application/json"})
+async def test_other_types_are_refused(api: TestClient) -> None:
+    answer = await api.post("/v1/jobs:batch", data=line("a"), headers={"Content-Type": "application/json"})
     assert answer.status == 415
 
 
-async def test_a_busy_log_is_waited_for(twin: Twin, twin_api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_busy_log_is_waited_for(backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(httpapi.web.batch, "OVERLOADED_WAIT_S", 0)
-    create, refusals = twin.create_job, 3
+    refusals = 3
 
-    async def sometimes(draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
+    async def sometimes(create: Any, *args: Any, **options: Any) -> JobCreated:
         nonlocal refusals
         refusals -= 1
         if refusals >= 0:
             raise Overloaded
-        return await create(draft, idempotency_key=idempotency_key)
+        return await create(*args, **options)
 
-    monkeypatch.setattr(twin, "create_job", sometimes)
-    assert [one["status"] for one in await send(twin_api, line("a"))] == [201]
+    backend.intercept("create_job", sometimes)
+    assert [one["status"] for one in await send(api, line("a"))] == [201]
 
 
-async def test_a_fault_of_ours_is_one_lines_verdict(
-    twin: Twin, twin_api: TestClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async def broken(draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
-        raise RuntimeError("a secret of the code")
-
-    monkeypatch.setattr(twin, "create_job", broken)
-    [verdict] = await send(twin_api, line("a"))
+async def test_a_fault_of_ours_is_one_lines_verdict(backend: Backend, api: TestClient) -> None:
+    backend.intercept("create_job", AsyncMock(side_effect=RuntimeError("a secret of the code")))
+    [verdict] = await send(api, line("a"))
     assert verdict["status"] == 500
     assert verdict["problem"]["outcome"] == "indefinite"
     assert "secret" not in json.dumps(verdict)

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
 import pytest
 from aiohttp.test_utils import TestClient
 
-from node.interface import RunState
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import Backend
 
 JOB = {"name": "beat", "schedule": "@every 5s", "target": {"type": "noop"}}
 
@@ -31,18 +29,17 @@ async def test_a_run_is_cancelled_and_a_repeat_answers_the_same(api: TestClient)
     assert (await (await api.get(f"/v1/runs/{run_id}")).json())["state"] == "cancelled"
 
 
-async def test_an_attempt_that_is_not_known_to_be_gone_is_said_to_be_so(twin: Twin, twin_api: TestClient) -> None:
-    run_id = await a_run(twin_api)
-    twin.put_run(msgspec.structs.replace(twin.runs_by_id[run_id], state=RunState.RUNNING, node="n1"))
-    body = await (await twin_api.post(f"/v1/runs/{run_id}:cancel")).json()
+async def test_an_attempt_that_is_not_known_to_be_gone_is_said_to_be_so(backend: Backend, api: TestClient) -> None:
+    run_id = await a_run(api)
+    backend.start(run_id)
+    body = await (await api.post(f"/v1/runs/{run_id}:cancel")).json()
     assert (body["state"], body["effective"], body["stop"]) == ("running", False, "cancelled")
 
 
-@pytest.mark.parametrize("state", [RunState.SUCCEEDED, RunState.DEAD])
-async def test_what_has_ended_otherwise_is_a_conflict(twin: Twin, twin_api: TestClient, state: RunState) -> None:
-    run_id = await a_run(twin_api)
-    twin.put_run(msgspec.structs.replace(twin.runs_by_id[run_id], state=state))
-    assert (await twin_api.post(f"/v1/runs/{run_id}:cancel")).status == 409
+@pytest.mark.parametrize("end", [Backend.finish, Backend.exhaust])
+async def test_what_has_ended_otherwise_is_a_conflict(backend: Backend, api: TestClient, end: Any) -> None:
+    run_id = end(backend, await a_run(api))
+    assert (await api.post(f"/v1/runs/{run_id}:cancel")).status == 409
 
 
 @pytest.mark.parametrize(

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from aiohttp.test_utils import TestClient
 
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import Backend
 
 
-async def test_the_cluster_has_exactly_the_fields_of_the_example(twin: Twin, twin_api: TestClient) -> None:
-    answer = await twin_api.get("/v1/cluster")
+async def test_the_cluster_has_exactly_the_fields_of_the_example(backend: Backend, api: TestClient) -> None:
+    answer = await api.get("/v1/cluster")
     body = await answer.json()
     assert list(body) == ["cluster_id", "node", "leader", "term", "applied_index", "quorum", "tzdata", "nodes"]
     assert list(body["nodes"][0]) == [
@@ -17,7 +17,7 @@ async def test_the_cluster_has_exactly_the_fields_of_the_example(twin: Twin, twi
         *("kind_slots", "tags", "applied_index"),
         *("skew_s", "draining", "disk_low", "version"),
     ]
-    assert (body["node"], body["term"], body["quorum"]) == ("n1", 7, True)
+    assert (body["node"], body["term"], body["quorum"]) == ("n1", 1, True)
     assert answer.headers["Horae-Applied-Index"] == str(body["applied_index"])
 
 
@@ -78,18 +78,19 @@ async def test_a_node_that_lives_says_so(api: TestClient) -> None:
     assert (answer.status, await answer.json()) == (200, {"status": "ok"})
 
 
-async def test_a_node_is_ready_or_says_why_not(twin: Twin, twin_api: TestClient) -> None:
-    answer = await twin_api.get("/readyz")
+async def test_a_node_is_ready_or_says_why_not(backend: Backend, api: TestClient) -> None:
+    answer = await api.get("/readyz")
     assert (answer.status, await answer.json()) == (200, {"status": "ready"})
-    twin.unready = "no quorum for 3.2 s"
-    answer = await twin_api.get("/readyz")
+    backend.not_ready = "no quorum for 3.2 s"
+    answer = await api.get("/readyz")
     assert (answer.status, answer.content_type) == (503, "application/problem+json")
     assert (await answer.json())["detail"] == "no quorum for 3.2 s"
 
 
-async def test_metrics_are_passed_as_they_are(twin: Twin, twin_api: TestClient) -> None:
-    answer = await twin_api.get("/metrics")
-    body, content_type = twin.metrics_text()
+async def test_metrics_are_passed_as_they_are(backend: Backend, api: TestClient) -> None:
+    body, content_type = b"horae_raft_term 7.0\n", "text/plain; version=0.0.4; charset=utf-8"
+    backend.intercept("metrics_text", lambda _: (body, content_type))
+    answer = await api.get("/metrics")
     assert (await answer.read(), answer.headers["Content-Type"]) == (body, content_type)
 
 

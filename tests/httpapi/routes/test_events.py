@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
@@ -12,7 +13,7 @@ from httpapi.routes import events
 from httpapi.web import event_stream
 from httpapi.wire.sse import Event, read_events
 from node.interface import ENTRY_END, EventGap, EventPlace, RunChange, RunEvent, RunKind, RunState
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import Backend
 
 WAIT_S = 10.0
 
@@ -21,6 +22,25 @@ WAIT_S = 10.0
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(event_stream, "HEARTBEAT_S", 0.02)
     monkeypatch.setattr(event_stream, "FIRST_EVENT_S", 0.02)
+
+
+class Feed:
+    """A scripted source of run events that replaces the service's own."""
+
+    def __init__(self, backend: Backend) -> None:
+        self.events: asyncio.Queue[RunEvent | EventGap] = asyncio.Queue()
+        self.after: EventPlace | None = None
+        backend.intercept("run_events", self._follow)
+
+    async def _follow(self, _: Any, *, after: EventPlace | None = None) -> AsyncIterator[RunEvent | EventGap]:
+        self.after = after
+        while True:
+            yield await self.events.get()
+
+
+@pytest.fixture
+def feed(backend: Backend) -> Feed:
+    return Feed(backend)
 
 
 def change(index: int, number: int = 1, **fields: Any) -> RunEvent:
@@ -54,12 +74,12 @@ async def follow(api: TestClient, query: str = "", **headers: str) -> Reader:
     return Reader(await api.get(f"/v1/events{query}", headers=headers))
 
 
-async def test_changes_are_told_as_they_come(twin: Twin, twin_api: TestClient) -> None:
-    twin.told.put_nowait(EventGap(after=None, place=EventPlace(7, ENTRY_END)))
-    reader = await follow(twin_api)
+async def test_changes_are_told_as_they_come(feed: Feed, api: TestClient) -> None:
+    feed.events.put_nowait(EventGap(after=None, place=EventPlace(7, ENTRY_END)))
+    reader = await follow(api)
     start = await reader.next()
     assert (start.name, start.id, start.data) == ("start", "7", {"applied_index": 7})
-    twin.told.put_nowait(change(8, 2))
+    feed.events.put_nowait(change(8, 2))
     event = await reader.next()
     assert (event.name, event.id) == ("run", "8.2")
     assert event.data == {
@@ -73,21 +93,19 @@ async def test_changes_are_told_as_they_come(twin: Twin, twin_api: TestClient) -
         "fence_token": 1,
         "reason": None,
     }
-    assert twin.watched_after is None
+    assert feed.after is None
 
 
 @pytest.mark.parametrize(("text", "place"), [("8.2", EventPlace(8, 2)), ("7", EventPlace(7, ENTRY_END))])
-async def test_a_reader_comes_back_with_the_last_id(
-    twin: Twin, twin_api: TestClient, text: str, place: EventPlace
-) -> None:
-    twin.told.put_nowait(EventGap(after=place, place=EventPlace(90, ENTRY_END)))
-    reader = await follow(twin_api, **{"Last-Event-ID": text})
+async def test_a_reader_comes_back_with_the_last_id(feed: Feed, api: TestClient, text: str, place: EventPlace) -> None:
+    feed.events.put_nowait(EventGap(after=place, place=EventPlace(90, ENTRY_END)))
+    reader = await follow(api, **{"Last-Event-ID": text})
     gap = await reader.next()
-    assert twin.watched_after == place
+    assert feed.after == place
     assert (gap.name, gap.id, gap.data) == ("gap", "90", {"after": text, "applied_index": 90})
 
 
-async def test_only_what_is_asked_for(twin: Twin, twin_api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_what_is_asked_for(feed: Feed, api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "PASSED_OVER_MAX", 3)
     for event in (
         change(1, team="blue"),
@@ -96,23 +114,22 @@ async def test_only_what_is_asked_for(twin: Twin, twin_api: TestClient, monkeypa
         change(4, team="blue"),
         change(5, state=RunState.DEAD),
     ):
-        twin.told.put_nowait(event)
-    reader = await follow(twin_api, "?team=red&job_id=A&state=succeeded,dead")
+        feed.events.put_nowait(event)
+    reader = await follow(api, "?team=red&job_id=A&state=succeeded,dead")
     told = [await reader.next() for _ in range(2)]
     assert [(event.name, event.data["run_id"]) for event in told] == [("run", "r3"), ("run", "r5")]
     for index in range(6, 9):
-        twin.told.put_nowait(change(index, team="blue"))
+        feed.events.put_nowait(change(index, team="blue"))
     place = await reader.next()
     assert (place.name, place.id) == ("place", "8.1")
 
 
-async def test_what_is_no_id_is_refused(twin_api: TestClient) -> None:
-    answer = await twin_api.get("/v1/events", headers={"Last-Event-ID": "x"})
+async def test_what_is_no_id_is_refused(api: TestClient) -> None:
+    answer = await api.get("/v1/events", headers={"Last-Event-ID": "x"})
     assert answer.status == 400
 
 
-async def test_the_real_scheduler_tells(api_of: Any) -> None:
-    api = await api_of("service")
+async def test_the_real_scheduler_tells(api: TestClient) -> None:
     made = await api.post("/v1/jobs", json={"name": "a", "schedule": "@every 1h", "target": {"type": "noop"}})
     job_id = (await made.json())["job_id"]
     reader = await follow(api)

@@ -5,14 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from aiohttp.test_utils import TestClient, TestServer
+from aiohttp.test_utils import TestClient
 
-from httpapi.app import build_app
 from httpapi.routes.jobs import PATCH_TRIES_MAX
 from httpapi.wire.merge_patch import merge
 from node.interface import JobChanged, JobRequest, PreconditionFailed
 from tests.httpapi.routes.test_jobs import EXAMPLE, NOOP, create
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import Backend
 
 
 async def shown(api: TestClient, job_id: str) -> dict[str, Any]:
@@ -94,27 +93,25 @@ async def test_a_patch_that_means_nothing_is_refused(api: TestClient, patch: Any
     assert (await shown(api, job_id))["version"] == 1
 
 
-class Restless(Twin):
-    """Somebody else changes the job just before each update."""
+async def test_a_patch_without_a_version_is_merged_anew_if_the_job_changed_meanwhile(
+    backend: Backend, api: TestClient
+) -> None:
+    conflicts = 0
 
-    changes = 0
-
-    async def update_job(self, job_id: str, draft: JobRequest, *, expected_version: int | None = None) -> JobChanged:
-        if self.changes:
-            self.changes -= 1
+    async def conflicting(update_job: Any, *args: Any, **options: Any) -> JobChanged:
+        nonlocal conflicts
+        if conflicts:
+            conflicts -= 1
             raise PreconditionFailed
-        return await super().update_job(job_id, draft, expected_version=expected_version)
+        return await update_job(*args, **options)
 
-
-async def test_a_patch_without_a_version_is_merged_anew_if_the_job_changed_meanwhile() -> None:
-    twin = Restless()
-    async with TestClient(TestServer(build_app(twin, node="n1"))) as api:
-        path = f"/v1/jobs/{(await create(api))['job_id']}"
-        for changes, status in ((1, 200), (PATCH_TRIES_MAX, 503)):
-            twin.changes = changes
-            assert (await api.patch(path, json={"args": changes})).status == status
-        twin.changes = 1
-        assert (await api.patch(path, json={"args": 7}, headers={"If-Match": '"2"'})).status == 412
+    backend.intercept("update_job", conflicting)
+    path = f"/v1/jobs/{(await create(api))['job_id']}"
+    for count, status in ((1, 200), (PATCH_TRIES_MAX, 503)):
+        conflicts = count
+        assert (await api.patch(path, json={"args": count})).status == status
+    conflicts = 1
+    assert (await api.patch(path, json={"args": 7}, headers={"If-Match": '"2"'})).status == 412
 
 
 def test_merging_is_that_of_the_rfc() -> None:
@@ -189,9 +186,10 @@ async def test_what_a_pause_or_resume_cannot_mean_is_refused(
     assert (stale.status, (await api.post("/v1/jobs/nothing" + verb)).status) == (412, 404)
 
 
-async def test_a_change_that_is_not_effective_yet_says_so(twin: Twin, twin_api: TestClient) -> None:
-    twin.effective = False
-    path = f"/v1/jobs/{(await create(twin_api))['job_id']}"
-    assert (await (await twin_api.put(path, json=NOOP | {"args": 1})).json())["effective"] is False
-    assert (await (await twin_api.post(f"{path}:pause")).json())["effective"] is False
-    assert (await (await twin_api.delete(path)).json())["effective"] is False
+async def test_a_change_that_is_not_effective_yet_says_so(backend: Backend, api: TestClient) -> None:
+    job_id = await backend.create_job()
+    backend.claim(backend.fire(job_id))
+    path = f"/v1/jobs/{job_id}"
+    assert (await (await api.put(path, json=NOOP | {"args": 1})).json())["effective"] is False
+    assert (await (await api.post(f"{path}:pause")).json())["effective"] is False
+    assert (await (await api.delete(path)).json())["effective"] is False

@@ -90,8 +90,7 @@ async def test_pages_show_each_job_once_while_rows_change(api: TestClient, jobs:
     assert shown == whole
 
 
-async def test_a_cursor_belongs_to_its_order(api_of: Any) -> None:
-    api = await api_of("service")
+async def test_a_cursor_belongs_to_its_order(api: TestClient) -> None:
     for changes in JOBS:
         await api.post("/v1/jobs", json=NOOP | changes)
     page = await (await api.get("/v1/jobs?sort=name&limit=1")).json()

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
 from aiohttp.test_utils import TestClient
 
-from tests.support.httpapi.twin import NOW_MS, Twin
+from tests.support.httpapi.backend import Backend
 
 EXAMPLE: dict[str, Any] = {
     "name": "nightly-report",
@@ -25,9 +24,6 @@ EXAMPLE: dict[str, Any] = {
     "idempotency_key": "c0ffee",
 }
 NOOP: dict[str, Any] = {"name": "beat", "schedule": "@every 5s", "target": {"type": "noop"}}
-
-
-ApiOf = Callable[[str], Awaitable[TestClient]]
 
 
 async def create(api: TestClient, **changes: Any) -> dict[str, Any]:
@@ -117,20 +113,19 @@ async def test_a_job_is_shown_with_all_its_fields(api: TestClient) -> None:
     assert body["created_at"] == body["updated_at"] == "2026-11-30T01:00:00.000Z"
 
 
-async def test_a_job_shows_its_history_added_up(twin: Twin, twin_api: TestClient) -> None:
-    created = await create(twin_api)
+async def test_a_job_shows_its_history_added_up(backend: Backend, api: TestClient) -> None:
+    created = await create(api)
     job_id, nothing = created["job_id"], {"succeeded": 0, "dead": 0, "cancelled": 0, "skipped": 0}
-    stats = (await (await twin_api.get(f"/v1/jobs/{job_id}")).json())["stats"]
+    stats = (await (await api.get(f"/v1/jobs/{job_id}")).json())["stats"]
     assert stats["runs"] == nothing
     assert stats["last_outcome"] is stats["last_run"] is stats["last_success"] is stats["last_failure"] is None
-    run = twin.fire(job_id, NOW_MS)
-    twin.finish(run.run_id)
-    [shown] = (await (await twin_api.get("/v1/jobs")).json())["items"]
+    run_id = backend.finish(backend.fire(job_id))
+    [shown] = (await (await api.get("/v1/jobs")).json())["items"]
     stats = shown["stats"]
     assert stats["runs"] == nothing | {"succeeded": 1}
     assert stats["last_outcome"] == "succeeded"
     assert stats["last_run"] == stats["last_success"]
-    assert stats["last_success"] == {"run_id": run.run_id, "at": "2026-11-30T01:00:01.004Z"}
+    assert stats["last_success"] == {"run_id": run_id, "at": "2026-11-30T01:00:06.004Z"}
     assert (stats["consecutive_failures"], stats["attempts_retried"], stats["ticks_skipped"]) == (0, 0, 0)
 
 
@@ -264,9 +259,7 @@ async def test_run_now_makes_a_manual_run(api: TestClient) -> None:
     assert (await (await api.get(answer.headers["Location"])).json())["run_id"] == run["run_id"]
 
 
-@pytest.mark.parametrize("scheduler", ["twin", "service"])
-async def test_run_now_repeats_to_the_same_run_under_one_key(api_of: ApiOf, scheduler: str) -> None:
-    api = await api_of(scheduler)
+async def test_run_now_repeats_to_the_same_run_under_one_key(api: TestClient) -> None:
     path = f"/v1/jobs/{(await create(api))['job_id']}:run"
     runs = [
         (await (await api.post(path, json={"args": 1}, headers={"Idempotency-Key": key})).json())["run_id"]

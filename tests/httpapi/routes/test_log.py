@@ -4,24 +4,29 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from unittest.mock import AsyncMock
 
-import msgspec
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from httpapi.routes.logs import LOG_READS_MAX
-from node.interface import RunLog, shared_limit
-from tests.httpapi.conftest import Pair
+from node.interface import LogElsewhere, RunLog, shared_limit
+from tests.support.httpapi.fixtures import Pair
+
+
+async def run_on_n2(pair: Pair, output: bytes = b"") -> str:
+    """Return the ID of a run that succeeded on node n2."""
+    return pair.n2.finish(await pair.queued_run(), output)
 
 
 @pytest.mark.parametrize("asked", ["n1", "n2"])
 async def test_any_node_shows_the_log(pair: Pair, asked: str) -> None:
-    run = await pair.run_on("n2")
-    pair.twins["n2"].logs[run.run_id, 1] = RunLog(attempt=1, output="grüße\n".encode(), cut_bytes=7)
+    run_id = await run_on_n2(pair, "grüße\n".encode() * 200_000)
     for query in ("", "?attempt=1"):
-        answer = await pair.clients[asked].get(f"/v1/runs/{run.run_id}/log{query}")
-        assert (answer.status, await answer.text()) == (200, "grüße\n")
+        answer = await pair.clients[asked].get(f"/v1/runs/{run_id}/log{query}")
+        text = await answer.text()
+        assert (answer.status, text[:6], text[-6:]) == (200, "grüße\n", "grüße\n")
         assert answer.headers["Content-Type"] == "text/plain; charset=utf-8"
         assert answer.headers["Horae-Attempt"] == "1"
         assert answer.headers["Horae-Log-Truncated"] == "true"
@@ -29,68 +34,64 @@ async def test_any_node_shows_the_log(pair: Pair, asked: str) -> None:
 
 
 async def test_output_that_is_no_text_is_passed_as_it_is(pair: Pair) -> None:
-    run = await pair.run_on("n2")
     output = bytes(range(256)) * 256
-    pair.twins["n2"].logs[run.run_id, 1] = RunLog(attempt=1, output=output)
-    assert await (await pair.clients["n1"].get(f"/v1/runs/{run.run_id}/log")).read() == output
+    run_id = await run_on_n2(pair, output)
+    assert await (await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")).read() == output
 
 
 @pytest.mark.parametrize("asked", ["n1", "n2"])
 async def test_an_attempt_without_output_has_an_empty_log(pair: Pair, asked: str) -> None:
-    run = await pair.run_on("n2")
+    run_id = await run_on_n2(pair)
     for query in ("", "?attempt=1"):
-        answer = await pair.clients[asked].get(f"/v1/runs/{run.run_id}/log{query}")
+        answer = await pair.clients[asked].get(f"/v1/runs/{run_id}/log{query}")
         assert (answer.status, answer.content_type, await answer.read()) == (200, "text/plain", b"")
         assert (answer.headers["Horae-Attempt"], answer.headers["Horae-Log-Truncated"]) == ("1", "false")
 
 
 @pytest.mark.parametrize("asked", ["n1", "n2"])
 async def test_only_what_never_was_is_not_found(pair: Pair, asked: str) -> None:
-    run = await pair.run_on("n2")
-    for path in (f"/v1/runs/{run.run_id}/log?attempt=9", "/v1/runs/0193f2c00000-01JDAAAAAAAAAAAAAAAAAAAAAA/log"):
+    run_id = await run_on_n2(pair)
+    for path in (f"/v1/runs/{run_id}/log?attempt=9", "/v1/runs/0193f2c00000-01JDAAAAAAAAAAAAAAAAAAAAAA/log"):
         answer = await pair.clients[asked].get(path)
         assert (answer.status, answer.content_type) == (404, "application/problem+json")
         assert "attempt 9" in (await answer.json())["detail"] or "run" in (await answer.json())["detail"]
 
 
 async def test_the_log_of_an_attempt_under_way_is_asked_of_its_node(pair: Pair) -> None:
-    run = await pair.run_on("n2")
-    for twin in pair.twins.values():
-        twin.put_run(msgspec.structs.replace(run, attempts=()))
-    answer = await pair.clients["n1"].get(f"/v1/runs/{run.run_id}/log?attempt=1")
+    run_id = await pair.queued_run()
+    pair.n2.start(run_id)
+    answer = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log?attempt=1")
     assert (answer.status, await answer.read()) == (200, b"")
 
 
 async def test_two_nodes_that_point_at_each_other_do_not_loop(pair: Pair) -> None:
-    run = await pair.run_on("n2")
+    run_id = await run_on_n2(pair)
     # n2 believes that n1 has it, as after a botched restore.
-    pair.twins["n2"].put_run(
-        msgspec.structs.replace(run, attempts=(msgspec.structs.replace(run.attempts[0], node="n1"),))
-    )
-    answer = await pair.clients["n1"].get(f"/v1/runs/{run.run_id}/log")
+    pair.n2.intercept("run_log", AsyncMock(side_effect=LogElsewhere("The log is on n1.", node="n1")))
+    answer = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
     assert answer.status == 404
 
 
 async def test_a_node_that_has_gone_is_named(pair: Pair) -> None:
-    run = await pair.run_on("n2")
-    del pair.twins["n1"].addresses["n2"]
-    answer = await pair.clients["n1"].get(f"/v1/runs/{run.run_id}/log")
+    run_id = await run_on_n2(pair)
+    pair.n2.expire_session()
+    answer = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
     assert answer.status == 502
     assert "n2" in (await answer.json())["detail"]
 
 
 async def test_a_node_that_does_not_answer_is_named(pair: Pair) -> None:
-    run = await pair.run_on("n2")
+    run_id = await run_on_n2(pair)
     with socket.create_server(("127.0.0.1", 0)) as closed:
-        pair.twins["n1"].addresses["n2"] = f"127.0.0.1:{closed.getsockname()[1]}"
-    answer = await pair.clients["n1"].get(f"/v1/runs/{run.run_id}/log")
+        pair.n2.open_session(f"127.0.0.1:{closed.getsockname()[1]}")
+    answer = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
     assert answer.status == 502
     assert "n2" in (await answer.json())["detail"]
 
 
 async def test_an_endless_answer_of_a_node_is_cut_off(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("httpapi.web.forwarding.PEER_BYTES_MAX", 1000)
-    run = await pair.run_on("n2")
+    run_id = await run_on_n2(pair)
     app = web.Application()
 
     async def flood(request: web.Request) -> web.Response:
@@ -98,8 +99,8 @@ async def test_an_endless_answer_of_a_node_is_cut_off(pair: Pair, monkeypatch: p
 
     app.router.add_get("/{path:.*}", flood)
     async with TestServer(app) as server:
-        pair.twins["n1"].addresses["n2"] = f"127.0.0.1:{server.port}"
-        answer = await pair.clients["n1"].get(f"/v1/runs/{run.run_id}/log")
+        pair.n2.open_session(f"127.0.0.1:{server.port}")
+        answer = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
         assert answer.status == 502
 
 
@@ -108,16 +109,16 @@ async def test_a_tenant_loads_only_its_share_of_logs_at_once(
     pair: Pair, asked: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(shared_limit, "QUEUE_TIMEOUT_S", 0.01)
-    run, disk = await pair.run_on("n2"), asyncio.Event()
+    run_id, disk = await run_on_n2(pair), asyncio.Event()
 
     async def slow_log(*_: object, **__: object) -> RunLog:
         await disk.wait()
         return RunLog(attempt=1, output=b"")
 
-    monkeypatch.setattr(pair.twins["n2"], "run_log", slow_log)
+    pair.n2.intercept("run_log", slow_log)
     share = LOG_READS_MAX // 2  # without tokens, the caller is an admin
     reads = asyncio.as_completed(
-        [pair.clients[asked].get(f"/v1/runs/{run.run_id}/log") for _ in range(share + 1)], timeout=20
+        [pair.clients[asked].get(f"/v1/runs/{run_id}/log") for _ in range(share + 1)], timeout=20
     )
     assert (await next(reads)).status == 429
     disk.set()

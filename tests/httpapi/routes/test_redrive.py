@@ -4,23 +4,16 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
 import pytest
 from aiohttp.test_utils import TestClient
 
-from node.interface import RunState
-from tests.support.httpapi.twin import NOW_MS, Twin
-
-JOB = {"schedule": "@every 5s", "target": {"type": "noop"}}
+from tests.support.httpapi.backend import Backend
 
 
-async def dead_run(twin: Twin, api: TestClient, name: str, team: str = "default", number: int = 0) -> str:
-    if not any(job.name == name for job in twin.jobs_by_id.values()):
-        await api.post("/v1/jobs", json=JOB | {"name": name, "team": team})
-    job_id = next(job.job_id for job in twin.jobs_by_id.values() if job.name == name)
-    run = twin.fire(job_id, NOW_MS + 1000 * number)
-    twin.put_run(msgspec.structs.replace(run, state=RunState.DEAD, reason="failed", attempt=4))
-    return run.run_id
+async def dead_runs(backend: Backend, count: int, **job: Any) -> list[str]:
+    """Create a job and return the IDs of `count` dead runs of it, oldest first."""
+    job_id = await backend.create_job(**job)
+    return [backend.exhaust(backend.fire(job_id)) for _ in range(count)]
 
 
 async def listed(api: TestClient, **query: str) -> list[str]:
@@ -29,14 +22,16 @@ async def listed(api: TestClient, **query: str) -> list[str]:
     return [run["run_id"] for run in (await answer.json())["items"]]
 
 
-async def test_dead_runs_are_listed_newest_first_by_team_or_job(twin: Twin, twin_api: TestClient) -> None:
-    first, second = await dead_run(twin, twin_api, "a"), await dead_run(twin, twin_api, "b", "billing", 1)
-    third = await dead_run(twin, twin_api, "a", number=2)
-    assert await listed(twin_api) == [third, second, first]
-    assert await listed(twin_api, team="billing") == [second]
-    assert await listed(twin_api, job_id=twin.runs_by_id[first].job_id) == [third, first]
-    page = await (await twin_api.get("/v1/runs?state=dead&limit=2")).json()
-    assert await listed(twin_api, cursor=page["next_cursor"]) == [first]
+async def test_dead_runs_are_listed_newest_first_by_team_or_job(backend: Backend, api: TestClient) -> None:
+    [first], [second] = await dead_runs(backend, 1), await dead_runs(backend, 1, team="billing")
+    job_id = backend.run(first).job_id
+    backend.misfire(job_id, 1)
+    third = backend.exhaust(backend.fire(job_id))
+    assert await listed(api) == [third, second, first]
+    assert await listed(api, team="billing") == [second]
+    assert await listed(api, job_id=job_id) == [third, first]
+    page = await (await api.get("/v1/runs?state=dead&limit=2")).json()
+    assert await listed(api, cursor=page["next_cursor"]) == [first]
 
 
 @pytest.mark.parametrize(
@@ -48,34 +43,35 @@ async def test_other_lists_are_refused(api: TestClient, query: str, field: str) 
     assert (answer.status, (await answer.json())["errors"][0]["path"]) == (400, field)
 
 
-async def test_a_dead_run_is_redriven_and_no_other(twin: Twin, twin_api: TestClient) -> None:
-    run_id = await dead_run(twin, twin_api, "a")
-    answer = await twin_api.post(f"/v1/runs/{run_id}:redrive", headers={"Idempotency-Key": "k"})
+async def test_a_dead_run_is_redriven_and_no_other(backend: Backend, api: TestClient) -> None:
+    [run_id] = await dead_runs(backend, 1)
+    answer = await api.post(f"/v1/runs/{run_id}:redrive", headers={"Idempotency-Key": "k"})
     body = await answer.json()
-    assert (answer.status, body["state"], body["attempt"], body["reason"]) == (200, "queued", 5, None)
-    assert (await twin_api.post(f"/v1/runs/{run_id}:redrive")).status == 409
-    assert await listed(twin_api) == []
+    assert (answer.status, body["state"], body["attempt"]) == (200, "queued", 5)
+    assert backend.run(run_id).reason is None
+    assert (await api.post(f"/v1/runs/{run_id}:redrive")).status == 409
+    assert await listed(api) == []
 
 
-async def test_all_of_a_team_or_a_job_are_redriven(twin: Twin, twin_api: TestClient) -> None:
-    for number in range(3):
-        await dead_run(twin, twin_api, "a", number=number)
-    other = await dead_run(twin, twin_api, "b", "billing")
-    answer = await twin_api.post("/v1/runs:redrive", json={"team": "default"})
+async def test_all_of_a_team_or_a_job_are_redriven(backend: Backend, api: TestClient) -> None:
+    await dead_runs(backend, 3)
+    [other] = await dead_runs(backend, 1, team="billing")
+    answer = await api.post("/v1/runs:redrive", json={"team": "default"})
     assert await answer.json() == {"redriven": 3, "refused": 0, "remaining": False, "next_cursor": None}
-    assert await listed(twin_api) == [other]
-    answer = await twin_api.post("/v1/runs:redrive", json={"job_id": twin.runs_by_id[other].job_id})
+    assert await listed(api) == [other]
+    answer = await api.post("/v1/runs:redrive", json={"job_id": backend.run(other).job_id})
     assert (await answer.json())["redriven"] == 1
 
 
-async def test_a_cursor_goes_on_behind_what_was_looked_at(twin: Twin, twin_api: TestClient) -> None:
-    twin.redrive_max = 2
-    for number in range(3):
-        await dead_run(twin, twin_api, "a", number=number)
-    first = await (await twin_api.post("/v1/runs:redrive", json={"team": "default"})).json()
+async def test_a_cursor_goes_on_behind_what_was_looked_at(
+    backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.service.runs.REDRIVE_MAX", 2)
+    await dead_runs(backend, 3)
+    first = await (await api.post("/v1/runs:redrive", json={"team": "default"})).json()
     assert (first["redriven"], first["remaining"]) == (2, True)
     body = {"team": "default", "cursor": first["next_cursor"]}
-    assert await (await twin_api.post("/v1/runs:redrive", json=body)).json() == {
+    assert await (await api.post("/v1/runs:redrive", json=body)).json() == {
         "redriven": 1,
         "refused": 0,
         "remaining": False,

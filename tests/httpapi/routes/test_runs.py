@@ -8,10 +8,8 @@ import msgspec
 import pytest
 from aiohttp.test_utils import TestClient
 
-from node.interface import Attempt, AttemptOutcome, RunState
-from tests.support.httpapi.twin import NOW_MS, Twin
-
-SECOND_MS = 1000
+from node.session.quorum_probe import QuorumProbe
+from tests.support.httpapi.backend import NOW_MS, Backend
 
 
 async def beat(api: TestClient) -> str:
@@ -27,20 +25,20 @@ async def items(api: TestClient, path: str, **query: str) -> list[dict[str, Any]
     return found
 
 
-async def test_a_run_has_exactly_the_fields_of_the_example(twin: Twin, twin_api: TestClient) -> None:
-    job_id = await beat(twin_api)
-    run_id = twin.finish(twin.fire(job_id, NOW_MS).run_id).run_id
-    answer = await twin_api.get(f"/v1/runs/{run_id}")
+async def test_a_run_has_exactly_the_fields_of_the_example(backend: Backend, api: TestClient) -> None:
+    job_id = await beat(api)
+    run_id = backend.finish(backend.fire(job_id))
+    answer = await api.get(f"/v1/runs/{run_id}")
     assert msgspec.json.decode(await answer.read()) == {
         "run_id": run_id,
         "job_id": job_id,
         "team": "default",
         "kind": "scheduled",
         "state": "succeeded",
-        "due_at": "2026-11-30T01:00:00.000Z",
-        "release_at": "2026-11-30T01:00:00.000Z",
-        "started_at": "2026-11-30T01:00:00.004Z",
-        "finished_at": "2026-11-30T01:00:01.004Z",
+        "due_at": "2026-11-30T01:00:05.000Z",
+        "release_at": "2026-11-30T01:00:05.000Z",
+        "started_at": "2026-11-30T01:00:05.004Z",
+        "finished_at": "2026-11-30T01:00:06.004Z",
         "attempt": 1,
         "node": "n1",
         "fence_token": 1,
@@ -52,8 +50,8 @@ async def test_a_run_has_exactly_the_fields_of_the_example(twin: Twin, twin_api:
                 "node": "n1",
                 "outcome": "succeeded",
                 "status": 200,
-                "started_at": "2026-11-30T01:00:00.004Z",
-                "finished_at": "2026-11-30T01:00:01.004Z",
+                "started_at": "2026-11-30T01:00:05.004Z",
+                "finished_at": "2026-11-30T01:00:06.004Z",
             }
         ],
         "log_url": f"/v1/runs/{run_id}/log",
@@ -64,26 +62,25 @@ async def test_a_run_has_exactly_the_fields_of_the_example(twin: Twin, twin_api:
     ]
 
 
-async def test_what_only_some_runs_have_follows_the_example(twin: Twin, twin_api: TestClient) -> None:
-    run = twin.fire(await beat(twin_api), NOW_MS)
-    lost = Attempt(attempt=1, node="n2", outcome=AttemptOutcome.LOST, detail="session of n2 ended")
-    twin.put_run(msgspec.structs.replace(run, state=RunState.RETRYING, retry_at_ms=NOW_MS + 10_500, attempts=(lost,)))
-    body = await (await twin_api.get(f"/v1/runs/{run.run_id}")).json()
+async def test_what_only_some_runs_have_follows_the_example(backend: Backend, api: TestClient) -> None:
+    run_id = backend.fire(await beat(api))
+    peer = backend.add_peer("n2")
+    peer.start(run_id)
+    peer.expire_session()
+    backend.finish(run_id, outcome="failed", retry_at_ms=NOW_MS + 10_500)
+    body = await (await api.get(f"/v1/runs/{run_id}")).json()
     assert body["retry_at"] == "2026-11-30T01:00:10.500Z"
-    assert body["attempts"][0]["detail"] == "session of n2 ended"
-    assert body["attempts"][0]["status"] is body["attempts"][0]["started_at"] is None
+    lost = body["attempts"][0]
+    assert (lost["outcome"], lost["status"]) == ("lost", None)
+    assert "n2" in lost["detail"]
 
 
-async def test_a_range_of_skipped_ticks_is_one_run(twin: Twin, twin_api: TestClient) -> None:
-    run = twin.fire(await beat(twin_api), NOW_MS)
-    twin.put_run(
-        msgspec.structs.replace(
-            run, state=RunState.SKIPPED, reason="misfire", until_ms=NOW_MS + 55 * SECOND_MS, count=12
-        )
-    )
-    body = (await items(twin_api, f"/v1/jobs/{run.job_id}/runs"))[0]
+async def test_a_range_of_skipped_ticks_is_one_run(backend: Backend, api: TestClient) -> None:
+    job_id = await beat(api)
+    backend.misfire(job_id, 12)
+    body = (await items(api, f"/v1/jobs/{job_id}/runs"))[0]
     assert (body["state"], body["reason"]) == ("skipped", "misfire")
-    assert (body["until_at"], body["count"]) == ("2026-11-30T01:00:55.000Z", 12)
+    assert (body["until_at"], body["count"]) == ("2026-11-30T01:01:00.000Z", 12)
 
 
 async def test_an_unknown_run_is_not_found(api: TestClient) -> None:
@@ -93,56 +90,56 @@ async def test_an_unknown_run_is_not_found(api: TestClient) -> None:
             assert (answer.status, answer.content_type) == (404, "application/problem+json")
 
 
-async def test_runs_are_listed_newest_first_page_by_page(twin: Twin, twin_api: TestClient) -> None:
+async def test_runs_are_listed_newest_first_page_by_page(backend: Backend, api: TestClient) -> None:
     """(dkron#547)"""
-    job_id = await beat(twin_api)
-    for number in range(5):
-        twin.fire(job_id, NOW_MS + number * 5 * SECOND_MS)
-    page = await (await twin_api.get(f"/v1/jobs/{job_id}/runs?limit=3")).json()
-    twin.fire(job_id, NOW_MS + 60 * SECOND_MS)
-    rest = await items(twin_api, f"/v1/jobs/{job_id}/runs", cursor=page["next_cursor"])
+    job_id = await beat(api)
+    for _ in range(5):
+        backend.fire(job_id)
+    page = await (await api.get(f"/v1/jobs/{job_id}/runs?limit=3")).json()
+    backend.fire(job_id)
+    rest = await items(api, f"/v1/jobs/{job_id}/runs", cursor=page["next_cursor"])
     due = [run["due_at"][17:19] for run in page["items"] + rest]
-    assert due == ["20", "15", "10", "05", "00"]
+    assert due == ["25", "20", "15", "10", "05"]
 
 
-async def test_a_page_past_the_end_is_empty(twin: Twin, twin_api: TestClient) -> None:
+async def test_a_page_past_the_end_is_empty(backend: Backend, api: TestClient) -> None:
     """(a page past the end is no 500)"""
-    job_id = await beat(twin_api)
-    fired = [twin.fire(job_id, NOW_MS + number * 5 * SECOND_MS) for number in range(3)]
-    page = await (await twin_api.get(f"/v1/jobs/{job_id}/runs?limit=2")).json()
-    del twin.runs_by_id[fired[0].run_id]
-    assert await items(twin_api, f"/v1/jobs/{job_id}/runs", cursor=page["next_cursor"]) == []
+    job_id = await beat(api)
+    fired = [backend.fire(job_id) for _ in range(3)]
+    page = await (await api.get(f"/v1/jobs/{job_id}/runs?limit=2&state=queued")).json()
+    backend.finish(fired[0])
+    assert await items(api, f"/v1/jobs/{job_id}/runs", state="queued", cursor=page["next_cursor"]) == []
 
 
-async def test_runs_are_filtered_by_state(twin: Twin, twin_api: TestClient) -> None:
-    job_id = await beat(twin_api)
-    runs = [twin.fire(job_id, NOW_MS + number * SECOND_MS) for number in range(3)]
-    twin.finish(runs[0].run_id)
-    twin.put_run(msgspec.structs.replace(runs[1], state=RunState.DEAD))
+async def test_runs_are_filtered_by_state(backend: Backend, api: TestClient) -> None:
+    job_id = await beat(api)
+    runs = [backend.fire(job_id) for _ in range(3)]
+    backend.finish(runs[0])
+    backend.exhaust(runs[1])
     path = f"/v1/jobs/{job_id}/runs"
-    assert [run["state"] for run in await items(twin_api, path, state="succeeded")] == ["succeeded"]
-    assert [run["state"] for run in await items(twin_api, path, state="dead,succeeded")] == ["dead", "succeeded"]
-    answer = await twin_api.get(f"{path}?state=queued&state=dead")
+    assert [run["state"] for run in await items(api, path, state="succeeded")] == ["succeeded"]
+    assert [run["state"] for run in await items(api, path, state="dead,succeeded")] == ["dead", "succeeded"]
+    answer = await api.get(f"{path}?state=queued&state=dead")
     assert [run["state"] for run in (await answer.json())["items"]] == ["queued", "dead"]
 
 
 @pytest.mark.parametrize(
     ("query", "seconds"),
     [
-        ("from=2026-11-30T01:00:05Z", ["10", "05"]),
-        ("to=2026-11-30T01:00:05Z", ["00"]),
-        ("from=2026-11-30T02:00:05%2B01:00&to=2026-11-30T01:00:10Z", ["05"]),
-        ("from=2026-11-30T02:00:05+01:00&to=2026-11-30T01:00:10Z", ["05"]),
+        ("from=2026-11-30T01:00:10Z", ["15", "10"]),
+        ("to=2026-11-30T01:00:10Z", ["05"]),
+        ("from=2026-11-30T02:00:10%2B01:00&to=2026-11-30T01:00:15Z", ["10"]),
+        ("from=2026-11-30T02:00:10+01:00&to=2026-11-30T01:00:15Z", ["10"]),
         ("from=1960-01-01T00:00:00Z&to=1961-01-01T00:00:00Z", []),
     ],
 )
 async def test_from_is_inclusive_and_to_is_not(
-    twin: Twin, twin_api: TestClient, query: str, seconds: list[str]
+    backend: Backend, api: TestClient, query: str, seconds: list[str]
 ) -> None:
-    job_id = await beat(twin_api)
-    for number in range(3):
-        twin.fire(job_id, NOW_MS + number * 5 * SECOND_MS)
-    answer = await twin_api.get(f"/v1/jobs/{job_id}/runs?{query}")
+    job_id = await beat(api)
+    for _ in range(3):
+        backend.fire(job_id)
+    answer = await api.get(f"/v1/jobs/{job_id}/runs?{query}")
     assert [run["due_at"][17:19] for run in (await answer.json())["items"]] == seconds
 
 
@@ -172,9 +169,10 @@ async def test_reads_say_where_they_stood(api: TestClient) -> None:
         assert await local.json() == await linearizable.json()
 
 
-async def test_a_local_read_says_how_stale_it_may_be(twin: Twin, twin_api: TestClient) -> None:
-    answer = await twin_api.get("/v1/jobs?consistency=local")
+async def test_a_local_read_says_how_stale_it_may_be(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(QuorumProbe, "stale_s", 0.25)
+    answer = await api.get("/v1/jobs?consistency=local")
     assert answer.headers["Horae-Stale-Seconds"] == "0.250"
-    twin.stale_s = float("inf")
-    answer = await twin_api.get("/v1/jobs?consistency=local")
+    monkeypatch.setattr(QuorumProbe, "stale_s", float("inf"))
+    answer = await api.get("/v1/jobs?consistency=local")
     assert answer.headers["Horae-Stale-Seconds"] == "unknown"

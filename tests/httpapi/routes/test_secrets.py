@@ -8,7 +8,7 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from node.interface import HttpTarget
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import Backend
 
 SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 TARGET = {"type": "http", "url": "https://a.example/hook", "signing_secret": SECRET}
@@ -38,21 +38,20 @@ async def test_a_target_without_one_says_so(api: TestClient) -> None:
     assert (await (await api.get(f"/v1/jobs/{job_id}")).json())["target"]["signing_secret"] is None
 
 
-async def test_a_patch_of_something_else_keeps_it(twin: Twin, twin_api: TestClient) -> None:
-    job_id = (await (await twin_api.post("/v1/jobs", json=draft())).json())["job_id"]
+async def test_a_patch_of_something_else_keeps_it(backend: Backend, api: TestClient) -> None:
+    job_id = (await (await api.post("/v1/jobs", json=draft())).json())["job_id"]
     for patch in ({"priority": 9}, {"target": {"url": "https://b.example"}}):
-        changed = await twin_api.patch(f"/v1/jobs/{job_id}", json=patch)
+        changed = await api.patch(f"/v1/jobs/{job_id}", json=patch)
         assert changed.status == 200, await changed.text()
         assert (await changed.json())["target"]["signing_secret"] == "whsec_********"
-        target = twin.jobs_by_id[job_id].target
+        target = backend.jobs()[0].target
         assert isinstance(target, HttpTarget) and target.signing_secret == SECRET
-    removed = await twin_api.patch(f"/v1/jobs/{job_id}", json={"target": {"signing_secret": None}})
+    removed = await api.patch(f"/v1/jobs/{job_id}", json={"target": {"signing_secret": None}})
     assert (await removed.json())["target"]["signing_secret"] is None
 
 
 @pytest.mark.parametrize("secret", ["whsec_!s3cret", "s3cret", 7, ["s3cret"], "whsec_********"])
-async def test_no_refusal_repeats_it(api_of: Any, secret: Any) -> None:
-    api = await api_of("service")
+async def test_no_refusal_repeats_it(api: TestClient, secret: Any) -> None:
     answer = await api.post("/v1/jobs", json=draft(signing_secret=secret))
     assert answer.status == 422
     assert (await answer.json())["errors"][0]["path"] == "target.signing_secret"
@@ -62,21 +61,20 @@ async def test_no_refusal_repeats_it(api_of: Any, secret: Any) -> None:
 NOTIFY = {"url": "https://a.example/alerts", "signing_secret": SECRET}
 
 
-async def test_the_secret_of_what_is_told_never_comes_out_again_either(twin: Twin, twin_api: TestClient) -> None:
-    created = await twin_api.post("/v1/jobs", json=draft() | {"notify": NOTIFY})
+async def test_the_secret_of_what_is_told_never_comes_out_again_either(backend: Backend, api: TestClient) -> None:
+    created = await api.post("/v1/jobs", json=draft() | {"notify": NOTIFY})
     assert created.status == 201, await created.text()
     job_id = (await created.json())["job_id"]
-    shown = await (await twin_api.get(f"/v1/jobs/{job_id}")).json()
+    shown = await (await api.get(f"/v1/jobs/{job_id}")).json()
     assert shown["notify"]["signing_secret"] == "whsec_********"
-    changed = await twin_api.patch(f"/v1/jobs/{job_id}", json={"notify": {"threshold": 2}})
+    changed = await api.patch(f"/v1/jobs/{job_id}", json={"notify": {"threshold": 2}})
     assert (await changed.json())["notify"]["signing_secret"] == "whsec_********"
-    notify = twin.jobs_by_id[job_id].notify
+    notify = backend.jobs()[0].notify
     assert notify is not None and (notify.signing_secret, notify.threshold) == (SECRET, 2)
 
 
-async def test_a_teams_settings_are_written_back_with_the_mask_of_the_secret(api_of: Any) -> None:
+async def test_a_teams_settings_are_written_back_with_the_mask_of_the_secret(api: TestClient) -> None:
     """They are written whole, so whoever changes one of them sends what was shown of the others."""
-    api = await api_of("service")
     masked = {"notify": NOTIFY | {"signing_secret": "whsec_********"}}
     refused = await api.put("/v1/teams/red", json=masked)
     assert (refused.status, (await refused.json())["errors"][0]["path"]) == (422, "notify.signing_secret")

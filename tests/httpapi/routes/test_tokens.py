@@ -17,7 +17,7 @@ async def test_the_text_is_shown_once_and_only_then(api: TestClient) -> None:
     assert text.startswith(f"hor_{made['token_id']}_")
     listing = await api.get("/v1/tokens")
     assert (await listing.json())["items"] == [made]
-    assert text.rpartition("_")[2] not in await listing.text() or text.endswith("_ci")  # the twin's secret is its name
+    assert text.removeprefix(f"hor_{made['token_id']}_") not in await listing.text()
 
 
 async def test_a_name_is_taken_once(api: TestClient) -> None:

@@ -8,12 +8,12 @@ import re
 import tomllib
 
 import pytest
-from aiohttp.test_utils import TestClient, TestServer
+from aiohttp.test_utils import TestClient
 
-from httpapi.app import build_app
 from httpapi.middleware.authorization import Access
 from httpapi.routes.ui import CONTENT_TYPES, PAGE_PATHS
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.fixtures import serve
 from tests.support.paths import ROOT
 
 FOLDER = ROOT / "httpapi" / "ui"
@@ -40,8 +40,8 @@ class Page(html.parser.HTMLParser):
 
 
 @pytest.mark.parametrize("path", PAGE_PATHS)
-async def test_each_address_is_the_page(twin_api: TestClient, path: str) -> None:
-    answer = await twin_api.get(path.format(job_id="01JD", run_id="0193f2-01JD"))
+async def test_each_address_is_the_page(api: TestClient, path: str) -> None:
+    answer = await api.get(path.format(job_id="01JD", run_id="0193f2-01JD"))
     assert (answer.status, answer.content_type) == (200, "text/html")
     policy = answer.headers["Content-Security-Policy"]
     assert "default-src 'none'" in policy
@@ -51,7 +51,7 @@ async def test_each_address_is_the_page(twin_api: TestClient, path: str) -> None
     page = Page()
     page.feed(await answer.text())
     for source in page.sources:
-        assert (await twin_api.get(source)).status == 200, source
+        assert (await api.get(source)).status == 200, source
 
 
 async def test_the_addresses_are_those_that_the_scripts_know() -> None:
@@ -62,29 +62,29 @@ async def test_the_addresses_are_those_that_the_scripts_know() -> None:
     assert [pattern.pattern for pattern in known if not any(pattern.match(path) for path in examples)] == []
 
 
-async def test_what_a_script_imports_is_there_and_is_no_more_than_needed(twin_api: TestClient) -> None:
+async def test_what_a_script_imports_is_there_and_is_no_more_than_needed(api: TestClient) -> None:
     imported = {"main.js"}
     for script in FOLDER.glob("*.js"):
         for name in re.findall(r'from "\./([a-z_]+\.js)"', script.read_text()):
             assert (FOLDER / name).exists(), f"{script.name} imports {name}"
             imported.add(name)
     assert imported == {script.name for script in FOLDER.glob("*.js")}
-    answer = await twin_api.get("/ui/assets/main.js")
+    answer = await api.get("/ui/assets/main.js")
     assert answer.content_type == "text/javascript"
 
 
-async def test_a_browser_that_has_a_file_is_told_so(twin_api: TestClient) -> None:
-    first = await twin_api.get("/ui/assets/theme.css")
+async def test_a_browser_that_has_a_file_is_told_so(api: TestClient) -> None:
+    first = await api.get("/ui/assets/theme.css")
     assert first.headers["Cache-Control"] == "no-cache"
-    again = await twin_api.get("/ui/assets/theme.css", headers={"If-None-Match": first.headers["ETag"]})
+    again = await api.get("/ui/assets/theme.css", headers={"If-None-Match": first.headers["ETag"]})
     assert (again.status, await again.read()) == (304, b"")
 
 
 @pytest.mark.parametrize(
     "path", ["/ui/nothing", "/ui/assets/nothing.js", "/ui/assets/index.html", "/ui/assets/..%2fapp.py"]
 )
-async def test_what_is_not_there_is_404(twin_api: TestClient, path: str) -> None:
-    answer = await twin_api.get(path)
+async def test_what_is_not_there_is_404(api: TestClient, path: str) -> None:
+    answer = await api.get(path)
     assert (answer.status, answer.content_type) == (404, "application/problem+json")
 
 
@@ -104,7 +104,7 @@ def test_the_files_go_with_the_package() -> None:
     assert {path for path in FOLDER.iterdir() if path.suffix[1:] in CONTENT_TYPES} <= found
 
 
-async def test_the_address_of_a_node_leads_to_the_page_without_a_token(twin: Twin) -> None:
-    async with TestClient(TestServer(build_app(twin, access=Access(asks_tokens=True)))) as api:
+async def test_the_address_of_a_node_leads_to_the_page_without_a_token(backend: Backend) -> None:
+    async with serve(backend, access=Access(asks_tokens=True)) as api:
         answer = await api.get("/")
         assert (answer.status, answer.url.path) == (200, "/ui")

@@ -27,8 +27,8 @@ async def test_what_will_start_is_listed(api: TestClient) -> None:
 
 
 @pytest.mark.parametrize("within", ["0", "8d", "1w", "-1", "h"])
-async def test_a_time_that_is_none_is_refused(twin_api: TestClient, within: str) -> None:
-    answer = await twin_api.get(f"/v1/upcoming?within={within}")
+async def test_a_time_that_is_none_is_refused(api: TestClient, within: str) -> None:
+    answer = await api.get(f"/v1/upcoming?within={within}")
     assert answer.status == 400
     assert (await answer.json())["errors"][0] == {
         "path": "within",
@@ -37,8 +37,7 @@ async def test_a_time_that_is_none_is_refused(twin_api: TestClient, within: str)
 
 
 @pytest.mark.parametrize(("within", "count"), [("1200", 2), ("1200s", 2), ("20m", 2), ("1h", 6), ("", 6)])
-async def test_how_far_to_look(api_of: object, within: str, count: int) -> None:
-    api = await api_of("service")  # type: ignore[operator]
+async def test_how_far_to_look(api: TestClient, within: str, count: int) -> None:
     await api.post("/v1/jobs", json=NOOP | {"name": "a"})
     answer = await api.get(f"/v1/upcoming?within={within}" if within else "/v1/upcoming")
     assert len((await answer.json())["items"]) == count

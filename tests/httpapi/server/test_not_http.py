@@ -12,9 +12,8 @@ from typing import Any
 
 import pytest
 
-from httpapi.app import build_app
 from httpapi.server.server import ENCODING_UNKNOWN, serving
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import Backend
 
 LINE_LENGTH_MAX = 300
 ANSWER_S = 5.0
@@ -42,10 +41,10 @@ ANSWERED_INSIDE = {"an unknown expectation", "an expectation that is not UTF-8"}
 
 
 @pytest.fixture
-async def port(twin: Twin) -> AsyncIterator[int]:
+async def port(backend: Backend) -> AsyncIterator[int]:
     listening = socket.create_server(("127.0.0.1", 0))
     found: int = listening.getsockname()[1]
-    async with serving(build_app(twin, node=twin.node), listening, close_s=1.0):
+    async with serving(backend.app(), listening, close_s=1.0):
         yield found
 
 
@@ -124,10 +123,10 @@ async def test_garbage_after_a_good_request_is_answered_too(port: int) -> None:
     assert b" 400 Bad Request\r\nContent-Type: application/problem+json" in rest
 
 
-async def test_serving_ends_with_its_connections(twin: Twin) -> None:
+async def test_serving_ends_with_its_connections(backend: Backend) -> None:
     listening = socket.create_server(("127.0.0.1", 0))
     port = listening.getsockname()[1]
-    async with serving(build_app(twin), listening, close_s=1.0):
+    async with serving(backend.app(), listening, close_s=1.0):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(b"GET /v1/jobs HTTP/1.1\r\n" + HOST + b"\r\n")
         await reader.readuntil(b"\r\n\r\n")

@@ -108,15 +108,15 @@ async def test_a_body_that_does_not_arrive_is_given_up(api: TestClient, monkeypa
     await problem_of(await api.post("/v1/jobs", data=slow(), headers=JSON), 408)
 
 
-async def test_a_client_that_leaves_is_no_error_of_ours(twin_api: TestClient, caplog: pytest.LogCaptureFixture) -> None:
-    _, writer = await asyncio.open_connection(twin_api.host, twin_api.port)
+async def test_a_client_that_leaves_is_no_error_of_ours(api: TestClient, caplog: pytest.LogCaptureFixture) -> None:
+    _, writer = await asyncio.open_connection(api.host, api.port)
     writer.write(b"POST /v1/jobs HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n")
     writer.write(b"Content-Length: 100\r\n\r\n{")
     await writer.drain()
-    await twin_api.get("/healthz")
+    await api.get("/healthz")
     writer.close()
     await writer.wait_closed()
-    await twin_api.get("/healthz")
+    await api.get("/healthz")
     assert caplog.records == []
 
 

@@ -5,16 +5,15 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
-from aiohttp.test_utils import TestClient, TestServer
+from aiohttp.test_utils import TestClient
 
-from httpapi.app import build_app
-from node.interface import JobCreated, JobRequest, OutcomeUnknown, Overloaded, Unavailable
+from node.interface import JobCreated, OutcomeUnknown, Overloaded, Unavailable
+from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.fixtures import serve
 from tests.support.httpapi.refused import GOOD, problem_of
-from tests.support.httpapi.twin import Twin
 
 BAD_FIELDS = [
     ({"nmae": "b"}, "nmae", 'did you mean "name"?'),
@@ -195,10 +194,10 @@ async def test_a_wrong_method_is_told_the_right_ones(api: TestClient, method: st
     assert answer.headers["Allow"] == allow
 
 
-async def test_no_traceback_reaches_a_user(twin: Twin, twin_api: TestClient, caplog: pytest.LogCaptureFixture) -> None:
-    twin.broken = RuntimeError("a secret of the inside")
+async def test_no_traceback_reaches_a_user(backend: Backend, api: TestClient, caplog: pytest.LogCaptureFixture) -> None:
+    backend.fail_with(RuntimeError("a secret of the inside"))
     with caplog.at_level(logging.ERROR, logger="horae.http"):
-        answer = await twin_api.post("/v1/jobs", json=GOOD)
+        answer = await api.post("/v1/jobs", json=GOOD)
     body = await problem_of(answer, 500)
     assert "secret" not in json.dumps(body)
     assert "Traceback" not in json.dumps(body)
@@ -214,31 +213,30 @@ async def test_no_traceback_reaches_a_user(twin: Twin, twin_api: TestClient, cap
     [(Unavailable(), 503, "definite"), (OutcomeUnknown(), 503, "indefinite"), (Overloaded(), 429, "definite")],
 )
 async def test_a_failed_write_says_whether_it_may_have_happened(
-    twin: Twin, twin_api: TestClient, error: Exception, status: int, outcome: str
+    backend: Backend, api: TestClient, error: Exception, status: int, outcome: str
 ) -> None:
-    twin.broken = error
-    answer = await twin_api.post("/v1/jobs", json=GOOD)
+    backend.fail_with(error)
+    answer = await api.post("/v1/jobs", json=GOOD)
     assert (await problem_of(answer, status))["outcome"] == outcome
     assert answer.headers["Retry-After"] == "1"
 
 
-async def test_too_many_requests_at_once_are_told_to_come_back(twin: Twin) -> None:
-    async with TestClient(TestServer(build_app(twin, requests_max=0))) as client:
+async def test_too_many_requests_at_once_are_told_to_come_back(backend: Backend) -> None:
+    async with serve(backend, requests_max=0) as client:
         await problem_of(await client.get("/v1/jobs"), 429)
         assert (await client.get("/healthz")).status == 200
 
 
-async def test_too_many_writes_at_once_are_told_to_come_back_and_reads_are_not(twin: Twin) -> None:
+async def test_too_many_writes_at_once_are_told_to_come_back_and_reads_are_not(backend: Backend) -> None:
     begun, go_on = asyncio.Event(), asyncio.Event()
-    create_job = twin.create_job
 
-    async def slow_create(draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
+    async def slow_create(create_job: Any, *args: Any, **options: Any) -> JobCreated:
         begun.set()
         await go_on.wait()
-        return await create_job(draft, idempotency_key=idempotency_key)
+        return await create_job(*args, **options)
 
-    twin.create_job = slow_create  # type: ignore[method-assign]
-    async with TestClient(TestServer(build_app(twin, writes_max=1))) as client:
+    backend.intercept("create_job", slow_create)
+    async with serve(backend, writes_max=1) as client:
         first = asyncio.create_task(client.post("/v1/jobs", json=GOOD))
         await begun.wait()
         refused = await client.post("/v1/jobs", json=GOOD)
@@ -279,10 +277,7 @@ CHANGES_BY_NAME = [
 
 
 @pytest.mark.parametrize("length", [26, 64, 65, 200, 201])
-async def test_what_no_id_or_name_can_be_does_not_exist(
-    api_of: Callable[[str], Awaitable[TestClient]], length: int
-) -> None:
-    api = await api_of("service")
+async def test_what_no_id_or_name_can_be_does_not_exist(api: TestClient, length: int) -> None:
     for method, path in CHANGES_BY_NAME:
         await problem_of(await api.request(method, path.format("a" * length)), 404)
 

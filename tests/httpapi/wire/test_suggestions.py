@@ -34,8 +34,8 @@ CONTAINER = {"type": "container", "image": "x"}
         ({"timeout": 3}, "timeout", 'unknown field; did you mean "timeout_s"?'),
     ],
 )
-async def test_fields_and_values(twin_api: TestClient, changes: dict[str, Any], path: str, message: str) -> None:
-    answer = await twin_api.post("/v1/jobs", json=NOOP | changes)
+async def test_fields_and_values(api: TestClient, changes: dict[str, Any], path: str, message: str) -> None:
+    answer = await api.post("/v1/jobs", json=NOOP | changes)
     assert answer.status == 422
     assert (await answer.json())["errors"] == [{"path": path, "message": message}]
 
@@ -48,7 +48,7 @@ async def test_fields_and_values(twin_api: TestClient, changes: dict[str, Any], 
         ("/nowhere/at/all", "There is nothing at /nowhere/at/all; see /docs."),
     ],
 )
-async def test_paths(twin_api: TestClient, asked: str, detail: str) -> None:
-    answer = await twin_api.get(asked)
+async def test_paths(api: TestClient, asked: str, detail: str) -> None:
+    answer = await api.get(asked)
     assert answer.status == 404
     assert (await answer.json())["detail"] == detail

@@ -1,4 +1,4 @@
-"""Teams as the real service knows them, where the twin cannot show it."""
+"""Team settings and usage in the service."""
 
 from __future__ import annotations
 

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import click
-import msgspec
 import pytest
 import yaml
 from click.testing import CliRunner
@@ -16,9 +15,9 @@ from click.testing import CliRunner
 from horae.cli.apply.diff import changes_of, read_wanted
 from horae.cli.main import main
 from node.interface import JobRequest, PreconditionFailed, Unavailable
-from tests.horae.cli.test_calls import Horae, Server, create, horae, server
-
-__all__ = ["horae", "server"]
+from tests.support.horae.cli import Horae, create
+from tests.support.httpapi.backend import NOW_MS
+from tests.support.httpapi.threaded import Server
 
 SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 JOBS = """
@@ -154,9 +153,9 @@ def test_what_the_cluster_refuses_is_told_by_field(horae: Horae, file: Path) -> 
 def test_a_past_time_is_refused_of_a_new_job_only(horae: Horae, server: Server) -> None:
     body = "name: once\nrun_at: 2001-01-01T00:00:00Z\ntarget: {type: noop}\n"
     assert "run_at" in horae("job", "apply", "-f", "-", input=body, exit_code=1).stderr
-    horae("job", "create", "--name", "once", "--run-at", "2030-01-01T00:00:00Z", "--noop")
-    [job] = server.twin.jobs_by_id.values()
-    server.twin.jobs_by_id[job.job_id] = msgspec.structs.replace(job, run_at_ms=978_307_200_000)
+    server.backend.set_time(978_307_000_000)
+    horae("job", "create", "--name", "once", "--run-at", "2001-01-01T00:00:00Z", "--noop")
+    server.backend.set_time(NOW_MS)
     assert summary(horae("job", "apply", "-f", "-", input=body)) == {"unchanged": 1}
 
 
@@ -171,7 +170,7 @@ def test_pruning_takes_what_is_in_no_file(horae: Horae, file: Path) -> None:
     assert "would be pruned billing/old\n" in planned
     assert "beat" not in planned.split("would be pruned")[1]
     assert summary(horae(*listed, "--yes")) == {"unchanged": 2, "pruned": 1}
-    left = [(job["team"], job["name"]) for job in json.loads(horae("job", "list").stdout)["items"]]
+    left = sorted((job["team"], job["name"]) for job in json.loads(horae("job", "list").stdout)["items"])
     assert left == [("billing", "beat"), ("billing", "nightly"), ("default", "beat"), ("ops", "beat"), ("ops", "other")]
     assert summary(horae("job", "apply", "-f", str(file), "--prune", "-l", "tier=gold", "--yes"))["pruned"] == 1
 
@@ -255,7 +254,7 @@ def test_a_secret_is_kept_under_its_mask_and_set_when_it_is_written(horae: Horae
     edit(file, "timeout_s: 60.0", "timeout_s: 5")
     edit(file, "args: null", "args: {a: 1}")
     assert summary(horae("job", "apply", "-f", str(file))) == {"updated": 1}
-    [job] = server.twin.jobs_by_id.values()
+    [job] = server.backend.jobs()
     assert (job.target.signing_secret, job.target.headers, job.timeout_s) == (SECRET, {"X-Other": "test"}, 5)  # type: ignore[union-attr]
     edit(file, "args: {a: 1}", "args: {a: null}")
     assert "args" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
@@ -272,29 +271,27 @@ def test_the_secret_of_what_is_told_is_kept_under_its_mask(horae: Horae, server:
     assert summary(horae("job", "apply", "-f", str(file))) == {"unchanged": 1}
     edit(file, "timeout_s: 60.0", "timeout_s: 5")
     assert summary(horae("job", "apply", "-f", str(file))) == {"updated": 1}
-    [job] = server.twin.jobs_by_id.values()
+    [job] = server.backend.jobs()
     assert job.notify is not None and (job.notify.signing_secret, job.timeout_s) == (SECRET, 5)
     edit(file, "name: told", "name: another")
     assert "notify.signing_secret" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
 
 
-def test_a_change_in_between_is_read_anew(
-    horae: Horae, server: Server, file: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_change_in_between_is_read_anew(horae: Horae, server: Server, file: Path) -> None:
     horae("job", "apply", "-f", str(file))
     edit(file, "0 2 * * *", "0 3 * * *")
-    update_job, tries = server.twin.update_job, []
+    tries = []
 
-    async def late(job_id: str, draft: JobRequest, *, expected_version: int | None = None) -> Any:
+    async def late(update_job: Any, job_id: str, draft: JobRequest, *, expected_version: int | None = None) -> Any:
         tries.append(expected_version)
         if len(tries) == 1:
             raise PreconditionFailed
         return await update_job(job_id, draft, expected_version=expected_version)
 
-    monkeypatch.setattr(server.twin, "update_job", late)
+    server.backend.intercept("update_job", late)
     assert summary(horae("job", "apply", "-f", str(file))) == {"updated": 1, "unchanged": 1}
     assert tries == [1, 1]
-    monkeypatch.setattr(server.twin, "update_job", lambda *_, **__: late_always())
+    server.backend.intercept("update_job", lambda *_, **__: late_always())
     edit(file, "0 3 * * *", "0 4 * * *")
     assert "again and again" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
 
@@ -304,7 +301,7 @@ async def late_always() -> None:
 
 
 def test_what_was_done_is_told_when_nobody_answers_any_more(horae: Horae, server: Server, file: Path) -> None:
-    server.twin.broken = Unavailable()
+    server.backend.fail_with(Unavailable())
     result = horae("job", "apply", "-f", str(file), exit_code=3)
     assert summary(result) == {"not_tried": 2}
     with socket.create_server(("127.0.0.1", 0)) as closed:
@@ -314,7 +311,8 @@ def test_what_was_done_is_told_when_nobody_answers_any_more(horae: Horae, server
 
 def test_a_change_that_is_not_effective_yet_is_said(horae: Horae, server: Server, file: Path) -> None:
     horae("job", "apply", "-f", str(file))
-    server.twin.effective = False
+    [nightly] = [job for job in server.backend.jobs() if job.name == "nightly"]
+    server.backend.claim(server.backend.fire(nightly.job_id))
     edit(file, "0 2 * * *", "0 3 * * *")
     assert "not effective yet" in horae("job", "apply", "-f", str(file), "-o", "table").stdout
 

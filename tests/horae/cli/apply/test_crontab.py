@@ -11,9 +11,7 @@ from click.testing import CliRunner
 
 from horae.cli.apply import crontab
 from horae.cli.main import main
-from tests.horae.cli.test_calls import Horae, horae, server
-
-__all__ = ["horae", "server"]
+from tests.support.horae.cli import Horae
 
 CRONTAB = r"""
 MAILTO=ops@example.org

@@ -8,9 +8,7 @@ from typing import Any
 import yaml
 
 from tests.horae.cli.apply.test_kubernetes_jobs import cron_job
-from tests.horae.cli.test_calls import Horae, horae, server
-
-__all__ = ["horae", "server"]
+from tests.support.horae.cli import Horae
 
 
 def text(*bodies: Any) -> str:

@@ -9,10 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.horae.cli.test_calls import Horae, horae, server
+from tests.support.horae.cli import Horae
 from tests.support.paths import ROOT
-
-__all__ = ["horae", "server"]
 
 DOCS = ROOT / "docs"
 NOT_COMPARED = ("job_id", "created_at", "updated_at", "next_run_at", "version")

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import json
 
-import msgspec
 import pytest
 
 from horae.cli.commands import backfill as cli_backfill
-from tests.horae.cli.test_calls import Horae, Server, create, horae, server
-
-__all__ = ["horae", "server"]
+from tests.support.horae.cli import Horae, create
+from tests.support.httpapi.threaded import Server
 
 TIMES = ("--from", "2026-11-29T00:00:00Z", "--to", "2026-11-29T00:01:00Z")
 
@@ -19,8 +17,7 @@ def pause_then(monkeypatch: pytest.MonkeyPatch, server: Server, state: str) -> N
     """While it is waited for, the backfill comes to that state."""
 
     async def pause() -> None:
-        for backfill_id, backfill in server.twin.backfills_by_id.items():
-            server.twin.backfills_by_id[backfill_id] = msgspec.structs.replace(backfill, state=state)
+        server.backend.end_backfills(state)
 
     monkeypatch.setattr(cli_backfill, "pause", pause)
 

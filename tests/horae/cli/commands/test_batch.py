@@ -11,9 +11,8 @@ from click.testing import CliRunner
 
 from horae.cli.commands.job import BYTES_MAX, LINES_MAX, parts_of
 from horae.cli.main import main
-from tests.horae.cli.test_calls import Horae, Server, horae, server
-
-__all__ = ["horae", "server"]
+from tests.support.horae.cli import Horae
+from tests.support.httpapi.threaded import Server
 
 GOOD = '{"name": "beat-%d", "schedule": "@every 60s", "target": {"type": "noop"}}'
 BAD = '{"name": "beat", "shedule": "@every 60s", "target": {"type": "noop"}}'

@@ -6,41 +6,34 @@ import json
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 from click.testing import CliRunner
 
 from horae.cli.main import main
-from node.interface import RunState
-from tests.horae.cli.test_calls import Horae, Server, create, horae, server
-from tests.httpapi.routes.test_completion import LEASE
-from tests.support.httpapi.twin import NOW_MS
-
-__all__ = ["horae", "server"]
+from tests.support.horae.cli import Horae, create
+from tests.support.httpapi.threaded import Server
 
 
 @pytest.fixture
 def run_id(horae: Horae, server: Server) -> str:
-    run = server.twin.fire(create(horae)["job_id"], NOW_MS)
-    server.twin.put_run(msgspec.structs.replace(run, state=RunState.RUNNING, token=3, node="n1", lease=LEASE))
-    return run.run_id
+    return server.backend.detach(server.backend.fire(create(horae, "--max-retries", "0")["job_id"]))
 
 
 def test_a_script_completes_its_run(horae: Horae, run_id: str) -> None:
-    text = horae("run", "heartbeat", run_id, "--fence-token", "3", "--progress", "half", "-o", "table").stdout
-    assert text == f"run {run_id} goes on; to be heard again before 2026-11-30T01:00:30.000Z\n"
-    told = ("--fence-token", "3", "--detail", "all", "--log-file", "-")
+    text = horae("run", "heartbeat", run_id, "--fence-token", "1", "--progress", "half", "-o", "table").stdout
+    assert text == f"run {run_id} goes on; to be heard again before 2026-11-30T01:00:35.000Z\n"
+    told = ("--fence-token", "1", "--detail", "all", "--log-file", "-")
     done = horae("run", "complete", run_id, *told, "-o", "table", input="312 rows\n")
     assert horae("run", "logs", run_id).stdout == "312 rows\n"
     assert done.stdout == f"run {run_id} is succeeded\n"
     shown: dict[str, Any] = json.loads(horae("run", "show", run_id).stdout)
     assert shown["attempts"][0]["detail"] == "all"
-    late = horae("run", "heartbeat", run_id, "--fence-token", "3", exit_code=1)
+    late = horae("run", "heartbeat", run_id, "--fence-token", "1", exit_code=1)
     assert "the run is succeeded" in late.stderr
 
 
 def test_run_and_token_may_come_from_the_environment(server: Server, run_id: str) -> None:
-    environment = {"HORAE_URL": server.address, "HORAE_RUN_ID": run_id, "HORAE_FENCE_TOKEN": "3"}
+    environment = {"HORAE_URL": server.address, "HORAE_RUN_ID": run_id, "HORAE_FENCE_TOKEN": "1"}
     result = CliRunner(env=environment).invoke(main, ["run", "complete", "--outcome", "failed"])
     assert (result.exit_code, json.loads(result.stdout)["state"]) == (0, "dead")
 

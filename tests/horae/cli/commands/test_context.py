@@ -15,9 +15,7 @@ from click.testing import CliRunner, Result
 from horae.cli.main import main
 from horae.cli.support.contexts import Context, Contexts, contexts_path, read_contexts, write_contexts
 from node.interface.errors import HoraeError
-from tests.horae.cli.test_calls import Server, server
-
-__all__ = ["server"]
+from tests.support.httpapi.threaded import Server
 
 Run = Callable[..., Result]
 
@@ -182,12 +180,12 @@ def test_a_token_goes_to_the_servers_of_its_context_only(
 
 
 def test_a_token_that_is_not_accepted_is_told_with_its_origin(run: Run, server: Server) -> None:
-    server.twin.broken = Unauthorized()
+    server.backend.fail_with(Unauthorized())
     url = server.address
     assert "set HORAE_TOKEN" in run("job", "list", HORAE_URL=url, exit_code=1).stderr
     expired = run("job", "list", HORAE_URL=url, HORAE_TOKEN="t", exit_code=1).stderr
     assert "The token from HORAE_TOKEN is not accepted: it may have expired" in expired
-    server.twin.broken = Forbidden()
+    server.backend.fail_with(Forbidden())
     assert "HORAE_TOKEN does not allow it" in run("job", "list", HORAE_URL=url, HORAE_TOKEN="t", exit_code=1).stderr
 
 

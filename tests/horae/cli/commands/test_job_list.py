@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import json
 
-from tests.horae.cli.test_calls import Horae, horae, server
-
-__all__ = ["horae", "server"]
+from tests.support.horae.cli import Horae
 
 
 def names(horae: Horae, *options: str) -> list[str]:

@@ -7,9 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.horae.cli.test_calls import Horae, Server, horae, server
-
-__all__ = ["horae", "server"]
+from tests.support.horae.cli import Horae
+from tests.support.httpapi.threaded import Server
 
 PLACE = ("default", "key")
 
@@ -17,7 +16,7 @@ PLACE = ("default", "key")
 def test_a_secret_is_set_listed_and_deleted(horae: Horae, server: Server) -> None:
     made = json.loads(horae("secret", "set", "key", "--team", "red", input="hunter2\n").stdout)
     assert (made["name"], made["team"], made["version"]) == ("key", "red", 1)
-    assert server.twin.values_by_place["red", "key"] == "hunter2"
+    assert server.backend.secret_value("red", "key") == "hunter2"
     shown = horae("secret", "list", "--team", "red", "-o", "table").stdout
     assert shown.splitlines()[1].split()[:3] == ["key", "red", "1"]
     assert "hunter2" not in shown + json.dumps(made)
@@ -31,9 +30,9 @@ def test_the_value_comes_of_a_file_or_of_standard_input(horae: Horae, server: Se
     for data, value in ((b"from a file", "from a file"), (b"two\nlines\n\n", "two\nlines\n"), (b"crlf\r\n", "crlf")):
         file.write_bytes(data)
         horae("secret", "set", "key", "--from-file", str(file))
-        assert server.twin.values_by_place[PLACE] == value
+        assert server.backend.secret_value(*PLACE) == value
     horae("secret", "set", "key", "--from-file", "-", input="from a pipe")
-    assert server.twin.values_by_place[PLACE] == "from a pipe"
+    assert server.backend.secret_value(*PLACE) == "from a pipe"
 
 
 def test_on_a_terminal_it_is_asked_for_and_not_shown(
@@ -41,7 +40,7 @@ def test_on_a_terminal_it_is_asked_for_and_not_shown(
 ) -> None:
     monkeypatch.setattr("horae.cli.commands.secret._is_asked_for", lambda: True)
     asked = horae("secret", "set", "key", input="hunter2\nhunter2\n")
-    assert server.twin.values_by_place[PLACE] == "hunter2"
+    assert server.backend.secret_value(*PLACE) == "hunter2"
     assert "Value" in asked.stderr and "hunter2" not in asked.output
 
 

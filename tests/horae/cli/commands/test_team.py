@@ -5,9 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from tests.horae.cli.test_calls import Horae, create, horae, server
-
-__all__ = ["horae", "server"]
+from tests.support.horae.cli import Horae, create
 
 
 def settings(horae: Horae, team: str) -> tuple[Any, ...]:

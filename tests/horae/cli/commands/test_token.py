@@ -7,9 +7,7 @@ from pathlib import Path
 
 from node.base.access_keys import is_cluster_token
 from node.base.clock import SystemClock
-from tests.horae.cli.test_calls import Horae, horae, server
-
-__all__ = ["horae", "server"]
+from tests.support.horae.cli import Horae
 
 
 def test_a_token_is_shown_when_it_is_made_listed_and_revoked(horae: Horae) -> None:

@@ -9,17 +9,14 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-import msgspec
 import pytest
 from click.shell_completion import ShellComplete
 
 from horae.cli.main import main
 from horae.cli.support import completers
-from node.interface import RunState, Unavailable
-from tests.horae.cli.test_calls import Horae, Server, create, horae, server
-from tests.support.httpapi.twin import NOW_MS
-
-__all__ = ["horae", "server"]
+from node.interface import Unavailable
+from tests.support.horae.cli import Horae, create
+from tests.support.httpapi.threaded import Server
 
 Offered = Callable[..., list[str]]
 
@@ -65,11 +62,11 @@ def test_names_of_secrets_are_offered(offered: Offered, horae: Horae) -> None:
 
 def test_ids_of_runs_are_offered(offered: Offered, horae: Horae, server: Server) -> None:
     job_id = create(horae)["job_id"]
-    run, dead = (server.twin.fire(job_id, NOW_MS + number * 5000) for number in range(2))
-    server.twin.put_run(msgspec.structs.replace(dead, state=RunState.DEAD))
+    run, dead = (server.backend.fire(job_id) for _ in range(2))
+    server.backend.exhaust(dead)
     for command in ("show", "cancel", "logs", "heartbeat"):
-        assert sorted(offered("run", command, "")) == sorted([run.run_id, dead.run_id])
-    assert offered("run", "redrive", "") == [dead.run_id]
+        assert sorted(offered("run", command, "")) == sorted([run, dead])
+    assert offered("run", "redrive", "") == [dead]
     assert offered("run", "show", "zz") == []
 
 
@@ -86,7 +83,7 @@ def test_nodes_calendars_and_contexts_are_offered(offered: Offered, horae: Horae
 def test_a_cluster_that_does_not_answer_offers_nothing(
     offered: Offered, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    server.twin.broken = Unavailable()
+    server.backend.fail_with(Unavailable())
     assert offered("job", "show", "") == []
     monkeypatch.setenv("HORAE_URL", "http://127.0.0.1:1")
     assert offered("job", "show", "") == []

@@ -16,9 +16,8 @@ from horae.cli.support.output import clean
 from horae.cli.support.watch import Terminal, keep_asking
 from httpapi.client.client import NoQuorum, Unreachable
 from node.interface import Unavailable
-from tests.horae.cli.test_calls import Horae, Server, create, horae, server
-
-__all__ = ["horae", "server"]
+from tests.support.horae.cli import Horae, create
+from tests.support.httpapi.threaded import Server
 
 
 class Seen:
@@ -107,12 +106,11 @@ def test_a_pipe_gets_a_line_for_each_change(
 
 
 def test_changes_come_as_further_lines(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    create(horae)
-    [job_id] = server.twin.jobs_by_id
-    stop_after(monkeypatch, 2, lambda: server.twin.fire(job_id, 0))
+    job_id = create(horae)["job_id"]
+    stop_after(monkeypatch, 2, lambda: server.backend.fire(job_id))
     lines = horae("run", "list", "beat", "-w", exit_code=1).stdout.splitlines()
     assert [len(json.loads(line)["items"]) for line in lines] == [0, 1]
-    [run_id] = server.twin.runs_by_id
+    run_id = json.loads(lines[1])["items"][0]["run_id"]
     stop_after(monkeypatch, 1)
     assert horae("run", "show", run_id, "-w", exit_code=1).stdout.count("\n") == 1
 
@@ -132,7 +130,7 @@ def test_a_table_needs_a_terminal(horae: Horae) -> None:
 
 
 def test_nobody_there_exits_with_3(horae: Horae, server: Server) -> None:
-    server.twin.broken = Unavailable()
+    server.backend.fail_with(Unavailable())
     horae("job", "list", "--watch", exit_code=3)
 
 

@@ -14,9 +14,7 @@ from rich.console import Console
 from horae.cli.tools.demo_jobs import Sink, sample_jobs
 from horae.cli.tools.demo_nodes import DemoNode
 from horae.cli.tools.demo_view import RUNS_KEPT, RUNS_REMEMBERED, Feed, delay_ms, line, remark, screen
-from httpapi.wire.decode import build
-from node.interface import JobRequest
-from tests.support.httpapi.twin import Twin
+from tests.support.httpapi.backend import open_backend
 
 
 def run_of(number: int = 1, **changes: Any) -> dict[str, Any]:
@@ -121,10 +119,12 @@ def test_the_screen_fits_into_the_terminal(feed: Feed, height: int) -> None:
 
 
 async def test_the_sample_jobs_are_accepted_and_are_of_several_kinds() -> None:
-    twin = Twin()
     drafts = sample_jobs("http://127.0.0.1:9")
-    for draft in drafts:
-        assert (await twin.create_job(build(JobRequest, draft))).next_run_ms is not None
+    with open_backend() as backend:
+        for draft in drafts:
+            job_id = await backend.create_job(**draft)
+            with backend.reader.snapshot() as view:
+                assert view.next_run_ms(job_id) is not None
     assert {draft["target"]["type"] for draft in drafts} == {"http", "noop"}
     assert any(draft["schedule"] == "@every 2s" for draft in drafts)
 

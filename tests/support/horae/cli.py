@@ -1,0 +1,38 @@
+"""Fixtures that run CLI commands against an in-process node."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+from click.testing import CliRunner, Result
+
+from horae.cli.main import main
+from tests.support.httpapi.threaded import Server, serve_in_thread
+
+Horae = Callable[..., Result]
+
+
+@pytest.fixture
+def server() -> Iterator[Server]:
+    with serve_in_thread() as server:
+        yield server
+
+
+@pytest.fixture
+def horae(server: Server) -> Horae:
+    """A function that runs a `horae` command against `server` and checks its exit code."""
+
+    def run(*arguments: str, exit_code: int = 0, **options: Any) -> Result:
+        result = CliRunner(env={"HORAE_URL": server.address}).invoke(main, list(arguments), **options)
+        assert result.exit_code == exit_code, (result.output, result.exception)
+        return result
+
+    return run
+
+
+def create(horae: Horae, *more: str) -> dict[str, Any]:
+    """Create the job "beat", which has a tick every 5 seconds, and return the response."""
+    return json.loads(horae("job", "create", "--name", "beat", "--schedule", "@every 5s", "--noop", *more).stdout)

@@ -1,0 +1,62 @@
+"""Fixtures and helpers that serve a Backend over HTTP in the test's event loop."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+
+from tests.support.httpapi.backend import JOB, Backend, open_backend
+from tests.support.httpapi.described import held_to_its_description
+
+
+@asynccontextmanager
+async def serve(backend: Backend, **options: Any) -> AsyncIterator[TestClient]:
+    """Serve the backend and yield a client. Every response is checked against the OpenAPI document."""
+    async with TestClient(TestServer(held_to_its_description(backend.app(**options)))) as client:
+        backend.open_session(f"127.0.0.1:{client.port}")
+        yield client
+
+
+@pytest.fixture
+def backend() -> Iterator[Backend]:
+    with open_backend() as backend:
+        yield backend
+
+
+@pytest.fixture
+async def api(backend: Backend) -> AsyncIterator[TestClient]:
+    """A client of the `backend` fixture."""
+    async with serve(backend) as client:
+        yield client
+
+
+@dataclass
+class Pair:
+    """Two nodes with the same replicated state and separate run logs. Node n1 is the leader."""
+
+    n1: Backend
+    n2: Backend
+    clients: dict[str, TestClient]
+
+    async def queued_run(self) -> str:
+        """Create a job and return the ID of its first run."""
+        return self.n1.fire(await self.n1.create_job())
+
+
+@pytest.fixture
+async def pair(backend: Backend, api: TestClient) -> AsyncIterator[Pair]:
+    peer = backend.add_peer()
+    async with serve(peer) as client:
+        yield Pair(backend, peer, {"n1": api, "n2": client})
+
+
+async def create_job(api: TestClient, **fields: Any) -> dict[str, Any]:
+    """Create JOB over HTTP with the given fields replaced, and return the response body."""
+    response = await api.post("/v1/jobs", json=JOB | fields)
+    assert response.status == 201, await response.text()
+    return await response.json()
