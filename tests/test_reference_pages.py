@@ -1,4 +1,4 @@
-"""The pages of reference are as what they describe."""
+"""The generated reference pages are current, and the documented limits are enforced."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ BODY = {"name": "a", "schedule": "@every 60s", "target": {"type": "noop"}}
 
 
 @pytest.mark.parametrize("name", PAGES)
-def test_the_page_is_as_the_code_is(name: str) -> None:
-    made = PAGES[name]()
+def test_generated_page_is_current(name: str) -> None:
+    generated = PAGES[name]()
     if os.environ.get("HORAE_REWRITE"):
-        (DOCS / name).write_text(made)
-    assert (DOCS / name).read_text() == made, "rewrite it: HORAE_REWRITE=1 pytest tests/test_reference_pages.py"
+        (DOCS / name).write_text(generated)
+    assert (DOCS / name).read_text() == generated, "run `make docs` to regenerate the page"
 
 
-def faults(body: dict[str, object]) -> list[str]:
+def error_paths(body: dict[str, object]) -> list[str]:
     try:
         admit(build(JobRequest, BODY | body), job_id="01JD0000000000000000000000", now_ms=NOW_MS)
     except Invalid as invalid:
@@ -34,17 +34,17 @@ def faults(body: dict[str, object]) -> list[str]:
 
 
 @pytest.mark.parametrize("field", JOB_RANGES)
-def test_the_limits_of_a_job_are_those_that_hold(field: str) -> None:
+def test_documented_job_limits_are_enforced(field: str) -> None:
     least, most = JOB_RANGES[field]
-    assert faults({field: least}) == faults({field: most}) == []
-    assert faults({field: least - 1}) == faults({field: most + 1}) == [field]
+    assert error_paths({field: least}) == error_paths({field: most}) == []
+    assert error_paths({field: least - 1}) == error_paths({field: most + 1}) == [field]
 
 
 @pytest.mark.parametrize("field", NOTIFY_RANGES)
-def test_the_limits_of_notifications_are_those_that_hold(field: str) -> None:
+def test_documented_notification_limits_are_enforced(field: str) -> None:
     def with_value(value: float) -> dict[str, object]:
         return {"notify": {"url": "https://a.example", "on": ["dead"], field: value}}
 
     least, most = NOTIFY_RANGES[field]
-    assert faults(with_value(least)) == faults(with_value(most)) == []
-    assert faults(with_value(least - 1)) == faults(with_value(most + 1)) == [f"notify.{field}"]
+    assert error_paths(with_value(least)) == error_paths(with_value(most)) == []
+    assert error_paths(with_value(least - 1)) == error_paths(with_value(most + 1)) == [f"notify.{field}"]

@@ -1,4 +1,4 @@
-"""docs/cli.md, made of the commands themselves."""
+"""Generator for docs/cli.md."""
 
 from __future__ import annotations
 
@@ -10,31 +10,31 @@ import click
 
 from horae.cli.main import COMMANDS
 
-HEAD = """# The command line
+HEAD = """# CLI reference
 
-Made of the commands themselves by `HORAE_REWRITE=1 pytest tests/horae/cli/test_reference.py`; the same is in
-`horae COMMAND --help`.
+This page is generated from the commands by `make docs`. `horae COMMAND --help` shows the same text.
 
-- **Where a command goes**: `--server`, else `horae --context`, else `HORAE_URL`, else `HORAE_CONTEXT`, else the context
-  in use (`horae context`), else `http://127.0.0.1:8101`. Several addresses are separated by commas; when one is
-  unreachable, the next is asked.
-- **Token**: `HORAE_TOKEN`, else the `token_file` of the context, which goes to that context's servers only.
-- **Output**: `-o table|json|yaml`; tables on a terminal, JSON in a pipe. `NO_COLOR` turns colours off. Messages that
-  are not the answer go to standard error.
-- **Exit codes**: 0 done, 1 refused, 2 wrong usage, 3 no node answers or none reaches a majority. What may have happened
-  although it failed says so.
-- **Shells**: `eval "$(horae completion bash)"` completes commands, names of jobs and ids of runs.
+- **Server.** The first of these that is set applies: `--server`, `horae --context`, `HORAE_URL`, `HORAE_CONTEXT`, the
+  current context (`horae context`), `http://127.0.0.1:8101`. Separate several addresses with commas; the CLI tries the
+  next one if a node is unreachable.
+- **Token.** The CLI uses `HORAE_TOKEN`, or else the context's `token_file`, which is sent only to that context's
+  servers.
+- **Output.** Select a format with `-o table|json|yaml`. The default is a table on a terminal and JSON in a pipe.
+  `NO_COLOR` turns colours off. Errors and status messages go to standard error.
+- **Exit codes.** 0: success. 1: the request was rejected. 2: incorrect usage. 3: no node is reachable or has a quorum.
+  If a failed write may have been applied, the error says so.
+- **Shell completion.** `eval "$(horae completion bash)"` completes commands, job names and run IDs.
 
 """
 
 
 def reference(main: click.Group) -> str:
-    """The whole page."""
+    """Return the text of docs/cli.md."""
     return HEAD + "\n".join(_overview(main)) + "\n" + "\n".join(line for one in _sections(main, ()) for line in one)
 
 
 def _overview(main: click.Group) -> Iterator[str]:
-    yield "| command | |"
+    yield "| Command | Description |"
     yield "|---|---|"
     for name in main.list_commands(click.Context(main)):
         yield f"| [`horae {name}`](#horae-{name}) | {COMMANDS[name].summary} |"
@@ -53,15 +53,15 @@ def _sections(group: click.Group, path: tuple[str, ...]) -> Iterator[list[str]]:
 def _section(command: click.Command, path: tuple[str, ...]) -> Iterator[str]:
     arguments = [_argument(one) for one in command.params if isinstance(one, click.Argument)]
     yield f"\n{'#' * (len(path) + 1)} horae {' '.join(path)}\n"
-    said, _, examples = inspect.cleandoc(command.help or "").partition("\b\nExample")
-    yield " ".join([f"`horae {' '.join([*path, *arguments])}`", *said.split()]) + "\n"
+    description, _, examples = inspect.cleandoc(command.help or "").partition("\b\nExample")
+    yield " ".join([f"`horae {' '.join([*path, *arguments])}`", *description.split()]) + "\n"
     if examples:
-        # A second heading of examples explains itself in the line before them.
+        # Turn any further "Example" heading into a shell comment.
         text = re.sub(r"\n\x08\nExample", "\n# Example", examples.partition("\n")[2])
         yield "```\n" + re.sub(r"^ {2}", "", text.replace("\b\n", ""), flags=re.MULTILINE).strip("\n") + "\n```"
     options = [one for one in command.params if isinstance(one, click.Option) and not one.hidden]
     if options:
-        yield "\n| option | |"
+        yield "\n| Option | Description |"
         yield "|---|---|"
         yield from map(_option, options)
 
@@ -75,8 +75,8 @@ def _option(option: click.Option) -> str:
     kind = "" if option.is_flag else f" {_escaped(option.make_metavar(click.Context(click.Command('x'))))}"
     default = f" Default: `{option.default}`." if option.show_default and option.default is not None else ""
     variable = f" `{option.envvar}`." if option.show_envvar else ""
-    needed = " Required." if option.required else ""
-    return f"| {names}{kind} | {_escaped(option.help or '')}{needed}{default}{variable} |"
+    required = " Required." if option.required else ""
+    return f"| {names}{kind} | {_escaped(option.help or '')}{required}{default}{variable} |"
 
 
 def _escaped(text: str) -> str:

@@ -1,4 +1,4 @@
-"""docs/config.md, made of the options of `horae serve`."""
+"""Generator for docs/config.md."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ import click
 from horae.cli.commands.serve import serve
 from horae.cli.support.config_file import TABLES, settings_of
 
-HEAD = """# The settings of a node
+HEAD = """# Node configuration
 
-Made of the options of `horae serve` by `HORAE_REWRITE=1 pytest tests/horae/cli/test_reference.py`.
+This page is generated from the options of `horae serve` by `make docs`.
 
-A flag goes before the environment, that before the file (`--config FILE`, TOML, the names of this table), that before
-the default. `horae serve --print-config` prints what is in effect as such a file, each setting with where it is from,
-and says what cannot be. A sample: [deploy/horae.toml](../deploy/horae.toml).
+Each setting can come from a flag, an environment variable or a TOML file (`--config FILE`), in that order of
+precedence. `horae serve --print-config` validates the configuration and prints it as TOML, with the source of each
+value. For a sample file, see [deploy/horae.toml](../deploy/horae.toml).
 
-| in the file | flag | environment | default | |
+| File key | Flag | Environment variable | Default | Description |
 |---|---|---|---|---|
 """
 

@@ -1,4 +1,4 @@
-"""docs/jobs.md and docs/metrics.md, made of what validates jobs and exports metrics."""
+"""Generators for docs/jobs.md and docs/metrics.md."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from statemachine.model.limits import JOB_CALENDARS_MAX, RUN_ON_MAX
 from statemachine.model.records import Counters
 from tests.support.httpapi.backend import open_backend
 
-MADE = "Made of {source} by `HORAE_REWRITE=1 pytest tests/test_reference_pages.py`.\n"
+GENERATED = "This page is generated from {source} by `make docs`.\n"
 TARGETS = ("HttpTarget", "ContainerTarget", "CommandTarget")
 CHECKED_ELSEWHERE: Mapping[str, str] = {
     "JobRequest.args": f"{ARGS_BYTES_MAX // 1024} KiB as JSON",
@@ -40,16 +40,16 @@ CHECKED_ELSEWHERE: Mapping[str, str] = {
     "ContainerTarget.cpu": f"{admission_processes.CPU_MIN:g} to {admission_processes.CPU_MAX:,}",
     "ContainerTarget.memory_mb": f"{admission_processes.CONTAINER_MEMORY_MB_MIN} to "
     f"{admission_processes.MEMORY_MB_MAX:,}",
-    "ContainerTarget.command": f"{admission_processes.ARGUMENTS_MAX} words with `entrypoint`",
+    "ContainerTarget.command": f"{admission_processes.ARGUMENTS_MAX} arguments, including `entrypoint`",
     "ContainerTarget.env": f"{environment.VARIABLES_MAX} variables",
-    "CommandTarget.argv": f"1 to {admission_processes.ARGUMENTS_MAX} words",
+    "CommandTarget.argv": f"1 to {admission_processes.ARGUMENTS_MAX} arguments",
     "CommandTarget.env": f"{environment.VARIABLES_MAX} variables",
     "CommandTarget.cwd": f"{admission_processes.PATH_CHARS_MAX} characters",
     "CommandTarget.memory_mb": f"{admission_processes.COMMAND_MEMORY_MB_MIN} to {admission_processes.MEMORY_MB_MAX:,}",
     "CommandTarget.cpu_s": f"1 to {admission_processes.CPU_S_MAX:,}",
     "CommandTarget.open_files": f"{admission_processes.OPEN_FILES_MIN} to {admission_processes.OPEN_FILES_MAX:,}",
 }
-"""Limits that stand in no schema, from the constants of whoever checks them."""
+"""Limits that the schema does not express, taken from the validators' constants."""
 
 
 # --- jobs
@@ -59,26 +59,26 @@ def jobs_page() -> str:
     with open_backend() as backend:
         schemas = document(described_routes(backend.app()), version="")["components"]["schemas"]
     parts = [
-        "# The fields of a job\n",
-        MADE.format(source="the types that validate a job"),
-        "What `POST /v1/jobs` takes, the lines of a batch, files for `horae job apply`, and `horae job create -f`. "
-        "Unknown fields are refused. Exactly one of\n`schedule` and `run_at` is given. The options of "
-        "`horae job create` are in [cli.md](cli.md).\n",
+        "# Job fields\n",
+        GENERATED.format(source="the job schema"),
+        "These fields define a job in `POST /v1/jobs`, batches, `horae job apply` and `horae job create -f`. "
+        "Set exactly one of\n`schedule` and `run_at`. Unknown fields are rejected. For the flags of "
+        "`horae job create`, see the [CLI reference](cli.md).\n",
         *_fields("JobRequest", schemas),
         "\n## target\n",
-        'An object with a `type`; [targets.md](targets.md) says what each does. `{"type": "noop"}` is whole.',
+        'The `type` field selects a [target type](targets.md). `{"type": "noop"}` has no other fields.',
     ]
     for name in TARGETS:
         [tag] = schemas[name]["properties"]["type"]["enum"]
         parts += [f"\n### {tag}\n", *_fields(name, schemas, without=("type",))]
-    parts += ["\n## notify\n", "Whom to tell what becomes of runs ([notifications.md](notifications.md)).\n"]
+    parts += ["\n## notify\n", "Webhook settings for run events. See [Notifications](notifications.md).\n"]
     parts += _fields("Notify", schemas)
     return "\n".join(parts) + "\n"
 
 
 def _fields(name: str, schemas: Mapping[str, Any], *, without: tuple[str, ...] = ()) -> Iterator[str]:
     schema = schemas[name]
-    yield "| field | type | default | limits | |"
+    yield "| Field | Type | Default | Limits | Description |"
     yield "|---|---|---|---|---|"
     for field, member in schema["properties"].items():
         if field in without:
@@ -89,7 +89,7 @@ def _fields(name: str, schemas: Mapping[str, Any], *, without: tuple[str, ...] =
 
 
 def _kind(schema: Mapping[str, Any]) -> str:
-    """What a value may be. That null is allowed shows in the default."""
+    """Describe a field's type. Null is omitted, because the default column shows it."""
     if "anyOf" in schema:
         kinds = [_kind(one) for one in schema["anyOf"]]
         return " or ".join(dict.fromkeys(kind for kind in kinds if kind != "null")).replace("target or ", "")
@@ -120,7 +120,7 @@ def _limits(schema: Mapping[str, Any]) -> str:
 
 
 def sample_exposition() -> str:
-    """Every metric that there is, also those that need a log store, a disk that was looked at, or certificates."""
+    """Return a sample of every metric, including those that need a log store, a disk check or certificates."""
     status = LogStatus(
         node="n1",
         role=Role.LEADER,
@@ -151,28 +151,29 @@ def sample_exposition() -> str:
 
 def metrics_page() -> str:
     lines = sample_exposition().splitlines()
-    words = dict(line.removeprefix("# HELP ").split(" ", 1) for line in lines if line.startswith("# HELP "))
+    descriptions = dict(line.removeprefix("# HELP ").split(" ", 1) for line in lines if line.startswith("# HELP "))
     kinds = dict(line.removeprefix("# TYPE ").split(" ", 1) for line in lines if line.startswith("# TYPE "))
     parts = [
         "# Metrics\n",
-        MADE.format(source="what a node exports"),
-        "`/metrics` of each node, in the text format of Prometheus. What the cluster counts (runs, ticks, dead runs) "
-        "is replicated: it is the same on every node and no\nfailover resets it, so take `max`, not `sum`. The rest is "
-        "of the node that answers. Jobs are never labels. What to do about them: [alerting.md](alerting.md).\n",
-        "| metric | kind | |",
+        GENERATED.format(source="the exported metrics"),
+        "Each node serves these metrics at `/metrics` in the Prometheus text format. Cluster-wide counters (runs, "
+        "ticks, dead runs) are\nreplicated and survive a failover, so aggregate them with `max`, not `sum`. The other "
+        "metrics describe the node that serves them.\nNo metric has a per-job label. For alert rules, see "
+        "[Alerting](alerting.md).\n",
+        "| Metric | Type | Description |",
         "|---|---|---|",
         *(
-            row(f"`{name}{_labels(name, lines)}`", kinds[name], words[name])
-            for name in sorted(words)
+            row(f"`{name}{_labels(name, lines)}`", kinds[name], descriptions[name])
+            for name in sorted(descriptions)
             if name.startswith("horae_") and not name.endswith("_created")
         ),
-        "\nHistograms have `_bucket`, `_sum` and `_count`.",
+        "\nEach histogram is exported as `_bucket`, `_sum` and `_count` series.",
     ]
     return "\n".join(parts) + "\n"
 
 
 LABELS = {"horae_ticks_skipped_total": "reason", "horae_dead_runs_total": "team", "horae_team_claims": "team"}
-"""Of metrics that show nothing before something has happened."""
+"""Label names of the metrics that have no samples on a new node."""
 
 
 def _labels(name: str, lines: list[str]) -> str:
