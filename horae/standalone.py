@@ -1,8 +1,8 @@
-"""`dist/horae`, the program as one file (PyInstaller), begins here. Nothing else imports this.
+"""Entry point of the standalone binary `dist/horae`, built with PyInstaller.
 
-The file unpacks itself into a folder of its own and runs as two processes: one that waits, and this one. Whoever kills
-the one that he started must have killed both, since a node that goes on unseen would keep its claims. And in it there
-is no Python for the processes that a node starts, so the file is that, too: as `-m MODULE` and `-c CODE`.
+The binary unpacks itself into a temporary directory and runs as two processes: the bootloader, which waits, and this
+one. Killing the bootloader must kill both, because an orphaned node would keep its claims. The bundle has no separate
+interpreter for a node's subprocesses, so the binary also accepts `-m MODULE` and `-c CODE`.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from pathlib import Path
 from raftlog.parent_death import die_with_parent
 
 GUARD = "executor.process.process_marks"
-"""It outlives its node: that is what it is for."""
+"""The cleanup process, which must outlive its node."""
 MARKER = "horae.unpacked"
-"""In an unpacked folder of ours that was locked: without it nobody knows whose it is, or whether it is used yet."""
+"""File that marks an unpacked directory as ours and already locked. Unmarked directories are never deleted."""
 REPLACED = " (deleted)"
-"""What the kernel adds to the name of a program whose file was replaced while it runs."""
+"""Suffix that the kernel appends to /proc/PID/exe when the running binary has been replaced."""
 
 
 def main(arguments: Sequence[str]) -> None:
-    """Be `horae`, or the interpreter that a process of ours asks for."""
+    """Run the `horae` command, or act as a Python interpreter for `-m` and `-c`."""
     if arguments[:1] == ["-m"]:
         sys.argv = list(arguments[1:])
         if sys.argv[0] != GUARD:
@@ -45,48 +45,49 @@ def main(arguments: Sequence[str]) -> None:
 
 
 def _take_over() -> None:
-    """From the process that unpacked the file and waits for this one."""
+    """Tie this process to the bootloader, take over its watchdog and lock the unpacked directory."""
     unpacked = getattr(sys, "_MEIPASS", None)
-    if unpacked is None:  # this is an interpreter, and nothing was unpacked
+    if unpacked is None:  # running under a regular interpreter
         return
     _be_bound_to_parent()
-    be_the_watched_one(os.environ, waits=os.getppid(), pid=os.getpid())
+    be_the_watched_one(os.environ, bootloader=os.getppid(), pid=os.getpid())
     keep(Path(unpacked))
     remove_leftovers(Path(unpacked))
 
 
 def _be_bound_to_parent() -> None:
-    """To the process of this file that started or awaits us; which may have been killed before we could be."""
+    """Arrange to die with the parent process, or die now if the parent is already gone."""
     die_with_parent(os.getppid())
     if getattr(sys, "_MEIPASS", None) is not None and not is_child_of_same_file():
         os.kill(os.getpid(), signal.SIGKILL)
 
 
 def is_child_of_same_file() -> bool:
-    """Whether the parent runs the same program. Of whom the system hides that (the first process, often), the name
-    tells it."""
+    """Return True if the parent runs the same binary. Compares names if its path is hidden, as is common for PID 1."""
     parent, own = os.getppid(), os.getpid()
     program = _program_of(parent)
     return _name_of(parent) == _name_of(own) if program is None else program == _program_of(own)
 
 
-def be_the_watched_one(environment: MutableMapping[str, str], *, waits: int, pid: int) -> None:
-    """A supervisor's watchdog means the process that it started, which only waits: take its place, or nobody answers
-    the watchdog and the node is killed for that."""
-    if environment.get("WATCHDOG_PID") == str(waits):
+def be_the_watched_one(environment: MutableMapping[str, str], *, bootloader: int, pid: int) -> None:
+    """Point WATCHDOG_PID at this process. The bootloader sends no pings, so the supervisor would kill the node."""
+    if environment.get("WATCHDOG_PID") == str(bootloader):
         environment["WATCHDOG_PID"] = str(pid)
 
 
 def keep(unpacked: Path) -> None:
-    """Lock our folder while this process lives: against `remove_leftovers` of others, and against systemd-tmpfiles,
-    which leaves locked folders alone and would else empty this one after ten days."""
-    folder = os.open(unpacked, os.O_RDONLY | os.O_DIRECTORY)  # never closed: the lock ends with the process
+    """Lock the unpacked directory for the life of this process.
+
+    The lock protects it from `remove_leftovers` in other processes and from systemd-tmpfiles, which would otherwise
+    empty it after ten days.
+    """
+    folder = os.open(unpacked, os.O_RDONLY | os.O_DIRECTORY)  # never closed: the lock must last until exit
     fcntl.flock(folder, fcntl.LOCK_SH)
     (unpacked / MARKER).touch()
 
 
 def remove_leftovers(unpacked: Path) -> None:
-    """Remove what killed processes of this file left beside our folder. Others' folders are none of our business."""
+    """Delete sibling directories left behind by killed instances of this binary."""
     for folder in unpacked.parent.glob("_MEI*"):
         if folder != unpacked:
             with contextlib.suppress(OSError):
@@ -97,7 +98,7 @@ def _maybe_remove(folder: Path) -> None:
     handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
         is_ours = os.fstat(handle).st_uid == os.geteuid() and (folder / MARKER).is_file()
-        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)  # BlockingIOError: it is in use
+        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)  # raises BlockingIOError if in use
         if is_ours:
             shutil.rmtree(folder, ignore_errors=True)
     finally:

@@ -1,14 +1,15 @@
-"""The `horae` command. Only click is imported here: a command's module is loaded when that command runs, so that
-`horae --help` and `horae schedule preview` start at once."""
+"""The `horae` command group.
+
+Subcommands are imported on first use, so that `horae --help` starts quickly.
+"""
 
 from __future__ import annotations
 
-import horae.cli.quiet_interrupt  # noqa: F401 (it acts by being imported, before anything that takes time)
+import horae.cli.quiet_interrupt  # noqa: F401 (installs its hook on import, before the slow imports below)
 
 # isort: split
 
 import importlib
-import importlib.util
 import os
 from difflib import get_close_matches
 from typing import NamedTuple
@@ -19,74 +20,74 @@ from horae.cli.support.connection import choose_context
 
 
 class LazyCommand(NamedTuple):
-    """Where a command lives, and what the overview says about it (so that it need not be loaded for that)."""
+    """A subcommand that is defined in `module` under its own name.
+
+    `summary` repeats the first line of its help, so that `horae --help` need not import it. A test compares the two.
+    """
 
     module: str
-    attribute: str
     summary: str
 
 
 COMMANDS = {
-    "dev": LazyCommand("horae.cli.commands.dev", "dev", "Run one node on loopback, ready to play with."),
-    "demo": LazyCommand("horae.cli.tools.demo", "demo", "Watch three nodes run sample jobs; kill one."),
-    "serve": LazyCommand("horae.cli.commands.serve", "serve", "Run one node of a cluster."),
-    "job": LazyCommand("horae.cli.commands.job", "job", "Create, apply, list, show, run and delete jobs."),
-    "run": LazyCommand("horae.cli.commands.run", "run", "List and show runs, and read their logs."),
-    "backfill": LazyCommand("horae.cli.commands.backfill", "backfill", "Backfills of jobs: list and cancel them."),
-    "calendar": LazyCommand("horae.cli.commands.calendar", "calendar", "Named days on which jobs do not run."),
-    "team": LazyCommand("horae.cli.commands.team", "team", "What teams may use: quotas, weights, limits."),
-    "token": LazyCommand("horae.cli.commands.token", "token", "Who may call the API: create, list and revoke tokens."),
-    "secret": LazyCommand("horae.cli.commands.secret", "secret", "Values that targets are given and nobody is shown."),
-    "audit": LazyCommand("horae.cli.commands.audit", "audit", "Who changed what."),
-    "crontab": LazyCommand("horae.cli.apply.crontab", "crontab", "Make jobs of crontabs."),
-    "k8s": LazyCommand("horae.cli.apply.k8s", "k8s", "Make jobs of Kubernetes CronJobs."),
-    "schedule": LazyCommand("horae.cli.commands.schedule", "schedule", "What a schedule means (needs no server)."),
-    "completion": LazyCommand(
-        "horae.cli.commands.completion", "completion", "Make a shell complete commands and names."
-    ),
-    "context": LazyCommand("horae.cli.commands.context", "context", "Name clusters, and say which is meant."),
-    "cluster": LazyCommand("horae.cli.commands.cluster", "cluster", "The cluster's nodes and leader."),
-    "bench": LazyCommand("horae.cli.tools.bench", "bench", "Measure three nodes that are started for it."),
-    "chaos": LazyCommand("horae.cli.tools.chaos", "chaos", "Break a cluster on purpose, and judge what held."),
+    "dev": LazyCommand("horae.cli.commands.dev", "Run a single local node for development."),
+    "demo": LazyCommand("horae.cli.tools.demo", "Run a local three-node cluster with sample jobs."),
+    "serve": LazyCommand("horae.cli.commands.serve", "Run a cluster node."),
+    "job": LazyCommand("horae.cli.commands.job", "Manage jobs."),
+    "run": LazyCommand("horae.cli.commands.run", "Inspect and manage job runs and their logs."),
+    "backfill": LazyCommand("horae.cli.commands.backfill", "List and cancel backfills."),
+    "calendar": LazyCommand("horae.cli.commands.calendar", "Manage calendars of days on which jobs do not run."),
+    "team": LazyCommand("horae.cli.commands.team", "Manage team quotas and settings."),
+    "token": LazyCommand("horae.cli.commands.token", "Manage API tokens."),
+    "secret": LazyCommand("horae.cli.commands.secret", "Manage secrets."),
+    "audit": LazyCommand("horae.cli.commands.audit", "Show the audit log, newest entries first."),
+    "crontab": LazyCommand("horae.cli.apply.crontab", "Import jobs from crontab files."),
+    "k8s": LazyCommand("horae.cli.apply.k8s", "Import jobs from Kubernetes CronJobs."),
+    "schedule": LazyCommand("horae.cli.commands.schedule", "Preview schedule expressions without a server."),
+    "completion": LazyCommand("horae.cli.commands.completion", "Print a shell completion script."),
+    "context": LazyCommand("horae.cli.commands.context", "Manage saved cluster connections."),
+    "cluster": LazyCommand("horae.cli.commands.cluster", "Inspect and administer the cluster."),
+    "bench": LazyCommand("horae.cli.tools.bench", "Benchmark a temporary three-node cluster."),
+    "chaos": LazyCommand("horae.cli.tools.chaos", "Run fault-injection tests on a temporary cluster."),
 }
 
 
 class LazyGroup(click.Group):
-    """A group whose commands are imported one by one, when they are asked for."""
+    """A group that imports each subcommand on first use."""
 
     def list_commands(self, context: click.Context) -> list[str]:
-        return [name for name, command in COMMANDS.items() if importlib.util.find_spec(command.module) is not None]
+        return list(COMMANDS)
 
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
-        if name not in self.list_commands(context):
+        if name not in COMMANDS:
             return None
-        command = getattr(importlib.import_module(COMMANDS[name].module), COMMANDS[name].attribute)
+        command = getattr(importlib.import_module(COMMANDS[name].module), name)
         assert isinstance(command, click.Command)
         return command
 
     def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
         for text in arguments:
-            if not _is_text(text):
-                raise click.UsageError(f"The argument {text!a} is not text in UTF-8.", context)
+            if not _is_utf8(text):
+                raise click.UsageError(f"Argument {text!a} is not valid UTF-8.", context)
         return super().parse_args(context, arguments)
 
     def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands"):
-            formatter.write_dl([(name, COMMANDS[name].summary) for name in self.list_commands(context)])
+            formatter.write_dl([(name, command.summary) for name, command in COMMANDS.items()])
 
     def resolve_command(
         self, context: click.Context, arguments: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = arguments[0] if arguments else ""
-        if not name.startswith("-") and self.get_command(context, name) is None:
-            near = get_close_matches(name, self.list_commands(context), n=1)
+        if not name.startswith("-") and name not in COMMANDS:
+            near = get_close_matches(name, COMMANDS, n=1)
             hint = f" Did you mean {near[0]!r}?" if near else ""
-            raise click.UsageError(f"There is no command {name!r}.{hint}", context)
+            raise click.UsageError(f"Unknown command {name!r}.{hint}", context)
         return super().resolve_command(context, arguments)
 
 
-def _is_text(argument: str) -> bool:
-    """Bytes that are no text reach us as surrogates, which neither JSON nor a URL can carry."""
+def _is_utf8(argument: str) -> bool:
+    """Return False if the argument contains surrogates (undecodable bytes), which JSON and URLs cannot carry."""
     try:
         argument.encode()
     except UnicodeEncodeError:
@@ -103,14 +104,20 @@ def _is_text(argument: str) -> bool:
     metavar="NAME",
     expose_value=False,
     callback=choose_context,
-    help="The cluster to talk to (`horae context list`).",
+    help="Name of the context to use. See `horae context`.",
 )
 def main() -> None:
-    """A distributed cron that never loses a tick.
+    """Horae is a distributed cron scheduler that never loses a tick.
 
-    Commands that talk to a cluster take its addresses from --server, --context, HORAE_URL, HORAE_CONTEXT or the context
-    in use; several are separated by commas and tried in turn. HORAE_TOKEN is the token. They exit with 0 (done),
-    1 (refused), 2 (wrong usage) or 3 (unreachable, or no quorum).
+    Client commands take the server addresses from the first of: --server, --context, HORAE_URL, HORAE_CONTEXT, the
+    current context. Comma-separated addresses are tried in order. Set HORAE_TOKEN to authenticate.
+
+    \b
+    Exit codes:
+      0  success
+      1  request rejected
+      2  invalid usage
+      3  cluster unreachable or without quorum
 
     \b
     Examples:
@@ -121,7 +128,3 @@ def main() -> None:
     """
     if os.environ.get("NO_COLOR"):
         click.get_current_context().color = False
-
-
-if __name__ == "__main__":
-    main()

@@ -1,6 +1,6 @@
-"""Imported first by the `horae` command: from then on Ctrl-C ends it without a traceback, while it still imports too.
+"""Suppress the traceback of a Ctrl-C that arrives while the CLI is still importing.
 
-Later click turns it into "Aborted!", and a node or a demo into leaving in order.
+Importing this module installs the hook. Once a command runs, click or the command handles the interrupt.
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
-"""Where a node may listen, and whom it lets in: nobody who has no token, unless only this machine can reach it or
-whoever started it said otherwise."""
+"""Safety checks for listen addresses.
+
+A non-loopback listener needs TLS, and the API also needs tokens, unless the operator passes --insecure.
+"""
 
 from __future__ import annotations
 
@@ -11,15 +13,15 @@ from executor.http.egress import EgressRules, parse_networks
 AUTH_MODES = ("tokens", "none")
 PROBES = ("healthz", "readyz", "metrics")
 PROBES_OPEN_DEFAULT = "healthz,readyz"
-"""They tell nobody's business. The metrics name teams."""
+"""Metrics are not open by default because they contain team names."""
 
 
 class ListeningRefused(Exception):
-    """The node would listen where it must not; the message says what to write instead."""
+    """A network setting is invalid or unsafe. The message suggests a fix."""
 
 
 def is_loopback(host: str) -> bool:
-    """True only for what cannot be reached from another machine."""
+    """Return True only if `host` is certainly unreachable from other machines."""
     if host == "localhost":
         return True
     try:
@@ -29,49 +31,49 @@ def is_loopback(host: str) -> bool:
 
 
 def open_probes(text: str) -> tuple[str, ...]:
-    """The names in 'healthz,readyz'; '' names none. Raises ListeningRefused."""
+    """Parse a comma-separated, possibly empty list of probe names. Raises ListeningRefused."""
     names = tuple(name.strip() for name in text.split(",") if name.strip())
     for name in names:
         if name not in PROBES:
-            raise ListeningRefused(f"open {name!r}: must be of {', '.join(PROBES)}, separated by commas")
+            raise ListeningRefused(f"open {name!r}: must be a comma-separated list of {', '.join(PROBES)}")
     return names
 
 
 def asks_tokens(auth: str | None, host: str) -> bool:
-    """Without a word about it, a node that only this machine reaches asks for none."""
+    """Return True if the API requires tokens. By default, it does unless it listens on loopback."""
     return not is_loopback(host) if auth is None else auth == "tokens"
 
 
 def check_http(address: str, host: str, *, auth: str | None, has_tls: bool, insecure: bool) -> None:
-    """Raises ListeningRefused."""
+    """Raise ListeningRefused if a non-loopback API lacks tokens or TLS."""
     if is_loopback(host) or insecure:
         return
     if not asks_tokens(auth, host):
         raise ListeningRefused(
-            f"auth none: whoever reaches http {address} could do everything; leave --auth out, or accept that with "
-            "--insecure"
+            f"auth none: anyone who can reach http {address} would have full access; remove --auth none, or pass "
+            "--insecure to accept the risk"
         )
     if not has_tls:
         raise ListeningRefused(
-            f"http {address}: not a loopback address, and without TLS, so tokens could be read on their way; "
-            "give --tls-cert and --tls-key, listen on 127.0.0.1 behind a proxy that speaks TLS, or accept it with "
-            "--insecure"
+            f"http {address}: not a loopback address, and tokens would be sent unencrypted; set --tls-cert and "
+            "--tls-key, listen on 127.0.0.1 behind a TLS proxy, or pass --insecure to accept the risk"
         )
 
 
 def check_raft(address: str, host: str, *, has_tls: bool, insecure: bool) -> None:
-    """Raises ListeningRefused."""
+    """Raise ListeningRefused if a non-loopback Raft listener lacks TLS."""
     if not (is_loopback(host) or has_tls or insecure):
         raise ListeningRefused(
-            f"raft {address}: not a loopback address; what nodes say to one another is authenticated by the cluster's "
-            "secret but not encrypted; give --raft-tls-cert, --raft-tls-key and --raft-tls-ca, or say with --insecure "
-            "that the network between them is trusted"
+            f"raft {address}: not a loopback address, and Raft traffic would be authenticated but not encrypted; set "
+            "--raft-tls-cert, --raft-tls-key and --raft-tls-ca, or pass --insecure if the network is trusted"
         )
 
 
 def egress_rules(allow: str, deny: str, allow_link_local: bool, hosts: Sequence[str]) -> EgressRules:
-    """Build the egress rules. Jobs may call loopback only if all `hosts` (this API and every member) are on loopback.
-    Raises ListeningRefused."""
+    """Build the egress rules. Raises ListeningRefused for an invalid network.
+
+    Jobs may call loopback only if all `hosts` (this API and every member) are on loopback.
+    """
     networks = {}
     for name, text in (("allow_egress", allow), ("deny_egress", deny)):
         try:

@@ -1,7 +1,6 @@
-"""The log process of a node: `python -m horae.server.raft_process <settings as JSON>`, started by serve.py
-and by nobody else.
+"""Entry point of the Raft process, which `serve.py` starts with its settings as a JSON argument.
 
-Here the replicated log meets the state machine; they know nothing of each other.
+This module connects the Raft log to the state machine; neither package imports the other.
 """
 
 from __future__ import annotations
@@ -28,16 +27,22 @@ from statemachine.machine import Machine
 from statemachine.recovery.rollback import ApplyFailure
 
 COLLECTIONS = (50_000, 20, 100)
-"""Thresholds of Python's garbage collector, for both processes: they make many short-lived values and hardly a cycle,
-and hold tens of thousands of long-lived ones that a full collection would walk through in the middle of a burst."""
+"""Garbage collector thresholds for both processes.
+
+They allocate many short-lived objects with few cycles, and hold tens of thousands of long-lived objects that a full
+collection would traverse in the middle of a burst.
+"""
 
 WITHOUT_CTRL_C = ("/bin/sh", "-c", 'trap "" INT; exec "$@"', "sh")
-"""A terminal's Ctrl-C goes to the whole group, but it is the node process that ends this one. What is ignored stays so
-over exec: thus from the interpreter's first moment on, when no code of ours could do it. The process id stays, too."""
+"""Command prefix that ignores SIGINT.
+
+Ctrl-C goes to the whole process group, but only the node process should stop this one. An ignored signal stays ignored
+across exec, which also covers interpreter start-up and keeps the PID.
+"""
 
 
 class LogProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """What the child is told. The secret itself stays in its file: arguments can be read by others."""
+    """Settings passed to the Raft process. They contain only the secret's path, because arguments are public."""
 
     data_dir: str
     node: str
@@ -49,13 +54,13 @@ class LogProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
     log_level: str
     log_format: str
     tls: tuple[str, str, str] | None = None
-    """Paths of this node's certificate, its key, and the authority."""
+    """Paths of the certificate, private key and CA file."""
     parent: int
-    """Process id of the one that starts it."""
+    """PID of the node process."""
 
 
 def command_line(settings: ServeSettings) -> Sequence[str]:
-    """How serve.py starts it, from this process."""
+    """Return the command that starts the Raft process as a child of this process."""
     files = settings.raft_tls_files()
     told = LogProcessSettings(
         data_dir=str(settings.data_dir),
@@ -74,7 +79,7 @@ def command_line(settings: ServeSettings) -> Sequence[str]:
 
 
 def main(text: str) -> int:
-    """Be the log process; returns its exit code."""
+    """Run the Raft process and return its exit code."""
     settings = msgspec.json.decode(text, type=LogProcessSettings)
     set_up_logging(node=settings.node, level=settings.log_level, log_format=settings.log_format)
     gc.set_threshold(*COLLECTIONS)
@@ -94,7 +99,7 @@ def main(text: str) -> int:
 
 
 def _applier(environment: Any) -> Applier:
-    # The state machine knows no raftlog: it has the Applier's shape, with values of its own that have the same fields.
+    # Machine cannot import raftlog, so it matches Applier structurally, using its own types with the same fields.
     return cast(Applier, Machine(environment, _log_failure))
 
 

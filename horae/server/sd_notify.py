@@ -1,9 +1,7 @@
-"""What started this node and wants to hear how it is: the protocol of sd_notify(3), which systemd and some container
-engines speak. Silent when nobody asked.
+"""Readiness and watchdog notifications using the sd_notify(3) protocol.
 
-READY=1 is told when the API answers. A node that cannot reach a quorum is up all the same: to restart it would not
-help, so that is told as a STATUS, and /readyz says it to balancers. WATCHDOG=1 is told by the loop that starts runs:
-when that hangs, it falls silent, and the node is started anew.
+READY=1 is sent once the API is serving. A restart would not fix a lost quorum, so that is reported only in STATUS (and
+by /readyz). WATCHDOG=1 is sent from the event loop that starts runs, so a hung loop causes a restart.
 """
 
 from __future__ import annotations
@@ -15,15 +13,15 @@ import socket
 from collections.abc import Callable, MutableMapping
 
 STATUS_EVERY_S = 5.0
-"""How often it is looked whether the status has changed, without a watchdog that wants to hear more often."""
+"""Interval between status checks, unless the watchdog needs a shorter one."""
 TOLD_PART = 0.5
-"""Of the watchdog's time: systemd's own advice."""
+"""Fraction of the watchdog timeout between pings, as systemd recommends."""
 
 logger = logging.getLogger(__name__)
 
 
 class Supervisor:
-    """Tells through the datagram socket at `address`; None: nobody listens. `watchdog_s`: how long silence may last."""
+    """Sender of notifications to the datagram socket at `address`. Does nothing if `address` is None."""
 
     def __init__(self, address: str | None, *, watchdog_s: float | None = None) -> None:
         self._address = address
@@ -33,7 +31,7 @@ class Supervisor:
 
     @classmethod
     def from_environment(cls, environment: MutableMapping[str, str], *, pid: int) -> Supervisor:
-        """As the environment says, from which it is taken: what this node starts must not speak in its name."""
+        """Create a notifier and remove its variables from `environment`, so that children do not inherit them."""
         address = environment.pop("NOTIFY_SOCKET", None) or None
         told_us = environment.pop("WATCHDOG_USEC", "")
         meant = environment.pop("WATCHDOG_PID", "") or str(pid)
@@ -45,24 +43,27 @@ class Supervisor:
         return self._address is not None
 
     def tell(self, *states: str) -> None:
-        """Never raises, and never waits: a supervisor that has gone is no reason to end."""
+        """Send states without blocking. Errors are only logged: a missing supervisor must not stop the node."""
         if self._address is None:
             return
-        # A name that begins with @ is one of the abstract namespace.
+        # A leading @ denotes the abstract socket namespace.
         path = f"\0{self._address[1:]}" if self._address.startswith("@") else self._address
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
                 sender.setblocking(False)
                 sender.sendto("\n".join(states).encode(), path)
         except OSError as error:
-            logger.warning("the supervisor at %s cannot be told: %s", self._address, error.strerror or error)
+            logger.warning("cannot notify the supervisor at %s: %s", self._address, error.strerror or error)
 
     def tell_stopping(self) -> None:
         self._is_stopping = True
-        self.tell("STOPPING=1", "STATUS=handing over and draining")
+        self.tell("STOPPING=1", "STATUS=transferring leadership and draining")
 
     async def keep_telling(self, ready: Callable[[], str | None]) -> None:
-        """That the node is up, that its loop turns, and (`ready`) what keeps it from working. Until cancelled."""
+        """Send readiness, then watchdog pings and status changes until cancelled.
+
+        `ready` returns the reason why the node is not ready, or None.
+        """
         if not self.is_there:
             return
         last = status_of(ready())
@@ -79,5 +80,5 @@ class Supervisor:
 
 
 def status_of(reason: str | None) -> str:
-    """One line for `systemctl status`."""
+    """Format the one-line status shown by `systemctl status`."""
     return "STATUS=" + ("ready" if reason is None else " ".join(reason.split()))

@@ -1,9 +1,9 @@
-"""The composition root of one node: puts log process, runtime and API together, and takes them apart in order.
+"""Start-up and shutdown of a node.
 
-    started:  settings checked, API port taken, log process, state, runtime, API
-    stopped:  runtime drains (the API still answers), API, attempts' connections, log process
+    start:  validate settings, bind the API port, Raft process, state reader, runtime, API
+    stop:   drain the runtime (the API keeps serving), API, executors, Raft process
 
-Either process dying ends the node: whoever supervises it starts both again.
+If the node process or the Raft process dies, the node exits and its supervisor restarts both.
 """
 
 from __future__ import annotations
@@ -56,37 +56,36 @@ from raftlog.process import database_path
 from raftlog.transport.auth import cluster_id_of
 from statemachine.reader import StateReader
 
-__all__ = ["ServeSettings", "run_node"]
-
 LOGS_NAME = "logs"
 INCARNATION_BYTES = 8
-"""Of the name of one start of this node, told apart from those before."""
+"""Length of the random ID that distinguishes this start of the node from earlier ones."""
 API_CLOSE_S = 2.0
-"""How long requests may still take while the API ends."""
+"""Grace period for requests in progress at shutdown."""
 
 logger = logging.getLogger(__name__)
 
 
 class StartError(Exception):
-    """The node cannot start; the message is the one line that says why."""
+    """The node cannot start. The message is a one-line reason."""
 
 
 class StoppedEarly(Exception):
-    """The node was told to stop before it had started."""
+    """The node received a stop signal during start-up."""
 
 
 class LogProcessEnded(Exception):
-    """The log process ended although nobody told it to; its own log says why."""
+    """The Raft process exited unexpectedly. Its own log gives the reason."""
 
 
 class NodeBroken(Exception):
-    """Something that must never happen has happened; the node ends so that it can be started afresh."""
+    """An invariant was violated. The node exits so that it can be restarted."""
 
 
 def run_node(settings: ServeSettings) -> int:
-    """Be a node until SIGTERM or SIGINT; returns the exit code (0: left in order, 1: could not start or broke).
+    """Run a node until SIGTERM or SIGINT. Return 0 after a clean shutdown, or 1 after a failure.
 
-    Raises ConfigError for settings that cannot work. Blocks; takes over the signals of the process."""
+    Blocks and installs signal handlers. Raises ConfigError for invalid settings.
+    """
     settings.validate()
     _log_store(settings)
     read_secret(settings.cluster_secret_file)
@@ -103,10 +102,10 @@ def run_node(settings: ServeSettings) -> int:
         logger.critical("%s", error)
         return 1
     except (LogProcessEnded, ReplicaDiverged) as error:
-        logger.critical("node %s ends: %s", settings.node_id, error)
+        logger.critical("node %s is exiting: %s", settings.node_id, error)
         return 1
     except Exception:
-        logger.critical("node %s is broken and ends", settings.node_id, exc_info=True)
+        logger.critical("node %s is exiting after an internal error", settings.node_id, exc_info=True)
         return 1
     return 0
 
@@ -142,14 +141,14 @@ async def _serve(settings: ServeSettings, tracer: AttemptTracer | None, tls: Nod
         await stack.enter_async_context(serving(app, listening, close_s=API_CLOSE_S, tls=tls.listener))
         renewing = asyncio.create_task(tls.keep_looking())
         stack.callback(renewing.cancel)
-        logger.info("node %s: API on %s", settings.node_id, settings.node_config().own_url)
+        logger.info("node %s: API listening on %s", settings.node_id, settings.node_config().own_url)
         telling = asyncio.create_task(supervisor.keep_telling(node.service.ready))
         stack.callback(telling.cancel)
         await _work(node, log, told_to_stop, supervisor)
 
 
 async def _work(node: Node, log: LogClient, told_to_stop: asyncio.Event, supervisor: Supervisor) -> None:
-    """Until told to leave, and left; raises when a part breaks."""
+    """Run the node's runtime until it has drained. Raises if a component fails."""
     work = asyncio.create_task(node.runtime.run())
     leaving = asyncio.create_task(_leave(node, told_to_stop, supervisor))
     asyncio.get_running_loop().set_exception_handler(lambda _, context: _break(work, context))
@@ -157,9 +156,9 @@ async def _work(node: Node, log: LogClient, told_to_stop: asyncio.Event, supervi
         await asyncio.wait((work, log.closed), return_when=asyncio.FIRST_COMPLETED)
         if not work.done():
             await log.close()
-            raise LogProcessEnded(f"the log process ended ({log.end}); what it logged says why")
+            raise LogProcessEnded(f"the Raft process exited ({log.end}); see its log messages above")
         if work.cancelled():
-            raise NodeBroken("an error that nobody caught; see above")
+            raise NodeBroken("unhandled exception; see the log above")
         work.result()
     except ExceptionGroup as group:
         if (diverged := group.subgroup(ReplicaDiverged)) is not None:
@@ -173,26 +172,23 @@ async def _work(node: Node, log: LogClient, told_to_stop: asyncio.Event, supervi
 
 
 async def _leave(node: Node, told_to_stop: asyncio.Event, supervisor: Supervisor) -> None:
-    """A signal may come before there is anything to stop."""
+    """Drain the runtime on a stop signal, including one that arrived before the runtime existed."""
     await told_to_stop.wait()
     supervisor.tell_stopping()
     node.runtime.stop()
 
 
 def _break(work: asyncio.Task[None], context: dict[str, object]) -> None:
-    """An error that nobody catches is a broken invariant: better a node that restarts than one that limps. What a
-    socket or the machine does is none: a client must not be able to end a node by hanging up at the wrong moment."""
-    error = _error_of(context)
-    if error is None or isinstance(error, OSError):
-        logger.warning("%s: %s", context.get("message"), error or "no error given")
-        return
-    logger.critical("unhandled: %s", context.get("message"), exc_info=error)
-    work.cancel()
+    """Stop the node on an unhandled exception, because its state can no longer be trusted.
 
-
-def _error_of(context: dict[str, object]) -> BaseException | None:
+    OS errors are only logged: a client must not be able to stop a node by disconnecting at the wrong moment.
+    """
     error = context.get("exception")
-    return error if isinstance(error, BaseException) else None
+    if not isinstance(error, BaseException) or isinstance(error, OSError):
+        logger.warning("%s: %s", context.get("message"), error or "no exception")
+        return
+    logger.critical("unhandled exception: %s", context.get("message"), exc_info=error)
+    work.cancel()
 
 
 def _executors(settings: ServeSettings) -> dict[str, Executor]:
@@ -252,18 +248,18 @@ def _logs(settings: ServeSettings) -> RunLogs:
 
 
 def _log_store(settings: ServeSettings) -> LogStore | None:
-    """Raises ConfigError."""
+    """Open the remote log store, if configured. Raises ConfigError."""
     return None if settings.log_store is None else open_store(settings.log_store, settings.log_store_endpoint)
 
 
 def _tracer(settings: ServeSettings) -> AttemptTracer | None:
-    """Raises ConfigError."""
+    """Create the tracer, if configured. Raises ConfigError."""
     endpoint = settings.otel_endpoint
     return None if endpoint is None else open_tracer(endpoint, node=settings.node_id, version=version("horae"))
 
 
 def _take_port(address: str) -> socket.socket:
-    """Listen at once, so that a port in use is told before anything else has begun. Raises StartError."""
+    """Bind the API port first, so that a conflict is reported before anything starts. Raises StartError."""
     host, port = split_address("http", address)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
@@ -275,8 +271,10 @@ def _take_port(address: str) -> socket.socket:
 
 @asynccontextmanager
 async def _log_process(settings: ServeSettings, told_to_stop: asyncio.Event) -> AsyncIterator[LogClient]:
-    """Raises StartError, or StoppedEarly: a supervisor's signal reaches the child too, which may not yet leave it to
-    us."""
+    """Start the Raft process and yield its client. Raises StartError or StoppedEarly.
+
+    A supervisor's stop signal also reaches the child, and can kill it before it has set up its signal handling.
+    """
     try:
         log = await start_raft_process(command_line(settings), settings.data_dir, RaftConfig())
     except (LogError, OSError) as error:

@@ -1,5 +1,4 @@
-"""Certificates of a node: read when it starts, and again when their files have changed
-(raftlog/transport/tls_files.py)."""
+"""A node's TLS certificates, loaded at start-up and reloaded when their files change."""
 
 from __future__ import annotations
 
@@ -17,7 +16,7 @@ from raftlog.transport.tls_files import RELOAD_PERIOD_S, TlsFilesError, WatchedF
 
 
 def server_context(certificate: Path, key: Path) -> ssl.SSLContext:
-    """For a listener. Raises TlsFilesError naming the file that cannot be used."""
+    """Create the API's TLS context. Raises TlsFilesError naming the unusable file."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     load_pair(context, certificate, key)
@@ -25,7 +24,7 @@ def server_context(certificate: Path, key: Path) -> ssl.SSLContext:
 
 
 def client_context(ca: Path | None) -> ssl.SSLContext:
-    """For calls of other nodes: the machine's authorities, or those in `ca` alone. Raises TlsFilesError."""
+    """Create the TLS context for calling other nodes, trusting only `ca` if given. Raises TlsFilesError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     if ca is None:
@@ -37,7 +36,7 @@ def client_context(ca: Path | None) -> ssl.SSLContext:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class NodeTls:
-    """What a node needs to speak TLS; no contexts when its API does not."""
+    """A node's TLS contexts and watched files. The contexts are None if the API does not use TLS."""
 
     expiry: CertificateExpiry
     listener: ssl.SSLContext | None = None
@@ -46,7 +45,7 @@ class NodeTls:
 
     @classmethod
     def of(cls, settings: ServeSettings, wall_ms: Callable[[], int]) -> NodeTls:
-        """`wall_ms` gives unix milliseconds. Raises ConfigError naming the file that cannot be used."""
+        """Load the configured files. `wall_ms` returns Unix milliseconds. Raises ConfigError for an unusable file."""
         try:
             return cls._of(settings, CertificateExpiry(wall_ms))
         except TlsFilesError as refused:
@@ -65,7 +64,7 @@ class NodeTls:
         return cls(expiry=expiry, listener=listener, peers=peers, watched=watched)
 
     async def keep_looking(self, *, every_s: float = RELOAD_PERIOD_S) -> None:
-        """For new files, and for certificates that expire. Until cancelled."""
+        """Reload changed files and warn about expiring certificates until cancelled."""
         while True:
             for one in self.watched:
                 one.reload()
@@ -83,8 +82,10 @@ def _watched_authorities(peers: ssl.SSLContext, ca: Path, expiry: CertificateExp
 
 
 def _watched_raft(files: RaftTlsFiles, expiry: CertificateExpiry) -> WatchedFiles:
-    """The log process uses them, and logs what becomes of new ones. Here they are judged as it does: before it is told
-    of them, and to know which are in use."""
+    """Watch the Raft TLS files, which the Raft process uses and logs about.
+
+    This process repeats the same validation, to fail early at start-up and to track which certificates are in use.
+    """
     certificates = {"raft-tls-cert": files.certificate, "raft-tls-ca": files.ca}
     load = _loading(lambda: RaftTls(files, clock=float), certificates, expiry)
     return WatchedFiles(files.all, load, log_reloads=False)
@@ -93,7 +94,7 @@ def _watched_raft(files: RaftTlsFiles, expiry: CertificateExpiry) -> WatchedFile
 def _loading(
     load: Callable[[], object], certificates: Mapping[str, Path], expiry: CertificateExpiry
 ) -> Callable[[], None]:
-    """`load`, and after it those certificates are the ones in use."""
+    """Wrap `load` so that a successful load records the certificates' expiry times."""
 
     def loading() -> None:
         found = [CertificateFile.read(setting, path) for setting, path in certificates.items()]

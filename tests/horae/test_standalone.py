@@ -27,7 +27,7 @@ def test_it_is_the_command() -> None:
 
 
 def test_it_is_the_interpreter_of_what_it_starts() -> None:
-    assert printed("-m", "horae.cli.main", "--version").startswith("horae, version ")
+    assert printed("-m", "horae", "--version").startswith("horae, version ")
     assert printed("-c", "import sys; print(__name__, sys.argv[1:])", "a", "b") == "__main__ ['a', 'b']\n"
 
 

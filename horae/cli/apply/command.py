@@ -1,4 +1,4 @@
-"""`horae job apply`: the cluster's jobs become what files say."""
+"""The `horae job apply` command."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ import click
 from horae.cli.support.api import CallRefused, call, server_option
 from horae.cli.support.options import parse_tags
 from horae.cli.support.output import Json, clean, output_option, show, wants_table
-from horae.cli.support.progress import progress
+from horae.cli.support.progress import PROGRESS_MIN_ITEMS, progress
 
 if TYPE_CHECKING:
     from horae.cli.apply.execute import Applied
     from horae.cli.support.manifests import Document
     from httpapi.client.client import Client
 
-PROGRESS_FROM = 20
-"""Documents from which on a bar shows how far it is."""
-RESULT_COLORS = {"created": "green", "updated": "yellow", "pruned": "red", "refused": "red"}
+RESULT_COLORS = {"created": "green", "updated": "yellow", "pruned": "red"}
+COUNT_LABELS = {"refused": "rejected", "not_tried": "not attempted"}
+"""Table labels for the summary counts whose JSON names differ."""
 
 
 @click.command()
-@click.option("-f", "--file", "files", multiple=True, required=True, metavar="FILE|DIR|-", help="May be repeated.")
-@click.option("-R", "--recursive", is_flag=True, help="Folders with the folders in them.")
-@click.option("--team", help="Whose jobs they are that do not say it; with --prune, whose jobs are deleted.")
-@click.option("--dry-run", "--diff", is_flag=True, help="Change nothing; show what would be, field by field.")
-@click.option("--prune", is_flag=True, help="Delete jobs of --team, or with --label, that are in none of the files.")
-@click.option("-l", "--label", "labels", multiple=True, metavar="NAME=VALUE", help="Of what --prune may delete.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask before jobs are deleted.")
+@click.option("-f", "--file", "files", multiple=True, required=True, metavar="FILE|DIR|-", help="Manifest file or directory, or - for standard input. Can be repeated.")
+@click.option("-R", "--recursive", is_flag=True, help="Read directories recursively.")
+@click.option("--team", help="Team for jobs that do not specify one. Also limits --prune to this team.")
+@click.option("--dry-run", "--diff", is_flag=True, help="Show the changes field by field without applying them.")
+@click.option("--prune", is_flag=True, help="Delete jobs that match --team and --label but are not in the manifests.")
+@click.option("-l", "--label", "labels", multiple=True, metavar="NAME=VALUE", help="Limit --prune to jobs with this label. Can be repeated.")
+@click.option("-y", "--yes", is_flag=True, help="Prune without asking for confirmation.")
 @server_option
 @output_option
 def apply(
@@ -44,11 +44,11 @@ def apply(
     labels: tuple[str, ...],
     yes: bool,
 ) -> None:
-    """Make jobs what files say: create those that are not there, update those that differ, leave the others alone.
+    """Create or update jobs from YAML or JSON manifests.
 
-    A file has one or many jobs as YAML or JSON, with the fields of POST /v1/jobs; a job is known by its team and name.
-    What a file leaves out gets its default. `state: paused` makes a paused job; without `state`, a paused job stays so.
-    One that is refused does not hold up the others; the exit code is 1 then.
+    A manifest contains one or more jobs with the fields of POST /v1/jobs. Jobs are matched by team and name, and
+    omitted fields are reset to their defaults. `state: paused` pauses a job; without `state`, a paused job stays
+    paused. If a job is rejected, the others are still applied and the command exits with 1.
 
     \b
     Examples:
@@ -62,24 +62,23 @@ def apply(
     _check_options(prune, selector, team, yes=yes or dry_run, files=files)
     documents, faults = read_manifests(files, is_recursive=recursive)
     if not documents and not faults:
-        raise click.UsageError("-f: there is no job in what is given.")
+        raise click.UsageError("-f: no jobs found in the input.")
     outcomes: list[Applied] = []
-    told = True
+    may_prune = True
     try:
         _work(server, documents, outcomes, team=team, is_dry_run=dry_run)
         if prune:
-            told = _prune(
+            may_prune = _prune(
                 server, documents, outcomes, faults, team=team, labels=selector, is_dry_run=dry_run, is_sure=yes
             )
     finally:
         _report(outcomes, faults, output, is_dry_run=dry_run, in_all=len(documents))
-    if faults or not told or any(one.result == "refused" for one in outcomes):
+    if faults or not may_prune or any(one.result == "refused" for one in outcomes):
         raise SystemExit(CallRefused.exit_code)
 
 
 def apply_documents(server: str, documents: Sequence[Document], faults: Sequence[str], output: str | None) -> None:
-    """Apply what was made of something else, with a sentence for each part that became nothing. Exits with 1 if a part
-    is refused."""
+    """Apply imported documents and report them with the import's errors. Exits with 1 on any error."""
     outcomes: list[Applied] = []
     try:
         _work(server, documents, outcomes, team=None, is_dry_run=False)
@@ -94,32 +93,32 @@ def _check_options(
 ) -> None:
     if not prune:
         if labels:
-            raise click.UsageError("--label says what --prune may delete, and there is no --prune.")
+            raise click.UsageError("--label requires --prune.")
         return
     if not labels and team is None:
-        raise click.UsageError("--prune deletes: say whose jobs, with --team, or which, with --label.")
+        raise click.UsageError("--prune requires --team or --label to limit what is deleted.")
     if not yes and ("-" in files or not sys.stdin.isatty()):
-        raise click.UsageError("--prune asks before it deletes, and there is nobody to ask: give --yes, or --dry-run.")
+        raise click.UsageError("--prune needs confirmation, but input is not interactive. Pass --yes or --dry-run.")
 
 
 def _work(
     server: str, documents: Sequence[Document], outcomes: list[Applied], *, team: str | None, is_dry_run: bool
 ) -> None:
-    """Fills `outcomes` in the order of the files, also with what was done until nobody answered any more."""
+    """Apply the documents and append their results to `outcomes` in file order, even after a connection failure."""
     from horae.cli.apply.execute import Work
     from node.base.clock import SystemClock
 
     found: dict[int, Applied] = {}
 
     async def work(client: Client) -> None:
-        with progress("applying", len(documents), least=PROGRESS_FROM) as told:
+        with progress("applying", len(documents), min_total=PROGRESS_MIN_ITEMS) as told:
             await Work(
                 client=client,
                 documents=documents,
                 team=team,
                 now_ms=SystemClock().wall_ms(),
                 is_dry_run=is_dry_run,
-                told=told,
+                on_progress=told,
                 outcomes=found,
             ).run()
 
@@ -140,13 +139,13 @@ def _prune(
     is_dry_run: bool,
     is_sure: bool,
 ) -> bool:
-    """Delete what no file has, if that is certain and confirmed; whether it was not held back."""
+    """Delete the selected jobs that no manifest defines. Return False if unreadable input makes that unsafe."""
     from horae.cli.apply.diff import key_of
     from horae.cli.apply.execute import jobs_to_prune, prune, pruned
 
     unnamed = [document for document in documents if key_of(document.body, team) is None]
     if faults or unnamed:
-        click.echo("Nothing is pruned: what cannot be read may be what would be deleted.", err=True)
+        click.echo("Nothing was pruned: some manifests could not be read and may define existing jobs.", err=True)
         return False
 
     async def find(client: Client) -> list[Mapping[str, Any]]:
@@ -161,8 +160,8 @@ def _prune(
     if not is_sure:
         for job in jobs:
             click.echo(f"  - {clean(job['team'])}/{clean(job['name'])}", err=True)
-        if not click.confirm(f"Delete {len(jobs)} jobs that are in none of the files?", err=True):
-            click.echo("Nothing is pruned.", err=True)
+        if not click.confirm(f"Delete {len(jobs)} jobs that are not in the manifests?", err=True):
+            click.echo("Nothing was pruned.", err=True)
             return True
     outcomes += call(server, lambda client: prune(client, jobs))
     return True
@@ -182,7 +181,7 @@ def _report(
         answer = {"dry_run": is_dry_run, "items": [_as_json(one) for one in outcomes], "summary": counts}
         show(answer, output, str)
     for sentence in sentences:
-        click.echo(f"{click.style('refused', fg='red')} {clean(sentence)}", err=True)
+        click.echo(f"{click.style('rejected', fg='red')} {clean(sentence)}", err=True)
 
 
 def _lines(outcomes: Sequence[Applied], counts: Mapping[str, int], *, is_dry_run: bool) -> Iterator[str]:
@@ -193,12 +192,12 @@ def _lines(outcomes: Sequence[Applied], counts: Mapping[str, int], *, is_dry_run
             continue
         word = f"would be {one.result}" if is_dry_run and one.result != "unchanged" else one.result
         colored = click.style(word, fg=RESULT_COLORS[one.result]) if one.result in RESULT_COLORS else word
-        later = "" if one.effective else " (not effective yet: a run may still start for a few seconds)"
+        later = "" if one.effective else " (not effective yet: a run may still start in the next few seconds)"
         yield f"{colored} {clean(str(one.team))}/{clean(str(one.name))}{later}"
         if is_dry_run:
             yield from painted(one.changes)
-    parts = [f"{count} {name.replace('_', ' ')}" for name, count in counts.items() if count or name != "not_tried"]
-    yield ("nothing was done; there would be: " if is_dry_run else "") + ", ".join(parts)
+    parts = [f"{count} {COUNT_LABELS.get(name, name)}" for name, count in counts.items() if count or name != "not_tried"]
+    yield ("dry run, nothing changed:" if is_dry_run else "") + ", ".join(parts)
 
 
 def _sentences(one: Applied) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""`horae crontab`: from a machine's cron to the cluster."""
+"""The `horae crontab` commands, and the conversion of crontab entries to jobs."""
 
 from __future__ import annotations
 
@@ -8,19 +8,30 @@ from typing import Any
 
 import click
 
-from horae.cli.apply.crontab_parser import Entry, name_of, unique_names
-from horae.cli.apply.importer import Imported
+from horae.cli.apply.crontab_parser import Entry, name_of, read_crontab, unique_names
+from horae.cli.apply.importer import Imported, finish_import
 from horae.cli.support.api import server_option
 from horae.cli.support.output import output_option
 from node.interface.jobs import TIMEOUT_S_MAX
 
 SYSTEM_FILE = "/etc/crontab"
 SYSTEM_FOLDER = "/etc/cron.d"
+SHELL_DEFAULT = "/bin/sh"
+CRON_ONLY_VARIABLES = frozenset({"CRON_TZ", "MAILTO", "MAILFROM", "SHELL", "RANDOM_DELAY", "CONTENT_TYPE"})
+"""Variables that configure cron itself and are not passed to the command."""
+VARIABLE_NOTES = {
+    "MAILTO": "no mail is sent; output goes to the run log, and --notify-url reports failures",
+    "TZ": "affects only the command; the schedule uses --tz or CRON_TZ",
+    "CONTENT_TYPE": "ignored because no mail is sent",
+    "MAILFROM": "ignored because no mail is sent",
+    "START_HOURS_RANGE": "ignored because it is an anacron setting",
+}
+"""Notes for variables that behave differently than they do in cron."""
 
 
 @click.group()
 def crontab() -> None:
-    """Make jobs of crontabs.
+    """Import jobs from crontab files.
 
     \b
     Example:
@@ -30,12 +41,12 @@ def crontab() -> None:
 
 @crontab.command("import")
 @click.argument("files", nargs=-1, required=True, metavar="FILE|-...")
-@click.option("--tz", help="The zone of its times, such as Europe/Berlin, where the crontab has no CRON_TZ.")
-@click.option("--team", help="Whose jobs they become. [default: default]")
-@click.option("--user", help="Whose crontab it is: the label user=NAME of its jobs.")
-@click.option("--system", is_flag=True, help="A user stands before each command, as in /etc/crontab and /etc/cron.d.")
-@click.option("--notify-url", help="Tell this URL of runs that died and recovered, in place of mails.")
-@click.option("--dry-run", is_flag=True, help="Only show what each line becomes, and what is refused.")
+@click.option("--tz", help="Time zone of the schedules, such as Europe/Berlin. CRON_TZ overrides it.")
+@click.option("--team", help="Team that will own the jobs. [default: default]")
+@click.option("--user", help="Owner of the crontab, recorded in the job label 'user'.")
+@click.option("--system", is_flag=True, help="Expect a user field before each command, as in /etc/crontab and /etc/cron.d.")
+@click.option("--notify-url", help="Webhook to notify of dead runs and recoveries, replacing cron's mail.")
+@click.option("--dry-run", is_flag=True, help="Show the resulting jobs and errors without creating anything.")
 @server_option
 @output_option
 def import_crontab(
@@ -49,12 +60,14 @@ def import_crontab(
     notify_url: str | None,
     dry_run: bool,
 ) -> None:
-    """Make a job of each line of a crontab; - reads standard input.
+    """Create a job for each entry of a crontab.
 
-    A job is known by the name of its program, so importing again updates it. With -o yaml nothing is created: what is
-    printed is for `horae job apply`. What cron does and a cluster cannot is refused, line by line, and the exit code is
-    1; the other lines are imported. The nodes need --allow-commands and, where tokens are required, the team needs a
-    grant (`horae team set --target-types`). Take the lines out of the crontab afterwards, or they run twice.
+    Use - to read standard input. Jobs are named after the program they run, so importing again updates them. With
+    -o yaml, the command prints manifests for `horae job apply` and creates nothing. Unsupported entries are rejected
+    with exit code 1; the others are still imported.
+
+    Nodes need --allow-commands. If tokens are required, the team also needs a grant (`horae team set --target-types`).
+    Remove imported entries from the crontab afterwards, or they will run twice.
 
     \b
     Examples:
@@ -62,33 +75,28 @@ def import_crontab(
       horae crontab import /etc/crontab --system --tz UTC --team ops
       crontab -l | horae crontab import - --tz UTC -o yaml > jobs.yaml
     """
-    from horae.cli.apply.crontab import jobs_of
-    from horae.cli.apply.crontab_parser import read_crontab
-    from horae.cli.apply.importer import finish_import
-
     entries = []
     for file in files:
         is_system = system or file == SYSTEM_FILE or str(Path(file).parent) == SYSTEM_FOLDER
         entries += [(file, entry) for entry in read_crontab(_text(file), is_system=is_system)]
     if tz is None and any("CRON_TZ" not in entry.environment for _, entry in entries if entry.fault is None):
         local = local_zone()
-        raise click.UsageError(f"Say in which zone its times are: --tz {local or 'Europe/Berlin'}" + _whose(local))
+        raise click.UsageError(
+            f"A time zone is required. Pass --tz, for example --tz {local or 'Europe/Berlin'}"
+            + (" (this machine's zone)." if local else ".")
+        )
     imported = jobs_of(entries, tz=tz, team=team, user=user, notify_url=notify_url)
-    finish_import(imported, server=server, output=output, dry_run=dry_run, source_name="line that runs something")
+    finish_import(imported, server=server, output=output, dry_run=dry_run, source_name="crontab entries")
 
 
 def local_zone() -> str | None:
-    """This machine's zone, as far as its /etc/localtime says."""
+    """Return this machine's time zone according to /etc/localtime, or None if unknown."""
     try:
         target = str(Path("/etc/localtime").readlink())
     except OSError:
         return None
     _, found, name = target.partition("zoneinfo/")
     return name if found else None
-
-
-def _whose(zone: str | None) -> str:
-    return "." if zone is None else " (this machine's)."
 
 
 def _text(file: str) -> str:
@@ -100,19 +108,6 @@ def _text(file: str) -> str:
         raise click.UsageError(str(fault)) from None
 
 
-SHELL_DEFAULT = "/bin/sh"
-NOT_FOR_COMMANDS = frozenset({"CRON_TZ", "MAILTO", "MAILFROM", "SHELL", "RANDOM_DELAY", "CONTENT_TYPE"})
-"""Settings of cron's own, that a command does not need to see."""
-REMARKS = {
-    "MAILTO": "nobody is mailed: the output is the run's log, and --notify-url tells of failures",
-    "TZ": "it is for the commands; the schedule goes by --tz or CRON_TZ",
-    "CONTENT_TYPE": "it is for mails, and none are sent",
-    "MAILFROM": "it is for mails, and none are sent",
-    "START_HOURS_RANGE": "it is anacron's, and not heeded",
-}
-"""What is said of a setting that does not do here what it did there."""
-
-
 def jobs_of(
     entries: Sequence[tuple[str, Entry]],
     *,
@@ -121,7 +116,7 @@ def jobs_of(
     user: str | None,
     notify_url: str | None,
 ) -> list[Imported]:
-    """One for each entry of a file, in order. `tz` counts where the crontab itself names none."""
+    """Convert (file, entry) pairs to jobs, in order. `tz` applies to entries without CRON_TZ."""
     names = unique_names([name_of(entry.command) for _, entry in entries])
     return [
         _imported(file, entry, name, tz=tz, team=team, user=entry.user or user, notify_url=notify_url)
@@ -141,27 +136,27 @@ def _imported(
 ) -> Imported:
     if entry.fault is not None:
         return Imported(file=file, line=entry.line, source=entry.text, refusals=[entry.fault])
-    notes = [f"{name}: {remark}" for name, remark in REMARKS.items() if entry.environment.get(name)]
+    notes = [f"{name}: {remark}" for name, remark in VARIABLE_NOTES.items() if entry.environment.get(name)]
     refusals = []
     zone = entry.environment.get("CRON_TZ") or tz
     body: dict[str, Any] = {"name": name}
     if team is not None:
         body["team"] = team
     body |= {"schedule": entry.schedule, "tz": zone, "target": _target(entry), "timeout_s": TIMEOUT_S_MAX}
-    # cron kills nothing and does not retry failures.
+    # Match cron, which neither times out nor retries.
     body["max_retries"] = 0
     delay = entry.environment.get("RANDOM_DELAY", "")
     if delay:
         if delay.isascii() and delay.isdigit():
             body["jitter_s"] = int(delay) * 60
-            notes.append(f"RANDOM_DELAY is jitter_s {int(delay) * 60}: drawn once for the job, not each day anew")
+            notes.append(f"RANDOM_DELAY becomes jitter_s {int(delay) * 60}, chosen once per job rather than daily")
         else:
             refusals.append(f"RANDOM_DELAY {delay!r} is not a number of minutes")
     body["labels"] = {"source": "crontab"} | ({} if user is None else {"user": user})
     if user is not None:
-        notes.append(f"runs as the user of the node, not as {user}")
+        notes.append(f"runs as the node's user, not as {user}")
     if "HOME" not in entry.environment:
-        notes.append("runs in /, not in a home folder: HOME=/some/folder in the crontab sets both")
+        notes.append("runs in /, not in a home directory; set HOME in the crontab to change that")
     if notify_url is not None:
         body["notify"] = {"url": notify_url}
     return Imported(file=file, line=entry.line, source=entry.text, body=body, notes=notes, refusals=refusals)
@@ -170,7 +165,7 @@ def _imported(
 def _target(entry: Entry) -> dict[str, Any]:
     shell = entry.environment.get("SHELL") or SHELL_DEFAULT
     target: dict[str, Any] = {"type": "command", "argv": [shell, "-c", entry.command]}
-    environment = {name: value for name, value in entry.environment.items() if name not in NOT_FOR_COMMANDS}
+    environment = {name: value for name, value in entry.environment.items() if name not in CRON_ONLY_VARIABLES}
     if environment:
         target["env"] = environment
     if "HOME" in environment:

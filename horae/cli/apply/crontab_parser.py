@@ -1,4 +1,4 @@
-"""What the lines of a crontab say, by the rules of Vixie cron and its heirs (cronie, Debian's). See crontab(5)."""
+"""Crontab parsing and job naming. Follows Vixie cron, cronie and Debian cron; see crontab(5)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _PERCENT = re.compile(r"(?<!\\)%")
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Entry:
-    """A line that runs something. `command` is what the shell is given; `environment` what stands above it."""
+    """A crontab entry. `command` is the shell command; `environment` holds the variables assigned above it."""
 
     line: int
     text: str
@@ -26,20 +26,20 @@ class Entry:
     command: str = ""
     environment: dict[str, str] = field(default_factory=dict)
     fault: str | None = None
-    """Why it is no job; schedule and command may be empty then."""
+    """Reason why the entry cannot be imported. If set, `schedule` and `command` may be empty."""
 
 
 def read_crontab(text: str, *, is_system: bool) -> Iterator[Entry]:
-    """The lines that run something, in order. `is_system`: a user stands before the command, as in /etc/crontab."""
+    """Yield the entries of a crontab in order. With `is_system`, each has a user field, as in /etc/crontab."""
     environment: dict[str, str] = {}
-    # Not splitlines(): a form feed, or a line separator of Unicode, within a command would cut it in two.
+    # splitlines() would also split a command at a form feed or a Unicode line separator.
     for number, line in enumerate(text.split("\n"), 1):
         stripped = line.strip()
         if not stripped or stripped.startswith("#"):
             continue
         if len(line) > LINE_LENGTH_MAX:
             shown = stripped[:40] + "…"
-            yield Entry(line=number, text=shown, fault=f"is longer than {LINE_LENGTH_MAX} characters")
+            yield Entry(line=number, text=shown, fault=f"line is longer than {LINE_LENGTH_MAX} characters")
             continue
         assignment = _ASSIGNMENT.fullmatch(line)
         if assignment is not None:
@@ -53,16 +53,16 @@ def _unquoted(text: str) -> str:
 
 
 def _entry(number: int, text: str, is_system: bool, environment: dict[str, str]) -> Entry:
-    # A dash keeps the line out of cron's own log, nothing else.
+    # A leading dash only disables cron's own logging.
     entry = text.removeprefix("-")
     words_before = (1 if entry.startswith("@") else FIELDS) + is_system
     words = entry.split(None, words_before)
     if len(words) <= words_before:
         parts = "a schedule" + (", a user" if is_system else "") + " and a command"
-        return Entry(line=number, text=text, fault=f"is not {parts}")
+        return Entry(line=number, text=text, fault=f"expected {parts}")
     command = words.pop()
     user = words.pop() if is_system else None
-    plain, percent, _ = _at_percent(command)
+    plain, has_input = _split_input(command)
     return Entry(
         line=number,
         text=text,
@@ -70,30 +70,27 @@ def _entry(number: int, text: str, is_system: bool, environment: dict[str, str])
         user=user,
         command=plain,
         environment=environment,
-        fault=_refusal(words[0], plain, has_input=bool(percent)),
+        fault=_refusal(words[0], plain, has_input=has_input),
     )
 
 
-def _at_percent(command: str) -> tuple[str, str, str]:
-    """What is run, and whether a % begins what it reads."""
+def _split_input(command: str) -> tuple[str, bool]:
+    """Return the command up to the first unescaped %, and whether standard input follows it."""
     parts = _PERCENT.split(command, 1)
-    return parts[0].replace("\\%", "%").strip(), "%" if len(parts) > 1 else "", parts[-1]
+    return parts[0].replace("\\%", "%").strip(), len(parts) > 1
 
 
 def _refusal(first: str, command: str, *, has_input: bool) -> str | None:
     if first.lower() == "@reboot":
-        return "a cluster has no boot; what must run on each machine stays in its own cron or systemd"
+        return "@reboot is not supported; keep per-machine startup tasks in cron or systemd"
     if has_input:
-        return r"a % begins what the command reads; write printf '…\n' | command, and \% for a percent sign"
+        return r"% (standard input) is not supported; use printf '…\n' | command, or \% for a literal percent sign"
     if "run-parts" in command.split():
-        return (
-            "run-parts runs what is in a folder of one machine; leave it in that machine's cron, "
-            "or import the scripts as lines of their own"
-        )
+        return "run-parts reads a directory on one machine; keep it in cron, or import each script as its own entry"
     if command.startswith("-"):
-        return "options before a command are OpenBSD's; write the command alone"
+        return "OpenBSD-style options before the command are not supported; remove them"
     if not command:
-        return "has no command"
+        return "missing command"
     return None
 
 
@@ -109,14 +106,14 @@ _WRAPPERS = {
     "flock": (frozenset({"-w", "-E"}), 1),
     "systemd-cat": (frozenset({"-t", "-p"}), 0),
 }
-"""Programs that run what follows them: options with a value, and how many operands come first."""
+"""Programs that run another command, mapped to their options that take a value and their operand count."""
 _INTERPRETERS = re.compile(r"(?:ba|da|z|k)?sh|(?:python|perl|ruby|php|node)[\d.]*")
 _SEPARATORS = frozenset({"&&", "||", ";", "|", "&", "(", ")", "{", "}"})
 _EXTENSIONS = frozenset({".sh", ".py", ".pl", ".rb", ".php", ".js"})
 
 
 def name_of(command: str) -> str:
-    """'cd /srv && nice -n 5 /usr/bin/python3 /opt/jobs/report.py --full' → 'report'."""
+    """Derive a job name from a command: 'cd /srv && nice -n 5 python3 /opt/report.py --full' gives 'report'."""
     try:
         lexer = shlex.shlex(command, posix=True, punctuation_chars=True)
         lexer.whitespace_split = True
@@ -173,7 +170,7 @@ def _after_assignments(words: list[str]) -> list[str]:
 
 
 def unique_names(names: Sequence[str]) -> list[str]:
-    """The same names in order; the second of a kind becomes name-2."""
+    """Make names unique by appending -2, -3 and so on to duplicates, preserving order."""
     seen: dict[str, int] = {}
     taken: set[str] = set(names)
     unique = []

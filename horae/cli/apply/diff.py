@@ -1,4 +1,4 @@
-"""What applying a document would change: the job that it means beside the one that is there, field by field."""
+"""Field-by-field comparison of a manifest with the existing job."""
 
 from __future__ import annotations
 
@@ -31,24 +31,24 @@ SHOWN_ONLY = frozenset(
         "effective",
     }
 )
-"""Fields of a job that the cluster sets: a file that was made with `-o yaml` has them, and they are passed over."""
+"""Fields set by the server. They appear in `-o yaml` exports and are ignored on apply."""
 STATES = ("active", "paused")
 WITH_SECRETS = ("target", "notify")
-"""Parts of a job that may have a signing_secret."""
+"""Job fields that can contain a signing_secret."""
 NOBODY = "0" * 26
-"""Stands for the id of a job that is not there yet: no field of a definition depends on it."""
+"""Placeholder ID for validating a job that does not exist yet. No definition field depends on it."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Wanted:
-    """A document as the API wants it. `definition`: every field with its value, as the API would show it."""
+    """A validated manifest. `draft` is the request body; `definition` has every field as the API would return it."""
 
     draft: dict[str, Any]
     definition: dict[str, Any]
     state: str | None
     pause_reason: str | None
     masked: tuple[str, ...]
-    """Where the document shows the mask of a secret: the one that the job has is to stay."""
+    """Fields whose signing_secret is masked in the manifest, meaning that the existing secret is kept."""
 
     @property
     def key(self) -> tuple[str, str]:
@@ -60,13 +60,13 @@ class Wanted:
 
     @property
     def hides_secret(self) -> bool:
-        """Whether it has a secret, which cannot be compared with the one that is there."""
+        """Return True if the job has a secret, which cannot be compared with the stored one."""
         return any(_is_masked(self.definition.get(part)) for part in WITH_SECRETS)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Change:
-    """A member that differs. MISSING stands for none."""
+    """A changed field. MISSING marks an absent value."""
 
     path: str
     old: Any
@@ -77,7 +77,7 @@ MISSING = msgspec.UNSET
 
 
 def key_of(body: Any, team: str | None) -> tuple[str, str] | None:
-    """Which job a document means, if it says so."""
+    """Return the (team, name) that a document identifies, or None."""
     if not isinstance(body, dict) or not isinstance(body.get("name"), str):
         return None
     owner = body.get("team", team or "default")
@@ -85,11 +85,11 @@ def key_of(body: Any, team: str | None) -> tuple[str, str] | None:
 
 
 def read_wanted(body: Any, *, team: str | None, now_ms: int) -> Wanted:
-    """Raises Invalid naming every field that is wrong. With `now_ms` 0 it does not matter whether a time is past."""
+    """Validate a manifest. Raises Invalid listing every invalid field. Pass `now_ms=0` to allow past times."""
     if not isinstance(body, dict):
-        raise Invalid(errors=[FieldError(path="", message="must be a job: name, schedule, target, …")])
+        raise Invalid(errors=[FieldError(path="", message="must be a job object with name, schedule and target")])
     if "apiVersion" in body:
-        message = "is a Kubernetes manifest; `horae k8s import` makes jobs of CronJobs"
+        message = "this is a Kubernetes manifest; use `horae k8s import` to convert CronJobs"
         raise Invalid(errors=[FieldError(path="apiVersion", message=message)])
     draft = {name: value for name, value in body.items() if name not in SHOWN_ONLY}
     state, reason = draft.pop("state", None), draft.pop("pause_reason", None)
@@ -131,7 +131,7 @@ def _state_faults(state: Any, reason: Any) -> list[FieldError]:
 
 
 def changes_of(wanted: Wanted, current: Json | None) -> list[Change]:
-    """What differs from the job as the API shows it (None: there is none yet)."""
+    """Return the changes from `current`, the job as the API returns it, or None if it does not exist."""
     if current is None:
         given = {name: wanted.definition[name] for name in wanted.draft if name in wanted.definition}
         found = list(_differences("", {}, given))
@@ -159,14 +159,14 @@ def _differences(path: str, old: Any, new: Any) -> Iterator[Change]:
 
 
 def _same(old: Any, new: Any) -> bool:
-    """As JSON: 1 is not true, and the order of members says nothing."""
+    """Compare as JSON: 1 differs from true, and key order is ignored."""
     if old is MISSING or new is MISSING:
         return old is new
     return msgspec.json.encode(old, order="sorted") == msgspec.json.encode(new, order="sorted")
 
 
 def merge_patch(old: Json, new: Json) -> dict[str, Any]:
-    """The patch (RFC 7396) that makes `new` of `old`."""
+    """Return the JSON merge patch (RFC 7396) that turns `old` into `new`."""
     patch: dict[str, Any] = {name: None for name in old if name not in new}
     for name, value in new.items():
         before = old.get(name, MISSING)
@@ -179,23 +179,23 @@ def merge_patch(old: Json, new: Json) -> dict[str, Any]:
 
 
 def patch_of(wanted: Wanted, current: Json) -> dict[str, Any]:
-    """What to send for a job whose secret is to stay. Raises Invalid for what a patch cannot say."""
+    """Return a patch that updates the job but keeps its secret. Raises Invalid if a patch cannot express it."""
     old = {name: current[name] for name in wanted.definition if name in current}
     patch = merge_patch(old, wanted.definition)
     if "args" in patch and _has_null(wanted.definition["args"]):
-        message = "hold a null, which cannot be sent while signing_secret is a mask; write the secret itself"
+        message = "cannot contain null while signing_secret is masked; provide the actual secret"
         raise Invalid(errors=[FieldError(path="args", message=message)])
     return patch
 
 
 def _has_null(value: Any) -> bool:
-    """Within an object or a list: the args themselves may be null, that is their default."""
+    """Return True if a null is nested inside `value`. A top-level null is the default and does not count."""
     members = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
     return any(member is None or _has_null(member) for member in members)
 
 
 def painted(changes: Sequence[Change]) -> Iterator[str]:
-    """Lines of a diff: + what comes, - what goes, ~ what changes."""
+    """Yield coloured diff lines: + added, - removed, ~ changed."""
     for change in changes:
         if change.old is MISSING:
             yield click.style(f"  + {clean(change.path)}: {_shown(change.new)}", fg="green")

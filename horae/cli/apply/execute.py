@@ -1,4 +1,4 @@
-"""Applying documents: the calls that make the cluster's jobs what the files say."""
+"""The API requests that apply manifests and prune jobs."""
 
 from __future__ import annotations
 
@@ -16,17 +16,19 @@ from node.interface import FieldError, Invalid
 Result = Literal["created", "updated", "unchanged", "pruned", "refused"]
 
 CALLS_AT_ONCE = 8
-"""Enough to share the log's commits, and no more than a node answers beside its other work."""
+"""Enough concurrent requests to share Raft commits without overloading a node."""
 TRIES_MAX = 5
-"""How often a job is read anew because somebody else changed it meanwhile."""
+"""Maximum tries per job when it is modified concurrently."""
 FAR_AWAY = datetime.datetime(2999, 1, 1, tzinfo=datetime.UTC).isoformat()
-"""When a job that is to be paused would begin, in the moment between its creation and its pause."""
+"""Temporary start time that keeps a new job from firing before it is paused."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Applied:
-    """What became of a document, or (`document` None) of a job that is in none. `effective` False: what the definition
-    before made may still start for some seconds."""
+    """The result of applying a document, or of pruning a job (`document` is None).
+
+    If `effective` is False, a run of the previous definition may still start in the next few seconds.
+    """
 
     document: Document | None
     team: str | None
@@ -41,20 +43,23 @@ class Applied:
 
 @dataclass(kw_only=True)
 class Work:
-    """Documents on their way. `outcomes` is filled as they come, by their number; `failure`: what stopped the rest."""
+    """Concurrent application of documents.
+
+    `outcomes` collects results by document index. `failure` is the error that aborted the remaining documents.
+    """
 
     client: Client
     documents: Sequence[Document]
     team: str | None
     now_ms: int
     is_dry_run: bool
-    told: Callable[[], None] = lambda: None
-    """Called whenever one more is done."""
+    on_progress: Callable[[], None] = lambda: None
+    """Called after each document."""
     outcomes: dict[int, Applied] = field(default_factory=dict)
     failure: ClientError | None = None
 
     async def run(self) -> None:
-        """All documents; a refused one does not hold up the others. Raises ClientError when nobody answers any more."""
+        """Apply all documents, continuing past rejected ones. Raises ClientError if the cluster is unavailable."""
         numbers = iter(range(len(self.documents)))
         earlier = _earlier_places(self.documents, self.team)
         await asyncio.gather(*(self._worker(numbers, earlier) for _ in range(CALLS_AT_ONCE)))
@@ -68,7 +73,7 @@ class Work:
             document = self.documents[number]
             try:
                 if number in earlier:
-                    message = f"is the same job as in {earlier[number].at('')}; which of them is meant?"
+                    message = f"duplicate job, already defined in {earlier[number].at('')}"
                     raise Invalid(errors=[FieldError(path="name", message=message)])
                 self.outcomes[number] = await self._apply(document)
             except Invalid as refused:
@@ -81,13 +86,13 @@ class Work:
             except ClientError as failure:
                 self.failure = failure
                 return
-            self.told()
+            self.on_progress()
 
     async def _apply(self, document: Document) -> Applied:
         read_wanted(document.body, team=self.team, now_ms=0)
         for _ in range(TRIES_MAX):
             current = await self._current(document)
-            # Of a job that is there its time may be past; of a new one it must not be.
+            # An existing job may have times in the past; a new one must not.
             now_ms = self.now_ms if current is None else 0
             wanted = read_wanted(document.body, team=self.team, now_ms=now_ms)
             changes = changes_of(wanted, current)
@@ -100,11 +105,11 @@ class Work:
             except Refused as refused:
                 if not _is_a_race(refused, is_new=current is None):
                     raise
-        raise Invalid(errors=[FieldError(path="", message="somebody else changes the job again and again")])
+        raise Invalid(errors=[FieldError(path="", message="the job keeps being modified concurrently; try again")])
 
     async def _current(self, document: Document) -> Mapping[str, Any] | None:
         key = key_of(document.body, self.team)
-        assert key is not None, "what was read has a name"
+        assert key is not None, "a validated document has a name"
         team, name = key
         async for job in self.client.all_jobs(team=team, name=name):
             if (job["team"], job["name"]) == key:
@@ -113,7 +118,7 @@ class Work:
 
     async def _create(self, document: Document, wanted: Wanted, changes: Sequence[Change]) -> Applied:
         if wanted.keeps_secret:
-            message = "is the mask of a secret, and there is no such job yet; write the secret itself"
+            message = "is masked, but the job does not exist yet; provide the actual secret"
             raise Invalid(errors=[FieldError(path=f"{part}.signing_secret", message=message) for part in wanted.masked])
         if wanted.state == "paused":
             created = await self._create_paused(wanted)
@@ -122,7 +127,7 @@ class Work:
         return _applied(document, wanted, "created", created, changes)
 
     async def _create_paused(self, wanted: Wanted) -> Mapping[str, Any]:
-        """Not a single tick may come before the pause: the job begins far away until it is paused."""
+        """Create a paused job. It starts in the far future until it is paused, so that no tick fires in between."""
         held = wanted.draft if "run_at" in wanted.draft else wanted.draft | {"starts_at": FAR_AWAY, "ends_at": None}
         created = await self.client.create_job(held)
         paused = await self.client.pause_job(created["job_id"], reason=wanted.pause_reason)
@@ -153,7 +158,7 @@ class Work:
 async def jobs_to_prune(
     client: Client, documents: Sequence[Document], *, team: str | None, own_team: str | None, labels: Mapping[str, str]
 ) -> list[Mapping[str, Any]]:
-    """Jobs of `team` (None: of all) that have all the labels and are in no document."""
+    """Return the jobs of `team` (None for all teams) that have all `labels` and appear in no document."""
     kept = {key_of(document.body, own_team) for document in documents}
     return [
         job
@@ -163,7 +168,7 @@ async def jobs_to_prune(
 
 
 async def prune(client: Client, jobs: Sequence[Mapping[str, Any]]) -> list[Applied]:
-    """Delete them, each only as it was seen. Raises ClientError when nobody answers any more."""
+    """Delete the jobs unless they changed since being listed. Raises NoQuorum or a connection error."""
     done = []
     for job in jobs:
         errors: Sequence[FieldError] = ()
@@ -191,14 +196,14 @@ def pruned(job: Mapping[str, Any], *, errors: Sequence[FieldError] = (), effecti
 
 
 def _is_a_race(refused: Refused, *, is_new: bool) -> bool:
-    """Whether somebody else created, changed or deleted the job since it was read."""
+    """Return True if another client created, changed or deleted the job since it was read."""
     if is_new:
         return refused.status == 409 and [error.get("path") for error in refused.errors] == ["name"]
     return refused.status in (404, 412)
 
 
 def _earlier_places(documents: Sequence[Document], team: str | None) -> dict[int, Document]:
-    """Documents that mean the same job as one before them, which they are given with."""
+    """Map the index of each duplicate document to the first document for the same job."""
     first: dict[tuple[str, str], Document] = {}
     earlier: dict[int, Document] = {}
     for number, document in enumerate(documents):
@@ -212,7 +217,7 @@ def _earlier_places(documents: Sequence[Document], team: str | None) -> dict[int
 
 
 def _without_key(draft: Mapping[str, Any]) -> dict[str, Any]:
-    """An idempotency key is for creating."""
+    """Remove the idempotency key, which only applies to creation."""
     return {name: value for name, value in draft.items() if name != "idempotency_key"}
 
 

@@ -1,4 +1,4 @@
-"""What other schedulers' files become: shown before it is done, then applied like any file of jobs."""
+"""Validation, preview and application of jobs imported from crontabs and Kubernetes."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 
 TICKS_SHOWN = 2
 RUNS_LENGTH_MAX = 48
-"""Characters of a command in the table; -o yaml has the whole."""
+"""Maximum characters of a command in the preview table."""
 
 
 @dataclass(kw_only=True)
 class Imported:
-    """What one entry became: a job's body, or why it became none. `notes`: what will not be as it was."""
+    """One converted entry: a job body or the reasons for rejecting it. `notes` lists differences in behaviour."""
 
     file: str
     line: int
@@ -41,7 +41,7 @@ class Imported:
 def finish_import(
     imported: Sequence[Imported], *, server: str, output: str | None, dry_run: bool, source_name: str
 ) -> None:
-    """Show what comes of it and, unless that is all that is wanted, create the jobs. Exits with 1 if one is refused."""
+    """Preview the import and create the jobs, except for a dry run or YAML output. Exits with 1 on any rejection."""
     from horae.cli.support.manifests import Document
 
     for one in imported:
@@ -59,14 +59,14 @@ def finish_import(
         apply_documents(server, documents, refused, output)
     elif refused:
         for sentence in refused:
-            click.echo(f"{click.style('refused', fg='red')} {sentence}", err=True)
+            click.echo(f"{click.style('rejected', fg='red')} {sentence}", err=True)
         raise SystemExit(1)
     if not imported:
-        click.echo(f"There is nothing to import: no {source_name}.", err=True)
+        click.echo(f"Nothing to import: no {source_name} found.", err=True)
 
 
 def _judge(one: Imported) -> None:
-    """Say what the schedule means, and refuse what the cluster would."""
+    """Validate the job as the server would, and fill in its schedule description and next ticks."""
     from horae.cli.apply.diff import NOBODY, read_wanted
     from node.base.clock import SystemClock
     from node.cron.schedule import ScheduleSpec, compile_schedule, instant_text, pin_tzdata
@@ -93,7 +93,7 @@ def _judge(one: Imported) -> None:
 def _lines(imported: Sequence[Imported]) -> Iterator[str]:
     good = [one for one in imported if one.body is not None and not one.refusals]
     if good:
-        columns = ("LINE", "NAME", "SCHEDULE", "MEANS", "NEXT", "AND THEN", "RUNS")
+        columns = ("LINE", "NAME", "SCHEDULE", "DESCRIPTION", "NEXT RUN", "THEN", "COMMAND")
         yield table(columns, [_row(one) for one in good])
     notes: dict[str, list[int]] = {}
     for one in good:

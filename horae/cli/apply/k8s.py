@@ -1,4 +1,4 @@
-"""`horae k8s`: from Kubernetes CronJobs to the cluster."""
+"""The `horae k8s` commands."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from horae.cli.support.output import clean, output_option
 
 @click.group()
 def k8s() -> None:
-    """Make jobs of Kubernetes CronJobs.
+    """Import jobs from Kubernetes CronJobs.
 
     \b
     Example:
@@ -22,11 +22,11 @@ def k8s() -> None:
 
 @k8s.command("import")
 @click.argument("files", nargs=-1, required=True, metavar="FILE|DIR|-...")
-@click.option("--tz", help="The zone of CronJobs without a timeZone. [default: UTC]")
-@click.option("--team", help="Whose jobs they become. [default: the namespace]")
-@click.option("--lossy", is_flag=True, help="Import also what loses something (volumes, secrets, …), and say what.")
-@click.option("-R", "--recursive", is_flag=True, help="Folders with the folders in them.")
-@click.option("--dry-run", is_flag=True, help="Only show what each becomes, and what is refused.")
+@click.option("--tz", help="Time zone for CronJobs without spec.timeZone. [default: UTC]")
+@click.option("--team", help="Team that will own the jobs. [default: the namespace]")
+@click.option("--lossy", is_flag=True, help="Drop unsupported fields, such as volumes, with a note instead of rejecting the CronJob.")
+@click.option("-R", "--recursive", is_flag=True, help="Read directories recursively.")
+@click.option("--dry-run", is_flag=True, help="Show the resulting jobs and errors without creating anything.")
 @server_option
 @output_option
 def import_manifests(
@@ -39,12 +39,13 @@ def import_manifests(
     recursive: bool,
     dry_run: bool,
 ) -> None:
-    """Make a job of each CronJob of manifests; - reads standard input.
+    """Create a job for each CronJob in Kubernetes manifests.
 
-    Nothing is dropped without a word: what cannot be carried over is refused by its path, or with --lossy named. Other
-    objects are passed over. With -o yaml nothing is created: what is printed is for `horae job apply`. The nodes need
-    --docker-socket and, where tokens are required, the team needs a grant (`horae team set --target-types`). Suspend
-    the CronJobs afterwards, or they run twice.
+    Use - to read standard input. A CronJob with unsupported fields is rejected unless you pass --lossy. Other kinds of
+    object are skipped. With -o yaml, the command prints manifests for `horae job apply` and creates nothing.
+
+    Nodes need --docker-socket. If tokens are required, the team also needs a grant (`horae team set --target-types`).
+    Suspend the CronJobs afterwards, or they will run twice.
 
     \b
     Examples:
@@ -62,10 +63,10 @@ def import_manifests(
     for document in documents:
         job = job_of(document, tz=tz, team=team, is_lossy=lossy)
         if job is None:
-            click.echo(f"passed over {document.at('')}: {clean(_kind(document.body))} is no CronJob", err=True)
+            click.echo(f"skipped {document.at('')}: {clean(_kind(document.body))} is not a CronJob", err=True)
         else:
             imported.append(job)
-    finish_import(imported, server=server, output=output, dry_run=dry_run, source_name="CronJob")
+    finish_import(imported, server=server, output=output, dry_run=dry_run, source_name="CronJobs")
 
 
 def _kind(body: Any) -> str:

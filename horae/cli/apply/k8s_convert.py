@@ -1,4 +1,4 @@
-"""From Kubernetes CronJobs to jobs: what can be said is carried over, and all else is named."""
+"""Conversion of Kubernetes CronJobs to jobs. Every field is either converted or reported."""
 
 from __future__ import annotations
 
@@ -12,86 +12,85 @@ from horae.cli.apply.importer import Imported
 from horae.cli.support.manifests import Document
 from node.interface.jobs import TIMEOUT_S_MAX
 
-# The fields of a Kubernetes CronJob that are not a field of a job, and what is said of them.  LOST: what runs would
-# see or do something else without it; the import is refused, or with --lossy says so. PASSED_OVER: it says how
-# Kubernetes goes about it, and nothing of it counts here.
-
 _JOB = "spec.jobTemplate.spec"
 _POD = f"{_JOB}.template.spec"
 _CONTAINER = f"{_POD}.containers[0]"
 
-LOST = {
-    f"{_JOB}.parallelism": "one container runs at a time",
-    f"{_JOB}.completions": "one completion ends a run",
-    f"{_JOB}.completionMode": "there is no index",
-    f"{_JOB}.backoffLimitPerIndex": "there is no index",
-    f"{_JOB}.maxFailedIndexes": "there is no index",
-    f"{_JOB}.podFailurePolicy": "every exit code but 0 is a failure",
-    f"{_JOB}.successPolicy": "exit code 0 is the success",
+UNSUPPORTED = {
+    f"{_JOB}.parallelism": "a run has one container",
+    f"{_JOB}.completions": "a run ends after one completion",
+    f"{_JOB}.completionMode": "indexed jobs are not supported",
+    f"{_JOB}.backoffLimitPerIndex": "indexed jobs are not supported",
+    f"{_JOB}.maxFailedIndexes": "indexed jobs are not supported",
+    f"{_JOB}.podFailurePolicy": "every nonzero exit code is a failure",
+    f"{_JOB}.successPolicy": "only exit code 0 is a success",
     f"{_JOB}.suspend": "suspend the CronJob instead",
-    f"{_POD}.initContainers": "one container runs; do what they do in its command",
-    f"{_POD}.volumes": "there are no volumes; fetch what is needed, or bake it into the image",
-    f"{_POD}.securityContext": "the container runs as the image and the engine say",
-    f"{_POD}.serviceAccountName": "there is no Kubernetes account; hand credentials over in env",
-    f"{_POD}.serviceAccount": "there is no Kubernetes account; hand credentials over in env",
-    f"{_POD}.hostPID": "the container has its own processes",
-    f"{_POD}.hostIPC": "the container has its own memory",
-    f"{_POD}.hostAliases": "names come from the engine's resolver",
-    f"{_POD}.dnsPolicy": "names come from the engine's resolver",
-    f"{_POD}.dnsConfig": "names come from the engine's resolver",
-    f"{_POD}.runtimeClassName": "the engine's own runtime runs it",
+    f"{_POD}.initContainers": "a run has one container; move the setup into its command",
+    f"{_POD}.volumes": "volumes are not supported; download the data or add it to the image",
+    f"{_POD}.securityContext": "the image and Docker defaults apply",
+    f"{_POD}.serviceAccountName": "service accounts are not supported; pass credentials in env",
+    f"{_POD}.serviceAccount": "service accounts are not supported; pass credentials in env",
+    f"{_POD}.hostPID": "the container has its own PID namespace",
+    f"{_POD}.hostIPC": "the container has its own IPC namespace",
+    f"{_POD}.hostAliases": "Docker's DNS settings apply",
+    f"{_POD}.dnsPolicy": "Docker's DNS settings apply",
+    f"{_POD}.dnsConfig": "Docker's DNS settings apply",
+    f"{_POD}.runtimeClassName": "Docker's default runtime is used",
     f"{_POD}.nodeName": "use run_on with a tag of that node",
-    f"{_POD}.affinity": "use run_on with tags of nodes",
-    f"{_POD}.imagePullSecrets": "images are pulled without credentials; have it on the nodes and use pull: never",
-    f"{_CONTAINER}.envFrom": "write the variables out in env",
-    f"{_CONTAINER}.volumeMounts": "there are no volumes; fetch what is needed, or bake it into the image",
-    f"{_CONTAINER}.volumeDevices": "there are no volumes",
-    f"{_CONTAINER}.securityContext": "the container runs as the image and the engine say",
-    f"{_CONTAINER}.workingDir": "the image says where it starts; write cd into the command",
-    f"{_CONTAINER}.lifecycle": "nothing runs besides the container",
+    f"{_POD}.affinity": "use run_on with node tags",
+    f"{_POD}.imagePullSecrets": "images are pulled without credentials; preload the image and use pull: never",
+    f"{_CONTAINER}.envFrom": "list the variables in env",
+    f"{_CONTAINER}.volumeMounts": "volumes are not supported; download the data or add it to the image",
+    f"{_CONTAINER}.volumeDevices": "volumes are not supported",
+    f"{_CONTAINER}.securityContext": "the image and Docker defaults apply",
+    f"{_CONTAINER}.workingDir": "the image's working directory is used; add cd to the command",
+    f"{_CONTAINER}.lifecycle": "lifecycle hooks are not supported",
 }
-PASSED_OVER = {
-    "status": "it is what Kubernetes says of it",
-    "metadata.annotations": "jobs have labels only",
-    "metadata.uid": "jobs get ids of their own",
-    "metadata.resourceVersion": "jobs get versions of their own",
-    "metadata.generation": "jobs get versions of their own",
-    "metadata.creationTimestamp": "the job is created now",
-    "metadata.selfLink": "it is Kubernetes' own",
-    "metadata.managedFields": "it is Kubernetes' own",
-    "metadata.ownerReferences": "jobs belong to teams",
-    "metadata.finalizers": "it is Kubernetes' own",
-    "spec.jobTemplate.metadata": "runs have no labels of their own",
-    f"{_JOB}.ttlSecondsAfterFinished": "keep_days and keep_runs say how long runs stay",
-    f"{_JOB}.podReplacementPolicy": "a retry begins when the attempt before has ended",
-    f"{_JOB}.selector": "it is Kubernetes' own",
-    f"{_JOB}.manualSelector": "it is Kubernetes' own",
-    f"{_JOB}.managedBy": "it is Kubernetes' own",
-    f"{_JOB}.template.metadata": "runs have no labels of their own",
-    f"{_POD}.restartPolicy": "a failed attempt is tried again, on another node if it may",
-    f"{_POD}.terminationGracePeriodSeconds": "a container that is told to stop has a second",
-    f"{_POD}.automountServiceAccountToken": "there is no Kubernetes account",
-    f"{_POD}.tolerations": "nodes have tags only",
-    f"{_POD}.topologySpreadConstraints": "runs go to the node that fires them, or to one that has room",
-    f"{_POD}.priorityClassName": "priority is a number from 0 to 9",
-    f"{_POD}.priority": "priority is a number from 0 to 9",
-    f"{_POD}.preemptionPolicy": "a run never ends another team's",
-    f"{_POD}.schedulerName": "it is Kubernetes' own",
-    f"{_POD}.enableServiceLinks": "there are no services",
-    f"{_POD}.shareProcessNamespace": "there is one container",
-    f"{_POD}.os": "the image says it",
+"""Fields whose loss changes what a run does. They fail the import, or are dropped with a note under --lossy."""
+_INTERNAL = "specific to Kubernetes"
+IGNORED = {
+    "status": _INTERNAL,
+    "metadata.annotations": "jobs have only labels",
+    "metadata.uid": "jobs get their own IDs",
+    "metadata.resourceVersion": "jobs get their own versions",
+    "metadata.generation": "jobs get their own versions",
+    "metadata.creationTimestamp": "jobs get their own creation time",
+    "metadata.selfLink": _INTERNAL,
+    "metadata.managedFields": _INTERNAL,
+    "metadata.ownerReferences": "jobs are owned by teams",
+    "metadata.finalizers": _INTERNAL,
+    "spec.jobTemplate.metadata": "runs have no labels",
+    f"{_JOB}.ttlSecondsAfterFinished": "keep_days and keep_runs control run retention",
+    f"{_JOB}.podReplacementPolicy": "a retry starts after the previous attempt has ended",
+    f"{_JOB}.selector": _INTERNAL,
+    f"{_JOB}.manualSelector": _INTERNAL,
+    f"{_JOB}.managedBy": _INTERNAL,
+    f"{_JOB}.template.metadata": "runs have no labels",
+    f"{_POD}.restartPolicy": "failed attempts are retried, on another node if possible",
+    f"{_POD}.terminationGracePeriodSeconds": "the grace period is one second",
+    f"{_POD}.automountServiceAccountToken": "service accounts are not supported",
+    f"{_POD}.tolerations": "nodes have tags but no taints",
+    f"{_POD}.topologySpreadConstraints": "runs go to the node that fires them, or to one with free capacity",
+    f"{_POD}.priorityClassName": "set the job's priority (0 to 9) instead",
+    f"{_POD}.priority": "set the job's priority (0 to 9) instead",
+    f"{_POD}.preemptionPolicy": "runs never preempt those of another team",
+    f"{_POD}.schedulerName": _INTERNAL,
+    f"{_POD}.enableServiceLinks": _INTERNAL,
+    f"{_POD}.shareProcessNamespace": "a run has one container",
+    f"{_POD}.os": "the image determines the OS",
     f"{_CONTAINER}.name": "the container is named after its run",
-    f"{_CONTAINER}.ports": "the engine publishes none",
-    f"{_CONTAINER}.livenessProbe": "timeout_s ends what hangs",
-    f"{_CONTAINER}.readinessProbe": "nothing is sent to it",
-    f"{_CONTAINER}.startupProbe": "timeout_s ends what hangs",
-    f"{_CONTAINER}.terminationMessagePath": "its output is the run's log",
-    f"{_CONTAINER}.terminationMessagePolicy": "its output is the run's log",
-    f"{_CONTAINER}.resources.requests": "nothing is set aside; limits count",
+    f"{_CONTAINER}.ports": "ports are not published",
+    f"{_CONTAINER}.livenessProbe": "timeout_s stops hung attempts",
+    f"{_CONTAINER}.readinessProbe": "no traffic is routed to the container",
+    f"{_CONTAINER}.startupProbe": "timeout_s stops hung attempts",
+    f"{_CONTAINER}.terminationMessagePath": "output goes to the run log",
+    f"{_CONTAINER}.terminationMessagePolicy": "output goes to the run log",
+    f"{_CONTAINER}.resources.requests": "resources are not reserved; only limits apply",
     f"{_CONTAINER}.stdin": "standard input is empty",
     f"{_CONTAINER}.stdinOnce": "standard input is empty",
-    f"{_CONTAINER}.tty": "there is no terminal",
+    f"{_CONTAINER}.tty": "no terminal is allocated",
 }
+"""Fields that only affect how Kubernetes manages the job. They are dropped with a note."""
 HARMLESS = {
     f"{_JOB}.parallelism": 1,
     f"{_JOB}.completions": 1,
@@ -109,11 +108,11 @@ HARMLESS = {
     f"{_CONTAINER}.terminationMessagePolicy": "File",
     "metadata.creationTimestamp": None,
 }
-"""Values that say nothing besides: what Kubernetes itself fills in, or what holds here anyway."""
+"""Values that are dropped silently: Kubernetes defaults, and values that match Horae's behaviour."""
 
 
 def is_harmless(path: str, value: object) -> bool:
-    """Whether this value of a field that is not carried over makes no difference."""
+    """Return True if dropping this field value changes nothing."""
     if value in ({}, [], ""):
         return True
     if path not in HARMLESS:
@@ -126,7 +125,7 @@ def is_harmless(path: str, value: object) -> bool:
 
 MIB = 1024 * 1024
 QUANTITY_MAX = Decimal(2**63)
-"""As Kubernetes has it, too."""
+"""The same limit as in Kubernetes."""
 _QUANTITY = re.compile(r"(?P<number>[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?)(?P<suffix>[numkKMGTPE]i?|)\Z")
 _SCALES = {
     "": Decimal(1),
@@ -145,26 +144,26 @@ _REFERENCE = re.compile(r"\$(\$|\((?P<name>[A-Za-z_.-][A-Za-z0-9_.-]*)\))")
 
 
 def quantity(value: Any) -> Decimal:
-    """'500m' → 0.5, '1Gi' → 1073741824. Raises ValueError."""
+    """Parse a Kubernetes quantity: '500m' is 0.5, '1Gi' is 1073741824. Raises ValueError."""
     found = None if isinstance(value, bool) else _QUANTITY.fullmatch(str(value))
     if found is None or found["suffix"] not in _SCALES:
-        raise ValueError(f"{value!r} is no quantity, such as 500m or 128Mi")
+        raise ValueError(f"{value!r} is not a valid quantity, such as 500m or 128Mi")
     try:
         amount = Decimal(found["number"]) * _SCALES[found["suffix"]]
     except (InvalidOperation, Overflow):
         amount = QUANTITY_MAX + 1
     if abs(amount) > QUANTITY_MAX:
-        raise ValueError(f"{value!r} is more than any machine has")
+        raise ValueError(f"{value!r} is too large")
     return amount
 
 
 def mebibytes(value: Any) -> int:
-    """Never less than what was asked for. Raises ValueError."""
+    """Convert a quantity to MiB, rounding up. Raises ValueError."""
     return ceil(quantity(value) / MIB)
 
 
 def expanded(text: str, variables: Mapping[str, str]) -> str:
-    """`$(NAME)` replaced by what is known of it, `$$` by `$`, and all else as it is."""
+    """Expand `$(NAME)` and `$$` as Kubernetes does, leaving unknown variables unchanged."""
 
     def replacement(found: re.Match[str]) -> str:
         if found[1] == "$":
@@ -179,14 +178,14 @@ CONCURRENCY = {"Allow": "allow", "Forbid": "skip", "Replace": "replace"}
 PULLS = {"Always": "always", "IfNotPresent": "missing", "Never": "never"}
 BACKOFF_LIMIT_DEFAULT = 6
 BACKOFF_S_MAX = 360.0
-"""Kubernetes doubles from 10 seconds up to six minutes."""
+"""Kubernetes doubles its backoff from 10 seconds up to six minutes."""
 HISTORY_DEFAULTS = (3, 1)
 
 Json = Mapping[str, Any]
 
 
 class _Reader:
-    """One CronJob on its way: what is asked for is taken, and what nobody asked for is judged at the end."""
+    """Conversion state for one CronJob. `take` consumes fields, and `finish` reports the remaining ones."""
 
     def __init__(self, imported: Imported, *, is_lossy: bool) -> None:
         self.imported = imported
@@ -199,11 +198,11 @@ class _Reader:
         self.imported.notes.append(f"{path}: {message}")
 
     def lose(self, path: str, message: str) -> None:
-        """What cannot be carried over and would be missed."""
+        """Report an unsupported field: as a note with --lossy, otherwise as an error."""
         if self._is_lossy:
-            self.note(path, f"is lost: {message}")
+            self.note(path, f"dropped: {message}")
         else:
-            self.refuse(path, f"cannot be carried over ({message}); --lossy imports the job without it")
+            self.refuse(path, f"unsupported ({message}); use --lossy to import the job without it")
 
     def mapping(self, value: Any, path: str) -> dict[str, Any]:
         if value is None or isinstance(value, dict):
@@ -212,29 +211,29 @@ class _Reader:
         return {}
 
     def take(self, members: dict[str, Any], name: str, path: str, kind: type | tuple[type, ...]) -> Any:
-        """The member, removed; None where there is none or it is of another kind, which is refused."""
+        """Remove and return a field, or None if it is absent. A value of the wrong type is rejected."""
         value = members.pop(name, None)
         if value is None or (isinstance(value, kind) and not (isinstance(value, bool) and kind is int)):
             return value
-        self.refuse(f"{path}.{name}", f"is {value!r}, which Kubernetes would not accept")
+        self.refuse(f"{path}.{name}", f"value {value!r} has the wrong type")
         return None
 
     def finish(self, members: Json, path: str) -> None:
-        """Judge what was not taken."""
+        """Report the fields that were not consumed."""
         for name, value in members.items():
             full = f"{path}.{name}" if path else name
             if value is None or is_harmless(full, value):
                 continue
-            if full in LOST:
-                self.lose(full, LOST[full])
-            elif full in PASSED_OVER:
-                self.note(full, PASSED_OVER[full])
+            if full in UNSUPPORTED:
+                self.lose(full, UNSUPPORTED[full])
+            elif full in IGNORED:
+                self.note(full, f"ignored: {IGNORED[full]}")
             else:
-                self.refuse(full, "is not known here")
+                self.refuse(full, "unknown field")
 
 
 def job_of(document: Document, *, tz: str | None, team: str | None, is_lossy: bool) -> Imported | None:
-    """What one document of a manifest becomes; None for what is no CronJob."""
+    """Convert a document to a job, or return None if it is not a CronJob."""
     body = document.body
     if not isinstance(body, dict) or body.get("kind") != "CronJob":
         return None
@@ -274,7 +273,7 @@ def _spec(reader: _Reader, members: dict[str, Any], tz: str | None) -> dict[str,
     job["tz"] = reader.take(members, "timeZone", "spec", str) or tz
     if job["tz"] is None:
         job["tz"] = "UTC"
-        reader.note("spec.timeZone", "is not there; UTC is taken, as most clusters have it (--tz says otherwise)")
+        reader.note("spec.timeZone", "not set; assuming UTC (override with --tz)")
     concurrency = reader.take(members, "concurrencyPolicy", "spec", str) or "Allow"
     if concurrency in CONCURRENCY:
         job["overlap_policy"] = CONCURRENCY[concurrency]
@@ -292,7 +291,7 @@ def _spec(reader: _Reader, members: dict[str, Any], tz: str | None) -> dict[str,
 
 
 def _deadline(seconds: int | None) -> dict[str, Any]:
-    """The controller starts the last time that it missed, if that is no longer ago than the deadline."""
+    """Mirror the CronJob controller, which starts the latest missed tick if it is within the deadline."""
     job: dict[str, Any] = {"misfire_policy": "run_once"}
     return job if seconds is None else job | {"misfire_window_s": float(seconds), "start_deadline_s": float(seconds)}
 
@@ -303,7 +302,7 @@ def _history(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
     if limits == [None, None]:
         return {}
     kept = sum(default if limit is None else limit for limit, default in zip(limits, HISTORY_DEFAULTS, strict=True))
-    reader.note("spec.successfulJobsHistoryLimit, failedJobsHistoryLimit", f"are keep_runs {max(kept, 1)} together")
+    reader.note("spec.successfulJobsHistoryLimit, failedJobsHistoryLimit", f"combined into keep_runs {max(kept, 1)}")
     return {"keep_runs": max(kept, 1)}
 
 
@@ -320,7 +319,7 @@ def _job(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
         "timeout_s": float(min(limit or TIMEOUT_S_MAX for limit in (limit_s, attempt_s, TIMEOUT_S_MAX))),
     }
     if limit_s is None and attempt_s is None:
-        reader.note(f"{path}.activeDeadlineSeconds", "is not there; an attempt may take a day (timeout_s), the longest")
+        reader.note(f"{path}.activeDeadlineSeconds", "not set; using the maximum timeout_s of one day")
     if limit_s is not None:
         job["run_timeout_s"] = float(limit_s)
     job |= _pod(reader, pod)
@@ -337,17 +336,17 @@ def _pod(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
     if tags:
         job["run_on"] = tags
         shown = " ".join(f"--tag {name}={value}" for name, value in tags.items())
-        reader.note(f"{path}.nodeSelector", f"is run_on; start those nodes with {shown}")
+        reader.note(f"{path}.nodeSelector", f"converted to run_on; start the matching nodes with {shown}")
     containers = reader.take(members, "containers", path, list) or []
     if len(containers) != 1:
-        reader.refuse(f"{path}.containers", f"has {len(containers)} containers; a run has one")
+        reader.refuse(f"{path}.containers", f"has {len(containers)} containers; exactly one is supported")
         containers = containers[:1]
     target: dict[str, Any] = {"type": "container"}
     for container in containers:
         target |= _container(reader, reader.mapping(container, f"{path}.containers[0]"))
     if reader.take(members, "hostNetwork", path, bool):
         target["network"] = "host"
-        reader.note(f"{path}.hostNetwork", "is network: host; nodes need --allow-host-network")
+        reader.note(f"{path}.hostNetwork", "converted to network: host; nodes need --allow-host-network")
     reader.finish(members, path)
     return job | {"target": target}
 
@@ -395,7 +394,7 @@ def _variables(reader: _Reader, entries: list[Any], path: str) -> dict[str, str]
             kinds = ", ".join(map(str, source))
             reader.lose(
                 f"{path}.{name}",
-                f"its value comes from a {kinds}; write it out, or ${{secret:NAME}} (`horae secret set`)",
+                f"the value comes from a {kinds}; use a literal or ${{secret:NAME}}, see `horae secret set`",
             )
         else:
             variables[name] = expanded(value or "", variables)
@@ -413,5 +412,5 @@ def _limits(reader: _Reader, limits: dict[str, Any], path: str) -> dict[str, Any
     except ValueError as fault:
         reader.refuse(f"{path}.resources.limits", str(fault))
     for name in limits:
-        reader.lose(f"{path}.resources.limits.{name}", "only cpu and memory are limited; choose nodes with run_on")
+        reader.lose(f"{path}.resources.limits.{name}", "only cpu and memory can be limited; select nodes with run_on")
     return target

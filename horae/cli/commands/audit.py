@@ -1,4 +1,4 @@
-"""`horae audit`: who changed what."""
+"""The `horae audit` command."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from horae.cli.support.watch import answer_or_watch, watch_option
 
 
 @click.command()
-@click.option("--team", shell_complete=complete_teams, help="Only changes of this team's things.")
-@click.option("--caller", metavar="ID", help="Only what this token did: its id, or anonymous, or cluster-key.")
-@click.option("--verb", help="Only changes of this kind, such as delete_job.")
-@click.option("--about", metavar="ID|NAME", help="Only changes of this thing.")
-@click.option("--from", "since", metavar="TIME", help="Only changes at or after this time (RFC 3339, with its offset).")
-@click.option("--to", "until", metavar="TIME", help="Only changes before this time.")
+@click.option("--team", shell_complete=complete_teams, help="Filter by team.")
+@click.option("--caller", metavar="ID", help="Filter by caller: a token ID, 'anonymous' or 'cluster-key'.")
+@click.option("--verb", help="Filter by operation, such as delete_job.")
+@click.option("--about", metavar="ID|NAME", help="Filter by the ID or name of the changed resource.")
+@click.option("--from", "since", metavar="TIME", help="Show entries at or after this time (RFC 3339 with offset).")
+@click.option("--to", "until", metavar="TIME", help="Show entries before this time.")
 @page_options()
 @watch_option
 @server_option
@@ -34,7 +34,9 @@ def audit(
     watch: bool,
     **filters: str | None,
 ) -> None:
-    """Show who changed what, newest first. For admins; a team's token sees its team's.
+    """Show the audit log, newest entries first.
+
+    Requires the admin role. A team-scoped token sees only that team's entries.
 
     \b
     Examples:
@@ -47,7 +49,7 @@ def audit(
 
 
 def _table(page: Json) -> str:
-    columns = ("AT", "WHO", "VERB", "ABOUT", "TEAM", "VERSION", "OUTCOME", "FROM", "CALLER")
+    columns = ("TIME", "CALLER", "VERB", "RESOURCE", "TEAM", "VERSION", "OUTCOME", "ADDRESS", "CALLER ID")
     return with_more(table(columns, [_row(one) for one in page["items"]]), page)
 
 

@@ -1,4 +1,4 @@
-"""`horae job backfill` and `horae backfill`: a job is run for ticks that are past."""
+"""The `horae job backfill` and `horae backfill` commands."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ WAIT_EVERY_S = 1.0
 
 @click.command("backfill")
 @click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
-@click.option("--from", "from_", required=True, help="The first instant: 2026-11-01T00:00:00Z (inclusive).")
-@click.option("--to", required=True, help="The end: 2026-11-08T00:00:00Z (exclusive); not to come.")
-@click.option("--dry-run", is_flag=True, help="Only say how many ticks there are, the first and the last.")
-@click.option("--args", help="JSON that takes the place of the job's args.")
-@click.option("--overlap-policy", help="Of its runs. [default: allow if that is the job's, else queue_all]")
-@click.option("--idempotency-key", help="Repeating the command with the same key starts no second backfill.")
-@click.option("--wait", is_flag=True, help="Until all of its runs have ended; exits with 1 if it was cancelled.")
+@click.option("--from", "from_", required=True, help="Start of the range (RFC 3339, inclusive).")
+@click.option("--to", required=True, help="End of the range (RFC 3339, exclusive). Must not be in the future.")
+@click.option("--dry-run", is_flag=True, help="Show the tick count and the first and last tick without running anything.")
+@click.option("--args", help="JSON value that overrides the job's args.")
+@click.option("--overlap-policy", help="Overlap policy of the backfill's runs. [default: allow if the job uses allow, otherwise queue_all]")
+@click.option("--idempotency-key", help="Key that makes retries safe: the same key starts only one backfill.")
+@click.option("--wait", is_flag=True, help="Wait for all runs to finish. Exits with 1 if the backfill is cancelled.")
 @team_option
 @server_option
 @output_option
@@ -46,7 +46,7 @@ def backfill_job(
     idempotency_key: str | None,
     wait: bool,
 ) -> None:
-    """Run a job for its ticks of a range that is past.
+    """Run a job for every tick in a past time range.
 
     \b
     Examples:
@@ -54,7 +54,7 @@ def backfill_job(
       horae job backfill nightly-report --from 2026-11-01T00:00:00Z --to 2026-11-08T00:00:00Z --wait
     """
     if dry_run and wait:
-        raise click.UsageError("--dry-run starts nothing that could be waited for; leave out --wait.")
+        raise click.UsageError("--dry-run and --wait cannot be used together.")
     own_args = None if args is None else parse_json("--args", args)
 
     async def work(client: Client) -> Json:
@@ -81,7 +81,7 @@ def backfill_job(
 
 
 async def _ended(client: Client, started: Json, total: int) -> Json:
-    """The backfill when its last run has ended."""
+    """Poll the backfill until its last run has finished, and return its final state."""
     with progress("backfilling", total) as told:
         done = 0
         while True:
@@ -103,7 +103,7 @@ async def _found(client: Client, started: Json) -> Json:
             return found[0]
         cursor = page["next_cursor"]
         if cursor is None:
-            raise CallRefused(f"Backfill {started['backfill_id']} is not there any more.")
+            raise CallRefused(f"Backfill {started['backfill_id']} no longer exists.")
 
 
 async def pause() -> None:
@@ -114,7 +114,9 @@ async def pause() -> None:
 
 @click.group()
 def backfill() -> None:
-    """Backfills of jobs: list and cancel them (`horae job backfill` starts one).
+    """List and cancel backfills.
+
+    Use `horae job backfill` to start one.
 
     \b
     Example:
@@ -149,11 +151,11 @@ def list_backfills(
 
 @backfill.command()
 @click.argument("backfill_id", metavar="ID")
-@click.option("--reason", help="Why, for those who will wonder.")
+@click.option("--reason", help="Reason for cancelling the backfill.")
 @server_option
 @output_option
 def cancel(server: str, output: str | None, backfill_id: str, reason: str | None) -> None:
-    """Make no further runs of a backfill, and end those that are not over.
+    """Cancel a backfill and its unfinished runs.
 
     \b
     Example:
@@ -170,5 +172,5 @@ def _planned(plan: Json) -> str:
 
 def _table(page: Json) -> str:
     names = ("backfill_id", "state", "from", "to", "made", "outstanding", "next_at")
-    columns = [name.upper().replace("_", " ") for name in names]
+    columns = ("BACKFILL ID", "STATE", "FROM", "TO", "CREATED", "OUTSTANDING", "NEXT TICK")
     return with_more(table(columns, [[one[name] for name in names] for one in page["items"]]), page, has_all=False)

@@ -1,4 +1,4 @@
-"""`horae calendar`: named days on which jobs do not run."""
+"""The `horae calendar` commands."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ from horae.cli.support.paging import page_options, page_work, with_more
 
 @click.group()
 def calendar() -> None:
-    """Named days on which the jobs that name them do not run.
+    """Manage calendars of days on which jobs do not run.
+
+    A job skips its ticks on the days of every calendar that it references.
 
     \b
     Example:
@@ -24,15 +26,17 @@ def calendar() -> None:
 
 @calendar.command("set")
 @click.argument("name", shell_complete=complete_calendars)
-@click.option("--day", "days", multiple=True, required=True, help="2026-12-25, or a span 2026-12-24/2027-01-01.")
-@click.option("--tz", help="Whose days they are. [default: each job's own zone]")
-@click.option("--version", type=click.IntRange(0), help="Only if it still has this version; 0: if there is none.")
+@click.option("--day", "days", multiple=True, required=True, help="Date (2026-12-25) or date range (2026-12-24/2027-01-01). Can be repeated.")
+@click.option("--tz", help="Time zone of the dates. [default: each job's time zone]")
+@click.option("--version", type=click.IntRange(0), help="Fail unless the calendar has this version. Use 0 to create only.")
 @server_option
 @output_option
 def set_calendar(
     server: str, output: str | None, name: str, days: tuple[str, ...], tz: str | None, version: int | None
 ) -> None:
-    """Set the days of a calendar: these and no others. Counts for every tick that is not fired yet.
+    """Create a calendar or replace its days.
+
+    The change applies to all ticks that have not fired yet.
 
     \b
     Example:
@@ -73,10 +77,10 @@ def show_calendar(server: str, output: str | None, name: str) -> None:
 
 @calendar.command()
 @click.argument("name", shell_complete=complete_calendars)
-@click.option("--version", type=click.IntRange(1), help="Only if the calendar still has this version.")
+@click.option("--version", type=click.IntRange(1), help="Fail unless the calendar has this version.")
 @server_option
 def delete(server: str, name: str, version: int | None) -> None:
-    """Delete a calendar that no job names.
+    """Delete a calendar that no job references.
 
     \b
     Example:
@@ -88,4 +92,4 @@ def delete(server: str, name: str, version: int | None) -> None:
 
 def _table(page: Json) -> str:
     rows = [(one["name"], one["tz"], len(one["days"]), one["version"]) for one in page["items"]]
-    return with_more(table(("NAME", "TZ", "SPANS", "VERSION"), rows), page)
+    return with_more(table(("NAME", "TZ", "RANGES", "VERSION"), rows), page)

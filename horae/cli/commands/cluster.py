@@ -1,4 +1,4 @@
-"""`horae cluster`: its nodes, its leader, and another one."""
+"""The `horae cluster` commands."""
 
 from __future__ import annotations
 
@@ -18,92 +18,9 @@ if TYPE_CHECKING:
     from httpapi.client.client import Client
 
 
-@click.command()
-@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
-@server_option
-@output_option
-def backup(file: Path, server: str, output: str | None) -> None:
-    """Write a backup of the whole cluster to FILE: jobs, runs, teams, calendars, as of one moment.
-
-    FILE holds secrets of jobs, so nobody else may read it. It appears when all of it is there and checked.
-
-    \b
-    Example:
-      horae cluster backup horae-$(date +%F).backup
-    """
-    from node.service.backup import BadBackup, check
-
-    partial = file.with_name(f".{file.name}.partial")
-
-    async def work(client: Client) -> None:
-        await _write(partial, client.backup())
-
-    try:
-        call(server, work)
-        header = check(partial)
-        partial.replace(file)
-    except BadBackup as fault:
-        raise CallRefused(f"What came is no whole backup: {fault}") from None
-    except OSError as fault:
-        raise CallRefused(f"{file} cannot be written: {fault.strerror or fault}") from None
-    finally:
-        partial.unlink(missing_ok=True)
-    about: Json = {"file": str(file), "bytes": file.stat().st_size, "applied_index": header.applied_index}
-    show(about, output, lambda said: f"{said['file']}: {said['bytes']} bytes, applied index {said['applied_index']}")
-
-
-@click.command()
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option(
-    "--data-dir",
-    required=True,
-    type=click.Path(path_type=Path),
-    help="Of the node that is to start with it; missing or empty.",
-)
-@output_option
-def restore(file: Path, data_dir: Path, output: str | None) -> None:
-    """Make the data directory of a node of a NEW cluster of a backup. No node may be running.
-
-    Do it for every member, with the same FILE, then start them all (`horae serve`). A single node of a cluster that
-    lives needs none: an empty directory is filled by the others.
-
-    \b
-    Example:
-      for n in 1 2 3; do horae cluster restore horae.backup --data-dir /var/lib/horae/n$n; done
-    """
-    from node.service.backup import BadBackup, NotEmpty
-    from node.service.backup import restore as make
-
-    try:
-        header = make(file, data_dir)
-    except (BadBackup, NotEmpty) as fault:
-        raise CallRefused(f"{file} was not restored: {fault}") from None
-    except OSError as fault:
-        raise CallRefused(f"{data_dir} cannot be made: {fault.strerror or fault}") from None
-    about: Json = {
-        "data_dir": str(data_dir),
-        "applied_index": header.applied_index,
-        "created_at": header.created_at,
-    }
-    show(about, output, lambda said: f"{said['data_dir']} is as of {said['created_at']}; now the other members")
-
-
-async def _write(path: Path, parts: AsyncIterator[bytes]) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-    with os.fdopen(descriptor, "wb") as file:
-        async for part in parts:
-            file.write(part)
-        file.flush()
-        os.fsync(file.fileno())
-
-
-if TYPE_CHECKING:
-    from httpapi.client.client import Client
-
-
 @click.group()
 def cluster() -> None:
-    """The cluster's nodes and leader.
+    """Inspect and administer the cluster.
 
     \b
     Example:
@@ -116,9 +33,10 @@ def cluster() -> None:
 @server_option
 @output_option
 def transfer(node: str | None, server: str, output: str | None) -> None:
-    """Hand the leadership to NODE, or to the node that has most of the log.
+    """Transfer leadership to another node.
 
-    It costs the cluster a moment instead of an election: useful before the leader's machine is worked on.
+    Without NODE, the most up-to-date follower is chosen. A transfer is faster than an election, so use it before
+    maintenance on the leader.
 
     \b
     Examples:
@@ -126,19 +44,17 @@ def transfer(node: str | None, server: str, output: str | None) -> None:
       horae cluster transfer
     """
 
-    async def work(client: Client) -> Json:
-        return await client.transfer_leadership(to=node)
-
-    show(call(server, work), output, lambda answer: f"node {answer['leader']} leads")
+    response = call(server, lambda client: client.transfer_leadership(to=node))
+    show(response, output, lambda result: f"node {result['leader']} is the leader")
 
 
 @cluster.command()
-@click.option("--local", is_flag=True, help="What the node that answers knows, without asking a majority.")
+@click.option("--local", is_flag=True, help="Show the responding node's view, which may be stale. Works without a quorum.")
 @watch_option
 @server_option
 @output_option
 def status(server: str, output: str | None, local: bool, watch: bool) -> None:
-    """Show leader, term, applied index and every node.
+    """Show the leader, term, applied index and nodes.
 
     \b
     Examples:
@@ -155,13 +71,14 @@ def status(server: str, output: str | None, local: bool, watch: bool) -> None:
 
 @cluster.command()
 @click.argument("node")
-@click.option("--undo", is_flag=True, help="Let it work again.")
+@click.option("--undo", is_flag=True, help="Stop draining the node.")
 @server_option
 @output_option
 def drain(node: str, server: str, output: str | None, undo: bool) -> None:
-    """Let NODE take no more jobs and not lead, while its machine is worked on.
+    """Drain a node for maintenance.
 
-    What runs there ends by itself; the node goes on voting and answering. A restart ends it.
+    NODE stops accepting new runs and gives up leadership. Attempts in progress finish normally, and the node keeps
+    voting and serving the API. Restarting the node ends the drain.
 
     \b
     Examples:
@@ -169,25 +86,23 @@ def drain(node: str, server: str, output: str | None, undo: bool) -> None:
       horae cluster drain n2 --undo
     """
 
-    async def work(client: Client) -> Json:
-        return await client.drain(node=node, undo=undo)
+    def as_text(result: Json) -> str:
+        state = "draining" if result["draining"] else "active"
+        return f"node {result['node']} is {state} and owns {result['buckets']} buckets"
 
-    def said(one: Json) -> str:
-        return f"node {one['node']} {'rests' if one['draining'] else 'works'}: {one['buckets']} buckets"
-
-    show(call(server, work), output, said)
+    show(call(server, lambda client: client.drain(node=node, undo=undo)), output, as_text)
 
 
 @cluster.command()
 @click.argument("node")
-@click.option("--raft", required=True, metavar="HOST:PORT", help="Where the other members reach it: its --raft.")
+@click.option("--raft", required=True, metavar="HOST:PORT", help="Raft address of the new member (its --raft setting).")
 @server_option
 @output_option
 def add(node: str, server: str, output: str | None, raft: str) -> None:
-    """Make NODE a member: give it a vote.
+    """Add a voting member to the cluster.
 
-    Start it first, with the members and itself as --peers and without --bootstrap, and let it get ready. More machines
-    to run jobs on need not be members: `horae serve --worker`.
+    First start NODE without --bootstrap, with --peers listing the current members and itself, and wait until it is
+    ready. To add capacity without adding a voter, use `horae serve --worker` instead.
 
     \b
     Example:
@@ -201,9 +116,10 @@ def add(node: str, server: str, output: str | None, raft: str) -> None:
 @server_option
 @output_option
 def remove(node: str, server: str, output: str | None) -> None:
-    """Make NODE a member no more, whether it runs or is lost.
+    """Remove a voting member from the cluster.
 
-    If it leads it hands over first. It works on without a vote until you stop it.
+    NODE may be running or down. A leader transfers leadership first. A running node keeps executing jobs without a vote
+    until you stop it.
 
     \b
     Example:
@@ -212,12 +128,81 @@ def remove(node: str, server: str, output: str | None) -> None:
     show(call(server, lambda client: client.remove_member(node)), output, _members)
 
 
-cluster.add_command(backup)
-cluster.add_command(restore)
+@cluster.command()
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@server_option
+@output_option
+def backup(file: Path, server: str, output: str | None) -> None:
+    """Write a consistent backup of the cluster to FILE.
+
+    The backup includes jobs, runs, teams and calendars. It contains job secrets, so FILE is readable only by its owner.
+    FILE is created only after the download is complete and verified.
+
+    \b
+    Example:
+      horae cluster backup horae-$(date +%F).backup
+    """
+    from node.service.backup import BadBackup, check
+
+    partial = file.with_name(f".{file.name}.partial")
+    try:
+        call(server, lambda client: _write_private(partial, client.backup()))
+        header = check(partial)
+        partial.replace(file)
+    except BadBackup as error:
+        raise CallRefused(f"The downloaded backup is incomplete or corrupt: {error}") from None
+    except OSError as error:
+        raise CallRefused(f"Cannot write {file}: {error.strerror or error}") from None
+    finally:
+        partial.unlink(missing_ok=True)
+    size = file.stat().st_size
+    summary = {"file": str(file), "bytes": size, "applied_index": header.applied_index}
+    show(summary, output, lambda _: f"{file}: {size} bytes, applied index {header.applied_index}")
 
 
-def _members(answer: Json) -> str:
-    return clean(f"the members are {', '.join(answer['members'])}")
+@cluster.command()
+@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.option(
+    "--data-dir",
+    required=True,
+    type=click.Path(path_type=Path),
+    help="Data directory to restore into. Must be empty or not exist.",
+)
+@output_option
+def restore(file: Path, data_dir: Path, output: str | None) -> None:
+    """Restore a backup into a data directory for a new cluster.
+
+    Stop all nodes, restore the same FILE for every member, then start them with `horae serve`. To replace one node of a
+    running cluster, do not restore: start it with an empty data directory and it catches up from the others.
+
+    \b
+    Example:
+      for n in 1 2 3; do horae cluster restore horae.backup --data-dir /var/lib/horae/n$n; done
+    """
+    from node.service.backup import BadBackup, NotEmpty
+    from node.service.backup import restore as restore_backup
+
+    try:
+        header = restore_backup(file, data_dir)
+    except (BadBackup, NotEmpty) as error:
+        raise CallRefused(f"Cannot restore {file}: {error}") from None
+    except OSError as error:
+        raise CallRefused(f"Cannot create {data_dir}: {error.strerror or error}") from None
+    summary = {"data_dir": str(data_dir), "applied_index": header.applied_index, "created_at": header.created_at}
+    show(summary, output, lambda _: f"restored {data_dir} as of {header.created_at}; repeat for the other members")
+
+
+async def _write_private(path: Path, chunks: AsyncIterator[bytes]) -> None:
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+    with os.fdopen(descriptor, "wb") as file:
+        async for chunk in chunks:
+            file.write(chunk)
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def _members(response: Json) -> str:
+    return clean(f"members: {', '.join(response['members'])}")
 
 
 def _cluster(view: Json) -> str:

@@ -1,4 +1,4 @@
-"""`horae completion`: what a shell reads to complete commands, names and ids."""
+"""The `horae completion` command."""
 
 from __future__ import annotations
 
@@ -11,7 +11,9 @@ SHELLS = ("bash", "zsh", "fish")
 @click.command()
 @click.argument("shell", type=click.Choice(SHELLS))
 def completion(shell: str) -> None:
-    """Print what makes a shell complete commands, and the names of jobs and runs that the cluster knows.
+    """Print a shell completion script.
+
+    The script completes commands and options, and queries the cluster for names and IDs.
 
     \b
     Examples:
@@ -19,8 +21,7 @@ def completion(shell: str) -> None:
       eval "$(horae completion zsh)"         # in ~/.zshrc
       horae completion fish > ~/.config/fish/completions/horae.fish
     """
-    from horae.cli.main import main
-
-    kind = get_completion_class(shell)
-    assert kind is not None, "each of SHELLS has one"
-    click.echo(kind(main, {}, "horae", "_HORAE_COMPLETE").source())
+    script = get_completion_class(shell)
+    assert script is not None, "click supports every shell in SHELLS"
+    root = click.get_current_context().find_root().command
+    click.echo(script(root, {}, "horae", "_HORAE_COMPLETE").source())

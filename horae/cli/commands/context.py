@@ -1,4 +1,4 @@
-"""`horae context`: clusters by name."""
+"""The `horae context` commands."""
 
 from __future__ import annotations
 
@@ -16,10 +16,11 @@ NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
 @click.group()
 def context() -> None:
-    """Name clusters, and say which of them is meant.
+    """Manage saved cluster connections.
 
-    A command goes where --server says, else `horae --context`, else HORAE_URL, else HORAE_CONTEXT, else to the context
-    in use. Of several servers the next is asked when one is unreachable.
+    A context stores a cluster's server addresses, token file and CA file under a name. Commands connect to the first
+    of: --server, `horae --context`, HORAE_URL, HORAE_CONTEXT, the current context. If a server is unreachable, the next
+    one is tried.
 
     \b
     Example:
@@ -30,7 +31,7 @@ def context() -> None:
 @context.command("list")
 @output_option
 def list_contexts(output: str | None) -> None:
-    """List the contexts; * is the one in use.
+    """List contexts. The current one is marked with *.
 
     \b
     Example:
@@ -53,7 +54,7 @@ def list_contexts(output: str | None) -> None:
 @context.command()
 @click.argument("name", shell_complete=complete_contexts)
 def use(name: str) -> None:
-    """Make NAME the context in use.
+    """Set the current context.
 
     \b
     Example:
@@ -62,16 +63,18 @@ def use(name: str) -> None:
     path = contexts_path()
     contexts = read_contexts(path)
     write_contexts(path, replace(contexts, current=contexts.named(name).name))
-    click.echo(f"context {name} is in use", err=True)
+    click.echo(f"switched to context {name}", err=True)
 
 
 @context.command("set")
 @click.argument("name", shell_complete=complete_contexts)
-@click.option("--server", "servers", multiple=True, metavar="URL[,URL]...", help="Its nodes; may be repeated.")
-@click.option("--token-file", help="A file with the token for it; '' for none.")
-@click.option("--ca-file", help="A PEM file of who vouches for its nodes; '' for those that the machine knows.")
+@click.option("--server", "servers", multiple=True, metavar="URL[,URL]...", help="API addresses of the nodes. Can be repeated.")
+@click.option("--token-file", help="File that contains the API token. Use '' to unset.")
+@click.option("--ca-file", help="CA certificates (PEM) for verifying the nodes. Use '' for the system CAs.")
 def set_context(name: str, servers: tuple[str, ...], token_file: str | None, ca_file: str | None) -> None:
-    """Make or change a context. What is not named stays as it is. The first context is in use at once.
+    """Create or update a context.
+
+    Omitted options keep their values. The first context you create becomes the current context.
 
     \b
     Examples:
@@ -82,12 +85,12 @@ def set_context(name: str, servers: tuple[str, ...], token_file: str | None, ca_
     from httpapi.client.transport import parse_addresses
 
     if NAME.fullmatch(name) is None:
-        raise click.UsageError(f"{name!r} is no name: write 1 to 63 letters, digits, _ . -")
+        raise click.UsageError(f"Invalid context name {name!r}: use 1 to 63 letters, digits, '_', '.' or '-'.")
     path = contexts_path()
     contexts = read_contexts(path)
     before = contexts.known.get(name)
     if before is None and not servers:
-        raise click.UsageError(f"Say where the nodes of {name} are: --server http://10.0.0.1:8101")
+        raise click.UsageError(f"New context {name} requires --server, for example --server http://10.0.0.1:8101")
     try:
         addresses = parse_addresses(",".join(servers)) if servers else ()
     except BadAddress as fault:
@@ -107,7 +110,7 @@ def set_context(name: str, servers: tuple[str, ...], token_file: str | None, ca_
 @context.command()
 @click.argument("name", shell_complete=complete_contexts)
 def remove(name: str) -> None:
-    """Forget a context. The cluster is not touched.
+    """Remove a context. This does not affect the cluster.
 
     \b
     Example:
@@ -119,10 +122,10 @@ def remove(name: str) -> None:
     known = {one.name: one for one in contexts.known.values() if one.name != name}
     current = None if contexts.current == name else contexts.current
     write_contexts(path, replace(contexts, current=current, known=known))
-    click.echo(f"context {name} is forgotten" + ("; none is in use now" if current is None else ""), err=True)
+    click.echo(f"removed context {name}" + ("; no current context is set" if current is None else ""), err=True)
 
 
 def _table(answer: Json) -> str:
-    columns = ("IN USE", "NAME", "SERVERS", "TOKEN FILE")
+    columns = ("CURRENT", "NAME", "SERVERS", "TOKEN FILE")
     rows = [("*" if one["current"] else "", one["name"], one["servers"], one["token_file"]) for one in answer["items"]]
     return table(columns, [tuple(map(cell, row)) for row in rows])

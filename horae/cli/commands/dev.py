@@ -1,4 +1,4 @@
-"""`horae dev`: one node on loopback, without a flag to think about."""
+"""The `horae dev` command."""
 
 from __future__ import annotations
 
@@ -21,20 +21,22 @@ RAFT_PORT = 7101
     "--data-dir",
     envvar="HORAE_DATA_DIR",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Where to keep jobs and runs. [default: horae/dev in the user's state directory]",
+    help="Directory for the node's data. [default: horae/dev in $XDG_STATE_HOME or ~/.local/state]",
 )
-@click.option("--http", envvar="HORAE_HTTP", help="API address. [default: 127.0.0.1:8101, or a free port]")
+@click.option("--http", envvar="HORAE_HTTP", help="API listen address. [default: 127.0.0.1:8101, or a free port]")
 @click.option(
     "--log-level",
     envvar="HORAE_LOG_LEVEL",
     type=click.Choice(LOG_LEVELS),
     default="warning",
     show_default=True,
-    help="The least severe lines that are logged.",
+    help="Minimum level of log messages.",
 )
 @target_options
 def dev(data_dir: Path | None, http: str | None, log_level: str, **targets: Any) -> None:
-    """Run one node on loopback, ready to play with. What it is told stays in its data directory.
+    """Run a single local node for development.
+
+    The node listens on loopback and needs no configuration. Its data persists across restarts.
 
     \b
     Example:
@@ -48,14 +50,15 @@ def dev(data_dir: Path | None, http: str | None, log_level: str, **targets: Any)
     click.echo(f"API   http://{options['http']}\ndata  {directory}\n")
     click.echo(f"In another terminal:\n  export HORAE_URL=http://{options['http']}")
     click.echo("  horae job create --name hello --schedule '@every 5s' --noop\n  horae run list hello\n")
-    click.echo("Ctrl-C stops it; the data stays.")
+    click.echo("Press Ctrl-C to stop. The data is kept.")
     run(options | {"log_level": log_level} | targets)
 
 
 def dev_options(directory: Path, http: str | None) -> dict[str, Any]:
-    """Settings of a cluster of one. Writes its secret at the first start."""
+    """Return the `serve` options of a single-node cluster, creating its secret file on first use."""
     directory.mkdir(parents=True, exist_ok=True)
-    raft = f"127.0.0.1:{free_port(RAFT_PORT if http is None else 0)}"  # who names one address has several of these
+    # A custom --http suggests several dev nodes, so leave the default Raft port alone.
+    raft = f"127.0.0.1:{free_port(RAFT_PORT if http is None else 0)}"
     return {
         "data_dir": directory / "n1",
         "node_id": "n1",
@@ -68,13 +71,13 @@ def dev_options(directory: Path, http: str | None) -> dict[str, Any]:
 
 
 def state_directory() -> Path:
-    """Where programs keep what should outlive a restart (XDG Base Directory)."""
+    """Return the default data directory, following the XDG Base Directory specification."""
     home = os.environ.get("XDG_STATE_HOME")
     return (Path(home) if home else Path.home() / ".local" / "state") / "horae" / "dev"
 
 
 def ensure_secret(path: Path) -> Path:
-    """The secret file, made when it is not there; nobody else may ever read it, so it is born with mode 0600."""
+    """Create a random cluster secret with mode 0600 unless the file exists, and return its path."""
     import secrets
 
     try:
@@ -87,7 +90,7 @@ def ensure_secret(path: Path) -> Path:
 
 
 def free_port(preferred: int) -> int:
-    """`preferred` when nothing listens there, else (or for 0) one that the system picks."""
+    """Return `preferred` if it is free and nonzero, otherwise a port chosen by the system."""
     import socket
 
     for port in dict.fromkeys((preferred, 0)):
@@ -99,4 +102,4 @@ def free_port(preferred: int) -> int:
                 continue
             found: int = probe.getsockname()[1]
             return found
-    raise click.ClickException("There is no free port on 127.0.0.1.")
+    raise click.ClickException("No free port on 127.0.0.1.")

@@ -1,4 +1,4 @@
-"""`horae run`: the history of a job, single runs, their logs, cancelling and redriving them."""
+"""The `horae run` commands."""
 
 from __future__ import annotations
 
@@ -11,99 +11,30 @@ from horae.cli.support.api import CallRefused, call, find_job, looks_like_an_id,
 from horae.cli.support.completers import complete_dead_runs, complete_jobs, complete_runs
 from horae.cli.support.output import Json, cell, fields, output_option, show, table
 from horae.cli.support.paging import page_options, with_more
-from horae.cli.support.progress import progress
+from horae.cli.support.progress import PROGRESS_MIN_ITEMS, progress
 from horae.cli.support.watch import answer_or_watch, watch_option
-
-if TYPE_CHECKING:
-    from httpapi.client.client import Client
-
-run_argument = click.argument("run_id", envvar="HORAE_RUN_ID", shell_complete=complete_runs)
-token_option = click.option(
-    "--fence-token",
-    envvar="HORAE_FENCE_TOKEN",
-    show_envvar=True,
-    required=True,
-    type=click.IntRange(0),
-    help="The attempt's token, as the target was told it (Horae-Fence-Token).",
-)
-
-
-@click.command()
-@run_argument
-@token_option
-@click.option(
-    "--outcome",
-    type=click.Choice(["succeeded", "failed"]),
-    default="succeeded",
-    show_default=True,
-    help="How the attempt ended.",
-)
-@click.option("--detail", help="One line about it, for the history.")
-@click.option("--log-file", type=click.File("rb"), help="What the attempt put out, its log; - reads standard input.")
-@server_option
-@output_option
-def complete(
-    server: str,
-    output: str | None,
-    run_id: str,
-    fence_token: int,
-    outcome: str,
-    detail: str | None,
-    log_file: IO[bytes] | None,
-) -> None:
-    """Report the end of an attempt whose target answered 202 with Horae-Completion: async.
-
-    \b
-    Examples:
-      horae run complete 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --fence-token 1 --log-file work.log
-      horae run complete 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --fence-token 1 --outcome failed --detail 'disk full'
-    """
-    log = None if log_file is None else log_file.read().decode("utf-8", "replace")
-
-    async def work(client: Client) -> Json:
-        return await client.complete_run(run_id, fence_token=fence_token, outcome=outcome, detail=detail, output=log)
-
-    answer = call(server, work)
-    show(answer, output, _completed)
-
-
-@click.command()
-@run_argument
-@token_option
-@click.option("--progress", help="How far it is, for people; shown with the run.")
-@server_option
-@output_option
-def heartbeat(server: str, output: str | None, run_id: str, fence_token: int, progress: str | None) -> None:
-    """Say that an attempt goes on whose target answered 202. Exits with 1 when it is over, and its work can stop.
-
-    \b
-    Example:
-      horae run heartbeat 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --fence-token 1 --progress '40 of 100 files'
-    """
-    answer = call(server, lambda client: client.heartbeat_run(run_id, fence_token=fence_token, progress=progress))
-    show(answer, output, _extended)
-
-
-def _completed(one: Json) -> str:
-    return f"run {one['run_id']} is {one['state']}"
-
-
-def _extended(one: Json) -> str:
-    until = one["lease_until"]
-    return f"run {one['run_id']} goes on" + (f"; to be heard again before {until}" if until else "")
-
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client, LogEvent
 
 LIST_DEFAULT = 20
-PROGRESS_FROM = 20
-"""Runs from which on a bar shows how far it is."""
+
+_run_argument = click.argument("run_id", envvar="HORAE_RUN_ID", shell_complete=complete_runs)
+_fence_token_option = click.option(
+    "--fence-token",
+    envvar="HORAE_FENCE_TOKEN",
+    show_envvar=True,
+    required=True,
+    type=click.IntRange(0),
+    help="Fencing token of the attempt, from the Horae-Fence-Token request header.",
+)
 
 
 @click.group()
 def run() -> None:
-    """List, show and cancel runs, and read their logs.
+    """Inspect and manage job runs and their logs.
+
+    To start a run, use `horae job run`.
 
     \b
     Example:
@@ -111,17 +42,13 @@ def run() -> None:
     """
 
 
-run.add_command(complete)
-run.add_command(heartbeat)
-
-
 @run.command("list")
 @click.argument("job", metavar="[JOB]", required=False, shell_complete=complete_jobs)
-@click.option("--state", "states", multiple=True, help="Only runs in this state; may be repeated.")
-@click.option("--from", "from_", help="Only runs due at or after this time (RFC 3339, with its offset).")
-@click.option("--to", help="Only runs due before this time.")
+@click.option("--state", "states", multiple=True, help="Filter by state. Can be repeated.")
+@click.option("--from", "from_", help="Show runs due at or after this time (RFC 3339 with offset).")
+@click.option("--to", help="Show runs due before this time.")
 @page_options(limit=LIST_DEFAULT, has_all=False)
-@click.option("--team", help="Look for the job's name in this team only.")
+@click.option("--team", help="Team that owns JOB. Without JOB, filter dead runs by team.")
 @watch_option
 @server_option
 @output_option
@@ -137,8 +64,10 @@ def list_runs(
     limit: int,
     cursor: str | None,
 ) -> None:
-    """List the runs of a job (its name or id), newest first. Skipped ticks are runs too.
-    Without a job, with --state dead: the dead runs of all, or of a --team.
+    """List a job's runs, newest first.
+
+    JOB is a job name or ID. Skipped ticks are listed as runs. To list the dead runs of all jobs, omit JOB and pass
+    --state dead.
 
     \b
     Examples:
@@ -148,9 +77,7 @@ def list_runs(
       horae run list nightly-report --watch
     """
     if job is None and (states != ("dead",) or from_ is not None or to is not None):
-        raise click.UsageError(
-            "Say whose runs: horae run list JOB. The dead runs of all jobs are listed with --state dead alone."
-        )
+        raise click.UsageError("Missing argument JOB. It is optional only with --state dead and no --from or --to.")
 
     async def work(client: Client) -> Json:
         from httpapi.client.client import Refused
@@ -163,7 +90,7 @@ def list_runs(
 
         if looks_like_an_id(job):
             try:
-                return await runs_of(job)  # a deleted job is found by its id only, and its history stays
+                return await runs_of(job)  # A deleted job keeps its history but is found only by ID.
             except Refused as refusal:
                 if refusal.status != 404:
                     raise
@@ -190,11 +117,13 @@ def show_run(server: str, output: str | None, run_id: str, watch: bool) -> None:
 
 @run.command()
 @click.argument("run_id", shell_complete=complete_runs)
-@click.option("--reason", help="Why, for the history.")
+@click.option("--reason", help="Reason for cancelling the run.")
 @server_option
 @output_option
 def cancel(server: str, output: str | None, run_id: str, reason: str | None) -> None:
-    """Cancel a run that is not over: its attempt is killed, and none follows.
+    """Cancel an unfinished run.
+
+    A running attempt is killed, and the run is not retried.
 
     \b
     Example:
@@ -205,12 +134,13 @@ def cancel(server: str, output: str | None, run_id: str, reason: str | None) -> 
 
 @run.command()
 @click.argument("run_id", shell_complete=complete_runs)
-@click.option("--attempt", type=click.IntRange(1), help="Which attempt. [default: the one running, or the last]")
-@click.option("-f", "--follow", is_flag=True, help="Go on with what comes, through retries, until the run is over.")
+@click.option("--attempt", type=click.IntRange(1), help="Attempt number. [default: the latest attempt]")
+@click.option("-f", "--follow", is_flag=True, help="Stream output, across retries, until the run finishes.")
 @server_option
 def logs(server: str, run_id: str, attempt: int | None, follow: bool) -> None:
-    """Print what an attempt put out, from whichever node has it. With --follow, a run that has not begun is waited for;
-    what is not output (the next attempt, the end) is told on stderr.
+    """Print the output of a run.
+
+    With --follow, the command waits for the run to start and reports new attempts and the final state on stderr.
 
     \b
     Examples:
@@ -231,14 +161,14 @@ def logs(server: str, run_id: str, attempt: int | None, follow: bool) -> None:
 def _print_event(event: LogEvent) -> None:
     if event.piece is not None:
         if event.cut_bytes:
-            click.echo(f"[{event.cut_bytes} bytes are not kept]", err=True)
+            click.echo(f"[{event.cut_bytes} bytes truncated]", err=True)
         click.echo(event.piece.data, nl=False)
         return
     click.echo(_told(event.name, event.data), err=True)
 
 
 def _told(name: str, data: Json) -> str:
-    """What a person is told of a log besides the output."""
+    """Format a log stream event that carries no output."""
     if name == "attempt":
         return f"--- attempt {data.get('attempt')} on {cell(data.get('node'))}"
     if name == "end":
@@ -249,15 +179,15 @@ def _told(name: str, data: Json) -> str:
 
 @run.command()
 @click.argument("run_ids", metavar="[RUN_ID]...", nargs=-1, shell_complete=complete_dead_runs)
-@click.option("--job", shell_complete=complete_jobs, help="All dead runs of this job (its name or id).")
-@click.option("--team", help="All dead runs of this team; with --job, where to look for its name.")
+@click.option("--job", shell_complete=complete_jobs, help="Redrive all dead runs of this job (name or ID).")
+@click.option("--team", help="Redrive all dead runs of this team. With --job, the team that owns the job.")
 @server_option
 @output_option
 def redrive(server: str, output: str | None, run_ids: tuple[str, ...], job: str | None, team: str | None) -> None:
-    """Try dead runs anew, by the current definition of their job.
+    """Retry dead runs using the job's current definition.
 
-    A run with the reason `lost` may already have done its work. --job and --team include such runs.
-    Exits with 1 if any run is refused.
+    A run with the reason `lost` may already have done its work; --job and --team include such runs. Exits with 1 if any
+    run is rejected.
 
     \b
     Examples:
@@ -266,11 +196,11 @@ def redrive(server: str, output: str | None, run_ids: tuple[str, ...], job: str 
       horae run redrive --team billing
     """
     if bool(run_ids) == (job is not None or team is not None):
-        raise click.UsageError("Say which: either run ids, or --job, or --team.")
+        raise click.UsageError("Specify either run IDs or a filter (--job, --team), but not both.")
 
     async def work(client: Client) -> Json:
         if run_ids:
-            with progress("redriving", len(run_ids), least=PROGRESS_FROM) as told:
+            with progress("redriving", len(run_ids), min_total=PROGRESS_MIN_ITEMS) as told:
                 for run_id in run_ids:
                     await client.redrive_run(run_id)
                     told()
@@ -284,8 +214,55 @@ def redrive(server: str, output: str | None, run_ids: tuple[str, ...], job: str 
         raise CallRefused("Some runs were not redriven. Run `horae run redrive RUN_ID` to see the reason.")
 
 
+@run.command()
+@_run_argument
+@_fence_token_option
+@click.option(
+    "--outcome",
+    type=click.Choice(["succeeded", "failed"]),
+    default="succeeded",
+    show_default=True,
+    help="Outcome of the attempt.",
+)
+@click.option("--detail", help="One-line message to record with the attempt.")
+@click.option("--log-file", type=click.File("rb"), help="File to store as the attempt's log. Use - for standard input.")
+@server_option
+@output_option
+def complete(server: str, output: str | None, run_id: str, log_file: IO[bytes] | None, **report: Any) -> None:
+    """Report the result of an asynchronous attempt.
+
+    An attempt is asynchronous if its target responded with status 202 and the header `Horae-Completion: async`.
+
+    \b
+    Examples:
+      horae run complete 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --fence-token 1 --log-file work.log
+      horae run complete 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --fence-token 1 --outcome failed --detail 'disk full'
+    """
+    log = None if log_file is None else log_file.read().decode("utf-8", "replace")
+    show(call(server, lambda client: client.complete_run(run_id, output=log, **report)), output, _state)
+
+
+@run.command()
+@_run_argument
+@_fence_token_option
+@click.option("--progress", help="Progress message to show with the run.")
+@server_option
+@output_option
+def heartbeat(server: str, output: str | None, run_id: str, fence_token: int, progress: str | None) -> None:
+    """Extend the lease of an asynchronous attempt.
+
+    Exits with 1 if the attempt has already ended, in which case the target should stop working on it.
+
+    \b
+    Example:
+      horae run heartbeat 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --fence-token 1 --progress '40 of 100 files'
+    """
+    response = call(server, lambda client: client.heartbeat_run(run_id, fence_token=fence_token, progress=progress))
+    show(response, output, _extended)
+
+
 async def _redrive_all(client: Client, job_id: str | None, team: str | None) -> Json:
-    """Slice after slice, from the newest to the oldest: each run is looked at once."""
+    """Redrive dead runs page by page, newest first, visiting each run once."""
     redriven = refused = 0
     cursor: str | None = None
     with progress("redriving", None) as told:
@@ -300,14 +277,23 @@ async def _redrive_all(client: Client, job_id: str | None, team: str | None) -> 
 
 
 def _redriven(done: Json) -> str:
-    refused = f", {done['refused']} refused" if done["refused"] else ""
-    return f"{done['redriven']} redriven{refused}"
+    rejected = f", {done['refused']} rejected" if done["refused"] else ""
+    return f"{done['redriven']} redriven{rejected}"
 
 
-def _cancelled(one: Json) -> str:
-    if one["effective"]:
-        return f"run {one['run_id']} is {one['state']}"
-    return f"run {one['run_id']} will be cancelled; {one['node']} has not confirmed yet that its attempt is gone"
+def _state(run: Json) -> str:
+    return f"run {run['run_id']} is {run['state']}"
+
+
+def _extended(run: Json) -> str:
+    until = run["lease_until"]
+    return f"run {run['run_id']} is in progress" + (f"; send the next heartbeat before {until}" if until else "")
+
+
+def _cancelled(run: Json) -> str:
+    if run["effective"]:
+        return _state(run)
+    return f"run {run['run_id']} will be cancelled; node {run['node']} has not yet confirmed that the attempt stopped"
 
 
 def _run_table(page: Json, *, with_job: bool) -> str:

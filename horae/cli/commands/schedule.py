@@ -1,4 +1,4 @@
-"""`horae schedule`: what an expression means, worked out on this machine; needs no server."""
+"""The `horae schedule` commands, which run locally."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ LINE_BYTES_MAX = 64 * 1024
 
 
 class PreviewRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One line of `--batch`."""
+    """One input line of `--batch`."""
 
     schedule: str | list[str]
     tz: str | None = None
-    """Needed; its absence is refused like an unknown zone, with what to write."""
+    """Required. A missing zone gets the same helpful error as an unknown one."""
     from_: str = msgspec.field(name="from")
     n: Annotated[int, msgspec.Meta(ge=0, le=TICKS_MAX)] = 10
     job_id: str = ""
@@ -43,7 +43,7 @@ class PreviewRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
 
 @click.group()
 def schedule() -> None:
-    """What schedules mean.
+    """Preview schedule expressions without a server.
 
     \b
     Example:
@@ -53,26 +53,26 @@ def schedule() -> None:
 
 @schedule.command()
 @click.argument("expressions", nargs=-1, metavar="[EXPR]...")
-@click.option("--tz", help="An IANA time zone, such as Europe/Berlin.")
-@click.option("--from", "from_text", help="RFC 3339; without an offset it is read in --tz. Default: now.")
-@click.option("-n", "count", type=click.IntRange(1, TICKS_MAX), default=10, show_default=True, help="How many ticks.")
-@click.option("--job-id", default="", help="Whose H values are shown.")
+@click.option("--tz", help="IANA time zone, such as Europe/Berlin. Required without --batch.")
+@click.option("--from", "from_text", help="Start time (RFC 3339). Without an offset, it is local to --tz. [default: now]")
+@click.option("-n", "count", type=click.IntRange(1, TICKS_MAX), default=10, show_default=True, help="Number of ticks to show.")
+@click.option("--job-id", default="", help="Job ID that determines the values of H (hashed) fields.")
 @click.option(
     "--dst-gap",
     type=click.Choice(["after", "skip"]),
     default="after",
     show_default=True,
-    help="What becomes of wall times that a clock change leaves out.",
+    help="Policy for local times that a daylight saving change skips: run after the gap, or skip the tick.",
 )
 @click.option(
     "--dst-fold",
     type=click.Choice(["default", "first", "both", "last"]),
     default="default",
     show_default=True,
-    help="Which pass of wall times that come twice.",
+    help="Policy for local times that a daylight saving change repeats: which occurrence runs.",
 )
 @output_option
-@click.option("--batch", type=click.File("rb"), help="JSON lines to preview, one answer each; - is standard input.")
+@click.option("--batch", type=click.File("rb"), help="Read one JSON request per line from this file and print one result per line. Use - for standard input.")
 def preview(
     expressions: tuple[str, ...],
     tz: str | None,
@@ -84,7 +84,9 @@ def preview(
     output: str | None,
     batch: BinaryIO | None,
 ) -> None:
-    """Show the next ticks of a cron expression (of several: of their union), in words too.
+    """Describe a schedule and show its next ticks.
+
+    Several expressions are combined into one schedule.
 
     \b
     Examples:
@@ -98,9 +100,9 @@ def preview(
         _answer_batch(batch, sys.stdout.buffer)
         return
     if not expressions:
-        raise click.UsageError('Give an expression, such as "0 2 * * *", or --batch.')
+        raise click.UsageError('Specify an expression, such as "0 2 * * *", or --batch.')
     if tz is None:
-        raise click.UsageError("A schedule means something only in a time zone: give --tz, such as --tz Europe/Berlin.")
+        raise click.UsageError("A time zone is required. Pass --tz, for example --tz Europe/Berlin.")
     spec = ScheduleSpec(expressions=expressions, tz=tz, dst_gap=dst_gap, dst_fold=dst_fold)
     try:
         compiled = compile_schedule(spec, job_id)
@@ -125,17 +127,17 @@ def _no_more_than_batch() -> None:
     context = click.get_current_context()
     given = {name for name in context.params if context.get_parameter_source(name) is not ParameterSource.DEFAULT}
     if given - {"batch", "output"}:
-        raise click.UsageError("--batch takes everything else from its lines.")
+        raise click.UsageError("--batch cannot be combined with expressions or other schedule options.")
 
 
 def _answer_batch(lines: BinaryIO, answers: BinaryIO) -> None:
     for line in _bounded_lines(lines):
         answers.write(_answer_line(line) + b"\n")
-        answers.flush()  # who writes a line and waits for its answer must not wait for ever
+        answers.flush()  # The caller may wait for each result before it sends the next line.
 
 
 def _bounded_lines(lines: BinaryIO) -> Iterator[bytes | None]:
-    """The lines in order; None for one that is longer than LINE_BYTES_MAX, which is never held as a whole."""
+    """Yield each line, or None for a line longer than LINE_BYTES_MAX, which is discarded in chunks."""
     while line := lines.readline(LINE_BYTES_MAX):
         is_cut = len(line) == LINE_BYTES_MAX and not line.endswith(b"\n")
         while is_cut and (rest := lines.readline(LINE_BYTES_MAX)) and not rest.endswith(b"\n"):
@@ -149,7 +151,7 @@ def _answer_line(line: bytes | None) -> bytes:
     except InvalidSchedule as refused:
         return msgspec.json.encode({"error": str(refused)})
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        return msgspec.json.encode({"error": f"not a preview request: {error}"})
+        return msgspec.json.encode({"error": f"invalid preview request: {error}"})
 
 
 def _ticks_of(line: bytes | None) -> list[str]:
@@ -169,5 +171,5 @@ _REQUEST = msgspec.json.Decoder(PreviewRequest)
 
 def _as_text(compiled: Schedule, zone: Zone, ticks_ms: Sequence[int], special: Sequence[str]) -> str:
     rows = [(zone.local_text(tick_ms // 1000), instant_text(tick_ms)) for tick_ms in ticks_ms]
-    ticks = table((zone.name, "UTC"), rows) if rows else "Nothing is to come."
+    ticks = table((zone.name, "UTC"), rows) if rows else "No upcoming ticks."
     return "\n".join([compiled.describe(), "", ticks, *(["", *special] if special else [])])

@@ -1,4 +1,4 @@
-"""`horae secret`: values that targets of a team's jobs are given, and that nobody is shown."""
+"""The `horae secret` commands."""
 
 from __future__ import annotations
 
@@ -13,14 +13,17 @@ from horae.cli.support.output import Json, cell, output_option, show, table
 from horae.cli.support.paging import page_options, page_work, with_more
 
 READ_BYTES_MAX = 64 * 1024
-"""More than a secret may have: the node says so."""
+"""Larger than the server's limit for a secret, so that the server reports oversized values."""
 
-team_option = click.option("--team", help="Whose it is. [default: the token's team, or 'default']")
+team_option = click.option("--team", help="Team that owns the secret. [default: the token's team, or 'default']")
 
 
 @click.group()
 def secret() -> None:
-    """Values that targets of a team's jobs are given, and that nobody is shown: a job says ${secret:NAME}.
+    """Manage secrets.
+
+    A job references a secret of its team as ${secret:NAME}. The value is passed to the job's target and is never
+    returned by the API.
 
     \b
     Example:
@@ -33,15 +36,17 @@ def secret() -> None:
 @secret.command("set")
 @click.argument("name", shell_complete=complete_secrets)
 @team_option
-@click.option("--from-file", "file", type=click.File("rb"), help="The file that has the value; - reads standard input.")
-@click.option("--version", type=click.IntRange(0), help="Only if it still has this version; 0: if there is none.")
+@click.option("--from-file", "file", type=click.File("rb"), help="Read the value from this file. Use - for standard input.")
+@click.option("--version", type=click.IntRange(0), help="Fail unless the secret has this version. Use 0 to create only.")
 @server_option
 @output_option
 def set_secret(
     server: str, output: str | None, name: str, team: str | None, file: IO[bytes] | None, version: int | None
 ) -> None:
-    """Set a secret. Its value is asked for without being shown, or read from a file or standard input; it is never a
-    word of the command, which others could see. A line break at its end is not a part of it.
+    """Create or update a secret.
+
+    The value is read from a hidden prompt, a file or standard input. It cannot be passed as an argument, because other
+    users could see it. A trailing newline is removed.
 
     \b
     Examples:
@@ -57,12 +62,12 @@ def set_secret(
 
 
 @secret.command("list")
-@click.option("--team", help="Only those of this team.")
+@click.option("--team", help="Filter by team.")
 @page_options()
 @server_option
 @output_option
 def list_secrets(server: str, output: str | None, team: str | None, **asked: Any) -> None:
-    """List secrets, without their values.
+    """List secrets without their values.
 
     \b
     Example:
@@ -75,10 +80,12 @@ def list_secrets(server: str, output: str | None, team: str | None, **asked: Any
 @secret.command()
 @click.argument("name", shell_complete=complete_secrets)
 @team_option
-@click.option("--version", type=click.IntRange(1), help="Only if it still has this version.")
+@click.option("--version", type=click.IntRange(1), help="Fail unless the secret has this version.")
 @server_option
 def delete(server: str, name: str, team: str | None, version: int | None) -> None:
-    """Delete a secret. Attempts that refer to it fail from then on.
+    """Delete a secret.
+
+    Later attempts of jobs that reference the secret will fail.
 
     \b
     Example:
@@ -95,13 +102,12 @@ def _value(file: IO[bytes] | None) -> str:
     try:
         text = source.read(READ_BYTES_MAX).decode()
     except UnicodeDecodeError:
-        message = "The value is not text in UTF-8; encode what is binary, for example with base64."
+        message = "The value is not valid UTF-8. Encode binary data first, for example with base64."
         raise click.UsageError(message) from None
     return text.removesuffix("\n").removesuffix("\r")
 
 
 def _is_asked_for() -> bool:
-    """Whether somebody sits at a terminal; else the value comes of a pipe."""
     return sys.stdin.isatty()
 
 

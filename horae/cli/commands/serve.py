@@ -1,4 +1,4 @@
-"""`horae serve`: one node of a cluster."""
+"""The `horae serve` command."""
 
 from __future__ import annotations
 
@@ -31,17 +31,17 @@ FILE = click.Path(dir_okay=False, path_type=Path)
 
 
 def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -> dict[str, str]:
-    """'n1=host:port,n2=host:port' as a mapping, in order."""
+    """Parse 'n1=host:port,n2=host:port' into an ordered mapping of node ID to address."""
     peers: dict[str, str] = {}
     for part in filter(None, (part.strip() for part in text.split(","))):
         node, equals, address = part.partition("=")
         if not equals or not node or not address:
-            raise click.BadParameter(f"{part!r}: write NODE=HOST:PORT, separated by commas")
+            raise click.BadParameter(f"{part!r}: expected NODE=HOST:PORT, separated by commas")
         if node in peers:
-            raise click.BadParameter(f"{node!r} is there twice")
+            raise click.BadParameter(f"duplicate node {node!r}")
         peers[node] = address
     if not peers:
-        raise click.BadParameter("names no node; write NODE=HOST:PORT, separated by commas")
+        raise click.BadParameter("no nodes given; expected NODE=HOST:PORT, separated by commas")
     return peers
 
 
@@ -52,176 +52,178 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     expose_value=False,
     type=FILE,
     callback=load_settings,
-    help="A TOML file with any of these settings; flags and the environment go before it.",
+    help="TOML file with any of these settings. Flags and environment variables take precedence.",
 )
 @click.option(
-    "--print-config", is_flag=True, help="Check the settings, print them as such a file, and do nothing else."
+    "--print-config", is_flag=True, help="Validate the settings, print them as TOML and exit."
 )
 @setting(
     "--data-dir",
     required=True,
     type=click.Path(file_okay=False, path_type=Path),
-    help="Where this node keeps its log and state.",
+    help="Directory for this node's Raft log, state and run logs.",
 )
-@setting("--node-id", required=True, help="This node's name among --peers.")
-@setting("--http", default="127.0.0.1:8101", show_default=True, help="API address.")
-@setting("--raft", default="127.0.0.1:7101", show_default=True, help="Where the other nodes reach this one.")
+@setting("--node-id", required=True, help="Unique ID of this node. A member's ID must appear in --peers.")
+@setting("--http", default="127.0.0.1:8101", show_default=True, help="API listen address.")
+@setting("--raft", default="127.0.0.1:7101", show_default=True, help="Listen address for Raft traffic.")
 @setting(
     "--peers",
     required=True,
     callback=parse_peers,
-    help="Every member's raft address, this one's too: n1=HOST:PORT,n2=HOST:PORT,n3=HOST:PORT",
+    help="Raft addresses of all members, including this node: n1=HOST:PORT,n2=HOST:PORT,n3=HOST:PORT",
 )
-@setting("--cluster-secret-file", required=True, type=FILE, help="The same 16 bytes or more on every node.")
-@setting("--bootstrap", is_flag=True, help="The very first start of a cluster.")
+@setting("--cluster-secret-file", required=True, type=FILE, help="File with the shared cluster secret (at least 16 bytes, identical on every node).")
+@setting("--bootstrap", is_flag=True, help="Initialize a new cluster. Use only for the first start.")
 @setting(
     "--worker",
     is_flag=True,
-    help="Only run what the members fire: no member, no vote. --peers names the members, --raft is not used.",
+    help="Run as a non-voting worker that only executes jobs. --peers lists the members; --raft is ignored.",
 )
 @setting(
     "--insecure",
     is_flag=True,
-    help="Listen elsewhere than on loopback although others on the network could read what is said.",
+    help="Allow unencrypted listeners, and --auth none, on non-loopback addresses.",
 )
 @setting(
     "--tls-cert",
     type=FILE,
-    help="PEM file of this node's certificate and what leads to its authority: the API speaks TLS, on every node.",
+    help="Certificate chain (PEM) that enables TLS for the API. Set it on all nodes or none.",
 )
-@setting("--tls-key", type=FILE, help="PEM file of its key. Both are read again within seconds of a change.")
+@setting("--tls-key", type=FILE, help="Private key (PEM) for --tls-cert. Both files are reloaded when they change.")
 @setting(
     "--tls-ca",
     type=FILE,
-    help="PEM file of the authorities that vouch for the other nodes. [default: those of the machine]",
+    help="CA certificates (PEM) for verifying the other nodes' APIs. [default: system CAs]",
 )
 @setting(
     "--raft-tls-cert",
     type=FILE,
-    help="PEM file of a certificate: the nodes' logs speak TLS to one another, on every node.",
+    help="Certificate (PEM) that enables mutual TLS for Raft traffic. Set it on all nodes or none.",
 )
-@setting("--raft-tls-key", type=FILE, help="PEM file of its key.")
-@setting("--raft-tls-ca", type=FILE, help="PEM file of the authority whose certificates all nodes must show here.")
+@setting("--raft-tls-key", type=FILE, help="Private key (PEM) for --raft-tls-cert.")
+@setting("--raft-tls-ca", type=FILE, help="CA certificate (PEM) for verifying Raft peers.")
 @setting(
     "--auth",
     type=click.Choice(AUTH_MODES),
-    help="tokens: permanently require tokens on every node of the cluster; teams then need a grant for command and "
-    "container targets (`horae team set --target-types`). none: follow the cluster. "
-    "[default: tokens; none if --http is on loopback]",
+    help="Authentication mode. 'tokens' permanently requires tokens on every node; teams then need a grant for command "
+    "and container targets (`horae team set --target-types`). 'none' requires tokens only if the cluster already does. "
+    "[default: none if --http is on loopback, otherwise tokens]",
 )
 @setting(
     "--open",
     default=PROBES_OPEN_DEFAULT,
     show_default=True,
-    help=f"Of {', '.join(PROBES)}, what needs no token all the same.",
+    help=f"Comma-separated endpoints that need no token, from: {', '.join(PROBES)}.",
 )
 @setting(
     "--allow-link-local",
     is_flag=True,
-    help="Let jobs call link-local addresses, such as a cloud's metadata service. The same on every node.",
+    help="Allow jobs to call link-local addresses, such as a cloud metadata service. Use the same value on every node.",
 )
 @setting(
     "--allow-egress",
     default="",
     metavar="CIDR,…",
-    help="Networks that jobs may call although --deny-egress names them or they are this machine.",
+    help="Networks that jobs may call even if they match --deny-egress or belong to this machine.",
 )
 @setting("--deny-egress", default="", metavar="CIDR,…", help="Networks that jobs must not call.")
 @target_options
 @setting(
     "--callback-url",
-    help="Where targets that complete attempts themselves reach the API. [default: this node, at --http]",
+    help="API URL that asynchronous targets use to report results. [default: this node's --http address]",
 )
 @setting(
-    "--slots", type=click.IntRange(1), default=SLOTS_DEFAULT, show_default=True, help="Attempts that run here at once."
+    "--slots", type=click.IntRange(1), default=SLOTS_DEFAULT, show_default=True, help="Maximum concurrent attempts on this node."
 )
 @setting(
     "--container-slots",
     type=click.IntRange(0),
     default=CONTAINER_SLOTS_DEFAULT,
     show_default=True,
-    help="Of the slots, those for containers.",
+    help="Number of slots that container attempts may use.",
 )
-@setting("--command-slots", type=click.IntRange(0), help="Of the slots, those for commands. [default: all]")
+@setting("--command-slots", type=click.IntRange(0), help="Number of slots that command attempts may use. [default: all]")
 @setting(
     "--tag",
     "tags",
     multiple=True,
     metavar="NAME=VALUE",
     callback=lambda context, parameter, texts: parse_tags("--tag", texts),
-    help="What this node has; jobs with run_on ask for it. May be repeated.",
+    help="Node tag that jobs can select with run_on. Can be repeated.",
 )
 @setting(
     "--ahead",
     type=click.IntRange(0),
     default=AHEAD_DEFAULT,
     show_default=True,
-    help="Claims that are held ahead of their time.",
+    help="Maximum number of runs to claim before their start time.",
 )
 @setting(
     "--keep-days",
     type=click.FloatRange(0, 3650),
     default=RUNS_KEEP_DAYS_DEFAULT,
     show_default=True,
-    help="How long runs stay in the history, if neither job nor team says. The same on every node.",
+    help="Days to keep run history unless the job or team overrides it. Use the same value on every node.",
 )
 @setting(
     "--raft-log-mib",
     type=click.IntRange(1, RAFT_LOG_MIB_MAX),
     default=RAFT_LOG_MIB_DEFAULT,
     show_default=True,
-    help="How much of the replicated log is kept; a node that was away for longer gets a copy of the state.",
+    help="Raft log size to retain, in MiB. A node that falls further behind receives a snapshot.",
 )
 @setting(
     "--log-mib",
     type=click.IntRange(1),
     default=LOG_MIB_DEFAULT,
     show_default=True,
-    help="What the logs of runs may take of this node's disk; beyond it the oldest go.",
+    help="Disk space for run logs on this node, in MiB. The oldest logs are deleted first.",
 )
 @setting(
     "--log-store",
     metavar="s3://BUCKET/PREFIX",
-    help="Where the logs of ended attempts go, too; with credentials as for any AWS client. [default: nowhere]",
+    help="S3 location for archiving the logs of finished attempts. Uses the standard AWS credentials.",
 )
-@setting("--log-store-endpoint", metavar="URL", help="The server of --log-store, when it is not AWS.")
+@setting("--log-store-endpoint", metavar="URL", help="Endpoint of an S3-compatible server for --log-store.")
 @setting(
     "--log-level",
     type=click.Choice(LOG_LEVELS),
     default="info",
     show_default=True,
-    help="The least severe lines that are logged.",
+    help="Minimum level of log messages.",
 )
 @setting(
-    "--log-format", type=click.Choice(LOG_FORMATS), default="text", show_default=True, help="How lines are logged."
+    "--log-format", type=click.Choice(LOG_FORMATS), default="text", show_default=True, help="Format of log messages."
 )
 @setting(
     "--otel-endpoint",
     metavar="URL",
-    help="An OTLP receiver (HTTP), such as http://collector:4318, that is sent a span an attempt. [default: none]",
+    help="OTLP/HTTP endpoint that receives one trace span per attempt, such as http://collector:4318.",
 )
 @setting(
     "--requests-per-s",
     type=click.IntRange(min=0),
     default=REQUESTS_PER_S_DEFAULT,
     show_default=True,
-    help="Requests that one client may make in a second; 0: no limit. Those of this machine are not limited.",
+    help="Rate limit per client, in requests per second. 0 disables it. Local clients are exempt.",
 )
-@setting("--access-log", is_flag=True, help="Log a line for each request to the API, at level info.")
+@setting("--access-log", is_flag=True, help="Log every API request at info level.")
 def serve(print_config: bool, **options: Any) -> None:
-    """Run one node of a cluster. SIGTERM drains it: it hands over, finishes or gives back what it holds, and leaves.
+    """Run a cluster node.
+
+    On SIGTERM, the node drains: it transfers leadership, finishes or releases its claimed runs, and exits.
 
     \b
-    Example (on each of three machines, with its own --node-id and addresses):
+    Example (three members, each with its own --node-id and addresses):
       horae serve --data-dir /var/lib/horae --node-id n1 --http 10.0.0.1:8101 --raft 10.0.0.1:7101 \\
           --peers n1=10.0.0.1:7101,n2=10.0.0.2:7101,n3=10.0.0.3:7101 \\
           --cluster-secret-file secret --bootstrap --insecure
     \b
-    Example (the settings in a file: data_dir = "/var/lib/horae", a table [peers], …):
+    Example (settings from a file):
       horae serve --config /etc/horae/horae.toml
       horae serve --config /etc/horae/horae.toml --slots 64 --print-config
     \b
-    Example (more machines to run jobs on; they come and go without touching the quorum):
+    Example (a worker, which adds capacity without affecting the quorum):
       horae serve --worker --data-dir /var/lib/horae --node-id w1 --http 10.0.0.4:8101 \\
           --peers n1=10.0.0.1:7101,n2=10.0.0.2:7101,n3=10.0.0.3:7101 --cluster-secret-file secret --insecure
     """
@@ -240,7 +242,7 @@ def _check(options: dict[str, Any]) -> None:
 
 
 def run(options: dict[str, Any]) -> None:
-    """Serve until told to stop, then exit. Settings that cannot work are wrong usage (exit code 2)."""
+    """Run the node until it stops, then exit. Invalid settings are usage errors (exit code 2)."""
     from horae.server.serve import run_node
 
     try:

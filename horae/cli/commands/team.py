@@ -1,4 +1,4 @@
-"""`horae team`: what teams may use."""
+"""The `horae team` commands."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ SETTINGS = ("max_concurrent", "weight", "max_jobs", "notify", "keep_runs", "keep
 
 
 class Limit(click.ParamType[int | None]):
-    """A number, or 'none' to lift the limit."""
+    """A non-negative integer, or 'none' for no limit."""
 
     name = "N|none"
 
@@ -27,7 +27,7 @@ class Limit(click.ParamType[int | None]):
         if value is None or value == "none":
             return None
         if not (str(value).isascii() and str(value).isdigit()):
-            self.fail(f"{value!r} is not a number of 0 or more, nor none", parameter, context)
+            self.fail(f"{value!r} must be a non-negative integer or 'none'", parameter, context)
         return int(value)
 
 
@@ -60,7 +60,7 @@ class TargetTypes(click.ParamType[list[str] | None]):
 
 @click.group()
 def team() -> None:
-    """What teams may use: quotas, weights, limits.
+    """Manage team quotas and settings.
 
     \b
     Example:
@@ -70,21 +70,24 @@ def team() -> None:
 
 @team.command("set")
 @click.argument("team", metavar="TEAM", shell_complete=complete_teams)
-@click.option("--max-concurrent", type=Limit(), help="Runs under way at once; none: no quota.")
-@click.option("--weight", type=click.IntRange(1), help="Its share beside other teams, when runs have to wait.")
-@click.option("--max-jobs", type=Limit(), help="Jobs that it may define; none: no limit.")
-@click.option("--notify", type=JsonObject(), help="Whom its jobs tell, as in a job (docs/notifications.md).")
-@click.option("--keep-runs", type=Limit(), help="Runs of a job that stay in its history; none: any number.")
-@click.option("--keep-days", type=Days(), help="Days that runs stay in the history; none: as the cluster says.")
+@click.option("--max-concurrent", type=Limit(), help="Maximum concurrent runs, or 'none' for no limit.")
+@click.option("--weight", type=click.IntRange(1), help="Share of capacity relative to other teams when runs are queued.")
+@click.option("--max-jobs", type=Limit(), help="Maximum number of jobs, or 'none' for no limit.")
+@click.option("--notify", type=JsonObject(), help="Default notification settings for the team's jobs. See docs/notifications.md.")
+@click.option("--keep-runs", type=Limit(), help="Number of runs to keep per job, or 'none' for no limit.")
+@click.option("--keep-days", type=Days(), help="Days to keep run history, or 'none' for the cluster default.")
 @click.option(
     "--target-types",
     type=TargetTypes(),
-    help="Target types it may use, of http,container,command,noop; default: http where tokens are required, else all.",
+    help="Comma-separated target types that the team may use: http, container, command, noop. 'default' allows only "
+    "http if the cluster requires tokens, otherwise all types.",
 )
 @server_option
 @output_option
 def set_team(server: str, output: str | None, team: str, **options: Any) -> None:
-    """Change what a team may use. What is not named stays as it is.
+    """Update a team's settings.
+
+    Omitted options keep their values.
 
     \b
     Examples:
@@ -96,7 +99,7 @@ def set_team(server: str, output: str | None, team: str, **options: Any) -> None
     changes = {name: value for name, value in options.items() if name in _given()}
     if not changes:
         names = ", ".join("--" + name.replace("_", "-") for name in SETTINGS)
-        raise click.UsageError(f"Say what to change: {names}.")
+        raise click.UsageError(f"Specify at least one of: {names}.")
 
     async def work(client: Client) -> Json:
         before = await _settings(client, team)
@@ -111,7 +114,7 @@ def set_team(server: str, output: str | None, team: str, **options: Any) -> None
 @server_option
 @output_option
 def list_teams(server: str, output: str | None, **asked: Any) -> None:
-    """List the teams that have settings, jobs or runs under way.
+    """List teams that have settings, jobs or runs in progress.
 
     \b
     Example:
@@ -126,7 +129,7 @@ def list_teams(server: str, output: str | None, **asked: Any) -> None:
 @server_option
 @output_option
 def show_team(server: str, output: str | None, team: str) -> None:
-    """Show what a team may use, and what it has.
+    """Show a team's settings and usage.
 
     \b
     Example:
@@ -137,21 +140,21 @@ def show_team(server: str, output: str | None, team: str) -> None:
 
 @team.command()
 @click.argument("team", metavar="TEAM", shell_complete=complete_teams)
-@click.option("--version", type=click.IntRange(1), help="Only if the settings still have this version.")
+@click.option("--version", type=click.IntRange(1), help="Fail unless the settings have this version.")
 @server_option
 def reset(server: str, team: str, version: int | None) -> None:
-    """Give a team the defaults again. Its jobs stay.
+    """Reset a team's settings to the defaults. Its jobs are kept.
 
     \b
     Example:
       horae team reset billing
     """
     call(server, lambda client: client.delete_team(team, version=version))
-    click.echo(f"team {cell(team)} has the defaults", err=True)
+    click.echo(f"reset team {cell(team)} to the default settings", err=True)
 
 
 def _given() -> set[str]:
-    """The options that were on the command line: a limit of none must be told from one that was left out."""
+    """Return the options given on the command line, to distinguish 'none' from an omitted option."""
     context = click.get_current_context()
     source = click.core.ParameterSource.COMMANDLINE
     return {name for name in SETTINGS if context.get_parameter_source(name) is source}

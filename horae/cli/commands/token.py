@@ -1,4 +1,4 @@
-"""`horae token`: who may call the API."""
+"""The `horae token` commands."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from statemachine.model.records import ROLES
 
 @click.group()
 def token() -> None:
-    """Who may call the API, and what they may do.
+    """Manage API tokens.
 
     \b
     Example:
@@ -26,13 +26,15 @@ def token() -> None:
 
 @token.command()
 @click.argument("name")
-@click.option("--role", type=click.Choice(ROLES), required=True, help="Each may do what those before it may.")
-@click.option("--team", help="The one team that it sees and touches. [default: all]")
-@click.option("--expires-at", metavar="TIME", help="When it stops to let anybody in. [default: never]")
+@click.option("--role", type=click.Choice(ROLES), required=True, help="Role of the token. Each role includes the permissions of those listed before it.")
+@click.option("--team", help="Restrict the token to this team. [default: all teams]")
+@click.option("--expires-at", metavar="TIME", help="Token expiry time (RFC 3339). [default: never]")
 @server_option
 @output_option
 def create(server: str, output: str | None, name: str, role: str, team: str | None, expires_at: str | None) -> None:
-    """Create a token, and show it: this once, since it is kept nowhere.
+    """Create a token and print it.
+
+    The token is shown only once and cannot be retrieved later.
 
     \b
     Examples:
@@ -44,12 +46,12 @@ def create(server: str, output: str | None, name: str, role: str, team: str | No
 
 
 @token.command("list")
-@click.option("--team", help="Only those of this team.")
+@click.option("--team", help="Filter by team.")
 @page_options()
 @server_option
 @output_option
 def list_tokens(server: str, output: str | None, team: str | None, **asked: Any) -> None:
-    """List tokens, without what lets anybody in.
+    """List tokens without their secret values.
 
     \b
     Example:
@@ -63,14 +65,14 @@ def list_tokens(server: str, output: str | None, team: str | None, **asked: Any)
 @click.argument("token_id", metavar="TOKEN_ID")
 @server_option
 def revoke(server: str, token_id: str) -> None:
-    """Let nobody in with a token any more.
+    """Revoke a token.
 
     \b
     Example:
       horae token revoke 01JD0000000000000000000000
     """
     call(server, lambda client: client.revoke_token(token_id))
-    click.echo(f"token {cell(token_id)} is revoked", err=True)
+    click.echo(f"revoked token {cell(token_id)}", err=True)
 
 
 @token.command()
@@ -78,13 +80,13 @@ def revoke(server: str, token_id: str) -> None:
     "--cluster-secret-file",
     required=True,
     type=click.Path(dir_okay=False, path_type=Path),
-    help="The file that the nodes have.",
+    help="File with the cluster secret, as passed to `horae serve`.",
 )
 def bootstrap(cluster_secret_file: Path) -> None:
-    """Print an admin token that is good for five minutes: the way in before there is any, and when all are lost.
+    """Print an admin token that is valid for five minutes.
 
-    Whoever can read the cluster's secret can do this, and nobody else. It needs no node: set HORAE_TOKEN to what it
-    prints, and create a token that lasts.
+    Use it to create the first token or to recover access. It is derived from the cluster secret without contacting a
+    node. Set HORAE_TOKEN to the output, then create a long-lived token.
 
     \b
     Example:
@@ -102,7 +104,7 @@ def bootstrap(cluster_secret_file: Path) -> None:
 
 
 def _table(page: Json) -> str:
-    columns = ("TOKEN_ID", "NAME", "ROLE", "TEAM", "EXPIRES")
+    columns = ("TOKEN ID", "NAME", "ROLE", "TEAM", "EXPIRES")
     rows = [
         [one["token_id"], one["name"], one["role"], one["team"] or "all", one["expires_at"] or "never"]
         for one in page["items"]

@@ -1,4 +1,4 @@
-"""How commands call the API: the loop, and errors as sentences with exit codes."""
+"""API access for commands: run a client and convert its errors to messages and exit codes."""
 
 from __future__ import annotations
 
@@ -15,29 +15,29 @@ if TYPE_CHECKING:
     from httpapi.client.client import Client, Refused
 
 T = TypeVar("T")
-WHO_VOUCHES = "Who vouches for the nodes is said by HORAE_CACERT, or the ca_file of a context (`horae context set`)."
+CA_HINT = "Set HORAE_CACERT, or the context's --ca-file (`horae context set`), to the CA that signed the certificate."
 
 __all__ = ["CallRefused", "NoAnswer", "call", "find_job", "looks_like_an_id", "server_option"]
 
 UNAUTHORIZED, FORBIDDEN, NOT_FOUND = 401, 403, 404
 TARGET_NOT_GRANTED = "urn:horae:error:target-not-granted"
-WAY_IN = "An admin makes one: `horae token create`; whoever has the cluster's secret file: `horae token bootstrap`."
+TOKEN_HINT = "Ask an admin to run `horae token create`, or run `horae token bootstrap` with the cluster secret file."
 
 
 class CallRefused(click.ClickException):
-    """The cluster refused the call."""
+    """The cluster rejected the request."""
 
     exit_code = 1
 
 
 class NoAnswer(click.ClickException):
-    """No node answered, or none could reach a majority."""
+    """No node responded, or the cluster has no quorum."""
 
     exit_code = 3
 
 
 def call(server: str, work: Callable[[Client], Awaitable[T]]) -> T:
-    """Run `work` with a client. Raises CallRefused or NoAnswer with a message for people."""
+    """Run `work` with a connected client and return its result. Raises CallRefused or NoAnswer."""
     import asyncio
 
     from httpapi.client.client import BadAddress, BadHeader, Client, ClientError, NoQuorum, Refused
@@ -54,48 +54,54 @@ def call(server: str, work: Callable[[Client], Awaitable[T]]) -> T:
     except (BadAddress, BadHeader) as fault:
         raise click.UsageError(str(fault)) from None
     except NoQuorum as fault:
-        message = f"{clean(str(fault))}\n`horae cluster status --local` shows what a single node knows."
+        message = f"{clean(str(fault))}\nRun `horae cluster status --local` to see one node's view of the cluster."
         raise NoAnswer(_with_outcome(message, fault)) from None
     except Refused as fault:
-        message = _refusal(fault) + _what_to_do(fault, has_token=token is not None, origin=token_origin)
+        message = _format_rejection(fault) + _what_to_do(fault, has_token=token is not None, origin=token_origin)
         raise CallRefused(_with_outcome(message, fault)) from None
     except ClientError as fault:
-        hint = WHO_VOUCHES if "certificate is not accepted" in str(fault) else _where_to_look()
-        raise NoAnswer(_with_outcome(f"No node answers ({fault}).\n{hint}", fault)) from None
+        hint = CA_HINT if "certificate" in str(fault) else _connection_hint()
+        raise NoAnswer(_with_outcome(f"Cannot reach the cluster ({fault}).\n{hint}", fault)) from None
 
 
 def _what_to_do(fault: Refused, *, has_token: bool, origin: str) -> str:
     if fault.status == UNAUTHORIZED and not has_token:
-        return f"\nNo token was sent: set HORAE_TOKEN, or the token_file of a context (`horae context set`).\n{WAY_IN}"
+        return f"\nNo token was sent. Set HORAE_TOKEN or the context's --token-file (`horae context set`).\n{TOKEN_HINT}"
     if fault.status == UNAUTHORIZED:
-        return f"\nThe token from {origin} is not accepted: it may have expired or been revoked.\n{WAY_IN}"
+        return f"\nThe token from {origin} was rejected. It may have expired or been revoked.\n{TOKEN_HINT}"
     if fault.status == FORBIDDEN and has_token and fault.problem.get("type") != TARGET_NOT_GRANTED:
-        return f"\nThe token from {origin} does not allow it."
-    if fault.status == NOT_FOUND and "There is no run " in str(fault):
-        return "\nThe ids of a job's runs: horae run list JOB"
+        return f"\nThe token from {origin} does not permit this operation."
+    if fault.status == NOT_FOUND and _is_run_command():
+        return "\nTo find run IDs, use `horae run list JOB`."
     return ""
 
 
-def _where_to_look() -> str:
+def _is_run_command() -> bool:
+    """Return True if the current command takes run IDs."""
+    context = click.get_current_context(silent=True)
+    return context is not None and bool(context.params.get("run_id") or context.params.get("run_ids"))
+
+
+def _connection_hint() -> str:
     choice = current_choice()
     if choice is None or choice.origin == "the default":
-        return "Is one running? `horae dev` starts one; HORAE_URL or `horae context` say where they are."
-    return f"The addresses are from {choice.origin}. Is a node running there? `horae dev` starts one on this machine."
+        return "Start a local node with `horae dev`, or select a cluster with HORAE_URL or `horae context`."
+    return f"Check the addresses from {choice.origin}, or start a local node with `horae dev`."
 
 
-def _refusal(fault: Refused) -> str:
-    lines = [clean(str(fault))]
-    for error in fault.errors:
-        message = clean(str(error.get("message")))
+def _format_rejection(rejection: Refused) -> str:
+    lines = [clean(str(rejection))]
+    for field in rejection.errors:
+        message = clean(str(field.get("message")))
         if message.lower().rstrip(".") != lines[0].lower().rstrip("."):
-            lines.append(f"  {clean(str(error.get('path') or 'body'))}: {message}")
+            lines.append(f"  {clean(str(field.get('path') or 'body'))}: {message}")
     return "\n".join(lines)
 
 
 def _with_outcome(message: str, fault: Any) -> str:
     if fault.definite:
         return message
-    return f"{message}\nIt may have happened: repeat the command with the same --idempotency-key, or look first."
+    return f"{message}\nThe request may have been applied. Check before retrying, or reuse the same --idempotency-key."
 
 
 def looks_like_an_id(text: str) -> bool:
@@ -103,7 +109,7 @@ def looks_like_an_id(text: str) -> bool:
 
 
 async def find_job(client: Client, text: str, team: str | None) -> dict[str, Any]:
-    """The job with that id, or else that name (in `team`, when one is given). Raises CallRefused."""
+    """Look up a job by ID, then by name (within `team`, if given). Raises CallRefused unless exactly one matches."""
     from httpapi.client.client import Refused
 
     if looks_like_an_id(text):
@@ -117,6 +123,6 @@ async def find_job(client: Client, text: str, team: str | None) -> dict[str, Any
         return found[0]
     if found:
         teams = ", ".join(sorted(clean(job["team"]) for job in found))
-        raise CallRefused(f"Several teams have a job named {clean(text)} ({teams}); say which with --team.")
+        raise CallRefused(f"Several teams have a job named {clean(text)} ({teams}). Select one with --team.")
     where = "" if team is None else f" in team {clean(team)}"
-    raise CallRefused(f"There is no job with the id or name {clean(text)}{where}.")
+    raise CallRefused(f"Job {clean(text)} not found{where}.")

@@ -1,4 +1,4 @@
-"""What a shell offers after Tab: names and ids that the cluster knows, if it says so in a moment."""
+"""Shell completion of names and IDs, fetched from the cluster."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ if TYPE_CHECKING:
     from httpapi.client.client import Client
 
 COMPLETE_WITHIN_S = 1.5
-"""A shell that hangs is worse than one that offers nothing."""
+"""Completion gives up after this time so that it never blocks the shell."""
 OFFERED_MAX = 100
 JOBS_ASKED_MAX = 8
-"""Jobs whose latest runs are offered."""
+"""Number of jobs whose recent runs are suggested."""
 
 Offer = Callable[["Client"], Awaitable[Iterable[CompletionItem]]]
 
 
 def _asked(context: click.Context, incomplete: str, offer: Offer) -> list[CompletionItem]:
-    """What the cluster offers that begins with what is typed; nothing when it does not answer in time."""
+    """Return the fetched candidates that start with `incomplete`, or none on error or timeout."""
     import asyncio
 
     from horae.cli.support.connection import current_tls, current_token
@@ -56,7 +56,7 @@ def complete_jobs(context: click.Context, parameter: click.Parameter, incomplete
 
 
 def complete_runs(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """The latest runs of the jobs that run next, and dead ones."""
+    """Complete the IDs of dead runs and of recent runs of the jobs that are due next."""
 
     async def offer(client: Client) -> Iterable[CompletionItem]:
         import asyncio

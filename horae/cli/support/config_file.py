@@ -1,4 +1,4 @@
-"""The settings of `horae serve` in a TOML file: what a flag or the environment says goes before it."""
+"""The TOML configuration file of `horae serve`. Flags and environment variables override it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from click.core import ParameterSource
 
 NOT_SETTINGS = frozenset({"config", "print_config", "help"})
 TABLES = {"peers": 'such as n1 = "10.0.0.1:7101"', "tags": 'such as zone = "eu"'}
-"""Settings that are written as tables."""
+"""Settings written as TOML tables, with an example for error messages."""
 ORIGINS = {
     ParameterSource.COMMANDLINE: "flag",
     ParameterSource.ENVIRONMENT: "environment",
@@ -23,7 +23,7 @@ ORIGINS = {
 
 
 def load_settings(context: click.Context, parameter: click.Parameter, path: Path | None) -> Path | None:
-    """The callback of --config: the file's values become the defaults of the flags. Raises UsageError."""
+    """Load the --config file as the defaults of the command's options. Raises UsageError."""
     if path is None:
         return None
     import tomllib
@@ -32,37 +32,35 @@ def load_settings(context: click.Context, parameter: click.Parameter, path: Path
         values = tomllib.loads(path.read_text())
     except (OSError, UnicodeDecodeError) as fault:
         raise click.UsageError(
-            f"--config {path}: cannot be read: {getattr(fault, 'strerror', None) or fault}"
+            f"--config {path}: cannot read file: {getattr(fault, 'strerror', None) or fault}"
         ) from None
     except tomllib.TOMLDecodeError as fault:
-        raise click.UsageError(f"--config {path}: this is not TOML: {fault}") from None
+        raise click.UsageError(f"--config {path}: invalid TOML: {fault}") from None
     options = {option.name: option for option in settings_of(context.command)}
     found = {}
     for name, value in values.items():
         key = name.replace("-", "_")
         if key not in options:
             near = get_close_matches(key, [str(known) for known in options], n=1)
-            hint = (
-                f"; did you mean {near[0]!r}?" if near else "; `horae serve --print-config` shows those that are there"
-            )
-            raise click.UsageError(f"--config {path}: {name} is not known{hint}")
+            hint = f"did you mean {near[0]!r}?" if near else "`horae serve --print-config` lists all settings"
+            raise click.UsageError(f"--config {path}: unknown setting {name}; {hint}")
         if key in found:
-            raise click.UsageError(f"--config {path}: {name} is there twice")
+            raise click.UsageError(f"--config {path}: duplicate setting {name}")
         found[key] = _checked(f"--config {path}: {name}", key, options[key], value)
     context.default_map = found
     return path
 
 
 def settings_of(command: click.Command) -> list[click.Option]:
-    """The options that are settings of the node."""
+    """Return the command's options that are node settings."""
     return [one for one in command.params if isinstance(one, click.Option) and one.name not in NOT_SETTINGS]
 
 
 def _checked(where: str, key: str, option: click.Option, value: Any) -> Any:
-    """The value as a flag would have it: click judges it further. Raises UsageError for one of another kind."""
+    """Check a TOML value's type and convert it to the form that click expects. Raises UsageError."""
     if key in TABLES:
         if not isinstance(value, dict) or not all(isinstance(one, str) for one in value.values()):
-            raise click.UsageError(f"{where} must be a table of texts, {TABLES[key]}")
+            raise click.UsageError(f"{where} must be a table of strings, {TABLES[key]}")
         pairs = [f"{name}={one}" for name, one in value.items()]
         return pairs if option.multiple else ",".join(pairs)
     if option.is_flag:
@@ -72,13 +70,13 @@ def _checked(where: str, key: str, option: click.Option, value: Any) -> Any:
     is_number = isinstance(option.type, click.types.IntParamType | click.types.FloatParamType)
     kinds = (int, float) if is_number else (str,)
     if isinstance(value, bool) or not isinstance(value, kinds):
-        raise click.UsageError(f"{where} must be a {'number' if is_number else 'text'}")
+        raise click.UsageError(f"{where} must be a {'number' if is_number else 'string'}")
     return value
 
 
 def print_settings(context: click.Context, values: Mapping[str, Any]) -> None:
-    """The settings in effect as a file for --config, each with where it is from."""
-    click.echo("# What `horae serve` would go by; a file for --config.")
+    """Print the effective settings as TOML, with the source of each value."""
+    click.echo("# Effective settings of `horae serve`. This output is a valid --config file.")
     tables = []
     for option in settings_of(context.command):
         name = str(option.name)
@@ -101,5 +99,5 @@ def _table(name: str, value: Mapping[str, str], origin: str) -> Iterator[str]:
 
 
 def _toml(value: Any) -> str:
-    """JSON's numbers, truth and text are TOML's, but for one character."""
+    """Encode a scalar as TOML. JSON syntax is valid TOML, except that DEL must be escaped."""
     return json.dumps(str(value) if isinstance(value, Path) else value).replace("\x7f", "\\u007f")

@@ -1,5 +1,4 @@
-"""Which cluster a command talks to, with which token, and who vouches for its nodes: flags before the environment
-before the contexts' file."""
+"""Resolve server addresses, token and CA certificates from flags, the environment and contexts, in that order."""
 
 from __future__ import annotations
 
@@ -24,7 +23,7 @@ _CHOICE = "horae.choice"
 
 
 class Choice(NamedTuple):
-    """The addresses that a command goes to, and where they were said."""
+    """The server addresses of a command and the source they came from."""
 
     servers: str
     origin: str
@@ -32,14 +31,14 @@ class Choice(NamedTuple):
 
 
 def choose_context(context: click.Context, parameter: click.Parameter, name: str | None) -> None:
-    """Remember what `horae --context` said, or HORAE_CONTEXT, for the command below."""
+    """Store the value of `horae --context` or HORAE_CONTEXT for the subcommand."""
     if name:
         is_flag = context.get_parameter_source(parameter.name or "") is ParameterSource.COMMANDLINE
         context.meta[_FLAG] = (name, is_flag)
 
 
 def choose_server(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
-    """The addresses, separated by commas. Raises UsageError for a context that is not there."""
+    """Return the comma-separated server addresses. Raises UsageError for an unknown context."""
     name, is_flag = context.meta.get(_FLAG, (None, False))
     source = context.get_parameter_source(parameter.name or "")
     if value and (source is ParameterSource.COMMANDLINE or not is_flag):
@@ -56,20 +55,22 @@ def _of_context(name: str | None, said_by: str) -> Choice:
     if name is None and contexts.current is None:
         return Choice(DEFAULT_SERVER, "the default")
     chosen = contexts.named(name or contexts.current or "")
-    origin = f"context {chosen.name} of {path}" + ("" if name is None else f", by {said_by}")
+    origin = f"context {chosen.name} in {path}" + ("" if name is None else f" (selected by {said_by})")
     return Choice(",".join(chosen.servers), origin, chosen)
 
 
 def current_choice() -> Choice | None:
-    """What the running command goes to; None in one that goes nowhere."""
+    """Return the servers of the running command, or None if it has no --server option."""
     context = click.get_current_context(silent=True)
     choice = None if context is None else context.meta.get(_CHOICE)
     return choice if isinstance(choice, Choice) else None
 
 
 def current_token() -> tuple[str | None, str]:
-    """The token to show, and where it is from. A context's token goes to that context's servers only. Raises
-    UsageError for a file that cannot be read."""
+    """Return the API token and its source. Raises UsageError if the token file is unreadable.
+
+    A context's token is sent only to that context's servers.
+    """
     token = os.environ.get(TOKEN_VARIABLE, "").strip()
     if token:
         return token, TOKEN_VARIABLE
@@ -81,7 +82,7 @@ def current_token() -> tuple[str | None, str]:
         with path.open("rb") as file:
             text = file.read(TOKEN_BYTES_MAX).decode().strip()
     except (OSError, UnicodeDecodeError) as fault:
-        raise click.UsageError(f"The token of context {choice.context.name} cannot be read: {fault}") from None
+        raise click.UsageError(f"Cannot read the token file of context {choice.context.name}: {fault}") from None
     return text or None, str(path)
 
 
@@ -90,12 +91,12 @@ server_option = click.option(
     envvar="HORAE_URL",
     show_envvar=True,
     callback=choose_server,
-    help=f"Addresses of the API, separated by commas; tried in turn. [default: the context's, else {DEFAULT_SERVER}]",
+    help=f"Comma-separated API addresses, tried in order. [default: from the context, or {DEFAULT_SERVER}]",
 )
 
 
 def current_tls() -> ssl.SSLContext | None:
-    """Who vouches for the nodes; None: whom the machine knows. Raises UsageError for a file that cannot be used."""
+    """Return a TLS context for the configured CA file, or None for the system CAs. Raises UsageError."""
     choice = current_choice()
     named = None if choice is None or choice.context is None else choice.context.ca_file
     file = os.environ.get(CA_VARIABLE, "").strip() or named
@@ -106,5 +107,5 @@ def current_tls() -> ssl.SSLContext | None:
     try:
         return ssl.create_default_context(cafile=Path(file).expanduser())
     except (OSError, ssl.SSLError) as fault:
-        reason = fault.strerror if not isinstance(fault, ssl.SSLError) else "holds no certificates in PEM"
-        raise click.UsageError(f"{file}, which says who vouches for the nodes: {reason}") from None
+        reason = fault.strerror if not isinstance(fault, ssl.SSLError) else "no PEM certificates found"
+        raise click.UsageError(f"Cannot load CA file {file}: {reason}") from None

@@ -1,4 +1,4 @@
-"""The file of contexts: clusters by name, and which of them is meant when nothing else is said."""
+"""The contexts file, which stores named cluster connections and the current context."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ FILE_KEYS = CONTEXT_KEYS[1:]
 
 @dataclass(frozen=True, kw_only=True)
 class Context:
-    """A cluster: where its nodes are, tried in turn, where the token for it is, and who vouches for its nodes."""
+    """Connection settings for one cluster. Servers are tried in order."""
 
     name: str
     servers: tuple[str, ...]
@@ -34,22 +34,22 @@ class Contexts:
     known: Mapping[str, Context] = field(default_factory=dict)
 
     def named(self, name: str) -> Context:
-        """Raises UsageError naming the nearest."""
+        """Return the named context. Raises UsageError with the closest match if it does not exist."""
         if name in self.known:
             return self.known[name]
         near = get_close_matches(name, list(self.known), n=1)
-        hint = f"; did you mean {near[0]!r}?" if near else "; `horae context list` shows those that are there."
-        raise click.UsageError(f"There is no context {name!r}{hint}")
+        hint = f"; did you mean {near[0]!r}?" if near else "; see `horae context list`."
+        raise click.UsageError(f"Unknown context {name!r}{hint}")
 
 
 def contexts_path() -> Path:
-    """Where programs keep what their user has set (XDG Base Directory)."""
+    """Return the path of the contexts file, following the XDG Base Directory specification."""
     home = os.environ.get("XDG_CONFIG_HOME")
     return (Path(home) if home else Path.home() / ".config") / "horae" / "contexts.toml"
 
 
 def read_contexts(path: Path) -> Contexts:
-    """None when there is no file. Raises UsageError naming what is wrong with it."""
+    """Read the contexts file; a missing file counts as empty. Raises UsageError if it is invalid."""
     import tomllib
 
     try:
@@ -57,11 +57,11 @@ def read_contexts(path: Path) -> Contexts:
     except FileNotFoundError:
         return Contexts()
     except (OSError, UnicodeDecodeError) as fault:
-        raise click.UsageError(f"{path}: cannot be read: {fault}") from None
+        raise click.UsageError(f"{path}: cannot read file: {fault}") from None
     try:
         values = tomllib.loads(text)
     except tomllib.TOMLDecodeError as fault:
-        raise click.UsageError(f"{path}: this is not TOML: {fault}") from None
+        raise click.UsageError(f"{path}: invalid TOML: {fault}") from None
     return _contexts(path, values)
 
 
@@ -72,7 +72,7 @@ def _contexts(path: Path, values: Mapping[str, Any]) -> Contexts:
         raise click.UsageError(f"{path}: contexts must be tables, such as [contexts.prod]")
     known = {name: _context(path, name, table) for name, table in tables.items()}
     if current is not None and current not in known:
-        raise click.UsageError(f"{path}: current is {current!r}, and there is no such context")
+        raise click.UsageError(f"{path}: current context {current!r} is not defined")
     return Contexts(current=current, known=known)
 
 
@@ -91,12 +91,12 @@ def _refuse_unknown(path: Path, values: Mapping[str, Any], known: tuple[str, ...
     for name in values:
         if name not in known:
             near = get_close_matches(name, known, n=1)
-            hint = f"; did you mean {near[0]!r}?" if near else f"; known are {', '.join(known)}"
-            raise click.UsageError(f"{path}: {prefix}{name} is not known{hint}")
+            hint = f"; did you mean {near[0]!r}?" if near else f"; valid keys are {', '.join(known)}"
+            raise click.UsageError(f"{path}: unknown key {prefix}{name}{hint}")
 
 
 def write_contexts(path: Path, contexts: Contexts) -> None:
-    """Whole or not at all; for its user's eyes. Raises UsageError."""
+    """Write the contexts file atomically with mode 0600. Raises UsageError."""
     lines = [HEADER]
     if contexts.current is not None:
         lines.append(f"current = {_quoted(contexts.current)}\n")
@@ -113,9 +113,9 @@ def write_contexts(path: Path, contexts: Contexts) -> None:
             file.write("".join(lines))
         draft.replace(path)
     except OSError as fault:
-        raise click.UsageError(f"{path}: cannot be written: {fault.strerror or fault}") from None
+        raise click.UsageError(f"{path}: cannot write file: {fault.strerror or fault}") from None
 
 
 def _quoted(text: str) -> str:
-    """JSON's text is TOML's, but for one character."""
+    """Quote a TOML string. JSON syntax is valid TOML, except that DEL must be escaped."""
     return json.dumps(text).replace("\x7f", "\\u007f")

@@ -1,7 +1,7 @@
-"""Files of jobs, YAML or JSON, one or many documents each, as plain values with the lines that they stand on.
+"""Read YAML and JSON job manifests into plain values, keeping line numbers for error messages.
 
-YAML is read by the rules of its version 1.2: `on`, `no` and `12:30` are text, and a date is text. The older rules,
-which most readers still have, would turn the `on` of a job's `notify` into `true`.
+YAML follows version 1.2, where `on`, `no`, `12:30` and dates are strings. YAML 1.1, PyYAML's default, would turn the
+key `on` in a job's `notify` into `true`.
 """
 
 from __future__ import annotations
@@ -20,22 +20,22 @@ from yaml.constructor import ConstructorError
 
 FILE_BYTES_MAX = 16 * 1024 * 1024
 NODES_MAX = 200_000
-"""Values of one document, those behind its aliases counted wherever they are used: a few lines can mean billions."""
+"""Maximum values per document, counting each use of an alias. Guards against "billion laughs" expansion."""
 ENDINGS = (".yaml", ".yml", ".json")
 STANDARD_INPUT = "-"
-TOO_MANY_DIGITS = "a number has more digits than can be read; quote it if it is meant as text"
+TOO_MANY_DIGITS = "number has too many digits; quote it if it is a string"
 LIST_NAMES = frozenset({"items", "next_cursor"})
-"""What `horae job list -o yaml` prints: a list of jobs as one document."""
+"""Top-level keys of `horae job list -o yaml`, whose output is accepted as a list of jobs."""
 _SURROGATE = re.compile("[\ud800-\udfff]")
 
 
 class ManifestFault(Exception):
-    """A file or a document that cannot be read; the message says where and why."""
+    """A manifest cannot be read. The message gives the location and the reason."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Document:
-    """One job of a file. `place`: which document it is, from 1; `lines`: where its members stand, by dotted path."""
+    """One job in a manifest. `place` is its 1-based position; `lines` maps dotted field paths to line numbers."""
 
     file: str
     place: str
@@ -43,7 +43,7 @@ class Document:
     lines: Mapping[str, int] = field(default_factory=dict)
 
     def at(self, path: str) -> str:
-        """'jobs.yaml:2:target.url (line 14)', or as much of that as is known."""
+        """Format the location of a field, such as 'jobs.yaml:2:target.url (line 14)'."""
         line = self.lines.get(path) or self.lines.get(path.partition("[")[0]) or self.lines.get("")
         where = f"{self.file}:{self.place}" + (f":{path}" if path else "")
         return where if line is None else f"{where} (line {line})"
@@ -52,8 +52,10 @@ class Document:
 def read_manifests(
     places: Sequence[str], *, is_recursive: bool = False, list_kind: str | None = None
 ) -> tuple[list[Document], list[str]]:
-    """All documents of files, folders and standard input in order, and a sentence for each that cannot be read.
-    `list_kind`: a document of that kind stands for its items."""
+    """Read files, directories and standard input. Return the documents and one message per unreadable file.
+
+    A document whose `kind` ends in `list_kind` is replaced by its items.
+    """
     documents: list[Document] = []
     faults: list[str] = []
     for place in places:
@@ -78,12 +80,12 @@ def _files(place: str, is_recursive: bool) -> Iterator[str]:
     found = path.rglob("*") if is_recursive else path.glob("*")
     files = sorted(one for one in found if one.suffix.lower() in ENDINGS and not one.name.startswith("."))
     if not files:
-        raise ManifestFault(f"{place}: the folder has no file that ends in {', '.join(ENDINGS)}")
+        raise ManifestFault(f"{place}: directory has no files ending in {', '.join(ENDINGS)}")
     yield from map(str, files)
 
 
 def read_text(file: str) -> str:
-    """The whole file, or standard input. Raises ManifestFault."""
+    """Read a file, or standard input for '-'. Raises ManifestFault."""
     try:
         if file == STANDARD_INPUT:
             data = sys.stdin.buffer.read(FILE_BYTES_MAX + 1)
@@ -91,16 +93,16 @@ def read_text(file: str) -> str:
             with Path(file).open("rb") as opened:
                 data = opened.read(FILE_BYTES_MAX + 1)
         if len(data) > FILE_BYTES_MAX:
-            raise ManifestFault(f"{file}: is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
+            raise ManifestFault(f"{file}: file is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
         return data.decode("utf-8-sig")
     except OSError as fault:
         raise ManifestFault(f"{file}: {(fault.strerror or str(fault)).lower()}") from None
     except UnicodeDecodeError:
-        raise ManifestFault(f"{file}: is not text in UTF-8") from None
+        raise ManifestFault(f"{file}: file is not valid UTF-8") from None
 
 
 def _documents(file: str, text: str, list_kind: str | None) -> Iterator[Document]:
-    """The file's documents, and instead of a document that is a list of jobs, those. Raises ManifestFault."""
+    """Yield the file's documents, expanding lists into their items. Raises ManifestFault."""
     is_json = file.endswith(".json") or (file == STANDARD_INPUT and text.lstrip()[:1] in ("{", "["))
     for number, (body, lines) in enumerate((_json_bodies if is_json else _yaml_bodies)(file, text), 1):
         _refuse_unsendable(file, body, lines)
@@ -129,7 +131,7 @@ def _is_below(path: str, start: str) -> bool:
 
 
 def _refuse_unsendable(file: str, body: Any, lines: Mapping[str, int]) -> None:
-    """What Python reads and JSON cannot say would be sent as null, or not at all. Raises ManifestFault."""
+    """Raise ManifestFault for values that JSON cannot represent, which would be sent as null or not at all."""
     left = [("", body)]
     while left:
         path, value = left.pop()
@@ -146,9 +148,9 @@ def _refuse_unsendable(file: str, body: Any, lines: Mapping[str, int]) -> None:
 
 def _why_unsendable(value: Any) -> str | None:
     if isinstance(value, float) and not isfinite(value):
-        return f"a number is larger than any that can be sent, or none: {value}"
+        return f"number is out of range or not finite: {value}"
     if isinstance(value, str) and not value.isascii() and _SURROGATE.search(value):
-        return r"a text has half a character (\ud800 to \udfff); write both halves, or the character itself"
+        return r"string contains an unpaired surrogate (\ud800 to \udfff); write the full pair or the character itself"
     return None
 
 
@@ -156,7 +158,7 @@ def _why_unsendable(value: Any) -> str | None:
 
 
 def _json_bodies(file: str, text: str) -> Iterator[tuple[Any, dict[str, int]]]:
-    """JSON values one after the other, with or without line breaks between them."""
+    """Parse a sequence of JSON values, with or without whitespace between them."""
     decoder = json.JSONDecoder(
         object_pairs_hook=lambda members: _refuse_repeats(file, members),
         parse_constant=lambda word: _refuse_constant(file, word),
@@ -167,10 +169,10 @@ def _json_bodies(file: str, text: str) -> Iterator[tuple[Any, dict[str, int]]]:
         try:
             body, end = decoder.raw_decode(text, position)
         except json.JSONDecodeError as fault:
-            raise ManifestFault(f"{file}:{fault.lineno}: this is not JSON: {fault.msg}") from None
+            raise ManifestFault(f"{file}:{fault.lineno}: invalid JSON: {fault.msg}") from None
         except RecursionError:
-            raise ManifestFault(f"{file}:{line}: is nested too deep") from None
-        except ValueError:  # of int(), which bounds the digits that it reads
+            raise ManifestFault(f"{file}:{line}: document is nested too deeply") from None
+        except ValueError:  # int() limits the number of digits
             raise ManifestFault(f"{file}:{line}: {TOO_MANY_DIGITS}") from None
         yield body, {"": line}
         position = _skip_blanks(text, end)
@@ -186,20 +188,20 @@ def _refuse_repeats(file: str, members: list[tuple[str, Any]]) -> dict[str, Any]
     body: dict[str, Any] = {}
     for name, value in members:
         if name in body:
-            raise ManifestFault(f"{file}: {name!r} is there twice in one object; which of them is meant?")
+            raise ManifestFault(f"{file}: duplicate key {name!r}")
         body[name] = value
     return body
 
 
 def _refuse_constant(file: str, word: str) -> NoReturn:
-    raise ManifestFault(f"{file}: {word} is no number of JSON")
+    raise ManifestFault(f"{file}: {word} is not a valid JSON number")
 
 
 # --- YAML
 
 
 class _Loader(yaml.SafeLoader):
-    """PyYAML's safe loader with the scalars of YAML 1.2 (its core schema), without octal and hexadecimal numbers."""
+    """PyYAML's safe loader with the YAML 1.2 core schema, minus octal and hexadecimal numbers."""
 
     yaml_implicit_resolvers: dict[str, list[tuple[str, re.Pattern[str]]]] = {}  # noqa: RUF012
     yaml_constructors = {  # noqa: RUF012
@@ -223,7 +225,7 @@ _NAME_TAGS = ("tag:yaml.org,2002:str", "tag:yaml.org,2002:merge")
 
 
 def _decimal(loader: _Loader, node: yaml.ScalarNode) -> int:
-    """0755 is seven hundred and fifty-five, as YAML 1.2 has it."""
+    """Parse an integer as decimal even with a leading zero, as YAML 1.2 does."""
     text = loader.construct_scalar(node)
     if len(text) > sys.get_int_max_str_digits() > 0:
         raise ConstructorError(None, None, TOO_MANY_DIGITS, node.start_mark)
@@ -239,28 +241,28 @@ def _yaml_bodies(file: str, text: str) -> Iterator[tuple[Any, dict[str, int]]]:
         loader = _Loader(text)
         while loader.check_node():
             node = loader.get_node()
-            assert node is not None, "check_node says that there is one"
+            assert node is not None, "check_node() returned True"
             lines: dict[str, int] = {}
             _survey(file, node, "", lines, [0])
             body = loader.construct_document(node)
-            if body is not None:  # a document of comments alone
+            if body is not None:  # skip documents that contain only comments
                 yield body, lines
     except yaml.MarkedYAMLError as fault:
         raise ManifestFault(_told(file, fault)) from None
-    except (yaml.YAMLError, ValueError, KeyError) as fault:  # the latter two: a value that its own !!tag denies
-        raise ManifestFault(f"{file}: this is not YAML: {str(fault).splitlines()[0]}") from None
+    except (yaml.YAMLError, ValueError, KeyError) as fault:  # the last two: a value that contradicts its !!tag
+        raise ManifestFault(f"{file}: invalid YAML: {str(fault).splitlines()[0]}") from None
     except RecursionError:
-        raise ManifestFault(f"{file}: is nested too deep, or contains itself") from None
+        raise ManifestFault(f"{file}: document is nested too deeply or is recursive") from None
     finally:
         if loader is not None:
             loader.dispose()
 
 
 def _survey(file: str, node: yaml.Node, path: str, lines: dict[str, int], count: list[int]) -> None:
-    """Note the line of each member, and refuse what is there twice. Raises ManifestFault."""
+    """Record the line of each field. Raises ManifestFault for duplicate or non-string keys and oversized documents."""
     count[0] += 1
     if count[0] > NODES_MAX:
-        raise ManifestFault(f"{file}: one document has more than {NODES_MAX:,} values".replace(",", " "))
+        raise ManifestFault(f"{file}: document has more than {NODES_MAX:,} values")
     lines.setdefault(path, node.start_mark.line + 1)
     if isinstance(node, yaml.SequenceNode):
         for index, member in enumerate(node.value):
@@ -270,11 +272,11 @@ def _survey(file: str, node: yaml.Node, path: str, lines: dict[str, int], count:
         for key, member in node.value:
             line = key.start_mark.line + 1
             if key.tag not in _NAME_TAGS:
-                shown = key.value if isinstance(key, yaml.ScalarNode) else "a list or a mapping"
-                raise ManifestFault(f"{file}:{line}: the name {shown} is not text; quote it")
+                shown = key.value if isinstance(key, yaml.ScalarNode) else "(a list or mapping)"
+                raise ManifestFault(f"{file}:{line}: key {shown} is not a string; quote it")
             name = key.value
             if name in seen:
-                raise ManifestFault(f"{file}:{line}: {name!r} is there twice; it stands on line {seen[name]} already")
+                raise ManifestFault(f"{file}:{line}: duplicate key {name!r}, first defined on line {seen[name]}")
             seen[name] = line
             below = f"{path}.{name}" if path else name
             lines.setdefault(below, line)
@@ -284,22 +286,22 @@ def _survey(file: str, node: yaml.Node, path: str, lines: dict[str, int], count:
 def _told(file: str, fault: yaml.MarkedYAMLError) -> str:
     mark = fault.problem_mark or fault.context_mark
     line = "" if mark is None else f":{mark.line + 1}"
-    problem = fault.problem or "it cannot be read"
+    problem = fault.problem or "cannot be parsed"
     if "undefined alias" in problem or "expected alphabetic or numeric character" in problem:
-        return f"{file}{line}: a text that begins with * has to be quoted, such as schedule: '*/5 * * * *'"
+        return f"{file}{line}: a string that starts with * must be quoted, for example schedule: '*/5 * * * *'"
     if "cannot start any token" in problem:
-        return f"{file}{line}: this is not YAML: {problem}; a text such as '@daily' has to be quoted"
+        return f"{file}{line}: invalid YAML: {problem}; a string such as '@daily' must be quoted"
     if isinstance(fault, ConstructorError):
-        return f"{file}{line}: {problem}; only plain values are read"
-    return f"{file}{line}: this is not YAML: {problem}"
+        return f"{file}{line}: {problem}; only plain values are supported"
+    return f"{file}{line}: invalid YAML: {problem}"
 
 
 class _Dumper(yaml.SafeDumper):
-    """The safe dumper, which would write some line breaks of Unicode as they are, and read blanks in their place."""
+    """A safe dumper whose strings round-trip. PyYAML's would turn some Unicode line breaks into spaces."""
 
 
 def _text_node(dumper: _Dumper, text: str) -> yaml.ScalarNode:
-    # The dumper knows only YAML 1.1, where 1e3 and 089 are text. The loader would read them as numbers.
+    # The dumper follows YAML 1.1, where 1e3 and 089 are strings. The loader would read them as numbers.
     is_ambiguous = any(pattern.match(text) for _, pattern in _Loader.yaml_implicit_resolvers.get(text[:1], ()))
     style = '"' if any(character in text for character in "\x85\u2028\u2029") else "'" if is_ambiguous else None
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
@@ -309,7 +311,8 @@ _Dumper.add_representer(str, _text_node)
 
 
 def dump_yaml(value: Any) -> str:
-    """Plain values as YAML, members in order; text that readers of older YAML would take for another type is quoted."""
+    """Serialize plain values as YAML, preserving key order and quoting strings that are ambiguous in YAML 1.1 or 1.2.
+    """
     text: str = yaml.dump(
         value, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=120, default_flow_style=False
     )

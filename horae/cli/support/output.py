@@ -1,4 +1,4 @@
-"""What commands print: JSON for programs, aligned columns for people."""
+"""Output formatting: tables, JSON and YAML."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import click
 Json = Mapping[str, Any]
 
 CELL_LENGTH_MAX = 80
-"""Characters of one cell of a table; JSON has the whole. A run's id fits: one that is cut cannot be pasted."""
+"""Maximum characters in a table cell. Large enough that run IDs are never truncated."""
 STATE_COLORS = {
     "succeeded": "green",
     "completed": "green",
@@ -35,26 +35,25 @@ STATE_COLORS = {
     "running": "cyan",
     "claimed": "cyan",
 }
-"""For people on a terminal: green is well, red wants somebody, yellow was kept from running, cyan is under way. click
-leaves colours out of pipes and where NO_COLOR is set."""
+"""Terminal colour of each state. Colours are omitted in pipes and when NO_COLOR is set."""
 PAINTED = frozenset({"state", "outcome", "last", "live", "disk", "last_outcome", "quorum"})
-"""Columns and fields that show states. What else has such a word in it (a job that is called dead) is no state."""
+"""Columns and fields whose values are coloured. A job named "dead" must not be shown in red."""
 
 output_option = click.option(
     "-o",
     "--output",
     type=click.Choice(["table", "json", "yaml"]),
-    help="How to print. [default: table on a terminal, else json]",
+    help="Output format. [default: table on a terminal, otherwise json]",
 )
 
 
 def wants_table(output: str | None) -> bool:
-    """The choice of -o; without one, tables are for terminals."""
+    """Return True for `-o table`, or if no format was given and stdout is a terminal."""
     return output == "table" or (output is None and sys.stdout is not None and sys.stdout.isatty())
 
 
 def show(value: Any, output: str | None, as_text: Callable[[Any], str]) -> None:
-    """Print the API's `value` as JSON or YAML, or what `as_text` makes of it."""
+    """Print `value` as JSON or YAML, or as the text that `as_text` returns for it."""
     if wants_table(output):
         _print(as_text(value))
         return
@@ -72,13 +71,13 @@ def _print(text: str | bytes) -> None:
     try:
         click.echo(text)
     except BrokenPipeError:
-        raise  # click ends in silence: the reader has what it wanted
+        raise  # click exits silently on a closed pipe
     except OSError as fault:
-        raise click.ClickException(f"cannot print the answer: {fault.strerror}") from None
+        raise click.ClickException(f"cannot write output: {fault.strerror}") from None
 
 
 def table(columns: Sequence[str], rows: Sequence[Sequence[Any]], *, truncate: bool = True) -> str:
-    """Columns as wide as their widest cell. Cells are cleaned: what a job is called must not steer a terminal."""
+    """Format rows as aligned columns. Cells are sanitized so that job data cannot inject terminal escapes."""
     cells = [list(columns), *([cell(value, truncate=truncate) for value in row] for row in rows)]
     widths = [max(len(row[index]) for row in cells) for index in range(len(columns))]
     states = [name.lower() in PAINTED for name in columns]
@@ -86,7 +85,7 @@ def table(columns: Sequence[str], rows: Sequence[Sequence[Any]], *, truncate: bo
 
 
 def _line(row: Sequence[str], widths: Sequence[int], states: Sequence[bool]) -> str:
-    """`states`: which cells are; empty for the head."""
+    """Format one row. `states` marks the cells to colour and is empty for the header."""
     padded = [text.ljust(width) for text, width in zip(row, widths, strict=True)]
     padded[-1] = row[-1]
     if not states:
@@ -95,7 +94,7 @@ def _line(row: Sequence[str], widths: Sequence[int], states: Sequence[bool]) -> 
 
 
 def paint(state: str) -> str:
-    """A state, perhaps padded, in its colour."""
+    """Colour a state name, which may be padded."""
     color = STATE_COLORS.get(state.strip())
     return state if color is None else click.style(state, fg=color)
 
@@ -110,11 +109,12 @@ def cell(value: Any, *, truncate: bool = True) -> str:
 
 
 def clean(text: str) -> str:
+    """Replace control and other non-printable characters with spaces."""
     return "".join(character if character.isprintable() else " " for character in text)
 
 
 def fields(pairs: Sequence[tuple[str, Any]]) -> str:
-    """'name   value' lines."""
+    """Format pairs as aligned 'name  value' lines."""
     width = max(len(name) for name, _ in pairs)
     return "\n".join(f"{name.ljust(width)}  {_shown(name, value)}" for name, value in pairs)
 

@@ -1,4 +1,4 @@
-"""Lists that come in pages: the options of the commands that show them, and how a page ends."""
+"""Pagination for list commands."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ if TYPE_CHECKING:
 
 LIMIT_DEFAULT = 50
 LIMIT_MAX = 500
-"""The API's own (LIST_LIMIT_MAX of node/interface/__init__.py), written here so that the command starts without it."""
+"""Copy of `node.interface.LIST_LIMIT_MAX`, which is too slow to import for --help."""
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
 
 def page_options(*, limit: int = LIMIT_DEFAULT, has_all: bool = True) -> Callable[[Command], Command]:
-    """`limit` and `cursor`, and with `has_all` also `every`: whether all pages are wanted."""
+    """Add --limit, --cursor and, if `has_all`, --all (passed as `every`)."""
 
     def attach(command: Command) -> Command:
         if has_all:
-            command = click.option("--all", "every", is_flag=True, help="All pages.")(command)
-        command = click.option("--cursor", help="Go on from an earlier answer's next_cursor.")(command)
-        limits = click.IntRange(1, LIMIT_MAX)
-        return click.option("--limit", type=limits, default=limit, show_default=True, help="How many at most.")(command)
+            command = click.option("--all", "every", is_flag=True, help="Fetch all pages.")(command)
+        command = click.option("--cursor", help="Continue from the next_cursor of a previous page.")(command)
+        limits, text = click.IntRange(1, LIMIT_MAX), "Maximum number of items per page."
+        return click.option("--limit", type=limits, default=limit, show_default=True, help=text)(command)
 
     return attach
 
@@ -35,8 +35,10 @@ def page_options(*, limit: int = LIMIT_DEFAULT, has_all: bool = True) -> Callabl
 def page_work(
     page_at: Callable[..., Awaitable[dict[str, Any]]], *, limit: int, cursor: str | None, every: bool
 ) -> Callable[[Client], Awaitable[Json]]:
-    """What there is to do for a command with `page_options`: `page_at` asks the client that it is given for the page of
-    a `limit` and a `cursor`. All pages are shown as one."""
+    """Return a function that fetches one page or, with `every`, all pages merged into one.
+
+    `page_at(client, limit=..., cursor=...)` must fetch a single page.
+    """
 
     async def work(client: Client) -> Json:
         if not every:
@@ -50,7 +52,7 @@ def page_work(
 
 
 def with_more(text: str, page: Json, *, has_all: bool = True) -> str:
-    """What is shown of a page, and how to come to the next one."""
+    """Append the options for fetching the next page, if there is one."""
     if page["next_cursor"] is None:
         return text
-    return f"{text}\nmore: --cursor {page['next_cursor']}" + (" (or --all)" if has_all else "")
+    return f"{text}\nnext page: --cursor {page['next_cursor']}" + (" (or --all)" if has_all else "")

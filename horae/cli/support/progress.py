@@ -1,4 +1,4 @@
-"""How far long work is: a bar on standard error, when that is a terminal."""
+"""A progress bar on stderr."""
 
 from __future__ import annotations
 
@@ -6,12 +6,17 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+PROGRESS_MIN_ITEMS = 20
+"""Bulk commands show no progress bar for fewer items than this."""
+
 
 @contextmanager
-def progress(what: str, total: int | None, *, least: int = 1) -> Iterator[Callable[..., None]]:
-    """Hands out what to call with how many more steps of `total` (None: nobody knows) are done, one if it is not said.
-    Nothing is shown below `least` steps, or when nobody looks."""
-    if (total is not None and total < least) or sys.stderr is None or not sys.stderr.isatty():
+def progress(label: str, total: int | None, *, min_total: int = 1) -> Iterator[Callable[..., None]]:
+    """Yield a function `advance(steps=1)`. `total` is None if unknown.
+
+    The bar is hidden if `total` is below `min_total` or stderr is not a terminal.
+    """
+    if (total is not None and total < min_total) or sys.stderr is None or not sys.stderr.isatty():
         yield lambda steps=1: None
         return
     from rich.console import Console
@@ -19,5 +24,5 @@ def progress(what: str, total: int | None, *, least: int = 1) -> Iterator[Callab
 
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
     with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
-        task = bar.add_task(what, total=total)
+        task = bar.add_task(label, total=total)
         yield lambda steps=1: bar.advance(task, steps)

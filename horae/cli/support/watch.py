@@ -1,37 +1,36 @@
-"""`--watch`: an answer that is asked for again and again; redrawn on a terminal, a line for each change in a pipe."""
+"""The `--watch` option: poll a request and show each result."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
 import click
-from rich.console import Console, Group
-from rich.live import Live
-from rich.text import Text
 
 from horae.cli.support.api import call
 from horae.cli.support.output import Json, clean, show, wants_table
 
 if TYPE_CHECKING:
+    from rich.console import Console
+
     from httpapi.client.client import Client
 
 WATCH_EVERY_S = 2.0
 
 watch_option = click.option(
-    "-w", "--watch", is_flag=True, help="Go on asking: redrawn on a terminal, a JSON line for each change in a pipe."
+    "-w", "--watch", is_flag=True, help="Watch for changes. Redraws on a terminal; prints a JSON line per change in a pipe."
 )
 
 
 class Screen(Protocol):
-    """Where answers are shown; `troubled` when there is none for now."""
+    """A destination for polled results and errors."""
 
     def show(self, value: Json) -> None: ...
 
     def troubled(self, message: str) -> bool:
-        """Whether to go on asking."""
+        """Handle a failed poll. Return True to keep polling."""
         ...
 
 
@@ -43,17 +42,15 @@ def answer_or_watch(
     *,
     watch: bool,
 ) -> None:
-    """Print what `work` answers, once, or with `watch` again and again until it is interrupted."""
+    """Print the result of `work` once or, with `watch`, repeatedly until interrupted."""
     if not watch:
         show(call(server, work), output, as_text)
         return
     is_terminal = sys.stdout is not None and sys.stdout.isatty()
     if not is_terminal and (output == "yaml" or wants_table(output)):
-        raise click.UsageError(
-            f"--watch redraws a terminal, and this is none; without -o {output} it streams JSON lines."
-        )
-    # Ctrl-C is how one leaves it.
-    with suppress(KeyboardInterrupt), _terminal(as_text) if wants_table(output) else nullcontext(_Lines()) as screen:
+        raise click.UsageError(f"--watch with -o {output} requires a terminal. Omit -o to stream JSON lines.")
+    # Ctrl-C is the normal way to stop watching.
+    with suppress(KeyboardInterrupt), Terminal(as_text) if wants_table(output) else nullcontext(_Lines()) as screen:
         call(server, lambda client: keep_asking(client, work, screen))
 
 
@@ -63,7 +60,7 @@ async def keep_asking(
     screen: Screen,
     pause: Callable[[], Awaitable[None]] | None = None,
 ) -> None:
-    """Until interrupted. A failure ends it at the first try, and later when the screen says so."""
+    """Poll until interrupted. A failure is fatal on the first request; after that, the screen decides."""
     from httpapi.client.client import NoQuorum, Unreachable
 
     has_answered = False
@@ -84,7 +81,7 @@ async def _pause() -> None:
 
 
 class _Lines:
-    """For programs: each answer that differs from the one before, as JSON on a line."""
+    """A screen that prints each changed result as one line of JSON."""
 
     def __init__(self) -> None:
         self._last: bytes | None = None
@@ -101,20 +98,18 @@ class _Lines:
         return False
 
 
-def _terminal(as_text: Callable[[Any], str]) -> AbstractContextManager[Screen]:
-    from horae.cli.support.watch import Terminal
-
-    return Terminal(as_text, clean)
-
-
 class Terminal:
-    """A context manager: the terminal is as it was when it ends, with the last answer below."""
+    """A full-screen live view. On exit, it restores the terminal and prints the last result.
 
-    def __init__(
-        self, as_text: Callable[[Any], str], clean: Callable[[str], str], console: Console | None = None
-    ) -> None:
+    rich is imported inside the methods to keep --help fast.
+    """
+
+    def __init__(self, as_text: Callable[[Any], str], console: Console | None = None) -> None:
+        from rich.console import Console
+        from rich.live import Live
+        from rich.text import Text
+
         self._as_text = as_text
-        self._clean = clean
         self._console = console or Console()
         self._live = Live(console=self._console, screen=True, auto_refresh=False)
         self._answer = Text("")
@@ -126,13 +121,18 @@ class Terminal:
     def __exit__(self, *failure: Any) -> None:
         self._live.__exit__(*failure)
         self._answer.overflow = "ignore"
-        self._console.print(self._answer, soft_wrap=True)  # whole: an id that is cut cannot be pasted
+        self._console.print(self._answer, soft_wrap=True)  # do not crop: IDs must stay copyable
 
     def show(self, value: Json) -> None:
+        from rich.text import Text
+
         self._answer = Text.from_ansi(self._as_text(value), no_wrap=True, overflow="crop")
         self._live.update(self._answer, refresh=True)
 
     def troubled(self, message: str) -> bool:
-        trouble = Text(f"\n{self._clean(message)}", style="red")
-        self._live.update(Group(self._answer, trouble), refresh=True)
+        from rich.console import Group
+        from rich.text import Text
+
+        error = Text(f"\n{clean(message)}", style="red")
+        self._live.update(Group(self._answer, error), refresh=True)
         return True

@@ -1,4 +1,4 @@
-"""`horae bench`: the command line of bench/."""
+"""The `horae bench` command. The benchmarks are in the `bench` package."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`horae chaos`: the command line of chaos/."""
+"""The `horae chaos` command group. The test harness is in the `chaos` package."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from horae.cli.tools.chaos_report import report
 from horae.cli.tools.chaos_sim import sim
 
 
-@click.group()
+@click.group(commands=[fuzz, live, report, sim])
 def chaos() -> None:
-    """Break things on purpose, and judge what held.
+    """Run fault-injection tests on a temporary cluster.
 
     \b
     Examples:
@@ -20,9 +20,3 @@ def chaos() -> None:
       horae chaos live --duration 2m
       horae chaos report history.jsonl -o page.html
     """
-
-
-chaos.add_command(fuzz)
-chaos.add_command(live)
-chaos.add_command(report)
-chaos.add_command(sim)

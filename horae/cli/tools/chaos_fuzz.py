@@ -23,14 +23,15 @@ FINDINGS_SHOWN = 5
 
 @click.command()
 @click.option("--duration", default="1m", show_default=True, callback=parse_duration_s, help="Stop after this time.")
-@click.option("--seed", type=click.IntRange(0), help="The first seed.  [default: random]")
+@click.option("--seed", type=click.IntRange(0), help="First seed.[default: random]")
 @click.option("--seeds", type=click.IntRange(1), help="Stop after this many seeds.")
-@click.option("--jobs", type=click.IntRange(1), help="Number of processes.  [default: one per processor]")
+@click.option("--jobs", type=click.IntRange(1), help="Number of worker processes. [default: one per CPU]")
 @click.option("--replay", type=click.File(), help="Run the scenario in this file instead of searching.")
 def fuzz(duration: float, seed: int | None, seeds: int | None, jobs: int | None, replay: TextIO | None) -> None:
-    """Send random API request sequences to a cluster on virtual time, and check every tick.
+    """Fuzz the API of a simulated cluster.
 
-    Stops at the first failure, prints a shrunk scenario that --replay accepts, and exits with 1.
+    Sends random request sequences on virtual time and checks every tick. At the first failure, prints a minimized
+    scenario for --replay and exits with 1.
 
     \b
     Examples:

@@ -1,4 +1,4 @@
-"""`horae chaos live`: faults for real processes."""
+"""`horae chaos live`: inject faults into real node processes."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ UNITS_S = {"s": 1.0, "m": 60.0, "h": 3600.0}
 def parse_duration_s(context: click.Context, parameter: click.Parameter, text: str) -> float:
     found = re.fullmatch(r"(\d+(?:\.\d+)?)([smh])", text)
     if found is None or float(found[1]) <= 0:
-        raise click.BadParameter(f"{text!r}: write a number and its unit, such as 90s or 10m")
+        raise click.BadParameter(f"{text!r}: expected a number with a unit, such as 90s or 10m")
     return float(found[1]) * UNITS_S[found[2]]
 
 
@@ -41,25 +41,25 @@ def _nemeses(context: click.Context, parameter: click.Parameter, text: str | Non
     chosen = tuple(part.strip() for part in text.split(","))
     unknown = [kind for kind in chosen if kind not in KINDS]
     if unknown:
-        raise click.BadParameter(f"there is no nemesis {unknown[0]!r}; there are {', '.join(KINDS)}")
+        raise click.BadParameter(f"unknown nemesis {unknown[0]!r}; choose from {', '.join(KINDS)}")
     return chosen
 
 
 @click.command()
-@click.option("--seed", type=click.IntRange(0), help="What the faults are drawn from.  [default: another each time]")
-@click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True)
+@click.option("--seed", type=click.IntRange(0), help="Seed for the fault schedule. [default: random]")
+@click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True, help="Number of nodes.")
 @click.option(
     "--duration",
     default="10m",
     show_default=True,
     callback=parse_duration_s,
-    help="Of the faults; judging comes on top.",
+    help="Duration of fault injection, excluding recovery and checks.",
 )
-@click.option("--nemesis", callback=_nemeses, help="Only these, separated by commas.  [default: all]")
-@click.option("--hostile", is_flag=True, help="Run the hostile-tenant workload instead of the ordinary one.")
-@click.option("--out", type=click.Path(file_okay=False, path_type=Path), help="Keep everything here, passed or not.")
-@click.option("--report", "page", type=PAGE, help="Write a page about the run here.")
-@click.option("--verbose", is_flag=True, help="Show the faults as they come.")
+@click.option("--nemesis", callback=_nemeses, help="Comma-separated fault types to inject. [default: all]")
+@click.option("--hostile", is_flag=True, help="Run the hostile-tenant workload instead of the default one.")
+@click.option("--out", type=click.Path(file_okay=False, path_type=Path), help="Directory for logs and history, kept even if the test passes.")
+@click.option("--report", "page", type=PAGE, help="Write an HTML report to this file.")
+@click.option("--verbose", is_flag=True, help="Print each fault as it is injected.")
 def live(
     seed: int | None,
     nodes: str,
@@ -70,10 +70,11 @@ def live(
     page: Path | None,
     verbose: bool,
 ) -> None:
-    """Break a cluster of real processes, each in a network of its own, and judge what held.
+    """Inject faults into a cluster of real processes.
 
-    Needs root, iproute2 and iptables (clock jumps: libfaketime); where that is not given it says so and kills and
-    pauses only. Exits with 1 when a promise was not kept, with 2 when it could not run.
+    Each node runs in its own network namespace, which requires root, iproute2 and iptables. Without them, nodes are
+    only killed and paused. Clock faults require libfaketime. Exits with 1 if a guarantee is violated, or 2 if the test
+    cannot run.
 
     \b
     Examples:
@@ -84,7 +85,7 @@ def live(
     plan = _plan(secrets.randbelow(SEEDS) if seed is None else seed, int(nodes), duration, nemesis, hostile=hostile)
     root = Path(tempfile.mkdtemp(prefix="horae-chaos-")) if out is None else out
     root.mkdir(parents=True, exist_ok=True)
-    say = click.echo if verbose else _silent
+    say = click.echo if verbose else lambda line: None
     run = LiveRun(plan, root, monotonic=clock.monotonic, wall_ms=clock.wall_ms, say=say)
     try:
         verdict = asyncio.run(_until_told(run))
@@ -96,7 +97,7 @@ def live(
         write_page(page, verdict.history)
     click.echo(one_line(judge(verdict.history)))
     if verdict.violations:
-        click.echo(f"  again: {plan.command}\n  kept: {root}")
+        click.echo(f"  reproduce: {plan.command}\n  artifacts: {root}")
         raise SystemExit(1)
     if out is None:
         shutil.rmtree(root)
@@ -108,12 +109,12 @@ def _plan(seed: int, nodes: int, duration_s: float, nemesis: tuple[str, ...] | N
     possible = kinds if not missing else tuple(kind for kind in kinds if kind in WITHOUT_NAMESPACES)
     if missing:
         kept = ", ".join(WITHOUT_NAMESPACES)
-        click.echo(f"no network namespaces here ({', '.join(missing)}): only {kept}, on loopback")
+        click.echo(f"network namespaces unavailable ({', '.join(missing)}); injecting only {kept} on loopback")
     if "clock" in possible and libfaketime() is None:
-        click.echo("no libfaketime here: the clocks stay right")
+        click.echo("libfaketime not found; skipping clock faults")
         possible = tuple(kind for kind in possible if kind != "clock")
     if not possible:
-        click.echo("COULD NOT RUN: none of these nemeses is possible here", err=True)
+        click.echo("COULD NOT RUN: none of the selected faults is available on this machine", err=True)
         raise SystemExit(COULD_NOT_RUN)
     return LivePlan(
         seed=seed,
@@ -127,7 +128,7 @@ def _plan(seed: int, nodes: int, duration_s: float, nemesis: tuple[str, ...] | N
 
 
 async def _until_told(run: LiveRun) -> LiveVerdict:
-    """SIGTERM ends it as Ctrl-C does: with everything cleaned up."""
+    """Run the test, treating SIGTERM like Ctrl-C so that cleanup still happens."""
     task = asyncio.current_task()
     assert task is not None
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
@@ -137,20 +138,16 @@ async def _until_told(run: LiveRun) -> LiveVerdict:
         raise OSError(str(error)) from None
 
 
-def _silent(line: str) -> None:
-    """Nobody wants to read it."""
-
-
 def _show(plan: LivePlan, verdict: LiveVerdict) -> None:
     history, late = verdict.history, lateness_of(verdict.history, verdict.history.healed_s + RECOVERED_S)
     for violation in verdict.violations[:SHOWN_MAX]:
         click.echo(f"  {violation}")
     if len(verdict.violations) > SHOWN_MAX:
         click.echo(f"  and {len(verdict.violations) - SHOWN_MAX} more")
-    told = "FAILED" if verdict.violations else "passed"
+    result = "FAILED" if verdict.violations else "passed"
     faults = ", ".join(f"{count} {kind}" for kind, count in sorted(verdict.faults.items()))
     click.echo(
-        f"{told}: seed {plan.seed}, {plan.nodes} nodes, {plan.duration_s:g} s of"
+        f"{result}: seed {plan.seed}, {plan.nodes} nodes, {plan.duration_s:g} s of"
         f" faults ({faults}), {len(history.operations)} requests, {len(history.effects)} attempts,"
         f" {verdict.entries} entries, late p99 {late.p99_s * 1000:.0f} ms, commit {plan.commit}"
     )

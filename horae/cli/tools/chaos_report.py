@@ -1,4 +1,4 @@
-"""`horae chaos report`: what a run left behind, as a page for people and a line for machines."""
+"""`horae chaos report`: check a recorded history and render it as HTML."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ PAGE = click.Path(dir_okay=False, writable=True, path_type=Path)
 
 @click.command()
 @click.argument("history_file", metavar="HISTORY", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option("-o", "--output", type=PAGE, help="Write the page here.  [default: no page, only the verdict]")
+@click.option("-o", "--output", type=PAGE, help="Write an HTML report to this file. [default: print only the verdict]")
 def report(history_file: Path, output: Path | None) -> None:
-    """Judge a recorded HISTORY again, and show it as one HTML page that needs nothing else.
+    """Check a recorded history and render it as HTML.
 
-    Exits with 1 when a promise was not kept.
+    The report is a single self-contained page. Exits with 1 if a guarantee is violated.
 
     \b
     Examples:

@@ -1,4 +1,4 @@
-"""`horae chaos sim`: seeds of simulated clusters, judged, and what is said about them."""
+"""`horae chaos sim`: run deterministic cluster simulations and report the results."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ from node.base.clock import SystemClock
 
 SHOWN_MAX = 10
 LINES_MAX = 20
-"""So many seeds have a line each; of more, those that failed, and a sum now and then."""
+"""Up to this many seeds get a line each. Larger campaigns print only failures and periodic summaries."""
 SUM_EVERY = 100
 SHRUNK_MAX = 3
-"""Failed seeds of one campaign whose schedules are shrunk."""
+"""Maximum number of failed seeds to minimize per campaign."""
 
 
 def _kinds(context: click.Context, parameter: click.Parameter, value: str | None) -> tuple[str, ...]:
     chosen = FAULT_KINDS if value is None else tuple(part.strip() for part in value.split(","))
     unknown = [kind for kind in chosen if kind not in FAULT_KINDS]
     if unknown:
-        raise click.BadParameter(f"there is no fault {unknown[0]!r}; there are {', '.join(FAULT_KINDS)}")
+        raise click.BadParameter(f"unknown fault {unknown[0]!r}; choose from {', '.join(FAULT_KINDS)}")
     return chosen
 
 
@@ -41,26 +41,26 @@ def _numbers(context: click.Context, parameter: click.Parameter, value: str | No
         return None
     parts = [] if value.strip() == "none" else value.split(",")
     if not all(part.strip().isdecimal() for part in parts):
-        raise click.BadParameter("give numbers of faults, as 3,7,9, or none")
+        raise click.BadParameter("expected fault numbers such as 3,7,9, or 'none'")
     return tuple(sorted({int(part) for part in parts}))
 
 
 @click.command()
-@click.option("--seed", default=0, show_default=True, help="The first seed.")
-@click.option("--seeds", type=click.IntRange(1), default=1, show_default=True, help="How many.")
-@click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True)
-@click.option("--steps", type=click.IntRange(0, 1000), default=STEPS, show_default=True, help="Faults injected a seed.")
-@click.option("--brief", is_flag=True, help="Few jobs, faults close together, no long calm: quicker seeds.")
-@click.option("--hostile", is_flag=True, help="Run the hostile-tenant workload instead of the ordinary one.")
+@click.option("--seed", default=0, show_default=True, help="First seed.")
+@click.option("--seeds", type=click.IntRange(1), default=1, show_default=True, help="Number of seeds to run.")
+@click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True, help="Number of nodes.")
+@click.option("--steps", type=click.IntRange(0, 1000), default=STEPS, show_default=True, help="Number of faults per seed.")
+@click.option("--brief", is_flag=True, help="Run faster seeds, with fewer jobs and shorter quiet periods.")
+@click.option("--hostile", is_flag=True, help="Run the hostile-tenant workload instead of the default one.")
 @click.option("--leases", is_flag=True, help="Run the lease workload: long attempts and frequent job changes.")
-@click.option("--faults", callback=_kinds, help="Only these kinds, separated by commas.  [default: all]")
-@click.option("--only", callback=_numbers, help="Only the faults of these numbers, of 1 to --steps; or none.")
-@click.option("--jobs", type=click.IntRange(1), help="Seeds at once, a process each.  [default: one a processor]")
-@click.option("--stop-after", type=click.IntRange(1), help="End when so many seeds have failed.")
-@click.option("--shrink/--no-shrink", default=True, show_default=True, help="Find the faults that a failure takes.")
-@click.option("--report", "page", type=PAGE, help="Write a page about the seed here.")
-@click.option("--history", "record", type=PAGE, help="Write the seed's history here, for `horae chaos report`.")
-@click.option("--verbose", is_flag=True, help="Show what the nodes log; one seed at a time.")
+@click.option("--faults", callback=_kinds, help="Comma-separated fault types to inject. [default: all]")
+@click.option("--only", callback=_numbers, help="Inject only these fault numbers (1 to --steps, comma-separated), or 'none'.")
+@click.option("--jobs", type=click.IntRange(1), help="Number of worker processes. [default: one per CPU]")
+@click.option("--stop-after", type=click.IntRange(1), help="Stop after this many failed seeds.")
+@click.option("--shrink/--no-shrink", default=True, show_default=True, help="Minimize the faults needed to reproduce a failure.")
+@click.option("--report", "page", type=PAGE, help="Write an HTML report to this file (single seed only).")
+@click.option("--history", "record", type=PAGE, help="Write the history to this file for `horae chaos report` (single seed only).")
+@click.option("--verbose", is_flag=True, help="Show node logs and run seeds one at a time.")
 def sim(
     seed: int,
     seeds: int,
@@ -78,10 +78,10 @@ def sim(
     record: Path | None,
     verbose: bool,
 ) -> None:
-    """Simulate whole clusters on virtual time: the same seed does the same, byte for byte.
+    """Inject faults into deterministically simulated clusters.
 
-    Exits with 1 when a promise was not kept, and prints the command that shows it again, with as few faults as it
-    takes.
+    The simulation runs on virtual time, and a seed always produces the same result. If a guarantee is violated, prints
+    a minimized command that reproduces it and exits with 1.
 
     \b
     Examples:
@@ -91,7 +91,7 @@ def sim(
     """
     keep = page is not None or record is not None
     if keep and seeds > 1:
-        raise click.UsageError("--report and --history are about one seed")
+        raise click.UsageError("--report and --history require a single seed")
     if hostile and leases:
         raise click.UsageError("--hostile and --leases are different workloads; choose one")
     if not verbose:
@@ -124,7 +124,7 @@ def sim(
 
 
 def _silence_nodes(context: click.Context) -> None:
-    """What they log says nothing here, until the command ends: whoever called it in this process logs on."""
+    """Disable logging until the command ends, then restore it for in-process callers."""
     before = logging.root.manager.disable
     context.call_on_close(lambda: logging.disable(before))
     logging.disable(logging.CRITICAL)
@@ -150,7 +150,7 @@ def _until(verdicts: Iterable[SeedVerdict], stop_after: int | None) -> Iterator[
 
 @dataclass(kw_only=True)
 class _Report:
-    """What the terminal, or the log of CI, is told while the seeds go by."""
+    """Progress and result output for a campaign."""
 
     seeds: int
     began_s: float
@@ -173,20 +173,20 @@ class _Report:
             click.echo(f"\r{self._sum(now_s)}", nl=False, err=True)
 
     def _clear(self) -> None:
-        """The line of the progress makes room."""
+        """Erase the progress line."""
         if sys.stderr.isatty():
             click.echo("\r\033[K", nl=False, err=True)
 
     def _sum(self, now_s: float) -> str:
         took_s = now_s - self.began_s
-        return f"{self.done} of {self.seeds} seeds, {len(self.failed)} failed, {took_s / self.done:.2f} s a seed"
+        return f"{self.done} of {self.seeds} seeds, {len(self.failed)} failed, {took_s / self.done:.2f} s per seed"
 
     def conclude(self, now_s: float) -> None:
         self._clear()
         took_s = max(now_s - self.began_s, 1e-3)
         click.echo(
-            f"{'FAILED' if self.failed else 'passed'}: {self.done - len(self.failed)} of {self.done} seeds kept all"
-            f" promises; {self.virtual_s:.0f} s simulated in {took_s:.0f} s"
+            f"{'FAILED' if self.failed else 'passed'}: {self.done - len(self.failed)} of {self.done} seeds had no"
+            f" violations; {self.virtual_s:.0f} s simulated in {took_s:.0f} s"
             f" ({self.virtual_s / took_s:.0f} times real time)"
         )
 
@@ -200,7 +200,7 @@ def _show(verdict: SeedVerdict) -> None:
     )
     _show_some([str(violation) for violation in verdict.violations])
     if verdict.violations:
-        click.echo(f"  again: {verdict.replay}")
+        click.echo(f"  reproduce: {verdict.replay}")
 
 
 def _show_some(lines: Sequence[str]) -> None:
@@ -214,9 +214,9 @@ def _shrink(failed: SeedVerdict, campaign: Campaign, clock: SystemClock) -> None
     shrunk = shrink_seed(failed, campaign, clock.monotonic)
     least = "" if shrunk.minimal else "at most "
     click.echo(
-        f"seed {failed.seed}: it takes {least}{shrunk.faults} of {len(campaign.numbers)} faults ({shrunk.tries} runs)"
+        f"seed {failed.seed}: the failure needs {least}{shrunk.faults} of {len(campaign.numbers)} faults ({shrunk.tries} runs)"
     )
     for line in shrunk.verdict.faults:
         click.echo(f"  {line}")
     click.echo(f"  {shrunk.verdict.violations[0]}")
-    click.echo(f"  again: {shrunk.verdict.replay}")
+    click.echo(f"  reproduce: {shrunk.verdict.replay}")

@@ -1,20 +1,17 @@
-"""`horae demo`: three nodes on loopback and sample jobs, to watch and to kill."""
+"""The `horae demo` command."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
-
-if TYPE_CHECKING:
-    from horae.cli.tools.demo_runner import Demo
 
 
 @click.command()
-@click.option("--duration", type=click.FloatRange(min=0), help="End after this many seconds. [default: at Ctrl-C]")
-@click.option("--plain", is_flag=True, help="Lines instead of a live screen (the default without a terminal).")
+@click.option("--duration", type=click.FloatRange(min=0), help="Stop after this many seconds. [default: run until Ctrl-C]")
+@click.option("--plain", is_flag=True, help="Print lines instead of a live view. Implied if output is not a terminal.")
 def demo(duration: float | None, plain: bool) -> None:
-    """Start three nodes on loopback with sample jobs and show their runs as they arrive. Ctrl-C cleans up everything.
+    """Run a local three-node cluster with sample jobs.
+
+    Runs are shown as they happen. Kill a node to watch a failover. Ctrl-C stops the nodes and deletes their data.
 
     \b
     Examples:
@@ -29,8 +26,8 @@ def demo(duration: float | None, plain: bool) -> None:
     from horae.cli.tools.demo_runner import Demo, DemoFailed
 
     with tempfile.TemporaryDirectory(prefix="horae-demo-", ignore_cleanup_errors=True) as directory:
-        show: Demo = Demo(Path(directory), plain=plain or not sys.stdout.isatty())
+        runner = Demo(Path(directory), plain=plain or not sys.stdout.isatty())
         try:
-            asyncio.run(show.run(duration))
+            asyncio.run(runner.run(duration))
         except DemoFailed as failure:
             raise click.ClickException(str(failure)) from None

@@ -1,4 +1,4 @@
-"""What `horae demo` runs: a handful of jobs of several kinds, and the little server that their callbacks reach."""
+"""The demo's sample jobs and the HTTP server that they call."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from typing import Any
 from aiohttp import web
 
 FLAKY_FAILS = 0.4
-"""How often the flaky callback fails: about every third run needs a retry, and hardly one in forty dies."""
+"""Probability that the flaky endpoint fails: high enough to show retries, low enough that few runs die."""
 SLOW_S = 4.5
-"""Longer than the period of the job that calls it, so that ticks are skipped for overlap."""
+"""Longer than the calling job's period, so that ticks are skipped due to overlap."""
 
 
 class Sink:
-    """Answers callbacks: at once, now and then with an error, or slowly. `random_source` decides which fail."""
+    """HTTP target with an immediate, a flaky and a slow endpoint."""
 
     def __init__(self, random_source: random.Random | None = None) -> None:
         self._random = random_source or random.Random()
@@ -35,17 +35,17 @@ class Sink:
 
     async def flaky(self, request: web.Request) -> web.Response:
         if self._random.random() < FLAKY_FAILS:
-            return web.Response(status=500, text="not today\n")
-        return web.Response(text="all is well\n")
+            return web.Response(status=500, text="simulated failure\n")
+        return web.Response(text="ok\n")
 
     async def slow(self, request: web.Request) -> web.Response:
         await asyncio.sleep(SLOW_S)
-        return web.Response(text="at last\n")
+        return web.Response(text="done\n")
 
 
 @asynccontextmanager
 async def serve_sink(sink: Sink) -> AsyncIterator[str]:
-    """The sink on a free loopback port; its base URL."""
+    """Serve the sink on a free loopback port and yield its base URL."""
     runner = web.AppRunner(sink.application(), access_log=None, shutdown_timeout=0.1)
     await runner.setup()
     try:
@@ -57,7 +57,7 @@ async def serve_sink(sink: Sink) -> AsyncIterator[str]:
 
 
 def sample_jobs(sink: str) -> list[dict[str, Any]]:
-    """Bodies of POST /v1/jobs; `sink` is the base URL for callbacks."""
+    """Return request bodies for POST /v1/jobs that target the base URL `sink`."""
 
     def callback(path: str) -> dict[str, str]:
         return {"type": "http", "url": f"{sink}/{path}"}

@@ -1,4 +1,4 @@
-"""The nodes of `horae demo`: real `horae serve` processes, restarted when somebody kills them, gone at its end."""
+"""The demo's `horae serve` processes, which are restarted when killed."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ from horae.cli.commands.dev import ensure_secret
 HTTP_PORTS = (8101, 8102, 8103)
 RAFT_PORTS = (7101, 7102, 7103)
 RESTART_AFTER_S = 10.0
-"""How long a killed node stays away: long enough to watch the others take over (about 6 s)."""
+"""Delay before restarting a killed node, long enough to watch the failover (about 6 s)."""
 PORT_TRIES = 50
-"""Places in which free ports are looked for when the preferred ones are taken."""
+"""Number of random port ranges to try if the preferred ports are taken."""
 LOG_TAIL_BYTES = 2_000
 
 
 @dataclass
 class DemoNode:
-    """One node: its addresses, its process while it runs, and how the last one ended."""
+    """One demo node. `ending` describes how its process exited and is empty while it runs."""
 
     node: str
     http: str
@@ -48,7 +48,7 @@ class DemoNode:
 
 @dataclass
 class DemoNodes:
-    """Three nodes in `directory`. `on_change` hears a sentence when one ends or comes back."""
+    """Three nodes with their data in `directory`. `on_change` gets a message when one exits or restarts."""
 
     directory: Path
     on_change: Callable[[str], None]
@@ -74,7 +74,7 @@ class DemoNodes:
             self._guards.append(asyncio.create_task(self._keep_alive(one)))
 
     async def stop(self) -> None:
-        """Kill everything at once: the data is thrown away, so nothing needs to be handed over."""
+        """Kill all nodes. Their data is discarded, so there is no need to drain."""
         for guard in self._guards:
             guard.cancel()
         await asyncio.gather(*self._guards, return_exceptions=True)
@@ -84,12 +84,12 @@ class DemoNodes:
                 await one.process.wait()
 
     def fallen(self) -> DemoNode | None:
-        """A node whose process has ended, if there is one."""
+        """Return a node whose process has exited, or None."""
         return next((one for one in self.nodes if one.ending), None)
 
     async def _spawn(self, one: DemoNode, *, bootstrap: bool) -> None:
         command = self._command(one) + (["--bootstrap"] if bootstrap else [])
-        # The descriptor is the child's after the start; a group of its own keeps the terminal's Ctrl-C away from it.
+        # The child keeps its own copy of the descriptor. A new session shields it from the terminal's Ctrl-C.
         with one.log.open("ab") as log:
             one.process = await asyncio.create_subprocess_exec(
                 *command,
@@ -113,28 +113,28 @@ class DemoNodes:
         while one.process is not None:
             process = one.process
             code = await process.wait()
-            one.ending = f"killed by {signal.Signals(-code).name}" if code < 0 else f"ended with {code}"
-            self.on_change(f"{one.node} (pid {process.pid}) {one.ending}; it comes back in {self.restart_after_s:g} s")
+            one.ending = f"killed by {signal.Signals(-code).name}" if code < 0 else f"exited with code {code}"
+            self.on_change(f"{one.node} (pid {process.pid}) {one.ending}; restarting in {self.restart_after_s:g} s")
             _kill_group(process.pid)
             await asyncio.sleep(self.restart_after_s)
             await self._spawn(one, bootstrap=False)
-            self.on_change(f"{one.node} is back as pid {one.pid}")
+            self.on_change(f"{one.node} restarted with pid {one.pid}")
 
 
 def tail(log: Path) -> str:
-    """The end of a node's log, for when it does not come up."""
+    """Return the end of a node's log for a start-up error message."""
     text = log.read_bytes()[-LOG_TAIL_BYTES:] if log.exists() else b""
     return text.decode("utf-8", "replace")
 
 
 def _kill_group(group: int) -> None:
-    # A killed node's log process ends by itself, but the demo must leave nothing behind even if it does not.
+    # The Raft process should exit with its node, but the demo must leave nothing behind if it does not.
     with contextlib.suppress(ProcessLookupError, PermissionError):
         os.killpg(group, signal.SIGKILL)
 
 
 def _free_ports(preferred: Sequence[int]) -> list[int]:
-    """The preferred ports when all of them are free, else as many in a row somewhere else."""
+    """Return the preferred ports if all are free, otherwise as many consecutive free ports."""
     for first in (None, *random.sample(range(PORT_FIRST, PORT_LAST), k=PORT_TRIES)):
         ports = preferred if first is None else range(first, first + len(preferred))
         with contextlib.ExitStack() as held:
@@ -144,7 +144,7 @@ def _free_ports(preferred: Sequence[int]) -> list[int]:
                 return list(ports)
             except OSError:
                 continue
-    raise OSError("there are no free ports on 127.0.0.1")
+    raise OSError("no free ports on 127.0.0.1")
 
 
 def _bound(port: int) -> socket.socket:

@@ -1,4 +1,4 @@
-"""The course of `horae demo`: start the nodes, create the jobs, show what happens, clean up whatever the end is."""
+"""The demo's lifecycle: start the nodes, create jobs, show runs and clean up."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ from httpapi.client.client import Client, ClientError, Refused
 START_TIMEOUT_S = 30.0
 POLL_S = 0.5
 CALL_TIMEOUT_S = 2.0
-"""How long one poll waits for a node; a stopped one must not freeze the screen."""
+"""Request timeout, kept short so that a stopped node does not freeze the screen."""
 RUNS_POLLED = 20
 
 
 class DemoFailed(Exception):
-    """The demo could not start; the message has the end of the log that says why."""
+    """The demo could not start. The message gives the reason."""
 
 
 class Demo:
-    """One showing. `plain` prints lines; else a live screen is drawn."""
+    """One demo session. With `plain`, it prints lines instead of drawing a live view."""
 
     def __init__(self, directory: Path, *, plain: bool) -> None:
         self._plain = plain
@@ -39,7 +39,7 @@ class Demo:
         self._stop = asyncio.Event()
 
     async def run(self, duration_s: float | None) -> None:
-        """From start to clean-up. Raises DemoFailed when the nodes do not come up."""
+        """Run the demo and clean up. Raises DemoFailed if the cluster does not start."""
         loop = asyncio.get_running_loop()
         for number in (signal.SIGINT, signal.SIGTERM):
             loop.add_signal_handler(number, self._stop.set)
@@ -62,8 +62,8 @@ class Demo:
         click.echo(f"\nexport HORAE_URL={self._nodes.addresses}\n\nwaiting for a quorum …")
 
     async def _wait_ready(self, client: Client) -> bool:
-        """True once a node is ready; False when the user stops first."""
-        reason = "no answer yet"
+        """Wait for a ready node. Return False if the user interrupts first."""
+        reason = "no response yet"
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(START_TIMEOUT_S):
                 while not self._stop.is_set():
@@ -85,11 +85,11 @@ class Demo:
             self._feed.add_job(created["job_id"], draft["name"])
             click.echo(f"job {draft['name']:<12}  {draft['schedule']:<10}  next run {created['next_run_at']}")
         await self._poll(client)
-        click.echo(f"\nkill a node and watch: {self._hint()}\n")
+        click.echo(f"\nto watch a failover, run: {self._hint()}\n")
 
     async def _create(self, client: Client, draft: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Create a job, again and again while an election goes on (the key makes that safe)."""
-        reason = "no answer yet"
+        """Create a job, retrying during elections. The idempotency key makes retries safe."""
+        reason = "no response yet"
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(START_TIMEOUT_S):
                 while True:
@@ -126,7 +126,7 @@ class Demo:
                 await self._pause(POLL_S)
 
     async def _poll(self, client: Client) -> list[Mapping[str, Any]]:
-        """What is new since the last poll; nothing while no node answers."""
+        """Return the runs that changed since the last poll."""
         runs: list[Mapping[str, Any]] = []
         try:
             self._cluster = await client.cluster(consistency="local")
@@ -136,7 +136,7 @@ class Demo:
             self._silent = False
         except ClientError as failure:
             if not self._silent:
-                self._note(f"no answer from the cluster: {failure}")
+                self._note(f"no response from the cluster: {failure}")
             self._silent = True
         return self._feed.take(runs)
 
@@ -144,7 +144,7 @@ class Demo:
         leader = (self._cluster or {}).get("leader")
         chosen = next((one for one in self._nodes.nodes if one.node == leader and not one.ending), self._nodes.nodes[0])
         what = "the leader" if chosen.node == leader else chosen.node
-        return f"kill -9 {chosen.pid}   ({what}; Ctrl-C here ends the demo)"
+        return f"kill -9 {chosen.pid}   ({what}; Ctrl-C stops the demo)"
 
     def _note(self, text: str) -> None:
         if self._plain:

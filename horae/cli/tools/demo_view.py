@@ -1,4 +1,4 @@
-"""What `horae demo` shows: lines for a pipe, or a live screen of nodes, jobs and the latest runs."""
+"""The demo's output: plain lines, or a live view of nodes, jobs and recent runs."""
 
 from __future__ import annotations
 
@@ -18,22 +18,22 @@ Run = Mapping[str, Any]
 RUNS_REMEMBERED = 40
 RUNS_SHOWN_LEAST = 3
 HEADINGS = 8
-"""Lines of the live screen besides its rows: three headings, three blanks, the hint, and the cursor's."""
+"""Screen lines that are not table rows: three headings, three blanks, the hint and the cursor."""
 NOTES_SHOWN = 3
 RUNS_KEPT = 2_000
-"""Runs whose last state is remembered; older ones are final long since."""
+"""Number of runs whose last state is tracked. Older runs have long finished."""
 SHOWN_STATES = frozenset({"running", "retrying", "succeeded", "dead", "skipped", "cancelled"})
-"""States worth a line; `scheduled`, `queued` and `claimed` pass in milliseconds or only lie ahead."""
+"""States that are displayed. `scheduled`, `queued` and `claimed` are brief or concern future runs."""
 
 
 @dataclass
 class Feed:
-    """What has happened so far, from the runs that polling finds."""
+    """Run events and counts accumulated from polling."""
 
     names: dict[str, str] = field(default_factory=dict)
-    """Job id → name."""
+    """Job names by job ID."""
     counts: dict[str, Counter[str]] = field(default_factory=dict)
-    """Job name → how many runs ended in which state, and how many retries there were."""
+    """Counts of final states and retries by job name."""
     latest: list[Run] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     _seen: dict[str, tuple[str, int]] = field(default_factory=dict)
@@ -46,7 +46,7 @@ class Feed:
         self.notes = [*self.notes, text][-NOTES_SHOWN:]
 
     def take(self, runs: Iterable[Run]) -> list[Run]:
-        """The runs of a poll that are new or have moved on, oldest first; they are counted and remembered."""
+        """Record polled runs and return those that are new or changed, oldest first."""
         moved = [run for run in runs if run["state"] in SHOWN_STATES and self._has_moved(run)]
         moved.sort(key=lambda run: (run["due_at"], run["run_id"]))
         for run in moved:
@@ -76,17 +76,17 @@ class Feed:
 
 
 def line(feed: Feed, run: Run) -> str:
-    """One run as one line."""
+    """Format a run as one line."""
     return f"{clock_time(run['due_at'])}  {feed.name_of(run):<12}  {run['state']:<9}  {remark(run)}"
 
 
 def clock_time(instant: str) -> str:
-    """The time of day of an RFC 3339 instant, to the second (UTC)."""
+    """Return the HH:MM:SS part of an RFC 3339 timestamp."""
     return instant[11:19]
 
 
 def remark(run: Run) -> str:
-    """Where it ran, how late it began, and what went wrong."""
+    """Summarize a run's node, attempt, start delay and error."""
     parts = []
     if run["node"] is not None:
         parts.append(f"on {run['node']}")
@@ -102,7 +102,7 @@ def remark(run: Run) -> str:
 
 
 def delay_ms(release_at: str, started_at: str) -> int:
-    """From the time a run was meant to start to when its first attempt did."""
+    """Return the delay between a run's planned start and its first attempt."""
     from datetime import datetime, timedelta
 
     delay = datetime.fromisoformat(started_at) - datetime.fromisoformat(release_at)
@@ -112,7 +112,7 @@ def delay_ms(release_at: str, started_at: str) -> int:
 def screen(
     feed: Feed, nodes: Sequence[DemoNode], cluster: Mapping[str, Any] | None, *, hint: str, height: int
 ) -> RenderableType:
-    """The live screen, in `height` lines: what does not fit would be cut at its end, so the runs come last."""
+    """Render the live view in `height` lines. Runs come last because overflow is cut at the bottom."""
     from rich.console import Group
     from rich.text import Text
 

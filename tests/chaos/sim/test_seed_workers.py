@@ -60,7 +60,7 @@ def test_a_simulation_that_raises_is_a_failed_seed(monkeypatch: pytest.MonkeyPat
 @pytest.mark.skipif(not sys.platform.startswith("linux"), reason="the kernel's death signal is Linux's")
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_a_campaign_that_is_killed_takes_its_workers_along(number: signal.Signals) -> None:
-    command = [sys.executable, "-m", "horae.cli.main", "chaos", "sim", "--seeds", "10", "--steps", "0", "--jobs", "2"]
+    command = [sys.executable, "-m", "horae", "chaos", "sim", "--seeds", "10", "--steps", "0", "--jobs", "2"]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         assert process.stdout.readline().startswith("seed 0: ok")
@@ -70,7 +70,7 @@ def test_a_campaign_that_is_killed_takes_its_workers_along(number: signal.Signal
 
 
 def test_ctrl_c_ends_all_of_it() -> None:
-    command = [sys.executable, "-m", "horae.cli.main", "chaos", "sim", "--seeds", "10", "--steps", "0", "--jobs", "2"]
+    command = [sys.executable, "-m", "horae", "chaos", "sim", "--seeds", "10", "--steps", "0", "--jobs", "2"]
     with subprocess.Popen(command, cwd=ROOT, start_new_session=True, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         assert process.stdout.readline().startswith("seed 0: ok")

@@ -125,7 +125,7 @@ def test_a_seed_tells_the_whole_story() -> None:
 
 
 def _trace(seed: int, salt: str) -> str:
-    command = [sys.executable, "-m", "horae.cli.main", "chaos", "sim", "--seed", str(seed), "--steps", "4"]
+    command = [sys.executable, "-m", "horae", "chaos", "sim", "--seed", str(seed), "--steps", "4"]
     environment = os.environ | {"PYTHONHASHSEED": salt}
     told = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True)
     [line] = [line for line in told.stdout.splitlines() if line.startswith("seed ")]

@@ -24,7 +24,7 @@ from bench.harness.local_cluster import LocalCluster
 from tests.support.certificates import Authority
 
 WAIT_S = 30.0
-HORAE = (sys.executable, "-m", "horae.cli.main")
+HORAE = (sys.executable, "-m", "horae")
 YEAR = timedelta(days=365)
 OWN = ("tls-cert", "raft-tls-cert")
 

@@ -15,7 +15,7 @@ import pytest
 
 from horae.cli.commands.dev import free_port
 
-HORAE = [sys.executable, "-m", "horae.cli.main"]
+HORAE = [sys.executable, "-m", "horae"]
 READY_S = 30
 DRAIN_S = 15
 

@@ -111,7 +111,7 @@ async def test_without_a_supervisor_there_is_nothing_to_do() -> None:
 def test_a_node_tells_that_it_is_up_alive_and_leaving(listening: socket.socket, tmp_path: Path) -> None:
     environment = os.environ | {"NOTIFY_SOCKET": listening.getsockname(), "WATCHDOG_USEC": "1000000"}
     address = f"127.0.0.1:{free_port(0)}"
-    command = [sys.executable, "-m", "horae.cli.main", "dev", "--data-dir", str(tmp_path / "data"), "--http", address]
+    command = [sys.executable, "-m", "horae", "dev", "--data-dir", str(tmp_path / "data"), "--http", address]
     with subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, start_new_session=True) as dev:
         try:
             assert heard(listening)[:2] == ["READY=1", f"MAINPID={dev.pid}"]

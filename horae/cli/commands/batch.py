@@ -1,0 +1,100 @@
+"""The `horae job batch` command."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import IO, TYPE_CHECKING
+
+import click
+
+from horae.cli.support.api import call, server_option
+from horae.cli.support.output import Json, cell, clean, output_option, wants_table
+from horae.cli.support.progress import PROGRESS_MIN_ITEMS, progress
+
+if TYPE_CHECKING:
+    from httpapi.client.client import Client
+
+LINES_MAX = 500
+BYTES_MAX = 4 * 1024 * 1024
+"""Limits per request, low enough for a busy cluster to respond within the request timeout."""
+LINE_BYTES_MAX = 1024 * 1024
+RESULTS = {201: "created", 200: "existing"}
+"""Result of a line by HTTP status. Any other status is a rejection."""
+
+
+@dataclass(kw_only=True)
+class Chunk:
+    """The lines sent in one request. `first` is the line number of the first one."""
+
+    first: int
+    lines: list[bytes] = field(default_factory=list)
+    size: int = 0
+
+
+@click.command()
+@click.argument("file", type=click.File("rb"))
+@click.option("--idempotency-key", help="Key that makes retries safe: the same key and file create no duplicates.")
+@server_option
+@output_option
+def batch(server: str, output: str | None, file: IO[bytes], idempotency_key: str | None) -> None:
+    """Create jobs in bulk from an NDJSON file.
+
+    FILE contains one JSON job per line; use - for standard input. Each line succeeds or fails independently, and the
+    command exits with 1 if any line is rejected. Table output lists only rejected lines; JSON output has one result per
+    line.
+
+    \b
+    Examples:
+      horae job batch jobs.ndjson
+      horae job batch jobs.ndjson --idempotency-key import-7 -o json | jq 'select(.status > 201)'
+      jq -c '.[]' jobs.json | horae job batch -
+    """
+    if output == "yaml":
+        raise click.UsageError("This command does not support -o yaml. Use -o json or -o table.")
+    chunks = list(read_chunks(file))
+    total = sum(len(chunk.lines) for chunk in chunks)
+    counts = dict.fromkeys(("created", "existing", "rejected"), 0)
+    as_table = wants_table(output)
+
+    async def work(client: Client) -> None:
+        with progress("creating", total, min_total=PROGRESS_MIN_ITEMS) as advance:
+            for number, chunk in enumerate(chunks):
+                key = None if idempotency_key is None else f"{idempotency_key}-{number}"
+                for result in await client.create_jobs(chunk.lines, idempotency_key=key):
+                    counts[RESULTS.get(result["status"], "rejected")] += 1
+                    _print_result({**result, "line": chunk.first + result["line"] - 1}, as_table=as_table)
+                advance(len(chunk.lines))
+
+    call(server, work)
+    click.echo(", ".join(f"{count} {name}" for name, count in counts.items()), err=True)
+    if counts["rejected"]:
+        raise SystemExit(1)
+
+
+def read_chunks(file: IO[bytes]) -> Iterator[Chunk]:
+    """Split a file into requests. The split is deterministic, so a retry uses the same idempotency keys."""
+    chunk = Chunk(first=1)
+    for number, text in enumerate(file, 1):
+        line = text.rstrip(b"\r\n")
+        if len(line) > LINE_BYTES_MAX:
+            raise click.ClickException(f"line {number} has more than {LINE_BYTES_MAX} bytes; nothing was sent")
+        if chunk.lines and (len(chunk.lines) == LINES_MAX or chunk.size + len(line) > BYTES_MAX):
+            yield chunk
+            chunk = Chunk(first=number)
+        chunk.lines.append(line)
+        chunk.size += len(line)
+    if chunk.lines:
+        yield chunk
+
+
+def _print_result(result: Json, *, as_table: bool) -> None:
+    import msgspec
+
+    if not as_table:
+        click.echo(msgspec.json.encode(result))
+    elif result["status"] not in RESULTS:
+        problem = result["problem"]
+        errors = [f"{error.get('path') or 'line'}: {error.get('message')}" for error in problem.get("errors", ())]
+        reason = "; ".join(errors) or problem.get("detail") or cell(result["status"])
+        click.echo(f"line {result['line']} {click.style('rejected', fg='red')}: {clean(str(reason))}")
