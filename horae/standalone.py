@@ -32,50 +32,50 @@ def main(arguments: Sequence[str]) -> None:
     if arguments[:1] == ["-m"]:
         sys.argv = list(arguments[1:])
         if sys.argv[0] != GUARD:
-            _be_bound_to_parent()
+            _bind_to_parent()
         runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)
     elif arguments[:1] == ["-c"]:
         sys.argv = ["-c", *arguments[2:]]
         exec(compile(arguments[1], "<string>", "exec"), {"__name__": "__main__"})
     else:
-        _take_over()
+        _init_bundle()
         from horae.cli.main import main as command
 
         command()
 
 
-def _take_over() -> None:
+def _init_bundle() -> None:
     """Tie this process to the bootloader, take over its watchdog and lock the unpacked directory."""
     unpacked = getattr(sys, "_MEIPASS", None)
     if unpacked is None:  # running under a regular interpreter
         return
-    _be_bound_to_parent()
-    be_the_watched_one(os.environ, bootloader=os.getppid(), pid=os.getpid())
-    keep(Path(unpacked))
+    _bind_to_parent()
+    take_over_watchdog(os.environ, bootloader=os.getppid(), pid=os.getpid())
+    lock_directory(Path(unpacked))
     remove_leftovers(Path(unpacked))
 
 
-def _be_bound_to_parent() -> None:
+def _bind_to_parent() -> None:
     """Arrange to die with the parent process, or die now if the parent is already gone."""
     die_with_parent(os.getppid())
-    if getattr(sys, "_MEIPASS", None) is not None and not is_child_of_same_file():
+    if getattr(sys, "_MEIPASS", None) is not None and not is_child_of_same_binary():
         os.kill(os.getpid(), signal.SIGKILL)
 
 
-def is_child_of_same_file() -> bool:
+def is_child_of_same_binary() -> bool:
     """Return True if the parent runs the same binary. Compares names if its path is hidden, as is common for PID 1."""
     parent, own = os.getppid(), os.getpid()
     program = _program_of(parent)
     return _name_of(parent) == _name_of(own) if program is None else program == _program_of(own)
 
 
-def be_the_watched_one(environment: MutableMapping[str, str], *, bootloader: int, pid: int) -> None:
+def take_over_watchdog(environment: MutableMapping[str, str], *, bootloader: int, pid: int) -> None:
     """Point WATCHDOG_PID at this process. The bootloader sends no pings, so the supervisor would kill the node."""
     if environment.get("WATCHDOG_PID") == str(bootloader):
         environment["WATCHDOG_PID"] = str(pid)
 
 
-def keep(unpacked: Path) -> None:
+def lock_directory(unpacked: Path) -> None:
     """Lock the unpacked directory for the life of this process.
 
     The lock protects it from `remove_leftovers` in other processes and from systemd-tmpfiles, which would otherwise

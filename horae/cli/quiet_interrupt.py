@@ -8,12 +8,12 @@ from __future__ import annotations
 import sys
 from types import TracebackType
 
-_shown = sys.excepthook
+_original_hook = sys.excepthook
 
 
 def _show_unless_interrupted(kind: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
     if not issubclass(kind, KeyboardInterrupt):
-        _shown(kind, error, traceback)
+        _original_hook(kind, error, traceback)
 
 
 sys.excepthook = _show_unless_interrupted

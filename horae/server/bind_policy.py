@@ -16,7 +16,7 @@ PROBES_OPEN_DEFAULT = "healthz,readyz"
 """Metrics are not open by default because they contain team names."""
 
 
-class ListeningRefused(Exception):
+class ListenerError(Exception):
     """A network setting is invalid or unsafe. The message suggests a fix."""
 
 
@@ -31,46 +31,46 @@ def is_loopback(host: str) -> bool:
 
 
 def open_probes(text: str) -> tuple[str, ...]:
-    """Parse a comma-separated, possibly empty list of probe names. Raises ListeningRefused."""
+    """Parse a comma-separated, possibly empty list of probe names. Raises ListenerError."""
     names = tuple(name.strip() for name in text.split(",") if name.strip())
     for name in names:
         if name not in PROBES:
-            raise ListeningRefused(f"open {name!r}: must be a comma-separated list of {', '.join(PROBES)}")
+            raise ListenerError(f"open {name!r}: must be a comma-separated list of {', '.join(PROBES)}")
     return names
 
 
-def asks_tokens(auth: str | None, host: str) -> bool:
+def requires_tokens(auth: str | None, host: str) -> bool:
     """Return True if the API requires tokens. By default, it does unless it listens on loopback."""
     return not is_loopback(host) if auth is None else auth == "tokens"
 
 
 def check_http(address: str, host: str, *, auth: str | None, has_tls: bool, insecure: bool) -> None:
-    """Raise ListeningRefused if a non-loopback API lacks tokens or TLS."""
+    """Raise ListenerError if a non-loopback API lacks tokens or TLS."""
     if is_loopback(host) or insecure:
         return
-    if not asks_tokens(auth, host):
-        raise ListeningRefused(
+    if not requires_tokens(auth, host):
+        raise ListenerError(
             f"auth none: anyone who can reach http {address} would have full access; remove --auth none, or pass "
             "--insecure to accept the risk"
         )
     if not has_tls:
-        raise ListeningRefused(
+        raise ListenerError(
             f"http {address}: not a loopback address, and tokens would be sent unencrypted; set --tls-cert and "
             "--tls-key, listen on 127.0.0.1 behind a TLS proxy, or pass --insecure to accept the risk"
         )
 
 
 def check_raft(address: str, host: str, *, has_tls: bool, insecure: bool) -> None:
-    """Raise ListeningRefused if a non-loopback Raft listener lacks TLS."""
+    """Raise ListenerError if a non-loopback Raft listener lacks TLS."""
     if not (is_loopback(host) or has_tls or insecure):
-        raise ListeningRefused(
+        raise ListenerError(
             f"raft {address}: not a loopback address, and Raft traffic would be authenticated but not encrypted; set "
             "--raft-tls-cert, --raft-tls-key and --raft-tls-ca, or pass --insecure if the network is trusted"
         )
 
 
 def egress_rules(allow: str, deny: str, allow_link_local: bool, hosts: Sequence[str]) -> EgressRules:
-    """Build the egress rules. Raises ListeningRefused for an invalid network.
+    """Build the egress rules. Raises ListenerError for an invalid network.
 
     Jobs may call loopback only if all `hosts` (this API and every member) are on loopback.
     """
@@ -79,7 +79,7 @@ def egress_rules(allow: str, deny: str, allow_link_local: bool, hosts: Sequence[
         try:
             networks[name] = parse_networks(text)
         except ValueError as error:
-            raise ListeningRefused(f"{name}: {error}") from None
+            raise ListenerError(f"{name}: {error}") from None
     return EgressRules(
         allow_link_local=allow_link_local,
         allow_loopback=all(map(is_loopback, hosts)),

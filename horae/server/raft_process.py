@@ -26,14 +26,14 @@ from raftlog.transport.tls import RaftTlsFiles
 from statemachine.machine import Machine
 from statemachine.recovery.rollback import ApplyFailure
 
-COLLECTIONS = (50_000, 20, 100)
+GC_THRESHOLDS = (50_000, 20, 100)
 """Garbage collector thresholds for both processes.
 
 They allocate many short-lived objects with few cycles, and hold tens of thousands of long-lived objects that a full
 collection would traverse in the middle of a burst.
 """
 
-WITHOUT_CTRL_C = ("/bin/sh", "-c", 'trap "" INT; exec "$@"', "sh")
+IGNORE_SIGINT = ("/bin/sh", "-c", 'trap "" INT; exec "$@"', "sh")
 """Command prefix that ignores SIGINT.
 
 Ctrl-C goes to the whole process group, but only the node process should stop this one. An ignored signal stays ignored
@@ -41,7 +41,7 @@ across exec, which also covers interpreter start-up and keeps the PID.
 """
 
 
-class LogProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
+class ChildSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Settings passed to the Raft process. They contain only the secret's path, because arguments are public."""
 
     data_dir: str
@@ -62,7 +62,7 @@ class LogProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
 def command_line(settings: ServeSettings) -> Sequence[str]:
     """Return the command that starts the Raft process as a child of this process."""
     files = settings.raft_tls_files()
-    told = LogProcessSettings(
+    child = ChildSettings(
         data_dir=str(settings.data_dir),
         node=settings.node_id,
         raft=None if settings.worker else settings.raft,
@@ -75,14 +75,14 @@ def command_line(settings: ServeSettings) -> Sequence[str]:
         tls=None if files is None else (str(files.certificate), str(files.key), str(files.ca)),
         parent=os.getpid(),
     )
-    return (*WITHOUT_CTRL_C, sys.executable, "-m", __name__, msgspec.json.encode(told).decode())
+    return (*IGNORE_SIGINT, sys.executable, "-m", __name__, msgspec.json.encode(child).decode())
 
 
 def main(text: str) -> int:
     """Run the Raft process and return its exit code."""
-    settings = msgspec.json.decode(text, type=LogProcessSettings)
+    settings = msgspec.json.decode(text, type=ChildSettings)
     set_up_logging(node=settings.node, level=settings.log_level, log_format=settings.log_format)
-    gc.set_threshold(*COLLECTIONS)
+    gc.set_threshold(*GC_THRESHOLDS)
     paths = None if settings.tls is None else [Path(path) for path in settings.tls]
     log_settings = RaftProcessSettings(
         data_dir=Path(settings.data_dir),

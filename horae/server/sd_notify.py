@@ -14,35 +14,35 @@ from collections.abc import Callable, MutableMapping
 
 STATUS_EVERY_S = 5.0
 """Interval between status checks, unless the watchdog needs a shorter one."""
-TOLD_PART = 0.5
+WATCHDOG_FRACTION = 0.5
 """Fraction of the watchdog timeout between pings, as systemd recommends."""
 
 logger = logging.getLogger(__name__)
 
 
-class Supervisor:
+class Notifier:
     """Sender of notifications to the datagram socket at `address`. Does nothing if `address` is None."""
 
     def __init__(self, address: str | None, *, watchdog_s: float | None = None) -> None:
         self._address = address
-        self._every_s = STATUS_EVERY_S if watchdog_s is None else min(STATUS_EVERY_S, watchdog_s * TOLD_PART)
+        self._every_s = STATUS_EVERY_S if watchdog_s is None else min(STATUS_EVERY_S, watchdog_s * WATCHDOG_FRACTION)
         self._wants_watchdog = watchdog_s is not None
         self._is_stopping = False
 
     @classmethod
-    def from_environment(cls, environment: MutableMapping[str, str], *, pid: int) -> Supervisor:
+    def from_environment(cls, environment: MutableMapping[str, str], *, pid: int) -> Notifier:
         """Create a notifier and remove its variables from `environment`, so that children do not inherit them."""
         address = environment.pop("NOTIFY_SOCKET", None) or None
-        told_us = environment.pop("WATCHDOG_USEC", "")
-        meant = environment.pop("WATCHDOG_PID", "") or str(pid)
-        is_watched = address is not None and meant == str(pid) and told_us.isascii() and told_us.isdigit()
-        return cls(address, watchdog_s=int(told_us) / 1e6 if is_watched and int(told_us) > 0 else None)
+        timeout_us = environment.pop("WATCHDOG_USEC", "")
+        watched_pid = environment.pop("WATCHDOG_PID", "") or str(pid)
+        is_watched = address is not None and watched_pid == str(pid) and timeout_us.isascii() and timeout_us.isdigit()
+        return cls(address, watchdog_s=int(timeout_us) / 1e6 if is_watched and int(timeout_us) > 0 else None)
 
     @property
-    def is_there(self) -> bool:
+    def is_enabled(self) -> bool:
         return self._address is not None
 
-    def tell(self, *states: str) -> None:
+    def notify(self, *states: str) -> None:
         """Send states without blocking. Errors are only logged: a missing supervisor must not stop the node."""
         if self._address is None:
             return
@@ -55,19 +55,19 @@ class Supervisor:
         except OSError as error:
             logger.warning("cannot notify the supervisor at %s: %s", self._address, error.strerror or error)
 
-    def tell_stopping(self) -> None:
+    def notify_stopping(self) -> None:
         self._is_stopping = True
-        self.tell("STOPPING=1", "STATUS=transferring leadership and draining")
+        self.notify("STOPPING=1", "STATUS=transferring leadership and draining")
 
-    async def keep_telling(self, ready: Callable[[], str | None]) -> None:
+    async def run(self, ready: Callable[[], str | None]) -> None:
         """Send readiness, then watchdog pings and status changes until cancelled.
 
         `ready` returns the reason why the node is not ready, or None.
         """
-        if not self.is_there:
+        if not self.is_enabled:
             return
         last = status_of(ready())
-        self.tell("READY=1", f"MAINPID={os.getpid()}", last)
+        self.notify("READY=1", f"MAINPID={os.getpid()}", last)
         while True:
             await asyncio.sleep(self._every_s)
             status = status_of(ready())
@@ -76,7 +76,7 @@ class Supervisor:
                 states.append(status)
                 last = status
             if states:
-                self.tell(*states)
+                self.notify(*states)
 
 
 def status_of(reason: str | None) -> str:

@@ -28,8 +28,8 @@ from executor import WebhookSender, build_executors
 from executor.base.interface import Executor
 from executor.base.owner import Owner
 from horae.server.bind_policy import open_probes
-from horae.server.raft_process import COLLECTIONS, command_line
-from horae.server.sd_notify import Supervisor
+from horae.server.raft_process import GC_THRESHOLDS, command_line
+from horae.server.sd_notify import Notifier
 from horae.server.settings import ServeSettings, socket_path
 from horae.server.tls import NodeTls
 from httpapi.app import build_app
@@ -73,11 +73,11 @@ class StoppedEarly(Exception):
     """The node received a stop signal during start-up."""
 
 
-class LogProcessEnded(Exception):
+class RaftProcessExited(Exception):
     """The Raft process exited unexpectedly. Its own log gives the reason."""
 
 
-class NodeBroken(Exception):
+class InvariantViolated(Exception):
     """An invariant was violated. The node exits so that it can be restarted."""
 
 
@@ -92,7 +92,7 @@ def run_node(settings: ServeSettings) -> int:
     tls = NodeTls.of(settings, SystemClock().wall_ms)
     set_up_logging(node=settings.node_id, level=settings.log_level, log_format=settings.log_format)
     tracer = _tracer(settings)
-    gc.set_threshold(*COLLECTIONS)
+    gc.set_threshold(*GC_THRESHOLDS)
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             runner.run(_serve(settings, tracer, tls))
@@ -101,7 +101,7 @@ def run_node(settings: ServeSettings) -> int:
     except StartError as error:
         logger.critical("%s", error)
         return 1
-    except (LogProcessEnded, ReplicaDiverged) as error:
+    except (RaftProcessExited, ReplicaDiverged) as error:
         logger.critical("node %s is exiting: %s", settings.node_id, error)
         return 1
     except Exception:
@@ -111,13 +111,13 @@ def run_node(settings: ServeSettings) -> int:
 
 
 async def _serve(settings: ServeSettings, tracer: AttemptTracer | None, tls: NodeTls) -> None:
-    told_to_stop = asyncio.Event()
-    supervisor = Supervisor.from_environment(os.environ, pid=os.getpid())
+    stop_requested = asyncio.Event()
+    notifier = Notifier.from_environment(os.environ, pid=os.getpid())
     for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, told_to_stop.set)
+        asyncio.get_running_loop().add_signal_handler(number, stop_requested.set)
     async with AsyncExitStack() as stack:
-        listening = stack.enter_context(_take_port(settings.http))
-        log = await stack.enter_async_context(_log_process(settings, told_to_stop))
+        listening = stack.enter_context(_bind_api_port(settings.http))
+        log = await stack.enter_async_context(_raft_process(settings, stop_requested))
         reader = StateReader(str(database_path(settings.data_dir)))
         stack.callback(reader.close)
         executors = _executors(settings)
@@ -133,52 +133,52 @@ async def _serve(settings: ServeSettings, tracer: AttemptTracer | None, tls: Nod
             address=settings.http,
             version=version("horae"),
             access_log=settings.access_log,
-            access=Access(asks_tokens=settings.asks_tokens, open_probes=open_probes(settings.open)),
+            access=Access(asks_tokens=settings.requires_tokens, open_probes=open_probes(settings.open)),
             requests_per_s=settings.requests_per_s,
             peer_tls=tls.peers,
             more_metrics=tls.expiry.metrics_text,
         )
         await stack.enter_async_context(serving(app, listening, close_s=API_CLOSE_S, tls=tls.listener))
-        renewing = asyncio.create_task(tls.keep_looking())
-        stack.callback(renewing.cancel)
+        reloading = asyncio.create_task(tls.watch_files())
+        stack.callback(reloading.cancel)
         logger.info("node %s: API listening on %s", settings.node_id, settings.node_config().own_url)
-        telling = asyncio.create_task(supervisor.keep_telling(node.service.ready))
-        stack.callback(telling.cancel)
-        await _work(node, log, told_to_stop, supervisor)
+        notifying = asyncio.create_task(notifier.run(node.service.ready))
+        stack.callback(notifying.cancel)
+        await _run_runtime(node, log, stop_requested, notifier)
 
 
-async def _work(node: Node, log: LogClient, told_to_stop: asyncio.Event, supervisor: Supervisor) -> None:
+async def _run_runtime(node: Node, log: LogClient, stop_requested: asyncio.Event, notifier: Notifier) -> None:
     """Run the node's runtime until it has drained. Raises if a component fails."""
     work = asyncio.create_task(node.runtime.run())
-    leaving = asyncio.create_task(_leave(node, told_to_stop, supervisor))
-    asyncio.get_running_loop().set_exception_handler(lambda _, context: _break(work, context))
+    draining = asyncio.create_task(_drain_on_stop(node, stop_requested, notifier))
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: _on_unhandled_exception(work, context))
     try:
         await asyncio.wait((work, log.closed), return_when=asyncio.FIRST_COMPLETED)
         if not work.done():
             await log.close()
-            raise LogProcessEnded(f"the Raft process exited ({log.end}); see its log messages above")
+            raise RaftProcessExited(f"the Raft process exited ({log.end}); see its log messages above")
         if work.cancelled():
-            raise NodeBroken("unhandled exception; see the log above")
+            raise InvariantViolated("unhandled exception; see the log above")
         work.result()
     except ExceptionGroup as group:
         if (diverged := group.subgroup(ReplicaDiverged)) is not None:
             raise ReplicaDiverged(str(diverged.exceptions[0])) from None
         raise
     finally:
-        leaving.cancel()
+        draining.cancel()
         work.cancel()
         with contextlib.suppress(asyncio.CancelledError, Exception):
             await work
 
 
-async def _leave(node: Node, told_to_stop: asyncio.Event, supervisor: Supervisor) -> None:
+async def _drain_on_stop(node: Node, stop_requested: asyncio.Event, notifier: Notifier) -> None:
     """Drain the runtime on a stop signal, including one that arrived before the runtime existed."""
-    await told_to_stop.wait()
-    supervisor.tell_stopping()
+    await stop_requested.wait()
+    notifier.notify_stopping()
     node.runtime.stop()
 
 
-def _break(work: asyncio.Task[None], context: dict[str, object]) -> None:
+def _on_unhandled_exception(work: asyncio.Task[None], context: dict[str, object]) -> None:
     """Stop the node on an unhandled exception, because its state can no longer be trusted.
 
     OS errors are only logged: a client must not be able to stop a node by disconnecting at the wrong moment.
@@ -216,7 +216,7 @@ def _compose(
     sender: WebhookSender,
     tracer: AttemptTracer | None,
 ) -> Node:
-    around = NodeDependencies(
+    dependencies = NodeDependencies(
         log=log,
         reader=reader,
         executors=executors,
@@ -235,7 +235,7 @@ def _compose(
     )
     return compose(
         replace(settings.node_config(), cluster_secret=identity.cluster_secret),
-        around,
+        dependencies,
         identity,
         version=version("horae"),
         allow_link_local=settings.allow_link_local,
@@ -258,7 +258,7 @@ def _tracer(settings: ServeSettings) -> AttemptTracer | None:
     return None if endpoint is None else open_tracer(endpoint, node=settings.node_id, version=version("horae"))
 
 
-def _take_port(address: str) -> socket.socket:
+def _bind_api_port(address: str) -> socket.socket:
     """Bind the API port first, so that a conflict is reported before anything starts. Raises StartError."""
     host, port = split_address("http", address)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
@@ -270,7 +270,7 @@ def _take_port(address: str) -> socket.socket:
 
 
 @asynccontextmanager
-async def _log_process(settings: ServeSettings, told_to_stop: asyncio.Event) -> AsyncIterator[LogClient]:
+async def _raft_process(settings: ServeSettings, stop_requested: asyncio.Event) -> AsyncIterator[LogClient]:
     """Start the Raft process and yield its client. Raises StartError or StoppedEarly.
 
     A supervisor's stop signal also reaches the child, and can kill it before it has set up its signal handling.
@@ -278,11 +278,11 @@ async def _log_process(settings: ServeSettings, told_to_stop: asyncio.Event) -> 
     try:
         log = await start_raft_process(command_line(settings), settings.data_dir, RaftConfig())
     except (LogError, OSError) as error:
-        if told_to_stop.is_set():
+        if stop_requested.is_set():
             raise StoppedEarly from None
         raise StartError(str(error)) from None
     try:
-        if told_to_stop.is_set():
+        if stop_requested.is_set():
             raise StoppedEarly
         yield log
     finally:

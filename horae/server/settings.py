@@ -9,12 +9,12 @@ from pathlib import Path
 from executor.http.egress import EgressRules
 from horae.server.bind_policy import (
     PROBES_OPEN_DEFAULT,
-    ListeningRefused,
-    asks_tokens,
+    ListenerError,
     check_http,
     check_raft,
     egress_rules,
     open_probes,
+    requires_tokens,
 )
 from node.base.config import (
     AHEAD_DEFAULT,
@@ -35,8 +35,7 @@ CONTAINER_SLOTS_DEFAULT = 32
 REQUESTS_PER_S_DEFAULT = 500
 RAFT_LOG_MIB_DEFAULT = RaftConfig().log_keep_bytes // MIB
 RAFT_LOG_MIB_MAX = 4_096
-"""The log can grow to eight times this size during a snapshot transfer: half of the LMDB map it shares with the state.
-"""
+"""The log can grow to eight times this during a snapshot transfer: half the LMDB map it shares with the state."""
 LOG_MIB_DEFAULT = 2_048
 """Room for about two million short run logs, or two thousand uncompressed logs of the maximum size."""
 LOG_LEVELS = ("debug", "info", "warning", "error")
@@ -98,7 +97,7 @@ class ServeSettings:
             node=self.node_id,
             http=self.http,
             raft="" if self.worker else self.raft,
-            requires_tokens=self.asks_tokens,
+            requires_tokens=self.requires_tokens,
             has_tls=self.has_tls,
             callback_url=self.callback_url,
             slots=self.slots,
@@ -126,7 +125,7 @@ class ServeSettings:
         check_otel_endpoint(self.otel_endpoint)
         self._check_tls()
         self._check_listeners()
-        self._check_place()
+        self._check_membership()
         for node, address in self.peers.items():
             if NODE_ID.match(node) is None:
                 raise ConfigError(f"peers: {node!r} is not a valid node ID")
@@ -145,14 +144,12 @@ class ServeSettings:
             return None
         if cert is None or key is None or ca is None:
             missing = "raft-tls-cert" if cert is None else "raft-tls-key" if key is None else "raft-tls-ca"
-            raise ConfigError(
-                f"{missing}: --raft-tls-cert, --raft-tls-key and --raft-tls-ca must be set together"
-            )
+            raise ConfigError(f"{missing}: --raft-tls-cert, --raft-tls-key and --raft-tls-ca must be set together")
         return RaftTlsFiles(certificate=cert, key=key, ca=ca)
 
     @property
-    def asks_tokens(self) -> bool:
-        return asks_tokens(self.auth, split_address("http", self.http)[0])
+    def requires_tokens(self) -> bool:
+        return requires_tokens(self.auth, split_address("http", self.http)[0])
 
     def egress_rules(self) -> EgressRules:
         # The peers count too: a worker that listens on loopback still runs jobs submitted on other machines.
@@ -171,8 +168,8 @@ class ServeSettings:
             if not self.worker:
                 raft_host, _ = split_address("raft", self.raft)
                 check_raft(self.raft, raft_host, has_tls=self.raft_tls_files() is not None, insecure=self.insecure)
-        except ListeningRefused as refused:
-            raise ConfigError(str(refused)) from None
+        except ListenerError as error:
+            raise ConfigError(str(error)) from None
 
     def _check_tls(self) -> None:
         if (self.tls_cert is None) != (self.tls_key is None):
@@ -182,7 +179,7 @@ class ServeSettings:
             raise ConfigError("tls-ca: requires --tls-cert and --tls-key")
         self.raft_tls_files()
 
-    def _check_place(self) -> None:
+    def _check_membership(self) -> None:
         """Check that members are listed in `peers` and workers are not."""
         if self.worker:
             if self.node_id in self.peers:
@@ -192,7 +189,9 @@ class ServeSettings:
         elif self.node_id not in self.peers:
             raise ConfigError(f"peers: must include this node ({self.node_id}) unless --worker is set")
         elif self.peers[self.node_id] != self.raft:
-            raise ConfigError(f"raft: {self.raft} must match this node's address in --peers, {self.peers[self.node_id]}")
+            raise ConfigError(
+                f"raft: {self.raft} must match this node's address in --peers, {self.peers[self.node_id]}"
+            )
 
 
 def socket_path(address: str) -> str:

@@ -48,8 +48,8 @@ class NodeTls:
         """Load the configured files. `wall_ms` returns Unix milliseconds. Raises ConfigError for an unusable file."""
         try:
             return cls._of(settings, CertificateExpiry(wall_ms))
-        except TlsFilesError as refused:
-            raise ConfigError(str(refused)) from None
+        except TlsFilesError as error:
+            raise ConfigError(str(error)) from None
 
     @classmethod
     def _of(cls, settings: ServeSettings, expiry: CertificateExpiry) -> NodeTls:
@@ -63,11 +63,11 @@ class NodeTls:
             watched.append(_watched_authorities(peers, ca, expiry))
         return cls(expiry=expiry, listener=listener, peers=peers, watched=watched)
 
-    async def keep_looking(self, *, every_s: float = RELOAD_PERIOD_S) -> None:
+    async def watch_files(self, *, every_s: float = RELOAD_PERIOD_S) -> None:
         """Reload changed files and warn about expiring certificates until cancelled."""
         while True:
-            for one in self.watched:
-                one.reload()
+            for item in self.watched:
+                item.reload()
             self.expiry.maybe_warn()
             await asyncio.sleep(every_s)
 
@@ -99,7 +99,7 @@ def _loading(
     def loading() -> None:
         found = [CertificateFile.read(setting, path) for setting, path in certificates.items()]
         load()
-        for one in found:
-            expiry.use(one)
+        for item in found:
+            expiry.use(item)
 
     return loading

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from executor.process.process_marks import pidfd_open
-from horae.standalone import MARKER, be_the_watched_one, remove_leftovers
+from horae.standalone import MARKER, remove_leftovers, take_over_watchdog
 
 BEGIN = (sys.executable, "-m", "horae.standalone")
 
@@ -45,11 +45,11 @@ def test_it_ends_with_whoever_started_it() -> None:
 
 def test_a_process_knows_whether_its_parent_is_another_one_of_the_file() -> None:
     """One whose parent has ended is the child of the system's first process, or of a supervisor."""
-    look = "import os\nfrom horae.standalone import is_child_of_same_file\n"
-    own = f"{look}print(is_child_of_same_file())"
+    look = "import os\nfrom horae.standalone import is_child_of_same_binary\n"
+    own = f"{look}print(is_child_of_same_binary())"
     start = f"import subprocess, sys; subprocess.run([sys.executable, '-c', {own!r}])"
     assert subprocess.check_output([sys.executable, "-c", start], text=True, timeout=30) == "True\n"
-    orphaned = f"{look}while os.getppid() == int(os.environ['PARENT']): pass\nprint(is_child_of_same_file())"
+    orphaned = f"{look}while os.getppid() == int(os.environ['PARENT']): pass\nprint(is_child_of_same_binary())"
     script = 'PARENT=$$ "$@" &'
     command = ["/bin/sh", "-c", script, "sh", sys.executable, "-c", orphaned]
     assert subprocess.check_output(command, text=True, timeout=30) == "False\n"
@@ -77,8 +77,8 @@ def in_use(folder: Path) -> Iterator[None]:
     program = (
         f"from pathlib import Path; from horae.standalone import keep; keep(Path({str(folder)!r})); print(flush=True)"
     )
-    waits = [sys.executable, "-c", f"{program}; import signal; signal.pause()"]
-    with subprocess.Popen(waits, stdout=subprocess.PIPE, text=True) as user:
+    bootloader = [sys.executable, "-c", f"{program}; import signal; signal.pause()"]
+    with subprocess.Popen(bootloader, stdout=subprocess.PIPE, text=True) as user:
         assert user.stdout is not None
         user.stdout.readline()
         yield
@@ -88,8 +88,8 @@ def in_use(folder: Path) -> Iterator[None]:
 def test_the_watchdog_is_answered_by_the_node_and_not_by_what_waits_for_it() -> None:
     for before, after in (("7", "8"), ("6", "6")):
         environment = {"WATCHDOG_PID": before, "WATCHDOG_USEC": "1"}
-        be_the_watched_one(environment, waits=7, pid=8)
+        take_over_watchdog(environment, bootloader=7, pid=8)
         assert environment == {"WATCHDOG_PID": after, "WATCHDOG_USEC": "1"}
     nobody: dict[str, str] = {}
-    be_the_watched_one(nobody, waits=7, pid=8)
+    take_over_watchdog(nobody, bootloader=7, pid=8)
     assert nobody == {}

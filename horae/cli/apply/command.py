@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.api import CallRefused, call, server_option
+from horae.cli.support.api import CommandFailed, call, server_option
 from horae.cli.support.options import parse_tags
-from horae.cli.support.output import Json, clean, output_option, show, wants_table
+from horae.cli.support.output import Json, output_option, sanitize, show, wants_table
 from horae.cli.support.progress import PROGRESS_MIN_ITEMS, progress
 
 if TYPE_CHECKING:
-    from horae.cli.apply.execute import Applied
+    from horae.cli.apply.execute import ApplyResult
     from horae.cli.support.manifests import Document
     from httpapi.client.client import Client
 
@@ -24,12 +24,27 @@ COUNT_LABELS = {"refused": "rejected", "not_tried": "not attempted"}
 
 
 @click.command()
-@click.option("-f", "--file", "files", multiple=True, required=True, metavar="FILE|DIR|-", help="Manifest file or directory, or - for standard input. Can be repeated.")
+@click.option(
+    "-f",
+    "--file",
+    "files",
+    multiple=True,
+    required=True,
+    metavar="FILE|DIR|-",
+    help="Manifest file or directory, or - for standard input. Can be repeated.",
+)
 @click.option("-R", "--recursive", is_flag=True, help="Read directories recursively.")
 @click.option("--team", help="Team for jobs that do not specify one. Also limits --prune to this team.")
 @click.option("--dry-run", "--diff", is_flag=True, help="Show the changes field by field without applying them.")
 @click.option("--prune", is_flag=True, help="Delete jobs that match --team and --label but are not in the manifests.")
-@click.option("-l", "--label", "labels", multiple=True, metavar="NAME=VALUE", help="Limit --prune to jobs with this label. Can be repeated.")
+@click.option(
+    "-l",
+    "--label",
+    "labels",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="Limit --prune to jobs with this label. Can be repeated.",
+)
 @click.option("-y", "--yes", is_flag=True, help="Prune without asking for confirmation.")
 @server_option
 @output_option
@@ -60,32 +75,39 @@ def apply(
 
     selector = parse_tags("--label", labels)
     _check_options(prune, selector, team, yes=yes or dry_run, files=files)
-    documents, faults = read_manifests(files, is_recursive=recursive)
-    if not documents and not faults:
+    documents, read_errors = read_manifests(files, is_recursive=recursive)
+    if not documents and not read_errors:
         raise click.UsageError("-f: no jobs found in the input.")
-    outcomes: list[Applied] = []
+    outcomes: list[ApplyResult] = []
     may_prune = True
     try:
-        _work(server, documents, outcomes, team=team, is_dry_run=dry_run)
+        _apply_all(server, documents, outcomes, team=team, is_dry_run=dry_run)
         if prune:
             may_prune = _prune(
-                server, documents, outcomes, faults, team=team, labels=selector, is_dry_run=dry_run, is_sure=yes
+                server,
+                documents,
+                outcomes,
+                read_errors,
+                team=team,
+                labels=selector,
+                is_dry_run=dry_run,
+                is_confirmed=yes,
             )
     finally:
-        _report(outcomes, faults, output, is_dry_run=dry_run, in_all=len(documents))
-    if faults or not may_prune or any(one.result == "refused" for one in outcomes):
-        raise SystemExit(CallRefused.exit_code)
+        _report(outcomes, read_errors, output, is_dry_run=dry_run, total=len(documents))
+    if read_errors or not may_prune or any(item.result == "refused" for item in outcomes):
+        raise SystemExit(CommandFailed.exit_code)
 
 
-def apply_documents(server: str, documents: Sequence[Document], faults: Sequence[str], output: str | None) -> None:
+def apply_documents(server: str, documents: Sequence[Document], read_errors: Sequence[str], output: str | None) -> None:
     """Apply imported documents and report them with the import's errors. Exits with 1 on any error."""
-    outcomes: list[Applied] = []
+    outcomes: list[ApplyResult] = []
     try:
-        _work(server, documents, outcomes, team=None, is_dry_run=False)
+        _apply_all(server, documents, outcomes, team=None, is_dry_run=False)
     finally:
-        _report(outcomes, faults, output, is_dry_run=False, in_all=len(documents))
-    if faults or any(one.result == "refused" for one in outcomes):
-        raise SystemExit(CallRefused.exit_code)
+        _report(outcomes, read_errors, output, is_dry_run=False, total=len(documents))
+    if read_errors or any(item.result == "refused" for item in outcomes):
+        raise SystemExit(CommandFailed.exit_code)
 
 
 def _check_options(
@@ -101,24 +123,24 @@ def _check_options(
         raise click.UsageError("--prune needs confirmation, but input is not interactive. Pass --yes or --dry-run.")
 
 
-def _work(
-    server: str, documents: Sequence[Document], outcomes: list[Applied], *, team: str | None, is_dry_run: bool
+def _apply_all(
+    server: str, documents: Sequence[Document], outcomes: list[ApplyResult], *, team: str | None, is_dry_run: bool
 ) -> None:
     """Apply the documents and append their results to `outcomes` in file order, even after a connection failure."""
-    from horae.cli.apply.execute import Work
+    from horae.cli.apply.execute import Applier
     from node.base.clock import SystemClock
 
-    found: dict[int, Applied] = {}
+    found: dict[int, ApplyResult] = {}
 
     async def work(client: Client) -> None:
-        with progress("applying", len(documents), min_total=PROGRESS_MIN_ITEMS) as told:
-            await Work(
+        with progress("applying", len(documents), min_total=PROGRESS_MIN_ITEMS) as advance:
+            await Applier(
                 client=client,
                 documents=documents,
                 team=team,
                 now_ms=SystemClock().wall_ms(),
                 is_dry_run=is_dry_run,
-                on_progress=told,
+                on_progress=advance,
                 outcomes=found,
             ).run()
 
@@ -131,20 +153,20 @@ def _work(
 def _prune(
     server: str,
     documents: Sequence[Document],
-    outcomes: list[Applied],
-    faults: Sequence[str],
+    outcomes: list[ApplyResult],
+    read_errors: Sequence[str],
     *,
     team: str | None,
     labels: Mapping[str, str],
     is_dry_run: bool,
-    is_sure: bool,
+    is_confirmed: bool,
 ) -> bool:
     """Delete the selected jobs that no manifest defines. Return False if unreadable input makes that unsafe."""
-    from horae.cli.apply.diff import key_of
+    from horae.cli.apply.diff import job_key
     from horae.cli.apply.execute import jobs_to_prune, prune, pruned
 
-    unnamed = [document for document in documents if key_of(document.body, team) is None]
-    if faults or unnamed:
+    unnamed = [document for document in documents if job_key(document.body, team) is None]
+    if read_errors or unnamed:
         click.echo("Nothing was pruned: some manifests could not be read and may define existing jobs.", err=True)
         return False
 
@@ -157,9 +179,9 @@ def _prune(
         return True
     if not jobs:
         return True
-    if not is_sure:
+    if not is_confirmed:
         for job in jobs:
-            click.echo(f"  - {clean(job['team'])}/{clean(job['name'])}", err=True)
+            click.echo(f"  - {sanitize(job['team'])}/{sanitize(job['name'])}", err=True)
         if not click.confirm(f"Delete {len(jobs)} jobs that are not in the manifests?", err=True):
             click.echo("Nothing was pruned.", err=True)
             return True
@@ -168,64 +190,66 @@ def _prune(
 
 
 def _report(
-    outcomes: Sequence[Applied], faults: Sequence[str], output: str | None, *, is_dry_run: bool, in_all: int
+    outcomes: Sequence[ApplyResult], read_errors: Sequence[str], output: str | None, *, is_dry_run: bool, total: int
 ) -> None:
-    sentences = [*faults, *(sentence for one in outcomes for sentence in _sentences(one))]
-    counts = {name: sum(one.result == name for one in outcomes) for name in ("created", "updated", "unchanged")}
-    counts |= {name: sum(one.result == name for one in outcomes) for name in ("pruned", "refused")}
-    counts["refused"] += len(faults)
-    counts["not_tried"] = in_all - sum(one.document is not None for one in outcomes)
+    messages = [*read_errors, *(message for item in outcomes for message in _error_lines(item))]
+    counts = {name: sum(item.result == name for item in outcomes) for name in ("created", "updated", "unchanged")}
+    counts |= {name: sum(item.result == name for item in outcomes) for name in ("pruned", "refused")}
+    counts["refused"] += len(read_errors)
+    counts["not_tried"] = total - sum(item.document is not None for item in outcomes)
     if wants_table(output):
         click.echo("\n".join(_lines(outcomes, counts, is_dry_run=is_dry_run)))
     else:
-        answer = {"dry_run": is_dry_run, "items": [_as_json(one) for one in outcomes], "summary": counts}
+        answer = {"dry_run": is_dry_run, "items": [_as_json(item) for item in outcomes], "summary": counts}
         show(answer, output, str)
-    for sentence in sentences:
-        click.echo(f"{click.style('rejected', fg='red')} {clean(sentence)}", err=True)
+    for message in messages:
+        click.echo(f"{click.style('rejected', fg='red')} {sanitize(message)}", err=True)
 
 
-def _lines(outcomes: Sequence[Applied], counts: Mapping[str, int], *, is_dry_run: bool) -> Iterator[str]:
-    from horae.cli.apply.diff import painted
+def _lines(outcomes: Sequence[ApplyResult], counts: Mapping[str, int], *, is_dry_run: bool) -> Iterator[str]:
+    from horae.cli.apply.diff import format_diff
 
-    for one in outcomes:
-        if one.result == "refused":
+    for item in outcomes:
+        if item.result == "refused":
             continue
-        word = f"would be {one.result}" if is_dry_run and one.result != "unchanged" else one.result
-        colored = click.style(word, fg=RESULT_COLORS[one.result]) if one.result in RESULT_COLORS else word
-        later = "" if one.effective else " (not effective yet: a run may still start in the next few seconds)"
-        yield f"{colored} {clean(str(one.team))}/{clean(str(one.name))}{later}"
+        word = f"would be {item.result}" if is_dry_run and item.result != "unchanged" else item.result
+        colored = click.style(word, fg=RESULT_COLORS[item.result]) if item.result in RESULT_COLORS else word
+        later = "" if item.effective else " (not effective yet: a run may still start in the next few seconds)"
+        yield f"{colored} {sanitize(str(item.team))}/{sanitize(str(item.name))}{later}"
         if is_dry_run:
-            yield from painted(one.changes)
-    parts = [f"{count} {COUNT_LABELS.get(name, name)}" for name, count in counts.items() if count or name != "not_tried"]
+            yield from format_diff(item.changes)
+    parts = [
+        f"{count} {COUNT_LABELS.get(name, name)}" for name, count in counts.items() if count or name != "not_tried"
+    ]
     yield ("dry run, nothing changed:" if is_dry_run else "") + ", ".join(parts)
 
 
-def _sentences(one: Applied) -> Iterator[str]:
-    for error in one.errors:
-        if one.document is None:
-            yield f"{one.team}/{one.name}: {error.message}"
+def _error_lines(item: ApplyResult) -> Iterator[str]:
+    for error in item.errors:
+        if item.document is None:
+            yield f"{item.team}/{item.name}: {error.message}"
         else:
-            name = "" if one.name is None else f" {one.name}:"
-            yield f"{one.document.at(error.path)}:{name} {error.message}"
+            name = "" if item.name is None else f" {item.name}:"
+            yield f"{item.document.at(error.path)}:{name} {error.message}"
 
 
-def _as_json(one: Applied) -> Json:
+def _as_json(item: ApplyResult) -> Json:
     from horae.cli.apply.diff import MISSING
 
     answer: dict[str, Any] = {
-        "result": one.result,
-        "team": one.team,
-        "name": one.name,
-        "job_id": one.job_id,
-        "version": one.version,
-        "effective": one.effective,
+        "result": item.result,
+        "team": item.team,
+        "name": item.name,
+        "job_id": item.job_id,
+        "version": item.version,
+        "effective": item.effective,
     }
-    if one.document is not None:
-        answer |= {"file": one.document.file, "document": one.document.place}
+    if item.document is not None:
+        answer |= {"file": item.document.file, "document": item.document.place}
     answer["changes"] = [
         {"path": change.path}
         | {name: value for name, value in (("old", change.old), ("new", change.new)) if value is not MISSING}
-        for change in one.changes
+        for change in item.changes
     ]
-    answer["errors"] = [{"path": error.path, "message": error.message} for error in one.errors]
+    answer["errors"] = [{"path": error.path, "message": error.message} for error in item.errors]
     return answer

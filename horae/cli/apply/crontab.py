@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from horae.cli.apply.crontab_parser import Entry, name_of, read_crontab, unique_names
+from horae.cli.apply.crontab_parser import Entry, job_name, read_crontab, unique_names
 from horae.cli.apply.importer import Imported, finish_import
 from horae.cli.support.api import server_option
 from horae.cli.support.output import output_option
@@ -44,7 +44,9 @@ def crontab() -> None:
 @click.option("--tz", help="Time zone of the schedules, such as Europe/Berlin. CRON_TZ overrides it.")
 @click.option("--team", help="Team that will own the jobs. [default: default]")
 @click.option("--user", help="Owner of the crontab, recorded in the job label 'user'.")
-@click.option("--system", is_flag=True, help="Expect a user field before each command, as in /etc/crontab and /etc/cron.d.")
+@click.option(
+    "--system", is_flag=True, help="Expect a user field before each command, as in /etc/crontab and /etc/cron.d."
+)
 @click.option("--notify-url", help="Webhook to notify of dead runs and recoveries, replacing cron's mail.")
 @click.option("--dry-run", is_flag=True, help="Show the resulting jobs and errors without creating anything.")
 @server_option
@@ -79,13 +81,13 @@ def import_crontab(
     for file in files:
         is_system = system or file == SYSTEM_FILE or str(Path(file).parent) == SYSTEM_FOLDER
         entries += [(file, entry) for entry in read_crontab(_text(file), is_system=is_system)]
-    if tz is None and any("CRON_TZ" not in entry.environment for _, entry in entries if entry.fault is None):
+    if tz is None and any("CRON_TZ" not in entry.environment for _, entry in entries if entry.error is None):
         local = local_zone()
         raise click.UsageError(
             f"A time zone is required. Pass --tz, for example --tz {local or 'Europe/Berlin'}"
             + (" (this machine's zone)." if local else ".")
         )
-    imported = jobs_of(entries, tz=tz, team=team, user=user, notify_url=notify_url)
+    imported = convert_entries(entries, tz=tz, team=team, user=user, notify_url=notify_url)
     finish_import(imported, server=server, output=output, dry_run=dry_run, source_name="crontab entries")
 
 
@@ -100,15 +102,15 @@ def local_zone() -> str | None:
 
 
 def _text(file: str) -> str:
-    from horae.cli.support.manifests import ManifestFault, read_text
+    from horae.cli.support.manifests import ManifestError, read_text
 
     try:
         return read_text(file)
-    except ManifestFault as fault:
-        raise click.UsageError(str(fault)) from None
+    except ManifestError as error:
+        raise click.UsageError(str(error)) from None
 
 
-def jobs_of(
+def convert_entries(
     entries: Sequence[tuple[str, Entry]],
     *,
     tz: str | None,
@@ -117,7 +119,7 @@ def jobs_of(
     notify_url: str | None,
 ) -> list[Imported]:
     """Convert (file, entry) pairs to jobs, in order. `tz` applies to entries without CRON_TZ."""
-    names = unique_names([name_of(entry.command) for _, entry in entries])
+    names = unique_names([job_name(entry.command) for _, entry in entries])
     return [
         _imported(file, entry, name, tz=tz, team=team, user=entry.user or user, notify_url=notify_url)
         for (file, entry), name in zip(entries, names, strict=True)
@@ -134,10 +136,10 @@ def _imported(
     user: str | None,
     notify_url: str | None,
 ) -> Imported:
-    if entry.fault is not None:
-        return Imported(file=file, line=entry.line, source=entry.text, refusals=[entry.fault])
-    notes = [f"{name}: {remark}" for name, remark in VARIABLE_NOTES.items() if entry.environment.get(name)]
-    refusals = []
+    if entry.error is not None:
+        return Imported(file=file, line=entry.line, source=entry.text, errors=[entry.error])
+    notes = [f"{name}: {note}" for name, note in VARIABLE_NOTES.items() if entry.environment.get(name)]
+    errors = []
     zone = entry.environment.get("CRON_TZ") or tz
     body: dict[str, Any] = {"name": name}
     if team is not None:
@@ -151,7 +153,7 @@ def _imported(
             body["jitter_s"] = int(delay) * 60
             notes.append(f"RANDOM_DELAY becomes jitter_s {int(delay) * 60}, chosen once per job rather than daily")
         else:
-            refusals.append(f"RANDOM_DELAY {delay!r} is not a number of minutes")
+            errors.append(f"RANDOM_DELAY {delay!r} is not a number of minutes")
     body["labels"] = {"source": "crontab"} | ({} if user is None else {"user": user})
     if user is not None:
         notes.append(f"runs as the node's user, not as {user}")
@@ -159,7 +161,7 @@ def _imported(
         notes.append("runs in /, not in a home directory; set HOME in the crontab to change that")
     if notify_url is not None:
         body["notify"] = {"url": notify_url}
-    return Imported(file=file, line=entry.line, source=entry.text, body=body, notes=notes, refusals=refusals)
+    return Imported(file=file, line=entry.line, source=entry.text, body=body, notes=notes, errors=errors)
 
 
 def _target(entry: Entry) -> dict[str, Any]:

@@ -25,7 +25,7 @@ class Entry:
     user: str | None = None
     command: str = ""
     environment: dict[str, str] = field(default_factory=dict)
-    fault: str | None = None
+    error: str | None = None
     """Reason why the entry cannot be imported. If set, `schedule` and `command` may be empty."""
 
 
@@ -39,7 +39,7 @@ def read_crontab(text: str, *, is_system: bool) -> Iterator[Entry]:
             continue
         if len(line) > LINE_LENGTH_MAX:
             shown = stripped[:40] + "…"
-            yield Entry(line=number, text=shown, fault=f"line is longer than {LINE_LENGTH_MAX} characters")
+            yield Entry(line=number, text=shown, error=f"line is longer than {LINE_LENGTH_MAX} characters")
             continue
         assignment = _ASSIGNMENT.fullmatch(line)
         if assignment is not None:
@@ -59,7 +59,7 @@ def _entry(number: int, text: str, is_system: bool, environment: dict[str, str])
     words = entry.split(None, words_before)
     if len(words) <= words_before:
         parts = "a schedule" + (", a user" if is_system else "") + " and a command"
-        return Entry(line=number, text=text, fault=f"expected {parts}")
+        return Entry(line=number, text=text, error=f"expected {parts}")
     command = words.pop()
     user = words.pop() if is_system else None
     plain, has_input = _split_input(command)
@@ -70,7 +70,7 @@ def _entry(number: int, text: str, is_system: bool, environment: dict[str, str])
         user=user,
         command=plain,
         environment=environment,
-        fault=_refusal(words[0], plain, has_input=has_input),
+        error=_unsupported_reason(words[0], plain, has_input=has_input),
     )
 
 
@@ -80,7 +80,7 @@ def _split_input(command: str) -> tuple[str, bool]:
     return parts[0].replace("\\%", "%").strip(), len(parts) > 1
 
 
-def _refusal(first: str, command: str, *, has_input: bool) -> str | None:
+def _unsupported_reason(first: str, command: str, *, has_input: bool) -> str | None:
     if first.lower() == "@reboot":
         return "@reboot is not supported; keep per-machine startup tasks in cron or systemd"
     if has_input:
@@ -112,7 +112,7 @@ _SEPARATORS = frozenset({"&&", "||", ";", "|", "&", "(", ")", "{", "}"})
 _EXTENSIONS = frozenset({".sh", ".py", ".pl", ".rb", ".php", ".js"})
 
 
-def name_of(command: str) -> str:
+def job_name(command: str) -> str:
     """Derive a job name from a command: 'cd /srv && nice -n 5 python3 /opt/report.py --full' gives 'report'."""
     try:
         lexer = shlex.shlex(command, posix=True, punctuation_chars=True)

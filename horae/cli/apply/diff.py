@@ -9,7 +9,7 @@ from typing import Any
 import click
 import msgspec
 
-from horae.cli.support.output import CELL_LENGTH_MAX, clean
+from horae.cli.support.output import CELL_LENGTH_MAX, sanitize
 from httpapi.wire.decode import build
 from httpapi.wire.render import SECRET_MASK, job_definition
 from node.interface import FieldError, Invalid, JobRequest
@@ -17,7 +17,7 @@ from node.policy.validation import admit
 
 Json = Mapping[str, Any]
 
-SHOWN_ONLY = frozenset(
+SERVER_FIELDS = frozenset(
     {
         "job_id",
         "paused_at",
@@ -33,14 +33,14 @@ SHOWN_ONLY = frozenset(
 )
 """Fields set by the server. They appear in `-o yaml` exports and are ignored on apply."""
 STATES = ("active", "paused")
-WITH_SECRETS = ("target", "notify")
+SECRET_FIELDS = ("target", "notify")
 """Job fields that can contain a signing_secret."""
-NOBODY = "0" * 26
+PLACEHOLDER_ID = "0" * 26
 """Placeholder ID for validating a job that does not exist yet. No definition field depends on it."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Wanted:
+class DesiredJob:
     """A validated manifest. `draft` is the request body; `definition` has every field as the API would return it."""
 
     draft: dict[str, Any]
@@ -59,9 +59,9 @@ class Wanted:
         return bool(self.masked)
 
     @property
-    def hides_secret(self) -> bool:
+    def has_secret(self) -> bool:
         """Return True if the job has a secret, which cannot be compared with the stored one."""
-        return any(_is_masked(self.definition.get(part)) for part in WITH_SECRETS)
+        return any(_is_masked(self.definition.get(part)) for part in SECRET_FIELDS)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -76,7 +76,7 @@ class Change:
 MISSING = msgspec.UNSET
 
 
-def key_of(body: Any, team: str | None) -> tuple[str, str] | None:
+def job_key(body: Any, team: str | None) -> tuple[str, str] | None:
     """Return the (team, name) that a document identifies, or None."""
     if not isinstance(body, dict) or not isinstance(body.get("name"), str):
         return None
@@ -84,33 +84,33 @@ def key_of(body: Any, team: str | None) -> tuple[str, str] | None:
     return (owner, body["name"]) if isinstance(owner, str) else None
 
 
-def read_wanted(body: Any, *, team: str | None, now_ms: int) -> Wanted:
+def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
     """Validate a manifest. Raises Invalid listing every invalid field. Pass `now_ms=0` to allow past times."""
     if not isinstance(body, dict):
         raise Invalid(errors=[FieldError(path="", message="must be a job object with name, schedule and target")])
     if "apiVersion" in body:
         message = "this is a Kubernetes manifest; use `horae k8s import` to convert CronJobs"
         raise Invalid(errors=[FieldError(path="apiVersion", message=message)])
-    draft = {name: value for name, value in body.items() if name not in SHOWN_ONLY}
+    draft = {name: value for name, value in body.items() if name not in SERVER_FIELDS}
     state, reason = draft.pop("state", None), draft.pop("pause_reason", None)
     if state == "quarantined":
         # Only the cluster sets this state. An exported job that was also paused must not be recreated active.
         state = "paused" if body.get("paused_at") else None
     if team is not None:
         draft.setdefault("team", team)
-    masked = [part for part in WITH_SECRETS if _is_masked(draft.get(part))]
-    judged = draft | {part: _without_secret(draft[part]) for part in masked}
-    errors = _state_faults(state, reason)
+    masked = [part for part in SECRET_FIELDS if _is_masked(draft.get(part))]
+    unmasked = draft | {part: _without_secret(draft[part]) for part in masked}
+    errors = _state_errors(state, reason)
     try:
-        job = admit(build(JobRequest, judged), job_id=NOBODY, now_ms=now_ms, allow_link_local=True)
-    except Invalid as refused:
-        raise Invalid(errors=[*refused.errors, *errors]) from None
+        job = admit(build(JobRequest, unmasked), job_id=PLACEHOLDER_ID, now_ms=now_ms, allow_link_local=True)
+    except Invalid as rejected:
+        raise Invalid(errors=[*rejected.errors, *errors]) from None
     if errors:
         raise Invalid(errors=errors)
     definition = job_definition(job)
     for part in masked:
         definition[part]["signing_secret"] = SECRET_MASK
-    return Wanted(draft=draft, definition=definition, state=state, pause_reason=reason, masked=tuple(masked))
+    return DesiredJob(draft=draft, definition=definition, state=state, pause_reason=reason, masked=tuple(masked))
 
 
 def _is_masked(part: Any) -> bool:
@@ -121,29 +121,29 @@ def _without_secret(part: Json) -> dict[str, Any]:
     return {name: value for name, value in part.items() if name != "signing_secret"}
 
 
-def _state_faults(state: Any, reason: Any) -> list[FieldError]:
-    faults = []
+def _state_errors(state: Any, reason: Any) -> list[FieldError]:
+    read_errors = []
     if state is not None and state not in STATES:
-        faults.append(FieldError(path="state", message=f"must be one of {', '.join(STATES)}"))
+        read_errors.append(FieldError(path="state", message=f"must be one of {', '.join(STATES)}"))
     if reason is not None and not isinstance(reason, str):
-        faults.append(FieldError(path="pause_reason", message="must be a string"))
-    return faults
+        read_errors.append(FieldError(path="pause_reason", message="must be a string"))
+    return read_errors
 
 
-def changes_of(wanted: Wanted, current: Json | None) -> list[Change]:
+def diff_job(desired: DesiredJob, current: Json | None) -> list[Change]:
     """Return the changes from `current`, the job as the API returns it, or None if it does not exist."""
     if current is None:
-        given = {name: wanted.definition[name] for name in wanted.draft if name in wanted.definition}
+        given = {name: desired.definition[name] for name in desired.draft if name in desired.definition}
         found = list(_differences("", {}, given))
     else:
-        old = {name: current[name] for name in wanted.definition if name in current}
-        new = {name: value for name, value in wanted.definition.items() if name in old}
+        old = {name: current[name] for name in desired.definition if name in current}
+        new = {name: value for name, value in desired.definition.items() if name in old}
         found = list(_differences("", old, new))
     before = "active" if current is None else current["state"]
     if current is not None and before == "quarantined":
         before = "paused" if current["paused_at"] else "active"
-    if wanted.state not in (None, before):
-        found.append(Change(path="state", old=before, new=wanted.state))
+    if desired.state not in (None, before):
+        found.append(Change(path="state", old=before, new=desired.state))
     return found
 
 
@@ -178,11 +178,11 @@ def merge_patch(old: Json, new: Json) -> dict[str, Any]:
     return patch
 
 
-def patch_of(wanted: Wanted, current: Json) -> dict[str, Any]:
+def build_patch(desired: DesiredJob, current: Json) -> dict[str, Any]:
     """Return a patch that updates the job but keeps its secret. Raises Invalid if a patch cannot express it."""
-    old = {name: current[name] for name in wanted.definition if name in current}
-    patch = merge_patch(old, wanted.definition)
-    if "args" in patch and _has_null(wanted.definition["args"]):
+    old = {name: current[name] for name in desired.definition if name in current}
+    patch = merge_patch(old, desired.definition)
+    if "args" in patch and _has_null(desired.definition["args"]):
         message = "cannot contain null while signing_secret is masked; provide the actual secret"
         raise Invalid(errors=[FieldError(path="args", message=message)])
     return patch
@@ -194,18 +194,18 @@ def _has_null(value: Any) -> bool:
     return any(member is None or _has_null(member) for member in members)
 
 
-def painted(changes: Sequence[Change]) -> Iterator[str]:
+def format_diff(changes: Sequence[Change]) -> Iterator[str]:
     """Yield coloured diff lines: + added, - removed, ~ changed."""
     for change in changes:
         if change.old is MISSING:
-            yield click.style(f"  + {clean(change.path)}: {_shown(change.new)}", fg="green")
+            yield click.style(f"  + {sanitize(change.path)}: {_format_value(change.new)}", fg="green")
         elif change.new is MISSING:
-            yield click.style(f"  - {clean(change.path)}: {_shown(change.old)}", fg="red")
+            yield click.style(f"  - {sanitize(change.path)}: {_format_value(change.old)}", fg="red")
         else:
-            old, new = _shown(change.old), _shown(change.new)
-            yield click.style(f"  ~ {clean(change.path)}: {old} → {new}", fg="yellow")
+            old, new = _format_value(change.old), _format_value(change.new)
+            yield click.style(f"  ~ {sanitize(change.path)}: {old} → {new}", fg="yellow")
 
 
-def _shown(value: Any) -> str:
-    text = clean(msgspec.json.encode(value).decode())
+def _format_value(value: Any) -> str:
+    text = sanitize(msgspec.json.encode(value).decode())
     return text if len(text) <= CELL_LENGTH_MAX else text[: CELL_LENGTH_MAX - 1] + "…"

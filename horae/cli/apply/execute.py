@@ -8,23 +8,23 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from horae.cli.apply.diff import Change, Wanted, changes_of, key_of, patch_of, read_wanted
+from horae.cli.apply.diff import Change, DesiredJob, build_patch, diff_job, job_key, read_desired
 from horae.cli.support.manifests import Document
 from httpapi.client.client import Client, ClientError, NoQuorum, Refused
 from node.interface import FieldError, Invalid
 
 Result = Literal["created", "updated", "unchanged", "pruned", "refused"]
 
-CALLS_AT_ONCE = 8
+CONCURRENT_REQUESTS = 8
 """Enough concurrent requests to share Raft commits without overloading a node."""
 TRIES_MAX = 5
 """Maximum tries per job when it is modified concurrently."""
-FAR_AWAY = datetime.datetime(2999, 1, 1, tzinfo=datetime.UTC).isoformat()
+FAR_FUTURE = datetime.datetime(2999, 1, 1, tzinfo=datetime.UTC).isoformat()
 """Temporary start time that keeps a new job from firing before it is paused."""
 
 
 @dataclass(frozen=True, kw_only=True)
-class Applied:
+class ApplyResult:
     """The result of applying a document, or of pruning a job (`document` is None).
 
     If `effective` is False, a run of the previous definition may still start in the next few seconds.
@@ -42,7 +42,7 @@ class Applied:
 
 
 @dataclass(kw_only=True)
-class Work:
+class Applier:
     """Concurrent application of documents.
 
     `outcomes` collects results by document index. `failure` is the error that aborted the remaining documents.
@@ -55,14 +55,14 @@ class Work:
     is_dry_run: bool
     on_progress: Callable[[], None] = lambda: None
     """Called after each document."""
-    outcomes: dict[int, Applied] = field(default_factory=dict)
+    outcomes: dict[int, ApplyResult] = field(default_factory=dict)
     failure: ClientError | None = None
 
     async def run(self) -> None:
         """Apply all documents, continuing past rejected ones. Raises ClientError if the cluster is unavailable."""
         numbers = iter(range(len(self.documents)))
-        earlier = _earlier_places(self.documents, self.team)
-        await asyncio.gather(*(self._worker(numbers, earlier) for _ in range(CALLS_AT_ONCE)))
+        earlier = _find_duplicates(self.documents, self.team)
+        await asyncio.gather(*(self._worker(numbers, earlier) for _ in range(CONCURRENT_REQUESTS)))
         if self.failure is not None:
             raise self.failure
 
@@ -76,39 +76,39 @@ class Work:
                     message = f"duplicate job, already defined in {earlier[number].at('')}"
                     raise Invalid(errors=[FieldError(path="name", message=message)])
                 self.outcomes[number] = await self._apply(document)
-            except Invalid as refused:
-                self.outcomes[number] = _refused(document, self.team, refused.errors)
-            except Refused as refused:
-                if isinstance(refused, NoQuorum):
-                    self.failure = refused
+            except Invalid as rejected:
+                self.outcomes[number] = _rejected(document, self.team, rejected.errors)
+            except Refused as rejected:
+                if isinstance(rejected, NoQuorum):
+                    self.failure = rejected
                     return
-                self.outcomes[number] = _refused(document, self.team, _errors_of(refused))
+                self.outcomes[number] = _rejected(document, self.team, _errors_of(rejected))
             except ClientError as failure:
                 self.failure = failure
                 return
             self.on_progress()
 
-    async def _apply(self, document: Document) -> Applied:
-        read_wanted(document.body, team=self.team, now_ms=0)
+    async def _apply(self, document: Document) -> ApplyResult:
+        read_desired(document.body, team=self.team, now_ms=0)
         for _ in range(TRIES_MAX):
             current = await self._current(document)
             # An existing job may have times in the past; a new one must not.
             now_ms = self.now_ms if current is None else 0
-            wanted = read_wanted(document.body, team=self.team, now_ms=now_ms)
-            changes = changes_of(wanted, current)
+            desired = read_desired(document.body, team=self.team, now_ms=now_ms)
+            changes = diff_job(desired, current)
             if self.is_dry_run:
-                return _planned(document, wanted, current, changes)
+                return _planned(document, desired, current, changes)
             try:
                 if current is None:
-                    return await self._create(document, wanted, changes)
-                return await self._update(document, wanted, current, changes)
-            except Refused as refused:
-                if not _is_a_race(refused, is_new=current is None):
+                    return await self._create(document, desired, changes)
+                return await self._update(document, desired, current, changes)
+            except Refused as rejected:
+                if not _is_conflict(rejected, is_new=current is None):
                     raise
         raise Invalid(errors=[FieldError(path="", message="the job keeps being modified concurrently; try again")])
 
     async def _current(self, document: Document) -> Mapping[str, Any] | None:
-        key = key_of(document.body, self.team)
+        key = job_key(document.body, self.team)
         assert key is not None, "a validated document has a name"
         team, name = key
         async for job in self.client.all_jobs(team=team, name=name):
@@ -116,50 +116,56 @@ class Work:
                 return job
         return None
 
-    async def _create(self, document: Document, wanted: Wanted, changes: Sequence[Change]) -> Applied:
-        if wanted.keeps_secret:
+    async def _create(self, document: Document, desired: DesiredJob, changes: Sequence[Change]) -> ApplyResult:
+        if desired.keeps_secret:
             message = "is masked, but the job does not exist yet; provide the actual secret"
-            raise Invalid(errors=[FieldError(path=f"{part}.signing_secret", message=message) for part in wanted.masked])
-        if wanted.state == "paused":
-            created = await self._create_paused(wanted)
+            raise Invalid(
+                errors=[FieldError(path=f"{part}.signing_secret", message=message) for part in desired.masked]
+            )
+        if desired.state == "paused":
+            created = await self._create_paused(desired)
         else:
-            created = await self.client.create_job(wanted.draft)
-        return _applied(document, wanted, "created", created, changes)
+            created = await self.client.create_job(desired.draft)
+        return _applied(document, desired, "created", created, changes)
 
-    async def _create_paused(self, wanted: Wanted) -> Mapping[str, Any]:
+    async def _create_paused(self, desired: DesiredJob) -> Mapping[str, Any]:
         """Create a paused job. It starts in the far future until it is paused, so that no tick fires in between."""
-        held = wanted.draft if "run_at" in wanted.draft else wanted.draft | {"starts_at": FAR_AWAY, "ends_at": None}
+        held = (
+            desired.draft if "run_at" in desired.draft else desired.draft | {"starts_at": FAR_FUTURE, "ends_at": None}
+        )
         created = await self.client.create_job(held)
-        paused = await self.client.pause_job(created["job_id"], reason=wanted.pause_reason)
-        if held is wanted.draft:
+        paused = await self.client.pause_job(created["job_id"], reason=desired.pause_reason)
+        if held is desired.draft:
             return paused
-        return await self.client.update_job(created["job_id"], _without_key(wanted.draft), version=paused["version"])
+        return await self.client.update_job(created["job_id"], _without_key(desired.draft), version=paused["version"])
 
     async def _update(
-        self, document: Document, wanted: Wanted, current: Mapping[str, Any], changes: Sequence[Change]
-    ) -> Applied:
+        self, document: Document, desired: DesiredJob, current: Mapping[str, Any], changes: Sequence[Change]
+    ) -> ApplyResult:
         job_id, after = current["job_id"], dict(current)
-        is_turned = any(change.path == "state" for change in changes)
-        if is_turned and wanted.state == "paused":
-            after = await self.client.pause_job(job_id, reason=wanted.pause_reason, version=after["version"])
-        if wanted.hides_secret or any(change.path != "state" for change in changes):
-            after = await self._replace(job_id, wanted, current, after["version"])
-        if is_turned and wanted.state == "active":
+        changes_state = any(change.path == "state" for change in changes)
+        if changes_state and desired.state == "paused":
+            after = await self.client.pause_job(job_id, reason=desired.pause_reason, version=after["version"])
+        if desired.has_secret or any(change.path != "state" for change in changes):
+            after = await self._replace(job_id, desired, current, after["version"])
+        if changes_state and desired.state == "active":
             after = await self.client.resume_job(job_id, version=after["version"])
         result: Result = "unchanged" if after["version"] == current["version"] else "updated"
-        return _applied(document, wanted, result, after, changes)
+        return _applied(document, desired, result, after, changes)
 
-    async def _replace(self, job_id: str, wanted: Wanted, current: Mapping[str, Any], version: int) -> dict[str, Any]:
-        if wanted.keeps_secret:
-            return await self.client.patch_job(job_id, patch_of(wanted, current), version=version)
-        return await self.client.update_job(job_id, _without_key(wanted.draft), version=version)
+    async def _replace(
+        self, job_id: str, desired: DesiredJob, current: Mapping[str, Any], version: int
+    ) -> dict[str, Any]:
+        if desired.keeps_secret:
+            return await self.client.patch_job(job_id, build_patch(desired, current), version=version)
+        return await self.client.update_job(job_id, _without_key(desired.draft), version=version)
 
 
 async def jobs_to_prune(
     client: Client, documents: Sequence[Document], *, team: str | None, own_team: str | None, labels: Mapping[str, str]
 ) -> list[Mapping[str, Any]]:
     """Return the jobs of `team` (None for all teams) that have all `labels` and appear in no document."""
-    kept = {key_of(document.body, own_team) for document in documents}
+    kept = {job_key(document.body, own_team) for document in documents}
     return [
         job
         async for job in client.all_jobs(team=team)
@@ -167,7 +173,7 @@ async def jobs_to_prune(
     ]
 
 
-async def prune(client: Client, jobs: Sequence[Mapping[str, Any]]) -> list[Applied]:
+async def prune(client: Client, jobs: Sequence[Mapping[str, Any]]) -> list[ApplyResult]:
     """Delete the jobs unless they changed since being listed. Raises NoQuorum or a connection error."""
     done = []
     for job in jobs:
@@ -177,14 +183,14 @@ async def prune(client: Client, jobs: Sequence[Mapping[str, Any]]) -> list[Appli
             effective = (await client.delete_job(job["job_id"], version=job["version"]))["effective"]
         except NoQuorum:
             raise
-        except Refused as refused:
-            errors = () if refused.status == 404 else _errors_of(refused)
+        except Refused as rejected:
+            errors = () if rejected.status == 404 else _errors_of(rejected)
         done.append(pruned(job, errors=errors, effective=effective))
     return done
 
 
-def pruned(job: Mapping[str, Any], *, errors: Sequence[FieldError] = (), effective: bool = True) -> Applied:
-    return Applied(
+def pruned(job: Mapping[str, Any], *, errors: Sequence[FieldError] = (), effective: bool = True) -> ApplyResult:
+    return ApplyResult(
         document=None,
         team=job["team"],
         name=job["name"],
@@ -195,19 +201,19 @@ def pruned(job: Mapping[str, Any], *, errors: Sequence[FieldError] = (), effecti
     )
 
 
-def _is_a_race(refused: Refused, *, is_new: bool) -> bool:
+def _is_conflict(rejected: Refused, *, is_new: bool) -> bool:
     """Return True if another client created, changed or deleted the job since it was read."""
     if is_new:
-        return refused.status == 409 and [error.get("path") for error in refused.errors] == ["name"]
-    return refused.status in (404, 412)
+        return rejected.status == 409 and [error.get("path") for error in rejected.errors] == ["name"]
+    return rejected.status in (404, 412)
 
 
-def _earlier_places(documents: Sequence[Document], team: str | None) -> dict[int, Document]:
+def _find_duplicates(documents: Sequence[Document], team: str | None) -> dict[int, Document]:
     """Map the index of each duplicate document to the first document for the same job."""
     first: dict[tuple[str, str], Document] = {}
     earlier: dict[int, Document] = {}
     for number, document in enumerate(documents):
-        key = key_of(document.body, team)
+        key = job_key(document.body, team)
         if key is None:
             continue
         if key in first:
@@ -222,18 +228,18 @@ def _without_key(draft: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _planned(
-    document: Document, wanted: Wanted, current: Mapping[str, Any] | None, changes: Sequence[Change]
-) -> Applied:
+    document: Document, desired: DesiredJob, current: Mapping[str, Any] | None, changes: Sequence[Change]
+) -> ApplyResult:
     if current is None:
-        return _applied(document, wanted, "created", {}, changes)
-    return _applied(document, wanted, "updated" if changes else "unchanged", current, changes)
+        return _applied(document, desired, "created", {}, changes)
+    return _applied(document, desired, "updated" if changes else "unchanged", current, changes)
 
 
 def _applied(
-    document: Document, wanted: Wanted, result: Result, after: Mapping[str, Any], changes: Sequence[Change]
-) -> Applied:
-    team, name = wanted.key
-    return Applied(
+    document: Document, desired: DesiredJob, result: Result, after: Mapping[str, Any], changes: Sequence[Change]
+) -> ApplyResult:
+    team, name = desired.key
+    return ApplyResult(
         document=document,
         team=team,
         name=name,
@@ -245,11 +251,11 @@ def _applied(
     )
 
 
-def _refused(document: Document, team: str | None, errors: Sequence[FieldError]) -> Applied:
-    owner, name = key_of(document.body, team) or (None, None)
-    return Applied(document=document, team=owner, name=name, result="refused", errors=errors)
+def _rejected(document: Document, team: str | None, errors: Sequence[FieldError]) -> ApplyResult:
+    owner, name = job_key(document.body, team) or (None, None)
+    return ApplyResult(document=document, team=owner, name=name, result="refused", errors=errors)
 
 
-def _errors_of(refused: Refused) -> list[FieldError]:
-    found = [FieldError(path=str(one.get("path")), message=str(one.get("message"))) for one in refused.errors]
-    return found or [FieldError(path="", message=str(refused))]
+def _errors_of(rejected: Refused) -> list[FieldError]:
+    found = [FieldError(path=str(item.get("path")), message=str(item.get("message"))) for item in rejected.errors]
+    return found or [FieldError(path="", message=str(rejected))]

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from horae.cli.support.api import server_option
-from horae.cli.support.output import clean, output_option
+from horae.cli.support.output import output_option, sanitize
 
 
 @click.group()
@@ -24,7 +24,11 @@ def k8s() -> None:
 @click.argument("files", nargs=-1, required=True, metavar="FILE|DIR|-...")
 @click.option("--tz", help="Time zone for CronJobs without spec.timeZone. [default: UTC]")
 @click.option("--team", help="Team that will own the jobs. [default: the namespace]")
-@click.option("--lossy", is_flag=True, help="Drop unsupported fields, such as volumes, with a note instead of rejecting the CronJob.")
+@click.option(
+    "--lossy",
+    is_flag=True,
+    help="Drop unsupported fields, such as volumes, with a note instead of rejecting the CronJob.",
+)
 @click.option("-R", "--recursive", is_flag=True, help="Read directories recursively.")
 @click.option("--dry-run", is_flag=True, help="Show the resulting jobs and errors without creating anything.")
 @server_option
@@ -53,17 +57,17 @@ def import_manifests(
       kubectl get cronjobs -A -o yaml | horae k8s import - --lossy -o yaml > jobs.yaml
     """
     from horae.cli.apply.importer import finish_import
-    from horae.cli.apply.k8s_convert import job_of
+    from horae.cli.apply.k8s_convert import convert_cronjob
     from horae.cli.support.manifests import read_manifests
 
-    documents, faults = read_manifests(files, is_recursive=recursive, list_kind="List")
-    if faults:
-        raise click.UsageError("\n".join(faults))
+    documents, read_errors = read_manifests(files, is_recursive=recursive, list_kind="List")
+    if read_errors:
+        raise click.UsageError("\n".join(read_errors))
     imported = []
     for document in documents:
-        job = job_of(document, tz=tz, team=team, is_lossy=lossy)
+        job = convert_cronjob(document, tz=tz, team=team, is_lossy=lossy)
         if job is None:
-            click.echo(f"skipped {document.at('')}: {clean(_kind(document.body))} is not a CronJob", err=True)
+            click.echo(f"skipped {document.at('')}: {sanitize(_kind(document.body))} is not a CronJob", err=True)
         else:
             imported.append(job)
     finish_import(imported, server=server, output=output, dry_run=dry_run, source_name="CronJobs")

@@ -162,7 +162,7 @@ def mebibytes(value: Any) -> int:
     return ceil(quantity(value) / MIB)
 
 
-def expanded(text: str, variables: Mapping[str, str]) -> str:
+def expand_variables(text: str, variables: Mapping[str, str]) -> str:
     """Expand `$(NAME)` and `$$` as Kubernetes does, leaving unknown variables unchanged."""
 
     def replacement(found: re.Match[str]) -> str:
@@ -191,23 +191,23 @@ class _Reader:
         self.imported = imported
         self._is_lossy = is_lossy
 
-    def refuse(self, path: str, message: str) -> None:
-        self.imported.refusals.append(f"{path}: {message}")
+    def reject(self, path: str, message: str) -> None:
+        self.imported.errors.append(f"{path}: {message}")
 
     def note(self, path: str, message: str) -> None:
         self.imported.notes.append(f"{path}: {message}")
 
-    def lose(self, path: str, message: str) -> None:
+    def unsupported(self, path: str, message: str) -> None:
         """Report an unsupported field: as a note with --lossy, otherwise as an error."""
         if self._is_lossy:
             self.note(path, f"dropped: {message}")
         else:
-            self.refuse(path, f"unsupported ({message}); use --lossy to import the job without it")
+            self.reject(path, f"unsupported ({message}); use --lossy to import the job without it")
 
     def mapping(self, value: Any, path: str) -> dict[str, Any]:
         if value is None or isinstance(value, dict):
             return dict(value or {})
-        self.refuse(path, "must be an object")
+        self.reject(path, "must be an object")
         return {}
 
     def take(self, members: dict[str, Any], name: str, path: str, kind: type | tuple[type, ...]) -> Any:
@@ -215,7 +215,7 @@ class _Reader:
         value = members.pop(name, None)
         if value is None or (isinstance(value, kind) and not (isinstance(value, bool) and kind is int)):
             return value
-        self.refuse(f"{path}.{name}", f"value {value!r} has the wrong type")
+        self.reject(f"{path}.{name}", f"value {value!r} has the wrong type")
         return None
 
     def finish(self, members: Json, path: str) -> None:
@@ -225,14 +225,14 @@ class _Reader:
             if value is None or is_harmless(full, value):
                 continue
             if full in UNSUPPORTED:
-                self.lose(full, UNSUPPORTED[full])
+                self.unsupported(full, UNSUPPORTED[full])
             elif full in IGNORED:
                 self.note(full, f"ignored: {IGNORED[full]}")
             else:
-                self.refuse(full, "unknown field")
+                self.reject(full, "unknown field")
 
 
-def job_of(document: Document, *, tz: str | None, team: str | None, is_lossy: bool) -> Imported | None:
+def convert_cronjob(document: Document, *, tz: str | None, team: str | None, is_lossy: bool) -> Imported | None:
     """Convert a document to a job, or return None if it is not a CronJob."""
     body = document.body
     if not isinstance(body, dict) or body.get("kind") != "CronJob":
@@ -243,7 +243,7 @@ def job_of(document: Document, *, tz: str | None, team: str | None, is_lossy: bo
     reader = _Reader(imported, is_lossy=is_lossy)
     del members["kind"]
     if members.pop("apiVersion", None) not in VERSIONS:
-        reader.refuse("apiVersion", f"must be {' or '.join(VERSIONS)}")
+        reader.reject("apiVersion", f"must be {' or '.join(VERSIONS)}")
     job: dict[str, Any] = _metadata(reader, reader.mapping(members.pop("metadata", None), "metadata"), team)
     job |= _spec(reader, reader.mapping(members.pop("spec", None), "spec"), tz)
     reader.finish(members, "")
@@ -254,7 +254,7 @@ def job_of(document: Document, *, tz: str | None, team: str | None, is_lossy: bo
 def _metadata(reader: _Reader, members: dict[str, Any], team: str | None) -> dict[str, Any]:
     name = reader.take(members, "name", "metadata", str)
     if name is None:
-        reader.refuse("metadata.name", "is required")
+        reader.reject("metadata.name", "is required")
     namespace = reader.take(members, "namespace", "metadata", str)
     labels = reader.take(members, "labels", "metadata", dict)
     annotations = reader.mapping(members.get("annotations"), "metadata.annotations")
@@ -269,7 +269,7 @@ def _metadata(reader: _Reader, members: dict[str, Any], team: str | None) -> dic
 def _spec(reader: _Reader, members: dict[str, Any], tz: str | None) -> dict[str, Any]:
     job: dict[str, Any] = {"schedule": reader.take(members, "schedule", "spec", str)}
     if job["schedule"] is None:
-        reader.refuse("spec.schedule", "is required")
+        reader.reject("spec.schedule", "is required")
     job["tz"] = reader.take(members, "timeZone", "spec", str) or tz
     if job["tz"] is None:
         job["tz"] = "UTC"
@@ -278,7 +278,7 @@ def _spec(reader: _Reader, members: dict[str, Any], tz: str | None) -> dict[str,
     if concurrency in CONCURRENCY:
         job["overlap_policy"] = CONCURRENCY[concurrency]
     else:
-        reader.refuse("spec.concurrencyPolicy", f"must be one of {', '.join(CONCURRENCY)}")
+        reader.reject("spec.concurrencyPolicy", f"must be one of {', '.join(CONCURRENCY)}")
     job |= _deadline(reader.take(members, "startingDeadlineSeconds", "spec", int))
     if reader.take(members, "suspend", "spec", bool):
         job |= {"state": "paused", "pause_reason": "suspended in Kubernetes"}
@@ -339,7 +339,7 @@ def _pod(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
         reader.note(f"{path}.nodeSelector", f"converted to run_on; start the matching nodes with {shown}")
     containers = reader.take(members, "containers", path, list) or []
     if len(containers) != 1:
-        reader.refuse(f"{path}.containers", f"has {len(containers)} containers; exactly one is supported")
+        reader.reject(f"{path}.containers", f"has {len(containers)} containers; exactly one is supported")
         containers = containers[:1]
     target: dict[str, Any] = {"type": "container"}
     for container in containers:
@@ -355,13 +355,13 @@ def _container(reader: _Reader, members: dict[str, Any]) -> dict[str, Any]:
     path = "spec.jobTemplate.spec.template.spec.containers[0]"
     image = reader.take(members, "image", path, str)
     if image is None:
-        reader.refuse(f"{path}.image", "is required")
+        reader.reject(f"{path}.image", "is required")
     target: dict[str, Any] = {"image": image or "?", "pull": _pull(reader, members, image or "", path)}
     variables = _variables(reader, reader.take(members, "env", path, list) or [], f"{path}.env")
     for name, ours in (("command", "entrypoint"), ("args", "command")):
         words = reader.take(members, name, path, list)
         if words:
-            target[ours] = [expanded(str(word), variables) for word in words]
+            target[ours] = [expand_variables(str(word), variables) for word in words]
     if variables:
         target["env"] = variables
     resources = reader.mapping(members.pop("resources", None), f"{path}.resources")
@@ -377,7 +377,7 @@ def _pull(reader: _Reader, members: dict[str, Any], image: str, path: str) -> st
         tag = image.rpartition("/")[2].partition(":")[2]
         policy = "Always" if tag in ("", "latest") and "@" not in image else "IfNotPresent"
     if policy not in PULLS:
-        reader.refuse(f"{path}.imagePullPolicy", f"must be one of {', '.join(PULLS)}")
+        reader.reject(f"{path}.imagePullPolicy", f"must be one of {', '.join(PULLS)}")
     return PULLS.get(policy, "missing")
 
 
@@ -389,15 +389,15 @@ def _variables(reader: _Reader, entries: list[Any], path: str) -> dict[str, str]
         value = reader.take(members, "value", f"{path}[{number}]", str)
         source = reader.mapping(members.pop("valueFrom", None), f"{path}[{number}].valueFrom")
         if name is None:
-            reader.refuse(f"{path}[{number}].name", "is required")
+            reader.reject(f"{path}[{number}].name", "is required")
         elif source:
             kinds = ", ".join(map(str, source))
-            reader.lose(
+            reader.unsupported(
                 f"{path}.{name}",
                 f"the value comes from a {kinds}; use a literal or ${{secret:NAME}}, see `horae secret set`",
             )
         else:
-            variables[name] = expanded(value or "", variables)
+            variables[name] = expand_variables(value or "", variables)
         reader.finish(members, f"{path}[{number}]")
     return variables
 
@@ -409,8 +409,10 @@ def _limits(reader: _Reader, limits: dict[str, Any], path: str) -> dict[str, Any
             target["cpu"] = float(quantity(cpu))
         if (memory := limits.pop("memory", None)) is not None:
             target["memory_mb"] = mebibytes(memory)
-    except ValueError as fault:
-        reader.refuse(f"{path}.resources.limits", str(fault))
+    except ValueError as error:
+        reader.reject(f"{path}.resources.limits", str(error))
     for name in limits:
-        reader.lose(f"{path}.resources.limits.{name}", "only cpu and memory can be limited; select nodes with run_on")
+        reader.unsupported(
+            f"{path}.resources.limits.{name}", "only cpu and memory can be limited; select nodes with run_on"
+        )
     return target

@@ -10,8 +10,8 @@ import click
 from horae.cli.support.api import server_option
 from horae.cli.support.completers import complete_teams
 from horae.cli.support.output import Json, output_option, table
-from horae.cli.support.paging import page_options, page_work, with_more
-from horae.cli.support.watch import answer_or_watch, watch_option
+from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
+from horae.cli.support.watch import show_or_watch, watch_option
 
 
 @click.command()
@@ -44,18 +44,18 @@ def audit(
       horae audit --team billing --verb delete_job --from 2026-11-30T00:00:00Z
       horae audit --watch
     """
-    work = page_work(lambda client, **at: client.audit(**at, **filters), limit=limit, cursor=cursor, every=every)
-    answer_or_watch(server, work, output, _table, watch=watch)
+    work = page_fetcher(lambda client, **at: client.audit(**at, **filters), limit=limit, cursor=cursor, every=every)
+    show_or_watch(server, work, output, _table, watch=watch)
 
 
 def _table(page: Json) -> str:
     columns = ("TIME", "CALLER", "VERB", "RESOURCE", "TEAM", "VERSION", "OUTCOME", "ADDRESS", "CALLER ID")
-    return with_more(table(columns, [_row(one) for one in page["items"]]), page)
+    return with_page_hint(table(columns, [_row(item) for item in page["items"]]), page)
 
 
-def _row(one: Json) -> Sequence[Any]:
-    before, after = ("-" if one[name] is None else one[name] for name in ("version_before", "version_after"))
+def _row(item: Json) -> Sequence[Any]:
+    before, after = ("-" if item[name] is None else item[name] for name in ("version_before", "version_after"))
     return (
-        *(one["at"], one["caller_name"], one["verb"], one["name"] or one["about"], one["team"]),
-        *(f"{before} → {after}", one["outcome"], one["address"], one["caller"]),
+        *(item["at"], item["caller_name"], item["verb"], item["name"] or item["about"], item["team"]),
+        *(f"{before} → {after}", item["outcome"], item["address"], item["caller"]),
     )

@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.support.api import CallRefused, call, find_job, server_option
+from horae.cli.support.api import CommandFailed, call, find_job, server_option
 from horae.cli.support.completers import complete_jobs
 from horae.cli.support.job_options import parse_json
 from horae.cli.support.options import team_option
 from horae.cli.support.output import Json, cell, output_option, show, table
-from horae.cli.support.paging import page_options, with_more
+from horae.cli.support.paging import page_options, with_page_hint
 from horae.cli.support.progress import progress
-from horae.cli.support.watch import answer_or_watch, watch_option
+from horae.cli.support.watch import show_or_watch, watch_option
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -25,9 +25,14 @@ WAIT_EVERY_S = 1.0
 @click.argument("job", metavar="NAME|ID", shell_complete=complete_jobs)
 @click.option("--from", "from_", required=True, help="Start of the range (RFC 3339, inclusive).")
 @click.option("--to", required=True, help="End of the range (RFC 3339, exclusive). Must not be in the future.")
-@click.option("--dry-run", is_flag=True, help="Show the tick count and the first and last tick without running anything.")
+@click.option(
+    "--dry-run", is_flag=True, help="Show the tick count and the first and last tick without running anything."
+)
 @click.option("--args", help="JSON value that overrides the job's args.")
-@click.option("--overlap-policy", help="Overlap policy of the backfill's runs. [default: allow if the job uses allow, otherwise queue_all]")
+@click.option(
+    "--overlap-policy",
+    help="Overlap policy of the backfill's runs. [default: allow if the job uses allow, otherwise queue_all]",
+)
 @click.option("--idempotency-key", help="Key that makes retries safe: the same key starts only one backfill.")
 @click.option("--wait", is_flag=True, help="Wait for all runs to finish. Exits with 1 if the backfill is cancelled.")
 @team_option
@@ -72,38 +77,38 @@ def backfill_job(
         if not wait:
             return started
         plan = await client.plan_backfill(found["job_id"], from_=from_, to=to)
-        return await _ended(client, started, plan["count"])
+        return await _wait_for_backfill(client, started, plan["count"])
 
-    answer = call(server, work)
-    show(answer, output, _planned if dry_run else lambda one: f"backfill {one['backfill_id']} is {one['state']}")
-    if wait and answer["state"] == "cancelled":
-        raise SystemExit(CallRefused.exit_code)
+    response = call(server, work)
+    show(response, output, _planned if dry_run else lambda item: f"backfill {item['backfill_id']} is {item['state']}")
+    if wait and response["state"] == "cancelled":
+        raise SystemExit(CommandFailed.exit_code)
 
 
-async def _ended(client: Client, started: Json, total: int) -> Json:
+async def _wait_for_backfill(client: Client, started: Json, total: int) -> Json:
     """Poll the backfill until its last run has finished, and return its final state."""
-    with progress("backfilling", total) as told:
+    with progress("backfilling", total) as advance:
         done = 0
         while True:
-            one = await _found(client, started)
-            ended = one["made"] - one["outstanding"]
-            told(ended - done)
+            item = await _get_backfill(client, started)
+            ended = item["made"] - item["outstanding"]
+            advance(ended - done)
             done = ended
-            if one["state"] != "running" and not one["outstanding"]:
-                return one
+            if item["state"] != "running" and not item["outstanding"]:
+                return item
             await pause()
 
 
-async def _found(client: Client, started: Json) -> Json:
+async def _get_backfill(client: Client, started: Json) -> Json:
     cursor: str | None = None
     while True:
         page = await client.backfills(started["job_id"], cursor=cursor)
-        found: list[Json] = [one for one in page["items"] if one["backfill_id"] == started["backfill_id"]]
+        found: list[Json] = [item for item in page["items"] if item["backfill_id"] == started["backfill_id"]]
         if found:
             return found[0]
         cursor = page["next_cursor"]
         if cursor is None:
-            raise CallRefused(f"Backfill {started['backfill_id']} no longer exists.")
+            raise CommandFailed(f"Backfill {started['backfill_id']} no longer exists.")
 
 
 async def pause() -> None:
@@ -146,7 +151,7 @@ def list_backfills(
         found = await find_job(client, job, team)
         return await client.backfills(found["job_id"], limit=limit, cursor=cursor)
 
-    answer_or_watch(server, work, output, _table, watch=watch)
+    show_or_watch(server, work, output, _table, watch=watch)
 
 
 @backfill.command()
@@ -161,8 +166,8 @@ def cancel(server: str, output: str | None, backfill_id: str, reason: str | None
     Example:
       horae backfill cancel 01JD7Q0000000000000000000
     """
-    answer = call(server, lambda client: client.cancel_backfill(backfill_id, reason=reason))
-    show(answer, output, lambda one: f"backfill {cell(one['backfill_id'])} is {one['state']}")
+    response = call(server, lambda client: client.cancel_backfill(backfill_id, reason=reason))
+    show(response, output, lambda item: f"backfill {cell(item['backfill_id'])} is {item['state']}")
 
 
 def _planned(plan: Json) -> str:
@@ -173,4 +178,6 @@ def _planned(plan: Json) -> str:
 def _table(page: Json) -> str:
     names = ("backfill_id", "state", "from", "to", "made", "outstanding", "next_at")
     columns = ("BACKFILL ID", "STATE", "FROM", "TO", "CREATED", "OUTSTANDING", "NEXT TICK")
-    return with_more(table(columns, [[one[name] for name in names] for one in page["items"]]), page, has_all=False)
+    return with_page_hint(
+        table(columns, [[item[name] for name in names] for item in page["items"]]), page, has_all=False
+    )

@@ -9,7 +9,7 @@ from typing import IO, TYPE_CHECKING
 import click
 
 from horae.cli.support.api import call, server_option
-from horae.cli.support.output import Json, cell, clean, output_option, wants_table
+from horae.cli.support.output import Json, cell, output_option, sanitize, wants_table
 from horae.cli.support.progress import PROGRESS_MIN_ITEMS, progress
 
 if TYPE_CHECKING:
@@ -97,4 +97,4 @@ def _print_result(result: Json, *, as_table: bool) -> None:
         problem = result["problem"]
         errors = [f"{error.get('path') or 'line'}: {error.get('message')}" for error in problem.get("errors", ())]
         reason = "; ".join(errors) or problem.get("detail") or cell(result["status"])
-        click.echo(f"line {result['line']} {click.style('rejected', fg='red')}: {clean(str(reason))}")
+        click.echo(f"line {result['line']} {click.style('rejected', fg='red')}: {sanitize(str(reason))}")

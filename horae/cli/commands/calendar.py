@@ -9,7 +9,7 @@ import click
 from horae.cli.support.api import call, server_option
 from horae.cli.support.completers import complete_calendars
 from horae.cli.support.output import Json, cell, output_option, show, table
-from horae.cli.support.paging import page_options, page_work, with_more
+from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 
 
 @click.group()
@@ -26,9 +26,17 @@ def calendar() -> None:
 
 @calendar.command("set")
 @click.argument("name", shell_complete=complete_calendars)
-@click.option("--day", "days", multiple=True, required=True, help="Date (2026-12-25) or date range (2026-12-24/2027-01-01). Can be repeated.")
+@click.option(
+    "--day",
+    "days",
+    multiple=True,
+    required=True,
+    help="Date (2026-12-25) or date range (2026-12-24/2027-01-01). Can be repeated.",
+)
 @click.option("--tz", help="Time zone of the dates. [default: each job's time zone]")
-@click.option("--version", type=click.IntRange(0), help="Fail unless the calendar has this version. Use 0 to create only.")
+@click.option(
+    "--version", type=click.IntRange(0), help="Fail unless the calendar has this version. Use 0 to create only."
+)
 @server_option
 @output_option
 def set_calendar(
@@ -42,22 +50,22 @@ def set_calendar(
     Example:
       horae calendar set holidays --day 2026-12-25 --day 2026-12-31/2027-01-01
     """
-    answer = call(server, lambda client: client.put_calendar(name, days, tz=tz, version=version))
-    show(answer, output, lambda one: f"calendar {cell(one['name'])}, version {one['version']}")
+    response = call(server, lambda client: client.put_calendar(name, days, tz=tz, version=version))
+    show(response, output, lambda item: f"calendar {cell(item['name'])}, version {item['version']}")
 
 
 @calendar.command("list")
 @page_options()
 @server_option
 @output_option
-def list_calendars(server: str, output: str | None, **asked: Any) -> None:
+def list_calendars(server: str, output: str | None, **paging: Any) -> None:
     """List calendars.
 
     \b
     Example:
       horae calendar list
     """
-    work = page_work(lambda client, **at: client.calendars(**at), **asked)
+    work = page_fetcher(lambda client, **at: client.calendars(**at), **paging)
     show(call(server, work), output, _table)
 
 
@@ -72,7 +80,7 @@ def show_calendar(server: str, output: str | None, name: str) -> None:
     Example:
       horae calendar show holidays
     """
-    show(call(server, lambda client: client.calendar(name)), output, lambda one: "\n".join(map(cell, one["days"])))
+    show(call(server, lambda client: client.calendar(name)), output, lambda item: "\n".join(map(cell, item["days"])))
 
 
 @calendar.command()
@@ -91,5 +99,5 @@ def delete(server: str, name: str, version: int | None) -> None:
 
 
 def _table(page: Json) -> str:
-    rows = [(one["name"], one["tz"], len(one["days"]), one["version"]) for one in page["items"]]
-    return with_more(table(("NAME", "TZ", "RANGES", "VERSION"), rows), page)
+    rows = [(item["name"], item["tz"], len(item["days"]), item["version"]) for item in page["items"]]
+    return with_page_hint(table(("NAME", "TZ", "RANGES", "VERSION"), rows), page)

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from horae.cli.support.api import CallRefused, call, server_option
+from horae.cli.support.api import CommandFailed, call, server_option
 from horae.cli.support.completers import complete_nodes
-from horae.cli.support.output import Json, clean, fields, output_option, show, table
-from horae.cli.support.watch import answer_or_watch, watch_option
+from horae.cli.support.output import Json, fields, output_option, sanitize, show, table
+from horae.cli.support.watch import show_or_watch, watch_option
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -49,7 +49,9 @@ def transfer(node: str | None, server: str, output: str | None) -> None:
 
 
 @cluster.command()
-@click.option("--local", is_flag=True, help="Show the responding node's view, which may be stale. Works without a quorum.")
+@click.option(
+    "--local", is_flag=True, help="Show the responding node's view, which may be stale. Works without a quorum."
+)
 @watch_option
 @server_option
 @output_option
@@ -66,7 +68,7 @@ def status(server: str, output: str | None, local: bool, watch: bool) -> None:
     async def work(client: Client) -> Json:
         return await client.cluster(consistency="local" if local else "linearizable")
 
-    answer_or_watch(server, work, output, _cluster, watch=watch)
+    show_or_watch(server, work, output, _cluster, watch=watch)
 
 
 @cluster.command()
@@ -150,9 +152,9 @@ def backup(file: Path, server: str, output: str | None) -> None:
         header = check(partial)
         partial.replace(file)
     except BadBackup as error:
-        raise CallRefused(f"The downloaded backup is incomplete or corrupt: {error}") from None
+        raise CommandFailed(f"The downloaded backup is incomplete or corrupt: {error}") from None
     except OSError as error:
-        raise CallRefused(f"Cannot write {file}: {error.strerror or error}") from None
+        raise CommandFailed(f"Cannot write {file}: {error.strerror or error}") from None
     finally:
         partial.unlink(missing_ok=True)
     size = file.stat().st_size
@@ -185,9 +187,9 @@ def restore(file: Path, data_dir: Path, output: str | None) -> None:
     try:
         header = restore_backup(file, data_dir)
     except (BadBackup, NotEmpty) as error:
-        raise CallRefused(f"Cannot restore {file}: {error}") from None
+        raise CommandFailed(f"Cannot restore {file}: {error}") from None
     except OSError as error:
-        raise CallRefused(f"Cannot create {data_dir}: {error.strerror or error}") from None
+        raise CommandFailed(f"Cannot create {data_dir}: {error.strerror or error}") from None
     summary = {"data_dir": str(data_dir), "applied_index": header.applied_index, "created_at": header.created_at}
     show(summary, output, lambda _: f"restored {data_dir} as of {header.created_at}; repeat for the other members")
 
@@ -202,7 +204,7 @@ async def _write_private(path: Path, chunks: AsyncIterator[bytes]) -> None:
 
 
 def _members(response: Json) -> str:
-    return clean(f"members: {', '.join(response['members'])}")
+    return sanitize(f"members: {', '.join(response['members'])}")
 
 
 def _cluster(view: Json) -> str:
@@ -213,10 +215,10 @@ def _cluster(view: Json) -> str:
     )
     rows = [
         (
-            *(one["node"], one["role"], "yes" if one["live"] else "no", one["http"], one["raft"], one["buckets"]),
-            *(one["running"], one["slots"], one["applied_index"], one["skew_s"]),
-            *("low" if one["disk_low"] else "ok", one["version"]),
+            *(item["node"], item["role"], "yes" if item["live"] else "no", item["http"], item["raft"], item["buckets"]),
+            *(item["running"], item["slots"], item["applied_index"], item["skew_s"]),
+            *("low" if item["disk_low"] else "ok", item["version"]),
         )
-        for one in view["nodes"]
+        for item in view["nodes"]
     ]
     return f"{head}\n\n{table(columns, rows)}"

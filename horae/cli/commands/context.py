@@ -40,13 +40,13 @@ def list_contexts(output: str | None) -> None:
     contexts = read_contexts(contexts_path())
     items = [
         {
-            "name": one.name,
-            "current": one.name == contexts.current,
-            "servers": list(one.servers),
-            "token_file": one.token_file,
-            "ca_file": one.ca_file,
+            "name": item.name,
+            "current": item.name == contexts.current,
+            "servers": list(item.servers),
+            "token_file": item.token_file,
+            "ca_file": item.ca_file,
         }
-        for one in contexts.known.values()
+        for item in contexts.known.values()
     ]
     show({"items": items}, output, _table)
 
@@ -68,7 +68,9 @@ def use(name: str) -> None:
 
 @context.command("set")
 @click.argument("name", shell_complete=complete_contexts)
-@click.option("--server", "servers", multiple=True, metavar="URL[,URL]...", help="API addresses of the nodes. Can be repeated.")
+@click.option(
+    "--server", "servers", multiple=True, metavar="URL[,URL]...", help="API addresses of the nodes. Can be repeated."
+)
 @click.option("--token-file", help="File that contains the API token. Use '' to unset.")
 @click.option("--ca-file", help="CA certificates (PEM) for verifying the nodes. Use '' for the system CAs.")
 def set_context(name: str, servers: tuple[str, ...], token_file: str | None, ca_file: str | None) -> None:
@@ -93,8 +95,8 @@ def set_context(name: str, servers: tuple[str, ...], token_file: str | None, ca_
         raise click.UsageError(f"New context {name} requires --server, for example --server http://10.0.0.1:8101")
     try:
         addresses = parse_addresses(",".join(servers)) if servers else ()
-    except BadAddress as fault:
-        raise click.UsageError(str(fault)) from None
+    except BadAddress as error:
+        raise click.UsageError(str(error)) from None
     after = before or Context(name=name, servers=addresses)
     if servers:
         after = replace(after, servers=addresses)
@@ -119,13 +121,16 @@ def remove(name: str) -> None:
     path = contexts_path()
     contexts = read_contexts(path)
     contexts.named(name)
-    known = {one.name: one for one in contexts.known.values() if one.name != name}
+    known = {item.name: item for item in contexts.known.values() if item.name != name}
     current = None if contexts.current == name else contexts.current
     write_contexts(path, replace(contexts, current=current, known=known))
     click.echo(f"removed context {name}" + ("; no current context is set" if current is None else ""), err=True)
 
 
-def _table(answer: Json) -> str:
+def _table(response: Json) -> str:
     columns = ("CURRENT", "NAME", "SERVERS", "TOKEN FILE")
-    rows = [("*" if one["current"] else "", one["name"], one["servers"], one["token_file"]) for one in answer["items"]]
+    rows = [
+        ("*" if item["current"] else "", item["name"], item["servers"], item["token_file"])
+        for item in response["items"]
+    ]
     return table(columns, [tuple(map(cell, row)) for row in rows])

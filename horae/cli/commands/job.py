@@ -15,8 +15,8 @@ from horae.cli.support.completers import complete_jobs, complete_teams
 from horae.cli.support.job_options import build_draft, draft_options, parse_json
 from horae.cli.support.options import team_option
 from horae.cli.support.output import Json, cell, fields, output_option, show, table
-from horae.cli.support.paging import page_options, page_work, with_more
-from horae.cli.support.watch import answer_or_watch, watch_option
+from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
+from horae.cli.support.watch import show_or_watch, watch_option
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -85,8 +85,8 @@ def list_jobs(
       horae job list --sort next_run_at --watch
       horae job list --team billing --label tier=gold -o json | jq -r '.items[].name'
     """
-    work = page_work(lambda client, **at: client.jobs(**at, **filters), limit=limit, cursor=cursor, every=every)
-    answer_or_watch(server, work, output, _table, watch=watch)
+    work = page_fetcher(lambda client, **at: client.jobs(**at, **filters), limit=limit, cursor=cursor, every=every)
+    show_or_watch(server, work, output, _table, watch=watch)
 
 
 @job.command("show")
@@ -103,7 +103,7 @@ def show_job(server: str, output: str | None, team: str | None, job: str, watch:
       horae job show nightly-report --team billing
       horae job show nightly-report --watch
     """
-    answer_or_watch(server, lambda client: find_job(client, job, team), output, _job_fields, watch=watch)
+    show_or_watch(server, lambda client: find_job(client, job, team), output, _job_fields, watch=watch)
 
 
 @job.command("run")
@@ -260,7 +260,7 @@ def _created(job: Json) -> str:
 
 def _table(page: Json) -> str:
     columns = ("NAME", "TEAM", "SCHEDULE", "TZ", "TARGET", "STATE", "NEXT RUN", "LAST", "JOB ID")
-    return with_more(table(columns, [_row(job) for job in page["items"]]), page)
+    return with_page_hint(table(columns, [_row(job) for job in page["items"]]), page)
 
 
 def _row(job: Json) -> Sequence[Any]:
@@ -275,12 +275,12 @@ def _target(target: Json) -> str:
     return f"{target['method']} {target['url']}" if target["type"] == "http" else str(target["type"])
 
 
-def _job_fields(one: Json) -> str:
+def _job_fields(item: Json) -> str:
     import msgspec
 
-    one = dict(one)
-    stats = one.pop("stats")
-    shown = [(name, value) for name, value in one.items() if value is not None or name == "next_run_at"]
+    item = dict(item)
+    stats = item.pop("stats")
+    shown = [(name, value) for name, value in item.items() if value is not None or name == "next_run_at"]
     shown += list(_history(stats))
     return fields(
         [

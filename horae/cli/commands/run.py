@@ -7,12 +7,12 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
-from horae.cli.support.api import CallRefused, call, find_job, looks_like_an_id, server_option
+from horae.cli.support.api import CommandFailed, call, find_job, looks_like_an_id, server_option
 from horae.cli.support.completers import complete_dead_runs, complete_jobs, complete_runs
 from horae.cli.support.output import Json, cell, fields, output_option, show, table
-from horae.cli.support.paging import page_options, with_more
+from horae.cli.support.paging import page_options, with_page_hint
 from horae.cli.support.progress import PROGRESS_MIN_ITEMS, progress
-from horae.cli.support.watch import answer_or_watch, watch_option
+from horae.cli.support.watch import show_or_watch, watch_option
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client, LogEvent
@@ -91,12 +91,12 @@ def list_runs(
         if looks_like_an_id(job):
             try:
                 return await runs_of(job)  # A deleted job keeps its history but is found only by ID.
-            except Refused as refusal:
-                if refusal.status != 404:
+            except Refused as rejection:
+                if rejection.status != 404:
                     raise
         return await runs_of((await find_job(client, job, team))["job_id"])
 
-    answer_or_watch(server, work, output, lambda page: _run_table(page, with_job=job is None), watch=watch)
+    show_or_watch(server, work, output, lambda page: _run_table(page, with_job=job is None), watch=watch)
 
 
 @run.command("show")
@@ -112,7 +112,7 @@ def show_run(server: str, output: str | None, run_id: str, watch: bool) -> None:
       horae run show 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6
       horae run show 0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6 --watch
     """
-    answer_or_watch(server, lambda client: client.run(run_id), output, _run_fields, watch=watch)
+    show_or_watch(server, lambda client: client.run(run_id), output, _run_fields, watch=watch)
 
 
 @run.command()
@@ -164,10 +164,10 @@ def _print_event(event: LogEvent) -> None:
             click.echo(f"[{event.cut_bytes} bytes truncated]", err=True)
         click.echo(event.piece.data, nl=False)
         return
-    click.echo(_told(event.name, event.data), err=True)
+    click.echo(_format_event(event.name, event.data), err=True)
 
 
-def _told(name: str, data: Json) -> str:
+def _format_event(name: str, data: Json) -> str:
     """Format a log stream event that carries no output."""
     if name == "attempt":
         return f"--- attempt {data.get('attempt')} on {cell(data.get('node'))}"
@@ -200,10 +200,10 @@ def redrive(server: str, output: str | None, run_ids: tuple[str, ...], job: str 
 
     async def work(client: Client) -> Json:
         if run_ids:
-            with progress("redriving", len(run_ids), min_total=PROGRESS_MIN_ITEMS) as told:
+            with progress("redriving", len(run_ids), min_total=PROGRESS_MIN_ITEMS) as advance:
                 for run_id in run_ids:
                     await client.redrive_run(run_id)
-                    told()
+                    advance()
             return {"redriven": len(run_ids), "refused": 0, "remaining": False}
         job_id = None if job is None else (await find_job(client, job, team))["job_id"]
         return await _redrive_all(client, job_id, team if job is None else None)
@@ -211,7 +211,7 @@ def redrive(server: str, output: str | None, run_ids: tuple[str, ...], job: str 
     done = call(server, work)
     show(done, output, _redriven)
     if done["refused"]:
-        raise CallRefused("Some runs were not redriven. Run `horae run redrive RUN_ID` to see the reason.")
+        raise CommandFailed("Some runs were not redriven. Run `horae run redrive RUN_ID` to see the reason.")
 
 
 @run.command()
@@ -263,17 +263,17 @@ def heartbeat(server: str, output: str | None, run_id: str, fence_token: int, pr
 
 async def _redrive_all(client: Client, job_id: str | None, team: str | None) -> Json:
     """Redrive dead runs page by page, newest first, visiting each run once."""
-    redriven = refused = 0
+    redriven = rejected = 0
     cursor: str | None = None
-    with progress("redriving", None) as told:
+    with progress("redriving", None) as advance:
         while True:
             done = await client.redrive_dead(job_id=job_id, team=team, cursor=cursor)
             redriven += done["redriven"]
-            refused += done["refused"]
-            told(done["redriven"])
+            rejected += done["refused"]
+            advance(done["redriven"])
             cursor = done.get("next_cursor")
             if cursor is None:
-                return {"redriven": redriven, "refused": refused, "remaining": False}
+                return {"redriven": redriven, "refused": rejected, "remaining": False}
 
 
 def _redriven(done: Json) -> str:
@@ -299,21 +299,21 @@ def _cancelled(run: Json) -> str:
 def _run_table(page: Json, *, with_job: bool) -> str:
     job_columns = {"TEAM": "team", "JOB ID": "job_id"} if with_job else {}
     columns = (*job_columns, "DUE", "STATE", "KIND", "ATTEMPT", "NODE", "STARTED", "FINISHED", "REASON", "RUN ID")
-    rows = [(*(one[name] for name in job_columns.values()), *_run_row(one)) for one in page["items"]]
-    return with_more(table(columns, rows), page, has_all=False)
+    rows = [(*(item[name] for name in job_columns.values()), *_run_row(item)) for item in page["items"]]
+    return with_page_hint(table(columns, rows), page, has_all=False)
 
 
-def _run_row(one: Json) -> Sequence[Any]:
-    reason = one["reason"] if one.get("count", 1) == 1 else f"{one['reason']} ({one['count']} ticks)"
+def _run_row(item: Json) -> Sequence[Any]:
+    reason = item["reason"] if item.get("count", 1) == 1 else f"{item['reason']} ({item['count']} ticks)"
     return (
-        *(one["due_at"], one["state"], one["kind"], one["attempt"], one["node"]),
-        *(one["started_at"], one["finished_at"], reason, one["run_id"]),
+        *(item["due_at"], item["state"], item["kind"], item["attempt"], item["node"]),
+        *(item["started_at"], item["finished_at"], reason, item["run_id"]),
     )
 
 
-def _run_fields(one: Json) -> str:
-    head = fields([(name, value) for name, value in one.items() if name != "attempts"])
-    if not one["attempts"]:
+def _run_fields(item: Json) -> str:
+    head = fields([(name, value) for name, value in item.items() if name != "attempts"])
+    if not item["attempts"]:
         return head
     columns = ("ATTEMPT", "OUTCOME", "NODE", "STATUS", "STARTED", "FINISHED", "DETAIL")
     rows = [
@@ -321,6 +321,6 @@ def _run_fields(one: Json) -> str:
             *(attempt["attempt"], attempt["outcome"], attempt["node"], attempt["status"]),
             *(attempt["started_at"], attempt["finished_at"], attempt.get("detail")),
         )
-        for attempt in one["attempts"]
+        for attempt in item["attempts"]
     ]
     return f"{head}\n\n{table(columns, rows, truncate=False)}"

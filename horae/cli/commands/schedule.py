@@ -54,8 +54,12 @@ def schedule() -> None:
 @schedule.command()
 @click.argument("expressions", nargs=-1, metavar="[EXPR]...")
 @click.option("--tz", help="IANA time zone, such as Europe/Berlin. Required without --batch.")
-@click.option("--from", "from_text", help="Start time (RFC 3339). Without an offset, it is local to --tz. [default: now]")
-@click.option("-n", "count", type=click.IntRange(1, TICKS_MAX), default=10, show_default=True, help="Number of ticks to show.")
+@click.option(
+    "--from", "from_text", help="Start time (RFC 3339). Without an offset, it is local to --tz. [default: now]"
+)
+@click.option(
+    "-n", "count", type=click.IntRange(1, TICKS_MAX), default=10, show_default=True, help="Number of ticks to show."
+)
 @click.option("--job-id", default="", help="Job ID that determines the values of H (hashed) fields.")
 @click.option(
     "--dst-gap",
@@ -72,7 +76,11 @@ def schedule() -> None:
     help="Policy for local times that a daylight saving change repeats: which occurrence runs.",
 )
 @output_option
-@click.option("--batch", type=click.File("rb"), help="Read one JSON request per line from this file and print one result per line. Use - for standard input.")
+@click.option(
+    "--batch",
+    type=click.File("rb"),
+    help="Read one JSON request per line from this file and print one result per line. Use - for standard input.",
+)
 def preview(
     expressions: tuple[str, ...],
     tz: str | None,
@@ -96,8 +104,8 @@ def preview(
     """
     pin_tzdata()
     if batch is not None:
-        _no_more_than_batch()
-        _answer_batch(batch, sys.stdout.buffer)
+        _check_batch_options()
+        _preview_batch(batch, sys.stdout.buffer)
         return
     if not expressions:
         raise click.UsageError('Specify an expression, such as "0 2 * * *", or --batch.')
@@ -107,11 +115,11 @@ def preview(
     try:
         compiled = compile_schedule(spec, job_id)
         from_ms = SystemClock().wall_ms() if from_text is None else parse_run_at(from_text, tz, field="from")
-    except InvalidSchedule as refused:
-        raise click.ClickException(str(refused)) from None
+    except InvalidSchedule as rejected:
+        raise click.ClickException(str(rejected)) from None
     ticks_ms = compiled.between(from_ms, LAST_S * 1000, count)
     special = [change.words for change in compiled.special(from_ms, from_ms + SPECIAL_MS)]
-    answer = {
+    response = {
         "schedule": expressions,
         "tz": tz,
         "job_id": job_id,
@@ -120,20 +128,20 @@ def preview(
         "special": special,
         "tzdata": tzdata_version(),
     }
-    show(answer, output, lambda _: _as_text(compiled, known_zone(tz), ticks_ms, special))
+    show(response, output, lambda _: _as_text(compiled, known_zone(tz), ticks_ms, special))
 
 
-def _no_more_than_batch() -> None:
+def _check_batch_options() -> None:
     context = click.get_current_context()
     given = {name for name in context.params if context.get_parameter_source(name) is not ParameterSource.DEFAULT}
     if given - {"batch", "output"}:
         raise click.UsageError("--batch cannot be combined with expressions or other schedule options.")
 
 
-def _answer_batch(lines: BinaryIO, answers: BinaryIO) -> None:
+def _preview_batch(lines: BinaryIO, results: BinaryIO) -> None:
     for line in _bounded_lines(lines):
-        answers.write(_answer_line(line) + b"\n")
-        answers.flush()  # The caller may wait for each result before it sends the next line.
+        results.write(_preview_line(line) + b"\n")
+        results.flush()  # The caller may wait for each result before it sends the next line.
 
 
 def _bounded_lines(lines: BinaryIO) -> Iterator[bytes | None]:
@@ -145,16 +153,16 @@ def _bounded_lines(lines: BinaryIO) -> Iterator[bytes | None]:
         yield None if is_cut else line
 
 
-def _answer_line(line: bytes | None) -> bytes:
+def _preview_line(line: bytes | None) -> bytes:
     try:
-        return msgspec.json.encode({"ticks": _ticks_of(line)})
-    except InvalidSchedule as refused:
-        return msgspec.json.encode({"error": str(refused)})
+        return msgspec.json.encode({"ticks": _ticks(line)})
+    except InvalidSchedule as rejected:
+        return msgspec.json.encode({"error": str(rejected)})
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         return msgspec.json.encode({"error": f"invalid preview request: {error}"})
 
 
-def _ticks_of(line: bytes | None) -> list[str]:
+def _ticks(line: bytes | None) -> list[str]:
     if line is None:
         raise msgspec.DecodeError(f"the line is longer than {LINE_BYTES_MAX} bytes")
     request = _REQUEST.decode(line)

@@ -10,7 +10,7 @@ import click
 from horae.cli.support.api import call, server_option
 from horae.cli.support.completers import complete_secrets
 from horae.cli.support.output import Json, cell, output_option, show, table
-from horae.cli.support.paging import page_options, page_work, with_more
+from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 
 READ_BYTES_MAX = 64 * 1024
 """Larger than the server's limit for a secret, so that the server reports oversized values."""
@@ -36,8 +36,12 @@ def secret() -> None:
 @secret.command("set")
 @click.argument("name", shell_complete=complete_secrets)
 @team_option
-@click.option("--from-file", "file", type=click.File("rb"), help="Read the value from this file. Use - for standard input.")
-@click.option("--version", type=click.IntRange(0), help="Fail unless the secret has this version. Use 0 to create only.")
+@click.option(
+    "--from-file", "file", type=click.File("rb"), help="Read the value from this file. Use - for standard input."
+)
+@click.option(
+    "--version", type=click.IntRange(0), help="Fail unless the secret has this version. Use 0 to create only."
+)
 @server_option
 @output_option
 def set_secret(
@@ -55,9 +59,11 @@ def set_secret(
       pass show billing | horae secret set billing-key
     """
     value = _value(file)
-    answer = call(server, lambda client: client.put_secret(name, value, team=team, version=version))
+    response = call(server, lambda client: client.put_secret(name, value, team=team, version=version))
     show(
-        answer, output, lambda one: f"secret {cell(one['name'])} of team {cell(one['team'])}, version {one['version']}"
+        response,
+        output,
+        lambda item: f"secret {cell(item['name'])} of team {cell(item['team'])}, version {item['version']}",
     )
 
 
@@ -66,14 +72,14 @@ def set_secret(
 @page_options()
 @server_option
 @output_option
-def list_secrets(server: str, output: str | None, team: str | None, **asked: Any) -> None:
+def list_secrets(server: str, output: str | None, team: str | None, **paging: Any) -> None:
     """List secrets without their values.
 
     \b
     Example:
       horae secret list --team billing
     """
-    work = page_work(lambda client, **at: client.secrets(team=team, **at), **asked)
+    work = page_fetcher(lambda client, **at: client.secrets(team=team, **at), **paging)
     show(call(server, work), output, _table)
 
 
@@ -96,7 +102,7 @@ def delete(server: str, name: str, team: str | None, version: int | None) -> Non
 
 
 def _value(file: IO[bytes] | None) -> str:
-    if file is None and _is_asked_for():
+    if file is None and _is_interactive():
         return str(click.prompt("Value", hide_input=True, confirmation_prompt=True, err=True))
     source = sys.stdin.buffer if file is None else file
     try:
@@ -107,10 +113,10 @@ def _value(file: IO[bytes] | None) -> str:
     return text.removesuffix("\n").removesuffix("\r")
 
 
-def _is_asked_for() -> bool:
+def _is_interactive() -> bool:
     return sys.stdin.isatty()
 
 
 def _table(page: Json) -> str:
-    rows = [(one["name"], one["team"], one["version"], one["updated_at"]) for one in page["items"]]
-    return with_more(table(("NAME", "TEAM", "VERSION", "UPDATED"), rows), page)
+    rows = [(item["name"], item["team"], item["version"], item["updated_at"]) for item in page["items"]]
+    return with_page_hint(table(("NAME", "TEAM", "VERSION", "UPDATED"), rows), page)

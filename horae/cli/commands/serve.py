@@ -54,9 +54,7 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     callback=load_settings,
     help="TOML file with any of these settings. Flags and environment variables take precedence.",
 )
-@click.option(
-    "--print-config", is_flag=True, help="Validate the settings, print them as TOML and exit."
-)
+@click.option("--print-config", is_flag=True, help="Validate the settings, print them as TOML and exit.")
 @setting(
     "--data-dir",
     required=True,
@@ -72,7 +70,12 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     callback=parse_peers,
     help="Raft addresses of all members, including this node: n1=HOST:PORT,n2=HOST:PORT,n3=HOST:PORT",
 )
-@setting("--cluster-secret-file", required=True, type=FILE, help="File with the shared cluster secret (at least 16 bytes, identical on every node).")
+@setting(
+    "--cluster-secret-file",
+    required=True,
+    type=FILE,
+    help="File with the shared cluster secret (at least 16 bytes, identical on every node).",
+)
 @setting("--bootstrap", is_flag=True, help="Initialize a new cluster. Use only for the first start.")
 @setting(
     "--worker",
@@ -133,7 +136,11 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     help="API URL that asynchronous targets use to report results. [default: this node's --http address]",
 )
 @setting(
-    "--slots", type=click.IntRange(1), default=SLOTS_DEFAULT, show_default=True, help="Maximum concurrent attempts on this node."
+    "--slots",
+    type=click.IntRange(1),
+    default=SLOTS_DEFAULT,
+    show_default=True,
+    help="Maximum concurrent attempts on this node.",
 )
 @setting(
     "--container-slots",
@@ -142,7 +149,9 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     show_default=True,
     help="Number of slots that container attempts may use.",
 )
-@setting("--command-slots", type=click.IntRange(0), help="Number of slots that command attempts may use. [default: all]")
+@setting(
+    "--command-slots", type=click.IntRange(0), help="Number of slots that command attempts may use. [default: all]"
+)
 @setting(
     "--tag",
     "tags",
@@ -237,8 +246,8 @@ def serve(print_config: bool, **options: Any) -> None:
 def _check(options: dict[str, Any]) -> None:
     try:
         ServeSettings(**options).validate()
-    except ConfigError as fault:
-        raise click.UsageError(str(fault)) from None
+    except ConfigError as error:
+        raise click.UsageError(str(error)) from None
 
 
 def run(options: dict[str, Any]) -> None:
@@ -247,6 +256,6 @@ def run(options: dict[str, Any]) -> None:
 
     try:
         code = run_node(ServeSettings(**options))
-    except ConfigError as fault:
-        raise click.UsageError(str(fault)) from None
+    except ConfigError as error:
+        raise click.UsageError(str(error)) from None
     raise SystemExit(code)

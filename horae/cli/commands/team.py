@@ -10,7 +10,7 @@ from horae.cli.support.api import call, server_option
 from horae.cli.support.completers import complete_teams
 from horae.cli.support.job_options import parse_json
 from horae.cli.support.output import Json, cell, fields, output_option, show, table
-from horae.cli.support.paging import page_options, page_work, with_more
+from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 
 if TYPE_CHECKING:
     from httpapi.client.client import Client
@@ -71,9 +71,13 @@ def team() -> None:
 @team.command("set")
 @click.argument("team", metavar="TEAM", shell_complete=complete_teams)
 @click.option("--max-concurrent", type=Limit(), help="Maximum concurrent runs, or 'none' for no limit.")
-@click.option("--weight", type=click.IntRange(1), help="Share of capacity relative to other teams when runs are queued.")
+@click.option(
+    "--weight", type=click.IntRange(1), help="Share of capacity relative to other teams when runs are queued."
+)
 @click.option("--max-jobs", type=Limit(), help="Maximum number of jobs, or 'none' for no limit.")
-@click.option("--notify", type=JsonObject(), help="Default notification settings for the team's jobs. See docs/notifications.md.")
+@click.option(
+    "--notify", type=JsonObject(), help="Default notification settings for the team's jobs. See docs/notifications.md."
+)
 @click.option("--keep-runs", type=Limit(), help="Number of runs to keep per job, or 'none' for no limit.")
 @click.option("--keep-days", type=Days(), help="Days to keep run history, or 'none' for the cluster default.")
 @click.option(
@@ -96,7 +100,7 @@ def set_team(server: str, output: str | None, team: str, **options: Any) -> None
       horae team set billing --target-types http,container
       horae team set billing --notify '{"url": "https://alerts.example/billing", "on": ["dead"]}'
     """
-    changes = {name: value for name, value in options.items() if name in _given()}
+    changes = {name: value for name, value in options.items() if name in _given_options()}
     if not changes:
         names = ", ".join("--" + name.replace("_", "-") for name in SETTINGS)
         raise click.UsageError(f"Specify at least one of: {names}.")
@@ -113,14 +117,14 @@ def set_team(server: str, output: str | None, team: str, **options: Any) -> None
 @page_options()
 @server_option
 @output_option
-def list_teams(server: str, output: str | None, **asked: Any) -> None:
+def list_teams(server: str, output: str | None, **paging: Any) -> None:
     """List teams that have settings, jobs or runs in progress.
 
     \b
     Example:
       horae team list
     """
-    work = page_work(lambda client, **at: client.teams(**at), **asked)
+    work = page_fetcher(lambda client, **at: client.teams(**at), **paging)
     show(call(server, work), output, _team_table)
 
 
@@ -153,7 +157,7 @@ def reset(server: str, team: str, version: int | None) -> None:
     click.echo(f"reset team {cell(team)} to the default settings", err=True)
 
 
-def _given() -> set[str]:
+def _given_options() -> set[str]:
     """Return the options given on the command line, to distinguish 'none' from an omitted option."""
     context = click.get_current_context()
     source = click.core.ParameterSource.COMMANDLINE
@@ -165,8 +169,8 @@ async def _settings(client: Client, team: str) -> Json:
 
     try:
         return await client.team(team)
-    except Refused as refusal:
-        if refusal.status != 404:
+    except Refused as rejection:
+        if rejection.status != 404:
             raise
         return {"version": 0}
 
@@ -175,18 +179,18 @@ def _team_table(page: Json) -> str:
     columns = ("TEAM", "MAX CONCURRENT", "CLAIMS", "WEIGHT", "MAX JOBS", "JOBS", "TARGET TYPES")
     names = ("team", "max_concurrent", "claims", "weight", "max_jobs", "jobs", "target_types")
     teams = map(_label_default_types, page["items"])
-    return with_more(table(columns, [[one[name] for name in names] for one in teams]), page)
+    return with_page_hint(table(columns, [[item[name] for name in names] for item in teams]), page)
 
 
 def _label_default_types(team: Json) -> Json:
     return {**team, "target_types": "default"} if team["target_types"] is None else team
 
 
-def _team_fields(one: Json) -> str:
+def _team_fields(item: Json) -> str:
     import msgspec
 
     shown = {
         name: msgspec.json.encode(value).decode() if isinstance(value, dict | list) else value
-        for name, value in _label_default_types(one).items()
+        for name, value in _label_default_types(item).items()
     }
     return fields(list(shown.items()))

@@ -10,7 +10,7 @@ import click
 from horae.cli.support.api import call, server_option
 from horae.cli.support.options import setting
 from horae.cli.support.output import Json, cell, fields, output_option, show, table
-from horae.cli.support.paging import page_options, page_work, with_more
+from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
 from statemachine.model.records import ROLES
 
 
@@ -26,7 +26,12 @@ def token() -> None:
 
 @token.command()
 @click.argument("name")
-@click.option("--role", type=click.Choice(ROLES), required=True, help="Role of the token. Each role includes the permissions of those listed before it.")
+@click.option(
+    "--role",
+    type=click.Choice(ROLES),
+    required=True,
+    help="Role of the token. Each role includes the permissions of those listed before it.",
+)
 @click.option("--team", help="Restrict the token to this team. [default: all teams]")
 @click.option("--expires-at", metavar="TIME", help="Token expiry time (RFC 3339). [default: never]")
 @server_option
@@ -41,8 +46,8 @@ def create(server: str, output: str | None, name: str, role: str, team: str | No
       horae token create billing-ci --role editor --team billing
       horae token create visitor --role viewer --expires-at 2030-01-31T09:00:00Z
     """
-    made = call(server, lambda client: client.create_token(name, role=role, team=team, expires_at=expires_at))
-    show(made, output, lambda one: fields(list(one.items())))
+    created = call(server, lambda client: client.create_token(name, role=role, team=team, expires_at=expires_at))
+    show(created, output, lambda item: fields(list(item.items())))
 
 
 @token.command("list")
@@ -50,14 +55,14 @@ def create(server: str, output: str | None, name: str, role: str, team: str | No
 @page_options()
 @server_option
 @output_option
-def list_tokens(server: str, output: str | None, team: str | None, **asked: Any) -> None:
+def list_tokens(server: str, output: str | None, team: str | None, **paging: Any) -> None:
     """List tokens without their secret values.
 
     \b
     Example:
       horae token list
     """
-    work = page_work(lambda client, **at: client.tokens(team=team, **at), **asked)
+    work = page_fetcher(lambda client, **at: client.tokens(team=team, **at), **paging)
     show(call(server, work), output, _table)
 
 
@@ -98,15 +103,15 @@ def bootstrap(cluster_secret_file: Path) -> None:
 
     try:
         secret = read_secret(cluster_secret_file)
-    except ConfigError as fault:
-        raise click.UsageError(str(fault)) from None
+    except ConfigError as error:
+        raise click.UsageError(str(error)) from None
     click.echo(cluster_token(secret, SystemClock().wall_ms() // 1000 + CLUSTER_TOKEN_S))
 
 
 def _table(page: Json) -> str:
     columns = ("TOKEN ID", "NAME", "ROLE", "TEAM", "EXPIRES")
     rows = [
-        [one["token_id"], one["name"], one["role"], one["team"] or "all", one["expires_at"] or "never"]
-        for one in page["items"]
+        [item["token_id"], item["name"], item["role"], item["team"] or "all", item["expires_at"] or "never"]
+        for item in page["items"]
     ]
-    return with_more(table(columns, rows), page)
+    return with_page_hint(table(columns, rows), page)

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from horae.cli.support.connection import current_choice, current_tls, current_token, server_option
-from horae.cli.support.output import clean
+from horae.cli.support.connection import current_servers, current_tls, current_token, server_option
+from horae.cli.support.output import sanitize
 from node.base.ulid import ULID_LENGTH
 
 if TYPE_CHECKING:
@@ -17,27 +17,27 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 CA_HINT = "Set HORAE_CACERT, or the context's --ca-file (`horae context set`), to the CA that signed the certificate."
 
-__all__ = ["CallRefused", "NoAnswer", "call", "find_job", "looks_like_an_id", "server_option"]
+__all__ = ["ClusterUnavailable", "CommandFailed", "call", "find_job", "looks_like_an_id", "server_option"]
 
 UNAUTHORIZED, FORBIDDEN, NOT_FOUND = 401, 403, 404
 TARGET_NOT_GRANTED = "urn:horae:error:target-not-granted"
 TOKEN_HINT = "Ask an admin to run `horae token create`, or run `horae token bootstrap` with the cluster secret file."
 
 
-class CallRefused(click.ClickException):
-    """The cluster rejected the request."""
+class CommandFailed(click.ClickException):
+    """The request was rejected, or the command could not complete."""
 
     exit_code = 1
 
 
-class NoAnswer(click.ClickException):
+class ClusterUnavailable(click.ClickException):
     """No node responded, or the cluster has no quorum."""
 
     exit_code = 3
 
 
 def call(server: str, work: Callable[[Client], Awaitable[T]]) -> T:
-    """Run `work` with a connected client and return its result. Raises CallRefused or NoAnswer."""
+    """Run `work` with a connected client and return its result. Raises CommandFailed or ClusterUnavailable."""
     import asyncio
 
     from httpapi.client.client import BadAddress, BadHeader, Client, ClientError, NoQuorum, Refused
@@ -51,27 +51,29 @@ def call(server: str, work: Callable[[Client], Awaitable[T]]) -> T:
 
     try:
         return asyncio.run(with_client())
-    except (BadAddress, BadHeader) as fault:
-        raise click.UsageError(str(fault)) from None
-    except NoQuorum as fault:
-        message = f"{clean(str(fault))}\nRun `horae cluster status --local` to see one node's view of the cluster."
-        raise NoAnswer(_with_outcome(message, fault)) from None
-    except Refused as fault:
-        message = _format_rejection(fault) + _what_to_do(fault, has_token=token is not None, origin=token_origin)
-        raise CallRefused(_with_outcome(message, fault)) from None
-    except ClientError as fault:
-        hint = CA_HINT if "certificate" in str(fault) else _connection_hint()
-        raise NoAnswer(_with_outcome(f"Cannot reach the cluster ({fault}).\n{hint}", fault)) from None
+    except (BadAddress, BadHeader) as error:
+        raise click.UsageError(str(error)) from None
+    except NoQuorum as error:
+        message = f"{sanitize(str(error))}\nRun `horae cluster status --local` to see one node's view of the cluster."
+        raise ClusterUnavailable(_with_outcome(message, error)) from None
+    except Refused as error:
+        message = _format_rejection(error) + _suggestion(error, has_token=token is not None, origin=token_origin)
+        raise CommandFailed(_with_outcome(message, error)) from None
+    except ClientError as error:
+        hint = CA_HINT if "certificate" in str(error) else _connection_hint()
+        raise ClusterUnavailable(_with_outcome(f"Cannot reach the cluster ({error}).\n{hint}", error)) from None
 
 
-def _what_to_do(fault: Refused, *, has_token: bool, origin: str) -> str:
-    if fault.status == UNAUTHORIZED and not has_token:
-        return f"\nNo token was sent. Set HORAE_TOKEN or the context's --token-file (`horae context set`).\n{TOKEN_HINT}"
-    if fault.status == UNAUTHORIZED:
+def _suggestion(error: Refused, *, has_token: bool, origin: str) -> str:
+    if error.status == UNAUTHORIZED and not has_token:
+        return (
+            f"\nNo token was sent. Set HORAE_TOKEN or the context's --token-file (`horae context set`).\n{TOKEN_HINT}"
+        )
+    if error.status == UNAUTHORIZED:
         return f"\nThe token from {origin} was rejected. It may have expired or been revoked.\n{TOKEN_HINT}"
-    if fault.status == FORBIDDEN and has_token and fault.problem.get("type") != TARGET_NOT_GRANTED:
+    if error.status == FORBIDDEN and has_token and error.problem.get("type") != TARGET_NOT_GRANTED:
         return f"\nThe token from {origin} does not permit this operation."
-    if fault.status == NOT_FOUND and _is_run_command():
+    if error.status == NOT_FOUND and _is_run_command():
         return "\nTo find run IDs, use `horae run list JOB`."
     return ""
 
@@ -83,23 +85,23 @@ def _is_run_command() -> bool:
 
 
 def _connection_hint() -> str:
-    choice = current_choice()
+    choice = current_servers()
     if choice is None or choice.origin == "the default":
         return "Start a local node with `horae dev`, or select a cluster with HORAE_URL or `horae context`."
     return f"Check the addresses from {choice.origin}, or start a local node with `horae dev`."
 
 
 def _format_rejection(rejection: Refused) -> str:
-    lines = [clean(str(rejection))]
+    lines = [sanitize(str(rejection))]
     for field in rejection.errors:
-        message = clean(str(field.get("message")))
+        message = sanitize(str(field.get("message")))
         if message.lower().rstrip(".") != lines[0].lower().rstrip("."):
-            lines.append(f"  {clean(str(field.get('path') or 'body'))}: {message}")
+            lines.append(f"  {sanitize(str(field.get('path') or 'body'))}: {message}")
     return "\n".join(lines)
 
 
-def _with_outcome(message: str, fault: Any) -> str:
-    if fault.definite:
+def _with_outcome(message: str, error: Any) -> str:
+    if error.definite:
         return message
     return f"{message}\nThe request may have been applied. Check before retrying, or reuse the same --idempotency-key."
 
@@ -109,20 +111,20 @@ def looks_like_an_id(text: str) -> bool:
 
 
 async def find_job(client: Client, text: str, team: str | None) -> dict[str, Any]:
-    """Look up a job by ID, then by name (within `team`, if given). Raises CallRefused unless exactly one matches."""
+    """Look up a job by ID, then by name (within `team`, if given). Raises CommandFailed unless exactly one matches."""
     from httpapi.client.client import Refused
 
     if looks_like_an_id(text):
         try:
             return await client.job(text)
-        except Refused as refusal:
-            if refusal.status != 404:
+        except Refused as rejection:
+            if rejection.status != 404:
                 raise
     found = [job async for job in client.all_jobs(team=team, name=text) if job["name"] == text]
     if len(found) == 1:
         return found[0]
     if found:
-        teams = ", ".join(sorted(clean(job["team"]) for job in found))
-        raise CallRefused(f"Several teams have a job named {clean(text)} ({teams}). Select one with --team.")
-    where = "" if team is None else f" in team {clean(team)}"
-    raise CallRefused(f"Job {clean(text)} not found{where}.")
+        teams = ", ".join(sorted(sanitize(job["team"]) for job in found))
+        raise CommandFailed(f"Several teams have a job named {sanitize(text)} ({teams}). Select one with --team.")
+    where = "" if team is None else f" in team {sanitize(team)}"
+    raise CommandFailed(f"Job {sanitize(text)} not found{where}.")

@@ -30,12 +30,12 @@ def load_settings(context: click.Context, parameter: click.Parameter, path: Path
 
     try:
         values = tomllib.loads(path.read_text())
-    except (OSError, UnicodeDecodeError) as fault:
+    except (OSError, UnicodeDecodeError) as error:
         raise click.UsageError(
-            f"--config {path}: cannot read file: {getattr(fault, 'strerror', None) or fault}"
+            f"--config {path}: cannot read file: {getattr(error, 'strerror', None) or error}"
         ) from None
-    except tomllib.TOMLDecodeError as fault:
-        raise click.UsageError(f"--config {path}: invalid TOML: {fault}") from None
+    except tomllib.TOMLDecodeError as error:
+        raise click.UsageError(f"--config {path}: invalid TOML: {error}") from None
     options = {option.name: option for option in settings_of(context.command)}
     found = {}
     for name, value in values.items():
@@ -53,15 +53,15 @@ def load_settings(context: click.Context, parameter: click.Parameter, path: Path
 
 def settings_of(command: click.Command) -> list[click.Option]:
     """Return the command's options that are node settings."""
-    return [one for one in command.params if isinstance(one, click.Option) and one.name not in NOT_SETTINGS]
+    return [item for item in command.params if isinstance(item, click.Option) and item.name not in NOT_SETTINGS]
 
 
 def _checked(where: str, key: str, option: click.Option, value: Any) -> Any:
     """Check a TOML value's type and convert it to the form that click expects. Raises UsageError."""
     if key in TABLES:
-        if not isinstance(value, dict) or not all(isinstance(one, str) for one in value.values()):
+        if not isinstance(value, dict) or not all(isinstance(item, str) for item in value.values()):
             raise click.UsageError(f"{where} must be a table of strings, {TABLES[key]}")
-        pairs = [f"{name}={one}" for name, one in value.items()]
+        pairs = [f"{name}={item}" for name, item in value.items()]
         return pairs if option.multiple else ",".join(pairs)
     if option.is_flag:
         if not isinstance(value, bool):

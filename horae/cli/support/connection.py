@@ -22,7 +22,7 @@ _FLAG = "horae.context"
 _CHOICE = "horae.choice"
 
 
-class Choice(NamedTuple):
+class Servers(NamedTuple):
     """The server addresses of a command and the source they came from."""
 
     servers: str
@@ -42,28 +42,28 @@ def choose_server(context: click.Context, parameter: click.Parameter, value: str
     name, is_flag = context.meta.get(_FLAG, (None, False))
     source = context.get_parameter_source(parameter.name or "")
     if value and (source is ParameterSource.COMMANDLINE or not is_flag):
-        choice = Choice(value, "--server" if source is ParameterSource.COMMANDLINE else "HORAE_URL")
+        choice = Servers(value, "--server" if source is ParameterSource.COMMANDLINE else "HORAE_URL")
     else:
         choice = _of_context(name, "--context" if is_flag else "HORAE_CONTEXT")
     context.meta[_CHOICE] = choice
     return choice.servers
 
 
-def _of_context(name: str | None, said_by: str) -> Choice:
+def _of_context(name: str | None, source: str) -> Servers:
     path = contexts_path()
     contexts = read_contexts(path)
     if name is None and contexts.current is None:
-        return Choice(DEFAULT_SERVER, "the default")
+        return Servers(DEFAULT_SERVER, "the default")
     chosen = contexts.named(name or contexts.current or "")
-    origin = f"context {chosen.name} in {path}" + ("" if name is None else f" (selected by {said_by})")
-    return Choice(",".join(chosen.servers), origin, chosen)
+    origin = f"context {chosen.name} in {path}" + ("" if name is None else f" (selected by {source})")
+    return Servers(",".join(chosen.servers), origin, chosen)
 
 
-def current_choice() -> Choice | None:
+def current_servers() -> Servers | None:
     """Return the servers of the running command, or None if it has no --server option."""
     context = click.get_current_context(silent=True)
     choice = None if context is None else context.meta.get(_CHOICE)
-    return choice if isinstance(choice, Choice) else None
+    return choice if isinstance(choice, Servers) else None
 
 
 def current_token() -> tuple[str | None, str]:
@@ -74,15 +74,15 @@ def current_token() -> tuple[str | None, str]:
     token = os.environ.get(TOKEN_VARIABLE, "").strip()
     if token:
         return token, TOKEN_VARIABLE
-    choice = current_choice()
+    choice = current_servers()
     if choice is None or choice.context is None or choice.context.token_file is None:
         return None, "nowhere"
     path = Path(choice.context.token_file).expanduser()
     try:
         with path.open("rb") as file:
             text = file.read(TOKEN_BYTES_MAX).decode().strip()
-    except (OSError, UnicodeDecodeError) as fault:
-        raise click.UsageError(f"Cannot read the token file of context {choice.context.name}: {fault}") from None
+    except (OSError, UnicodeDecodeError) as error:
+        raise click.UsageError(f"Cannot read the token file of context {choice.context.name}: {error}") from None
     return text or None, str(path)
 
 
@@ -97,7 +97,7 @@ server_option = click.option(
 
 def current_tls() -> ssl.SSLContext | None:
     """Return a TLS context for the configured CA file, or None for the system CAs. Raises UsageError."""
-    choice = current_choice()
+    choice = current_servers()
     named = None if choice is None or choice.context is None else choice.context.ca_file
     file = os.environ.get(CA_VARIABLE, "").strip() or named
     if file is None:
@@ -106,6 +106,6 @@ def current_tls() -> ssl.SSLContext | None:
 
     try:
         return ssl.create_default_context(cafile=Path(file).expanduser())
-    except (OSError, ssl.SSLError) as fault:
-        reason = fault.strerror if not isinstance(fault, ssl.SSLError) else "no PEM certificates found"
+    except (OSError, ssl.SSLError) as error:
+        reason = error.strerror if not isinstance(error, ssl.SSLError) else "no PEM certificates found"
         raise click.UsageError(f"Cannot load CA file {file}: {reason}") from None

@@ -56,17 +56,17 @@ def read_contexts(path: Path) -> Contexts:
         text = path.read_text()
     except FileNotFoundError:
         return Contexts()
-    except (OSError, UnicodeDecodeError) as fault:
-        raise click.UsageError(f"{path}: cannot read file: {fault}") from None
+    except (OSError, UnicodeDecodeError) as error:
+        raise click.UsageError(f"{path}: cannot read file: {error}") from None
     try:
         values = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as fault:
-        raise click.UsageError(f"{path}: invalid TOML: {fault}") from None
+    except tomllib.TOMLDecodeError as error:
+        raise click.UsageError(f"{path}: invalid TOML: {error}") from None
     return _contexts(path, values)
 
 
 def _contexts(path: Path, values: Mapping[str, Any]) -> Contexts:
-    _refuse_unknown(path, values, KEYS, "")
+    _reject_unknown_keys(path, values, KEYS, "")
     current, tables = values.get("current"), values.get("contexts", {})
     if not isinstance(tables, dict) or not all(isinstance(table, dict) for table in tables.values()):
         raise click.UsageError(f"{path}: contexts must be tables, such as [contexts.prod]")
@@ -77,9 +77,9 @@ def _contexts(path: Path, values: Mapping[str, Any]) -> Contexts:
 
 
 def _context(path: Path, name: str, table: Mapping[str, Any]) -> Context:
-    _refuse_unknown(path, table, CONTEXT_KEYS, f"contexts.{name}.")
+    _reject_unknown_keys(path, table, CONTEXT_KEYS, f"contexts.{name}.")
     servers = table.get("servers")
-    if not isinstance(servers, list) or not servers or not all(isinstance(one, str) for one in servers):
+    if not isinstance(servers, list) or not servers or not all(isinstance(item, str) for item in servers):
         raise click.UsageError(f'{path}: contexts.{name}.servers must be a list such as ["http://127.0.0.1:8101"]')
     for key in FILE_KEYS:
         if not isinstance(table.get(key), str | None):
@@ -87,7 +87,7 @@ def _context(path: Path, name: str, table: Mapping[str, Any]) -> Context:
     return Context(name=name, servers=tuple(servers), **{key: table.get(key) for key in FILE_KEYS})
 
 
-def _refuse_unknown(path: Path, values: Mapping[str, Any], known: tuple[str, ...], prefix: str) -> None:
+def _reject_unknown_keys(path: Path, values: Mapping[str, Any], known: tuple[str, ...], prefix: str) -> None:
     for name in values:
         if name not in known:
             near = get_close_matches(name, known, n=1)
@@ -105,15 +105,15 @@ def write_contexts(path: Path, contexts: Contexts) -> None:
         lines.append(f"servers = [{', '.join(map(_quoted, context.servers))}]\n")
         files = ((key, getattr(context, key)) for key in FILE_KEYS)
         lines += [f"{key} = {_quoted(file)}\n" for key, file in files if file is not None]
-    draft = path.with_name(f".{path.name}.{os.getpid()}")
+    temporary = path.with_name(f".{path.name}.{os.getpid()}")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
         with os.fdopen(descriptor, "w") as file:
             file.write("".join(lines))
-        draft.replace(path)
-    except OSError as fault:
-        raise click.UsageError(f"{path}: cannot write file: {fault.strerror or fault}") from None
+        temporary.replace(path)
+    except OSError as error:
+        raise click.UsageError(f"{path}: cannot write file: {error.strerror or error}") from None
 
 
 def _quoted(text: str) -> str:

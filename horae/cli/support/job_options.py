@@ -111,8 +111,8 @@ def _what(kind: str, given: dict[str, Any]) -> dict[str, Any]:
 def _words(option: str, text: str) -> Sequence[str]:
     try:
         return shlex.split(text)
-    except ValueError as fault:
-        raise click.UsageError(f"{option}: cannot be split into words: {fault}.") from None
+    except ValueError as error:
+        raise click.UsageError(f"{option}: cannot be split into words: {error}.") from None
 
 
 def _variable(text: str) -> tuple[str, str]:
@@ -256,5 +256,5 @@ def parse_json(option: str, text: str | bytes) -> Any:
 
     try:
         return msgspec.json.decode(text)
-    except (msgspec.DecodeError, RecursionError) as fault:
-        raise click.UsageError(f"{option}: this is not JSON: {fault}") from None
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise click.UsageError(f"{option}: this is not JSON: {error}") from None

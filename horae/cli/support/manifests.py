@@ -21,7 +21,7 @@ from yaml.constructor import ConstructorError
 FILE_BYTES_MAX = 16 * 1024 * 1024
 NODES_MAX = 200_000
 """Maximum values per document, counting each use of an alias. Guards against "billion laughs" expansion."""
-ENDINGS = (".yaml", ".yml", ".json")
+EXTENSIONS = (".yaml", ".yml", ".json")
 STANDARD_INPUT = "-"
 TOO_MANY_DIGITS = "number has too many digits; quote it if it is a string"
 LIST_NAMES = frozenset({"items", "next_cursor"})
@@ -29,7 +29,7 @@ LIST_NAMES = frozenset({"items", "next_cursor"})
 _SURROGATE = re.compile("[\ud800-\udfff]")
 
 
-class ManifestFault(Exception):
+class ManifestError(Exception):
     """A manifest cannot be read. The message gives the location and the reason."""
 
 
@@ -57,19 +57,19 @@ def read_manifests(
     A document whose `kind` ends in `list_kind` is replaced by its items.
     """
     documents: list[Document] = []
-    faults: list[str] = []
+    errors: list[str] = []
     for place in places:
         try:
             files = list(_files(place, is_recursive))
-        except ManifestFault as fault:
-            faults.append(str(fault))
+        except ManifestError as error:
+            errors.append(str(error))
             continue
         for file in files:
             try:
                 documents += list(_documents(file, read_text(file), list_kind))
-            except ManifestFault as fault:
-                faults.append(str(fault))
-    return documents, faults
+            except ManifestError as error:
+                errors.append(str(error))
+    return documents, errors
 
 
 def _files(place: str, is_recursive: bool) -> Iterator[str]:
@@ -78,14 +78,14 @@ def _files(place: str, is_recursive: bool) -> Iterator[str]:
         yield place
         return
     found = path.rglob("*") if is_recursive else path.glob("*")
-    files = sorted(one for one in found if one.suffix.lower() in ENDINGS and not one.name.startswith("."))
+    files = sorted(item for item in found if item.suffix.lower() in EXTENSIONS and not item.name.startswith("."))
     if not files:
-        raise ManifestFault(f"{place}: directory has no files ending in {', '.join(ENDINGS)}")
+        raise ManifestError(f"{place}: directory has no files ending in {', '.join(EXTENSIONS)}")
     yield from map(str, files)
 
 
 def read_text(file: str) -> str:
-    """Read a file, or standard input for '-'. Raises ManifestFault."""
+    """Read a file, or standard input for '-'. Raises ManifestError."""
     try:
         if file == STANDARD_INPUT:
             data = sys.stdin.buffer.read(FILE_BYTES_MAX + 1)
@@ -93,19 +93,19 @@ def read_text(file: str) -> str:
             with Path(file).open("rb") as opened:
                 data = opened.read(FILE_BYTES_MAX + 1)
         if len(data) > FILE_BYTES_MAX:
-            raise ManifestFault(f"{file}: file is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
+            raise ManifestError(f"{file}: file is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
         return data.decode("utf-8-sig")
-    except OSError as fault:
-        raise ManifestFault(f"{file}: {(fault.strerror or str(fault)).lower()}") from None
+    except OSError as error:
+        raise ManifestError(f"{file}: {(error.strerror or str(error)).lower()}") from None
     except UnicodeDecodeError:
-        raise ManifestFault(f"{file}: file is not valid UTF-8") from None
+        raise ManifestError(f"{file}: file is not valid UTF-8") from None
 
 
 def _documents(file: str, text: str, list_kind: str | None) -> Iterator[Document]:
-    """Yield the file's documents, expanding lists into their items. Raises ManifestFault."""
+    """Yield the file's documents, expanding lists into their items. Raises ManifestError."""
     is_json = file.endswith(".json") or (file == STANDARD_INPUT and text.lstrip()[:1] in ("{", "["))
     for number, (body, lines) in enumerate((_json_bodies if is_json else _yaml_bodies)(file, text), 1):
-        _refuse_unsendable(file, body, lines)
+        _check_json_compatible(file, body, lines)
         items, prefix = _listed(body, list_kind)
         if items is None:
             yield Document(file=file, place=str(number), body=body, lines=lines)
@@ -130,23 +130,23 @@ def _is_below(path: str, start: str) -> bool:
     return path == start or path.startswith(f"{start}.")
 
 
-def _refuse_unsendable(file: str, body: Any, lines: Mapping[str, int]) -> None:
-    """Raise ManifestFault for values that JSON cannot represent, which would be sent as null or not at all."""
+def _check_json_compatible(file: str, body: Any, lines: Mapping[str, int]) -> None:
+    """Raise ManifestError for values that JSON cannot represent, which would be sent as null or not at all."""
     left = [("", body)]
     while left:
         path, value = left.pop()
         if isinstance(value, dict):
             left += [(f"{path}.{name}" if path else name, member) for name, member in value.items()]
-            fault = next((found for name in value if (found := _why_unsendable(name))), None)
+            error = next((found for name in value if (found := _json_error(name))), None)
         else:
-            left += [(f"{path}[{at}]", one) for at, one in enumerate(value)] if isinstance(value, list) else []
-            fault = _why_unsendable(value)
-        if fault is not None:
+            left += [(f"{path}[{at}]", item) for at, item in enumerate(value)] if isinstance(value, list) else []
+            error = _json_error(value)
+        if error is not None:
             where = file if (line := lines.get(path) or lines.get("")) is None else f"{file}:{line}"
-            raise ManifestFault(f"{where}: {fault}")
+            raise ManifestError(f"{where}: {error}")
 
 
-def _why_unsendable(value: Any) -> str | None:
+def _json_error(value: Any) -> str | None:
     if isinstance(value, float) and not isfinite(value):
         return f"number is out of range or not finite: {value}"
     if isinstance(value, str) and not value.isascii() and _SURROGATE.search(value):
@@ -160,41 +160,41 @@ def _why_unsendable(value: Any) -> str | None:
 def _json_bodies(file: str, text: str) -> Iterator[tuple[Any, dict[str, int]]]:
     """Parse a sequence of JSON values, with or without whitespace between them."""
     decoder = json.JSONDecoder(
-        object_pairs_hook=lambda members: _refuse_repeats(file, members),
-        parse_constant=lambda word: _refuse_constant(file, word),
+        object_pairs_hook=lambda members: _reject_duplicates(file, members),
+        parse_constant=lambda word: _reject_constant(file, word),
     )
-    position = _skip_blanks(text, 0)
+    position = _skip_whitespace(text, 0)
     while position < len(text):
         line = text.count("\n", 0, position) + 1
         try:
             body, end = decoder.raw_decode(text, position)
-        except json.JSONDecodeError as fault:
-            raise ManifestFault(f"{file}:{fault.lineno}: invalid JSON: {fault.msg}") from None
+        except json.JSONDecodeError as error:
+            raise ManifestError(f"{file}:{error.lineno}: invalid JSON: {error.msg}") from None
         except RecursionError:
-            raise ManifestFault(f"{file}:{line}: document is nested too deeply") from None
+            raise ManifestError(f"{file}:{line}: document is nested too deeply") from None
         except ValueError:  # int() limits the number of digits
-            raise ManifestFault(f"{file}:{line}: {TOO_MANY_DIGITS}") from None
+            raise ManifestError(f"{file}:{line}: {TOO_MANY_DIGITS}") from None
         yield body, {"": line}
-        position = _skip_blanks(text, end)
+        position = _skip_whitespace(text, end)
 
 
-def _skip_blanks(text: str, position: int) -> int:
+def _skip_whitespace(text: str, position: int) -> int:
     while position < len(text) and text[position] in " \t\r\n":
         position += 1
     return position
 
 
-def _refuse_repeats(file: str, members: list[tuple[str, Any]]) -> dict[str, Any]:
+def _reject_duplicates(file: str, members: list[tuple[str, Any]]) -> dict[str, Any]:
     body: dict[str, Any] = {}
     for name, value in members:
         if name in body:
-            raise ManifestFault(f"{file}: duplicate key {name!r}")
+            raise ManifestError(f"{file}: duplicate key {name!r}")
         body[name] = value
     return body
 
 
-def _refuse_constant(file: str, word: str) -> NoReturn:
-    raise ManifestFault(f"{file}: {word} is not a valid JSON number")
+def _reject_constant(file: str, word: str) -> NoReturn:
+    raise ManifestError(f"{file}: {word} is not a valid JSON number")
 
 
 # --- YAML
@@ -243,55 +243,55 @@ def _yaml_bodies(file: str, text: str) -> Iterator[tuple[Any, dict[str, int]]]:
             node = loader.get_node()
             assert node is not None, "check_node() returned True"
             lines: dict[str, int] = {}
-            _survey(file, node, "", lines, [0])
+            _index_lines(file, node, "", lines, [0])
             body = loader.construct_document(node)
             if body is not None:  # skip documents that contain only comments
                 yield body, lines
-    except yaml.MarkedYAMLError as fault:
-        raise ManifestFault(_told(file, fault)) from None
-    except (yaml.YAMLError, ValueError, KeyError) as fault:  # the last two: a value that contradicts its !!tag
-        raise ManifestFault(f"{file}: invalid YAML: {str(fault).splitlines()[0]}") from None
+    except yaml.MarkedYAMLError as error:
+        raise ManifestError(_format_yaml_error(file, error)) from None
+    except (yaml.YAMLError, ValueError, KeyError) as error:  # the last two: a value that contradicts its !!tag
+        raise ManifestError(f"{file}: invalid YAML: {str(error).splitlines()[0]}") from None
     except RecursionError:
-        raise ManifestFault(f"{file}: document is nested too deeply or is recursive") from None
+        raise ManifestError(f"{file}: document is nested too deeply or is recursive") from None
     finally:
         if loader is not None:
             loader.dispose()
 
 
-def _survey(file: str, node: yaml.Node, path: str, lines: dict[str, int], count: list[int]) -> None:
-    """Record the line of each field. Raises ManifestFault for duplicate or non-string keys and oversized documents."""
+def _index_lines(file: str, node: yaml.Node, path: str, lines: dict[str, int], count: list[int]) -> None:
+    """Record the line of each field. Raises ManifestError for duplicate or non-string keys and oversized documents."""
     count[0] += 1
     if count[0] > NODES_MAX:
-        raise ManifestFault(f"{file}: document has more than {NODES_MAX:,} values")
+        raise ManifestError(f"{file}: document has more than {NODES_MAX:,} values")
     lines.setdefault(path, node.start_mark.line + 1)
     if isinstance(node, yaml.SequenceNode):
         for index, member in enumerate(node.value):
-            _survey(file, member, f"{path}[{index}]", lines, count)
+            _index_lines(file, member, f"{path}[{index}]", lines, count)
     elif isinstance(node, yaml.MappingNode):
         seen: dict[str, int] = {}
         for key, member in node.value:
             line = key.start_mark.line + 1
             if key.tag not in _NAME_TAGS:
                 shown = key.value if isinstance(key, yaml.ScalarNode) else "(a list or mapping)"
-                raise ManifestFault(f"{file}:{line}: key {shown} is not a string; quote it")
+                raise ManifestError(f"{file}:{line}: key {shown} is not a string; quote it")
             name = key.value
             if name in seen:
-                raise ManifestFault(f"{file}:{line}: duplicate key {name!r}, first defined on line {seen[name]}")
+                raise ManifestError(f"{file}:{line}: duplicate key {name!r}, first defined on line {seen[name]}")
             seen[name] = line
             below = f"{path}.{name}" if path else name
             lines.setdefault(below, line)
-            _survey(file, member, below, lines, count)
+            _index_lines(file, member, below, lines, count)
 
 
-def _told(file: str, fault: yaml.MarkedYAMLError) -> str:
-    mark = fault.problem_mark or fault.context_mark
+def _format_yaml_error(file: str, error: yaml.MarkedYAMLError) -> str:
+    mark = error.problem_mark or error.context_mark
     line = "" if mark is None else f":{mark.line + 1}"
-    problem = fault.problem or "cannot be parsed"
+    problem = error.problem or "cannot be parsed"
     if "undefined alias" in problem or "expected alphabetic or numeric character" in problem:
         return f"{file}{line}: a string that starts with * must be quoted, for example schedule: '*/5 * * * *'"
     if "cannot start any token" in problem:
         return f"{file}{line}: invalid YAML: {problem}; a string such as '@daily' must be quoted"
-    if isinstance(fault, ConstructorError):
+    if isinstance(error, ConstructorError):
         return f"{file}{line}: {problem}; only plain values are supported"
     return f"{file}{line}: invalid YAML: {problem}"
 
@@ -311,8 +311,7 @@ _Dumper.add_representer(str, _text_node)
 
 
 def dump_yaml(value: Any) -> str:
-    """Serialize plain values as YAML, preserving key order and quoting strings that are ambiguous in YAML 1.1 or 1.2.
-    """
+    """Serialize plain values as YAML, preserving key order and quoting strings that are ambiguous in YAML 1.1 or 1.2."""
     text: str = yaml.dump(
         value, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=120, default_flow_style=False
     )

@@ -36,7 +36,7 @@ STATE_COLORS = {
     "claimed": "cyan",
 }
 """Terminal colour of each state. Colours are omitted in pipes and when NO_COLOR is set."""
-PAINTED = frozenset({"state", "outcome", "last", "live", "disk", "last_outcome", "quorum"})
+STATE_COLUMNS = frozenset({"state", "outcome", "last", "live", "disk", "last_outcome", "quorum"})
 """Columns and fields whose values are coloured. A job named "dead" must not be shown in red."""
 
 output_option = click.option(
@@ -72,15 +72,15 @@ def _print(text: str | bytes) -> None:
         click.echo(text)
     except BrokenPipeError:
         raise  # click exits silently on a closed pipe
-    except OSError as fault:
-        raise click.ClickException(f"cannot write output: {fault.strerror}") from None
+    except OSError as error:
+        raise click.ClickException(f"cannot write output: {error.strerror}") from None
 
 
 def table(columns: Sequence[str], rows: Sequence[Sequence[Any]], *, truncate: bool = True) -> str:
     """Format rows as aligned columns. Cells are sanitized so that job data cannot inject terminal escapes."""
     cells = [list(columns), *([cell(value, truncate=truncate) for value in row] for row in rows)]
     widths = [max(len(row[index]) for row in cells) for index in range(len(columns))]
-    states = [name.lower() in PAINTED for name in columns]
+    states = [name.lower() in STATE_COLUMNS for name in columns]
     return "\n".join(_line(row, widths, states if number else ()) for number, row in enumerate(cells))
 
 
@@ -90,10 +90,12 @@ def _line(row: Sequence[str], widths: Sequence[int], states: Sequence[bool]) -> 
     padded[-1] = row[-1]
     if not states:
         return "  ".join(padded).rstrip()
-    return "  ".join(paint(text) if is_state else text for text, is_state in zip(padded, states, strict=True)).rstrip()
+    return "  ".join(
+        colorize(text) if is_state else text for text, is_state in zip(padded, states, strict=True)
+    ).rstrip()
 
 
-def paint(state: str) -> str:
+def colorize(state: str) -> str:
     """Colour a state name, which may be padded."""
     color = STATE_COLORS.get(state.strip())
     return state if color is None else click.style(state, fg=color)
@@ -104,11 +106,11 @@ def cell(value: Any, *, truncate: bool = True) -> str:
     if value is None or value == "":
         return "-"
     text = ",".join(map(str, value)) if isinstance(value, list) else str(value)
-    printable = clean(text)
+    printable = sanitize(text)
     return printable[: CELL_LENGTH_MAX - 1] + "…" if truncate and len(printable) > CELL_LENGTH_MAX else printable
 
 
-def clean(text: str) -> str:
+def sanitize(text: str) -> str:
     """Replace control and other non-printable characters with spaces."""
     return "".join(character if character.isprintable() else " " for character in text)
 
@@ -116,9 +118,9 @@ def clean(text: str) -> str:
 def fields(pairs: Sequence[tuple[str, Any]]) -> str:
     """Format pairs as aligned 'name  value' lines."""
     width = max(len(name) for name, _ in pairs)
-    return "\n".join(f"{name.ljust(width)}  {_shown(name, value)}" for name, value in pairs)
+    return "\n".join(f"{name.ljust(width)}  {_format_field(name, value)}" for name, value in pairs)
 
 
-def _shown(name: str, value: Any) -> str:
-    text = "-" if value is None else clean(str(value))
-    return paint(text) if name in PAINTED else text
+def _format_field(name: str, value: Any) -> str:
+    text = "-" if value is None else sanitize(str(value))
+    return colorize(text) if name in STATE_COLUMNS else text

@@ -32,7 +32,7 @@ def page_options(*, limit: int = LIMIT_DEFAULT, has_all: bool = True) -> Callabl
     return attach
 
 
-def page_work(
+def page_fetcher(
     page_at: Callable[..., Awaitable[dict[str, Any]]], *, limit: int, cursor: str | None, every: bool
 ) -> Callable[[Client], Awaitable[Json]]:
     """Return a function that fetches one page or, with `every`, all pages merged into one.
@@ -46,12 +46,12 @@ def page_work(
         from httpapi.client.client import items_of
 
         items = items_of(lambda after: page_at(client, limit=LIMIT_MAX, cursor=after))
-        return {"items": [one async for one in items], "next_cursor": None}
+        return {"items": [item async for item in items], "next_cursor": None}
 
     return work
 
 
-def with_more(text: str, page: Json, *, has_all: bool = True) -> str:
+def with_page_hint(text: str, page: Json, *, has_all: bool = True) -> str:
     """Append the options for fetching the next page, if there is one."""
     if page["next_cursor"] is None:
         return text

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import click
 
 from horae.cli.support.api import call
-from horae.cli.support.output import Json, clean, show, wants_table
+from horae.cli.support.output import Json, sanitize, show, wants_table
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -20,7 +20,10 @@ if TYPE_CHECKING:
 WATCH_EVERY_S = 2.0
 
 watch_option = click.option(
-    "-w", "--watch", is_flag=True, help="Watch for changes. Redraws on a terminal; prints a JSON line per change in a pipe."
+    "-w",
+    "--watch",
+    is_flag=True,
+    help="Watch for changes. Redraws on a terminal; prints a JSON line per change in a pipe.",
 )
 
 
@@ -29,12 +32,12 @@ class Screen(Protocol):
 
     def show(self, value: Json) -> None: ...
 
-    def troubled(self, message: str) -> bool:
+    def show_error(self, message: str) -> bool:
         """Handle a failed poll. Return True to keep polling."""
         ...
 
 
-def answer_or_watch(
+def show_or_watch(
     server: str,
     work: Callable[[Client], Awaitable[Json]],
     output: str | None,
@@ -51,10 +54,10 @@ def answer_or_watch(
         raise click.UsageError(f"--watch with -o {output} requires a terminal. Omit -o to stream JSON lines.")
     # Ctrl-C is the normal way to stop watching.
     with suppress(KeyboardInterrupt), Terminal(as_text) if wants_table(output) else nullcontext(_Lines()) as screen:
-        call(server, lambda client: keep_asking(client, work, screen))
+        call(server, lambda client: poll_forever(client, work, screen))
 
 
-async def keep_asking(
+async def poll_forever(
     client: Client,
     work: Callable[[Client], Awaitable[Json]],
     screen: Screen,
@@ -63,13 +66,13 @@ async def keep_asking(
     """Poll until interrupted. A failure is fatal on the first request; after that, the screen decides."""
     from httpapi.client.client import NoQuorum, Unreachable
 
-    has_answered = False
+    has_result = False
     while True:
         try:
             screen.show(await work(client))
-            has_answered = True
+            has_result = True
         except (NoQuorum, Unreachable) as failure:
-            if not has_answered or not screen.troubled(str(failure)):
+            if not has_result or not screen.show_error(str(failure)):
                 raise
         await (pause or _pause)()
 
@@ -94,7 +97,7 @@ class _Lines:
             click.echo(line)
             self._last = line
 
-    def troubled(self, message: str) -> bool:
+    def show_error(self, message: str) -> bool:
         return False
 
 
@@ -112,7 +115,7 @@ class Terminal:
         self._as_text = as_text
         self._console = console or Console()
         self._live = Live(console=self._console, screen=True, auto_refresh=False)
-        self._answer = Text("")
+        self._result = Text("")
 
     def __enter__(self) -> Terminal:
         self._live.__enter__()
@@ -120,19 +123,19 @@ class Terminal:
 
     def __exit__(self, *failure: Any) -> None:
         self._live.__exit__(*failure)
-        self._answer.overflow = "ignore"
-        self._console.print(self._answer, soft_wrap=True)  # do not crop: IDs must stay copyable
+        self._result.overflow = "ignore"
+        self._console.print(self._result, soft_wrap=True)  # do not crop: IDs must stay copyable
 
     def show(self, value: Json) -> None:
         from rich.text import Text
 
-        self._answer = Text.from_ansi(self._as_text(value), no_wrap=True, overflow="crop")
-        self._live.update(self._answer, refresh=True)
+        self._result = Text.from_ansi(self._as_text(value), no_wrap=True, overflow="crop")
+        self._live.update(self._result, refresh=True)
 
-    def troubled(self, message: str) -> bool:
+    def show_error(self, message: str) -> bool:
         from rich.console import Group
         from rich.text import Text
 
-        error = Text(f"\n{clean(message)}", style="red")
-        self._live.update(Group(self._answer, error), refresh=True)
+        error = Text(f"\n{sanitize(message)}", style="red")
+        self._live.update(Group(self._result, error), refresh=True)
         return True

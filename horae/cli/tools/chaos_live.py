@@ -57,7 +57,11 @@ def _nemeses(context: click.Context, parameter: click.Parameter, text: str | Non
 )
 @click.option("--nemesis", callback=_nemeses, help="Comma-separated fault types to inject. [default: all]")
 @click.option("--hostile", is_flag=True, help="Run the hostile-tenant workload instead of the default one.")
-@click.option("--out", type=click.Path(file_okay=False, path_type=Path), help="Directory for logs and history, kept even if the test passes.")
+@click.option(
+    "--out",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Directory for logs and history, kept even if the test passes.",
+)
 @click.option("--report", "page", type=PAGE, help="Write an HTML report to this file.")
 @click.option("--verbose", is_flag=True, help="Print each fault as it is injected.")
 def live(
@@ -88,7 +92,7 @@ def live(
     say = click.echo if verbose else lambda line: None
     run = LiveRun(plan, root, monotonic=clock.monotonic, wall_ms=clock.wall_ms, say=say)
     try:
-        verdict = asyncio.run(_until_told(run))
+        verdict = asyncio.run(_run_until_signal(run))
     except (NetworkFailed, OSError) as error:
         click.echo(f"COULD NOT RUN: {error}; see {root}", err=True)
         raise SystemExit(COULD_NOT_RUN) from None
@@ -127,7 +131,7 @@ def _plan(seed: int, nodes: int, duration_s: float, nemesis: tuple[str, ...] | N
     )
 
 
-async def _until_told(run: LiveRun) -> LiveVerdict:
+async def _run_until_signal(run: LiveRun) -> LiveVerdict:
     """Run the test, treating SIGTERM like Ctrl-C so that cleanup still happens."""
     task = asyncio.current_task()
     assert task is not None

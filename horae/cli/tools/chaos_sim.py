@@ -23,7 +23,7 @@ from node.base.clock import SystemClock
 SHOWN_MAX = 10
 LINES_MAX = 20
 """Up to this many seeds get a line each. Larger campaigns print only failures and periodic summaries."""
-SUM_EVERY = 100
+SUMMARY_EVERY = 100
 SHRUNK_MAX = 3
 """Maximum number of failed seeds to minimize per campaign."""
 
@@ -49,17 +49,25 @@ def _numbers(context: click.Context, parameter: click.Parameter, value: str | No
 @click.option("--seed", default=0, show_default=True, help="First seed.")
 @click.option("--seeds", type=click.IntRange(1), default=1, show_default=True, help="Number of seeds to run.")
 @click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True, help="Number of nodes.")
-@click.option("--steps", type=click.IntRange(0, 1000), default=STEPS, show_default=True, help="Number of faults per seed.")
+@click.option(
+    "--steps", type=click.IntRange(0, 1000), default=STEPS, show_default=True, help="Number of faults per seed."
+)
 @click.option("--brief", is_flag=True, help="Run faster seeds, with fewer jobs and shorter quiet periods.")
 @click.option("--hostile", is_flag=True, help="Run the hostile-tenant workload instead of the default one.")
 @click.option("--leases", is_flag=True, help="Run the lease workload: long attempts and frequent job changes.")
 @click.option("--faults", callback=_kinds, help="Comma-separated fault types to inject. [default: all]")
-@click.option("--only", callback=_numbers, help="Inject only these fault numbers (1 to --steps, comma-separated), or 'none'.")
+@click.option(
+    "--only", callback=_numbers, help="Inject only these fault numbers (1 to --steps, comma-separated), or 'none'."
+)
 @click.option("--jobs", type=click.IntRange(1), help="Number of worker processes. [default: one per CPU]")
 @click.option("--stop-after", type=click.IntRange(1), help="Stop after this many failed seeds.")
-@click.option("--shrink/--no-shrink", default=True, show_default=True, help="Minimize the faults needed to reproduce a failure.")
+@click.option(
+    "--shrink/--no-shrink", default=True, show_default=True, help="Minimize the faults needed to reproduce a failure."
+)
 @click.option("--report", "page", type=PAGE, help="Write an HTML report to this file (single seed only).")
-@click.option("--history", "record", type=PAGE, help="Write the history to this file for `horae chaos report` (single seed only).")
+@click.option(
+    "--history", "record", type=PAGE, help="Write the history to this file for `horae chaos report` (single seed only)."
+)
 @click.option("--verbose", is_flag=True, help="Show node logs and run seeds one at a time.")
 def sim(
     seed: int,
@@ -111,11 +119,11 @@ def sim(
     )
     workers = 1 if verbose else min(jobs or os.cpu_count() or 1, seeds)
     clock = SystemClock()
-    report = _Report(seeds=seeds, began_s=clock.monotonic())
+    report = _Report(seeds=seeds, started_s=clock.monotonic())
     with closing(run_campaign(campaign, clock.monotonic, jobs=workers)) as verdicts:
         for verdict in _until(verdicts, stop_after):
             report.take(verdict, clock.monotonic())
-            _keep(verdict, page, record)
+            _write_outputs(verdict, page, record)
     for failed in report.failed[:SHRUNK_MAX] if shrink else ():
         _shrink(failed, campaign, clock)
     report.conclude(clock.monotonic())
@@ -130,7 +138,7 @@ def _silence_nodes(context: click.Context) -> None:
     logging.disable(logging.CRITICAL)
 
 
-def _keep(verdict: SeedVerdict, page: Path | None, record: Path | None) -> None:
+def _write_outputs(verdict: SeedVerdict, page: Path | None, record: Path | None) -> None:
     if verdict.history is None:
         return
     if page is not None:
@@ -153,7 +161,7 @@ class _Report:
     """Progress and result output for a campaign."""
 
     seeds: int
-    began_s: float
+    started_s: float
     done: int = 0
     virtual_s: float = 0.0
     failed: list[SeedVerdict] = field(default_factory=list)
@@ -166,24 +174,24 @@ class _Report:
         if self.seeds <= LINES_MAX or verdict.violations:
             self._clear()
             _show(verdict)
-        elif self.done % SUM_EVERY == 0:
+        elif self.done % SUMMARY_EVERY == 0:
             self._clear()
-            click.echo(self._sum(now_s))
+            click.echo(self._summary(now_s))
         if sys.stderr.isatty() and self.seeds > 1:
-            click.echo(f"\r{self._sum(now_s)}", nl=False, err=True)
+            click.echo(f"\r{self._summary(now_s)}", nl=False, err=True)
 
     def _clear(self) -> None:
         """Erase the progress line."""
         if sys.stderr.isatty():
             click.echo("\r\033[K", nl=False, err=True)
 
-    def _sum(self, now_s: float) -> str:
-        took_s = now_s - self.began_s
+    def _summary(self, now_s: float) -> str:
+        took_s = now_s - self.started_s
         return f"{self.done} of {self.seeds} seeds, {len(self.failed)} failed, {took_s / self.done:.2f} s per seed"
 
     def conclude(self, now_s: float) -> None:
         self._clear()
-        took_s = max(now_s - self.began_s, 1e-3)
+        took_s = max(now_s - self.started_s, 1e-3)
         click.echo(
             f"{'FAILED' if self.failed else 'passed'}: {self.done - len(self.failed)} of {self.done} seeds had no"
             f" violations; {self.virtual_s:.0f} s simulated in {took_s:.0f} s"

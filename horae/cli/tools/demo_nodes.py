@@ -28,14 +28,14 @@ LOG_TAIL_BYTES = 2_000
 
 @dataclass
 class DemoNode:
-    """One demo node. `ending` describes how its process exited and is empty while it runs."""
+    """One demo node. `exit_status` describes how its process exited and is empty while it runs."""
 
     node: str
     http: str
     raft: str
     log: Path
     process: asyncio.subprocess.Process | None = None
-    ending: str = ""
+    exit_status: str = ""
 
     @property
     def pid(self) -> int | None:
@@ -43,7 +43,7 @@ class DemoNode:
 
     @property
     def condition(self) -> str:
-        return self.ending or "up"
+        return self.exit_status or "up"
 
 
 @dataclass
@@ -54,7 +54,7 @@ class DemoNodes:
     on_change: Callable[[str], None]
     nodes: list[DemoNode] = field(default_factory=list)
     restart_after_s: float = RESTART_AFTER_S
-    _guards: list[asyncio.Task[None]] = field(default_factory=list)
+    _monitors: list[asyncio.Task[None]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         ports = _free_ports(HTTP_PORTS + RAFT_PORTS)
@@ -65,33 +65,33 @@ class DemoNodes:
 
     @property
     def addresses(self) -> str:
-        return ",".join(f"http://{one.http}" for one in self.nodes)
+        return ",".join(f"http://{node.http}" for node in self.nodes)
 
     async def start(self) -> None:
         ensure_secret(self.directory / "secret")
-        for one in self.nodes:
-            await self._spawn(one, bootstrap=True)
-            self._guards.append(asyncio.create_task(self._keep_alive(one)))
+        for node in self.nodes:
+            await self._spawn(node, bootstrap=True)
+            self._monitors.append(asyncio.create_task(self._keep_alive(node)))
 
     async def stop(self) -> None:
         """Kill all nodes. Their data is discarded, so there is no need to drain."""
-        for guard in self._guards:
-            guard.cancel()
-        await asyncio.gather(*self._guards, return_exceptions=True)
-        for one in self.nodes:
-            if one.process is not None:
-                _kill_group(one.process.pid)
-                await one.process.wait()
+        for monitor in self._monitors:
+            monitor.cancel()
+        await asyncio.gather(*self._monitors, return_exceptions=True)
+        for node in self.nodes:
+            if node.process is not None:
+                _kill_group(node.process.pid)
+                await node.process.wait()
 
-    def fallen(self) -> DemoNode | None:
+    def exited(self) -> DemoNode | None:
         """Return a node whose process has exited, or None."""
-        return next((one for one in self.nodes if one.ending), None)
+        return next((node for node in self.nodes if node.exit_status), None)
 
-    async def _spawn(self, one: DemoNode, *, bootstrap: bool) -> None:
-        command = self._command(one) + (["--bootstrap"] if bootstrap else [])
+    async def _spawn(self, node: DemoNode, *, bootstrap: bool) -> None:
+        command = self._command(node) + (["--bootstrap"] if bootstrap else [])
         # The child keeps its own copy of the descriptor. A new session shields it from the terminal's Ctrl-C.
-        with one.log.open("ab") as log:
-            one.process = await asyncio.create_subprocess_exec(
+        with node.log.open("ab") as log:
+            node.process = await asyncio.create_subprocess_exec(
                 *command,
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=log,
@@ -99,26 +99,28 @@ class DemoNodes:
                 start_new_session=True,
                 preexec_fn=death_signal(),
             )
-        one.ending = ""
+        node.exit_status = ""
 
-    def _command(self, one: DemoNode) -> list[str]:
+    def _command(self, node: DemoNode) -> list[str]:
         peers = ",".join(f"{other.node}={other.raft}" for other in self.nodes)
         return [
-            *(sys.executable, "-m", "horae", "serve", "--data-dir", str(self.directory / one.node)),
-            *("--node-id", one.node, "--http", one.http, "--raft", one.raft, "--peers", peers),
+            *(sys.executable, "-m", "horae", "serve", "--data-dir", str(self.directory / node.node)),
+            *("--node-id", node.node, "--http", node.http, "--raft", node.raft, "--peers", peers),
             *("--cluster-secret-file", str(self.directory / "secret")),
         ]
 
-    async def _keep_alive(self, one: DemoNode) -> None:
-        while one.process is not None:
-            process = one.process
+    async def _keep_alive(self, node: DemoNode) -> None:
+        while node.process is not None:
+            process = node.process
             code = await process.wait()
-            one.ending = f"killed by {signal.Signals(-code).name}" if code < 0 else f"exited with code {code}"
-            self.on_change(f"{one.node} (pid {process.pid}) {one.ending}; restarting in {self.restart_after_s:g} s")
+            node.exit_status = f"killed by {signal.Signals(-code).name}" if code < 0 else f"exited with code {code}"
+            self.on_change(
+                f"{node.node} (pid {process.pid}) {node.exit_status}; restarting in {self.restart_after_s:g} s"
+            )
             _kill_group(process.pid)
             await asyncio.sleep(self.restart_after_s)
-            await self._spawn(one, bootstrap=False)
-            self.on_change(f"{one.node} restarted with pid {one.pid}")
+            await self._spawn(node, bootstrap=False)
+            self.on_change(f"{node.node} restarted with pid {node.pid}")
 
 
 def tail(log: Path) -> str:

@@ -35,7 +35,7 @@ class Demo:
         self._feed = Feed()
         self._nodes = DemoNodes(directory=directory, on_change=self._note)
         self._cluster: Mapping[str, Any] | None = None
-        self._silent = False
+        self._is_unreachable = False
         self._stop = asyncio.Event()
 
     async def run(self, duration_s: float | None) -> None:
@@ -46,7 +46,7 @@ class Demo:
         try:
             async with serve_sink(Sink()) as sink, Client(self._nodes.addresses, timeout_s=CALL_TIMEOUT_S) as client:
                 await self._nodes.start()
-                self._say_hello()
+                self._print_nodes()
                 if await self._wait_ready(client):
                     await self._create_jobs(client, sink)
                     await self._show(client, duration_s)
@@ -56,9 +56,9 @@ class Demo:
             for number in (signal.SIGINT, signal.SIGTERM):
                 loop.remove_signal_handler(number)
 
-    def _say_hello(self) -> None:
-        for one in self._nodes.nodes:
-            click.echo(f"{one.node}  pid {one.pid}  API http://{one.http}")
+    def _print_nodes(self) -> None:
+        for node in self._nodes.nodes:
+            click.echo(f"{node.node}  pid {node.pid}  API http://{node.http}")
         click.echo(f"\nexport HORAE_URL={self._nodes.addresses}\n\nwaiting for a quorum …")
 
     async def _wait_ready(self, client: Client) -> bool:
@@ -67,9 +67,9 @@ class Demo:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(START_TIMEOUT_S):
                 while not self._stop.is_set():
-                    fallen = self._nodes.fallen()
-                    if fallen is not None:
-                        raise DemoFailed(f"{fallen.node} {fallen.ending}:\n{tail(fallen.log)}")
+                    exited = self._nodes.exited()
+                    if exited is not None:
+                        raise DemoFailed(f"{exited.node} {exited.exit_status}:\n{tail(exited.log)}")
                     try:
                         await client.ready()
                         return True
@@ -95,10 +95,10 @@ class Demo:
                 while True:
                     try:
                         return await client.create_job(draft, idempotency_key=f"demo-{draft['name']}")
-                    except Refused as refusal:
-                        if refusal.status < 500:
-                            raise DemoFailed(f"job {draft['name']}: {refusal} {list(refusal.errors)}") from None
-                        reason = str(refusal)
+                    except Refused as rejection:
+                        if rejection.status < 500:
+                            raise DemoFailed(f"job {draft['name']}: {rejection} {list(rejection.errors)}") from None
+                        reason = str(rejection)
                     except ClientError as failure:
                         reason = str(failure)
                     await asyncio.sleep(POLL_S)
@@ -133,16 +133,18 @@ class Demo:
             for job_id in self._feed.names:
                 page = await client.runs(job_id, limit=RUNS_POLLED, consistency="local")
                 runs += page["items"]
-            self._silent = False
+            self._is_unreachable = False
         except ClientError as failure:
-            if not self._silent:
+            if not self._is_unreachable:
                 self._note(f"no response from the cluster: {failure}")
-            self._silent = True
-        return self._feed.take(runs)
+            self._is_unreachable = True
+        return self._feed.record(runs)
 
     def _hint(self) -> str:
         leader = (self._cluster or {}).get("leader")
-        chosen = next((one for one in self._nodes.nodes if one.node == leader and not one.ending), self._nodes.nodes[0])
+        chosen = next(
+            (node for node in self._nodes.nodes if node.node == leader and not node.exit_status), self._nodes.nodes[0]
+        )
         what = "the leader" if chosen.node == leader else chosen.node
         return f"kill -9 {chosen.pid}   ({what}; Ctrl-C stops the demo)"
 

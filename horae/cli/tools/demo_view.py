@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 Run = Mapping[str, Any]
 
 RUNS_REMEMBERED = 40
-RUNS_SHOWN_LEAST = 3
+RUNS_SHOWN_MIN = 3
 HEADINGS = 8
 """Screen lines that are not table rows: three headings, three blanks, the hint and the cursor."""
 NOTES_SHOWN = 3
@@ -45,23 +45,23 @@ class Feed:
     def add_note(self, text: str) -> None:
         self.notes = [*self.notes, text][-NOTES_SHOWN:]
 
-    def take(self, runs: Iterable[Run]) -> list[Run]:
+    def record(self, runs: Iterable[Run]) -> list[Run]:
         """Record polled runs and return those that are new or changed, oldest first."""
-        moved = [run for run in runs if run["state"] in SHOWN_STATES and self._has_moved(run)]
-        moved.sort(key=lambda run: (run["due_at"], run["run_id"]))
-        for run in moved:
+        changed = [run for run in runs if run["state"] in SHOWN_STATES and self._has_changed(run)]
+        changed.sort(key=lambda run: (run["due_at"], run["run_id"]))
+        for run in changed:
             self._count(run)
-        ids = {run["run_id"] for run in moved}
-        self.latest = ([run for run in self.latest if run["run_id"] not in ids] + moved)[-RUNS_REMEMBERED:]
-        return moved
+        ids = {run["run_id"] for run in changed}
+        self.latest = ([run for run in self.latest if run["run_id"] not in ids] + changed)[-RUNS_REMEMBERED:]
+        return changed
 
-    def _has_moved(self, run: Run) -> bool:
+    def _has_changed(self, run: Run) -> bool:
         now = (run["state"], run["attempt"])
-        moved = self._seen.pop(run["run_id"], None) != now
+        changed = self._seen.pop(run["run_id"], None) != now
         self._seen[run["run_id"]] = now
         while len(self._seen) > RUNS_KEPT:
             del self._seen[next(iter(self._seen))]
-        return moved
+        return changed
 
     def _count(self, run: Run) -> None:
         counts = self.counts[self.name_of(run)]
@@ -77,7 +77,7 @@ class Feed:
 
 def line(feed: Feed, run: Run) -> str:
     """Format a run as one line."""
-    return f"{clock_time(run['due_at'])}  {feed.name_of(run):<12}  {run['state']:<9}  {remark(run)}"
+    return f"{clock_time(run['due_at'])}  {feed.name_of(run):<12}  {run['state']:<9}  {details(run)}"
 
 
 def clock_time(instant: str) -> str:
@@ -85,7 +85,7 @@ def clock_time(instant: str) -> str:
     return instant[11:19]
 
 
-def remark(run: Run) -> str:
+def details(run: Run) -> str:
     """Summarize a run's node, attempt, start delay and error."""
     parts = []
     if run["node"] is not None:
@@ -120,7 +120,7 @@ def screen(
     parts: list[RenderableType] = [_nodes_table(nodes, cluster), blank, _jobs_table(feed), blank]
     parts += [Text(hint, style="bold"), *(Text(note, style="yellow") for note in feed.notes), blank]
     fixed = len(nodes) + len(feed.counts) + len(feed.notes) + HEADINGS
-    return Group(*parts, _runs_table(feed, rows=max(height - fixed, RUNS_SHOWN_LEAST)))
+    return Group(*parts, _runs_table(feed, rows=max(height - fixed, RUNS_SHOWN_MIN)))
 
 
 def _grid(*columns: str) -> Table:
@@ -130,13 +130,13 @@ def _grid(*columns: str) -> Table:
 
 
 def _nodes_table(nodes: Sequence[DemoNode], cluster: Mapping[str, Any] | None) -> RenderableType:
-    known = {one["node"]: one for one in (cluster or {}).get("nodes", ())}
+    known = {node["node"]: node for node in (cluster or {}).get("nodes", ())}
     grid = _grid("NODE", "PID", "API", "", "ROLE", "BUCKETS")
-    for one in nodes:
-        seen = known.get(one.node, {})
-        role = "-" if one.ending else str(seen.get("role", "-"))
-        style = "red" if one.ending else "bold green" if role == "leader" else None
-        cells = (one.node, one.pid, f"http://{one.http}", one.condition, role, seen.get("buckets", "-"))
+    for node in nodes:
+        seen = known.get(node.node, {})
+        role = "-" if node.exit_status else str(seen.get("role", "-"))
+        style = "red" if node.exit_status else "bold green" if role == "leader" else None
+        cells = (node.node, node.pid, f"http://{node.http}", node.condition, role, seen.get("buckets", "-"))
         grid.add_row(*map(str, cells), style=style)
     return grid
 
@@ -155,5 +155,5 @@ def _runs_table(feed: Feed, *, rows: int) -> RenderableType:
     grid = _grid("DUE (UTC)", "JOB", "STATE", "")
     for run in list(reversed(feed.latest))[:rows]:
         style = STATE_COLORS.get(run["state"])
-        grid.add_row(clock_time(run["due_at"]), feed.name_of(run), run["state"], remark(run), style=style)
+        grid.add_row(clock_time(run["due_at"]), feed.name_of(run), run["state"], details(run), style=style)
     return grid

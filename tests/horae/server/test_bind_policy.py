@@ -47,13 +47,13 @@ def test_tokens_are_asked_for_where_others_can_reach_it_insecure_or_not() -> Non
     """To accept plain text on the network is not to let everybody in."""
     settings = replace(SETTINGS, **ELSEWHERE, insecure=True)
     settings.validate()
-    assert settings.asks_tokens
-    assert not replace(settings, auth="none").asks_tokens
+    assert settings.requires_tokens
+    assert not replace(settings, auth="none").requires_tokens
 
 
 def test_on_loopback_tokens_are_asked_for_when_told() -> None:
-    assert not SETTINGS.asks_tokens
-    assert replace(SETTINGS, auth="tokens").asks_tokens
+    assert not SETTINGS.requires_tokens
+    assert replace(SETTINGS, auth="tokens").requires_tokens
 
 
 @pytest.mark.parametrize(

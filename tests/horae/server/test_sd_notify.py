@@ -16,7 +16,7 @@ import pytest
 
 from horae.cli.commands.dev import free_port
 from horae.server import sd_notify as module
-from horae.server.sd_notify import Supervisor, status_of
+from horae.server.sd_notify import Notifier, status_of
 
 
 @pytest.fixture
@@ -32,23 +32,23 @@ def heard(receiver: socket.socket) -> list[str]:
 
 
 def test_what_is_told_arrives(listening: socket.socket) -> None:
-    Supervisor(listening.getsockname()).tell("A=1", "B=2")
+    Notifier(listening.getsockname()).notify("A=1", "B=2")
     assert heard(listening) == ["A=1", "B=2"]
 
 
 def test_an_abstract_address_is_spoken_to() -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
         receiver.bind(f"\0horae-test-{os.getpid()}")
-        Supervisor(f"@horae-test-{os.getpid()}").tell("READY=1")
+        Notifier(f"@horae-test-{os.getpid()}").notify("READY=1")
         assert heard(receiver) == ["READY=1"]
 
 
 def test_nobody_is_told_when_nobody_asked(caplog: pytest.LogCaptureFixture, tmp_path: Path) -> None:
-    nobody = Supervisor.from_environment({}, pid=1)
-    nobody.tell("READY=1")
-    assert not nobody.is_there
+    nobody = Notifier.from_environment({}, pid=1)
+    nobody.notify("READY=1")
+    assert not nobody.is_enabled
     with caplog.at_level(logging.WARNING):
-        Supervisor(str(tmp_path / "gone")).tell("READY=1")
+        Notifier(str(tmp_path / "gone")).notify("READY=1")
     assert "cannot be told" in caplog.text
 
 
@@ -67,9 +67,9 @@ def test_the_environment_says_who_listens_and_is_cleaned(
     more: dict[str, str], every_s: float, is_watched: bool
 ) -> None:
     environment = {"NOTIFY_SOCKET": "/run/x", "PATH": "/bin"} | more
-    told = Supervisor.from_environment(environment, pid=7)
+    child = Notifier.from_environment(environment, pid=7)
     assert environment == {"PATH": "/bin"}
-    assert (told._every_s, told._wants_watchdog) == (every_s, is_watched)
+    assert (child._every_s, child._wants_watchdog) == (every_s, is_watched)
 
 
 async def test_it_goes_on_telling_that_the_loop_turns_and_what_is_wrong(
@@ -83,8 +83,8 @@ async def test_it_goes_on_telling_that_the_loop_turns_and_what_is_wrong(
 
     monkeypatch.setattr(module.asyncio, "sleep", next_turn)
     reason: list[str | None] = ["no quorum\nyet"]
-    told = Supervisor(listening.getsockname(), watchdog_s=0.1)
-    task = asyncio.create_task(told.keep_telling(lambda: reason[0]))
+    child = Notifier(listening.getsockname(), watchdog_s=0.1)
+    task = asyncio.create_task(child.run(lambda: reason[0]))
 
     async def after_a_turn() -> list[str]:
         turned.put_nowait(None)
@@ -94,7 +94,7 @@ async def test_it_goes_on_telling_that_the_loop_turns_and_what_is_wrong(
     assert await after_a_turn() == ["WATCHDOG=1"]
     reason[0] = None
     assert await after_a_turn() == ["WATCHDOG=1", "STATUS=ready"]
-    told.tell_stopping()
+    child.notify_stopping()
     assert (await asyncio.to_thread(heard, listening))[0] == "STOPPING=1"
     reason[0] = "draining"
     assert await after_a_turn() == ["WATCHDOG=1"]
@@ -103,7 +103,7 @@ async def test_it_goes_on_telling_that_the_loop_turns_and_what_is_wrong(
 
 
 async def test_without_a_supervisor_there_is_nothing_to_do() -> None:
-    await Supervisor(None).keep_telling(lambda: None)
+    await Notifier(None).run(lambda: None)
 
 
 @pytest.mark.cluster
@@ -117,9 +117,9 @@ def test_a_node_tells_that_it_is_up_alive_and_leaving(listening: socket.socket, 
             assert heard(listening)[:2] == ["READY=1", f"MAINPID={dev.pid}"]
             assert "WATCHDOG=1" in heard(listening)
             dev.send_signal(signal.SIGTERM)
-            told: list[str] = []
-            while "STOPPING=1" not in told:
-                told = heard(listening)
+            child: list[str] = []
+            while "STOPPING=1" not in child:
+                child = heard(listening)
             assert dev.wait(15) == 0
         finally:
             if dev.poll() is None:

@@ -122,7 +122,7 @@ async def test_a_new_certificate_is_shown_without_a_restart(authority: Authority
         assert not watched.reload()
         for new, old in zip(authority.issue("renewed"), (certificate, key), strict=True):
             shutil.copy(new, old)
-        looking = asyncio.create_task(tls.keep_looking(every_s=0.01))
+        looking = asyncio.create_task(tls.watch_files(every_s=0.01))
         async with asyncio.timeout(10):
             while (second := await shown_by(address, authority.file)) == first:
                 pass

@@ -14,7 +14,7 @@ import msgspec
 import pytest
 import yaml
 
-from horae.cli.apply.diff import read_wanted
+from horae.cli.apply.diff import read_desired
 from httpapi.wire.decode import build
 from httpapi.wire.responses import JobStatsResponse
 from node.interface import JobRequest
@@ -65,7 +65,7 @@ def read_yaml(example: Example) -> None:
         if "scrape_configs" in document:
             assert example.page == "deploy/README.md"
             continue
-        read_wanted(document, team=None, now_ms=NOW_MS)
+        read_desired(document, team=None, now_ms=NOW_MS)
 
 
 def read_toml(example: Example) -> None:

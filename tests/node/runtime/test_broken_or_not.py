@@ -7,7 +7,7 @@ import ssl
 
 import pytest
 
-from horae.server.serve import _break
+from horae.server.serve import _on_unhandled_exception
 
 
 @pytest.mark.parametrize(
@@ -21,13 +21,15 @@ from horae.server.serve import _break
 )
 async def test_what_clients_and_the_machine_do_does_not(context: dict[str, object]) -> None:
     work = asyncio.create_task(asyncio.sleep(0))
-    _break(work, context)
+    _on_unhandled_exception(work, context)
     await work
     assert not work.cancelled()
 
 
 async def test_a_broken_invariant_does() -> None:
     work = asyncio.create_task(asyncio.sleep(0))
-    _break(work, {"message": "Exception in callback", "exception": AssertionError("a waiting run must exist")})
+    _on_unhandled_exception(
+        work, {"message": "Exception in callback", "exception": AssertionError("a waiting run must exist")}
+    )
     with pytest.raises(asyncio.CancelledError):
         await work

@@ -96,7 +96,7 @@ def test_a_cluster_that_is_silent_keeps_nobody_waiting(offered: Offered, monkeyp
     with socket.create_server(("127.0.0.1", 0)) as silent:
         monkeypatch.setenv("HORAE_URL", f"http://127.0.0.1:{silent.getsockname()[1]}")
         assert offered("job", "show", "") == []
-    assert completers.COMPLETE_WITHIN_S < 1
+    assert completers.COMPLETION_TIMEOUT_S < 1
 
 
 def test_a_shell_is_answered_by_the_command_itself(horae: Horae, server: Server) -> None:

@@ -8,7 +8,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from horae.cli.support.paging import LIMIT_DEFAULT, LIMIT_MAX, page_options, page_work, with_more
+from horae.cli.support.paging import LIMIT_DEFAULT, LIMIT_MAX, page_fetcher, page_options, with_page_hint
 from httpapi.client.client import Client
 from node.interface import LIST_LIMIT_MAX
 
@@ -48,12 +48,12 @@ async def test_all_pages_are_shown_as_one_that_has_no_next(every: bool) -> None:
         assert limit == (LIMIT_MAX if every else 7)
         return pages[cursor]
 
-    work = page_work(page_at, limit=7, cursor=None, every=every)
+    work = page_fetcher(page_at, limit=7, cursor=None, every=every)
     whole = {"items": [{"n": 1}, {"n": 2}], "next_cursor": None}
     assert await work(Client("http://127.0.0.1:1")) == (whole if every else pages[None])
 
 
 def test_a_page_says_how_to_come_to_the_next_one() -> None:
-    assert with_more("rows", {"next_cursor": None}) == "rows"
-    assert with_more("rows", {"next_cursor": "abc"}) == "rows\nmore: --cursor abc (or --all)"
-    assert with_more("rows", {"next_cursor": "abc"}, has_all=False) == "rows\nmore: --cursor abc"
+    assert with_page_hint("rows", {"next_cursor": None}) == "rows"
+    assert with_page_hint("rows", {"next_cursor": "abc"}) == "rows\nmore: --cursor abc (or --all)"
+    assert with_page_hint("rows", {"next_cursor": "abc"}, has_all=False) == "rows\nmore: --cursor abc"

@@ -13,7 +13,7 @@ from rich.console import Console
 
 from horae.cli.support import watch
 from horae.cli.support.output import clean
-from horae.cli.support.watch import Terminal, keep_asking
+from horae.cli.support.watch import Terminal, poll_forever
 from httpapi.client.client import NoQuorum, Unreachable
 from node.interface import Unavailable
 from tests.support.horae.cli import Horae, create
@@ -64,14 +64,14 @@ LOST = Unreachable(["a: gone"], definite=True)
 async def test_it_goes_on_through_trouble_when_the_screen_says_so() -> None:
     seen = Seen(goes_on=True)
     with pytest.raises(Enough):
-        await keep_asking(None, answering(1, LOST, NoQuorum({"detail": "none"}), 2), seen, no_pause)  # type: ignore[arg-type]
+        await poll_forever(None, answering(1, LOST, NoQuorum({"detail": "none"}), 2), seen, no_pause)  # type: ignore[arg-type]
     assert (seen.shown, seen.troubles) == ([1, 2], ["a: gone", "none"])
 
 
 async def test_trouble_at_the_first_try_or_for_a_program_ends_it() -> None:
     for seen, answers in ((Seen(goes_on=True), (LOST,)), (Seen(goes_on=False), (1, LOST))):
         with pytest.raises(Unreachable):
-            await keep_asking(None, answering(*answers), seen, no_pause)  # type: ignore[arg-type]
+            await poll_forever(None, answering(*answers), seen, no_pause)  # type: ignore[arg-type]
 
 
 def stop_after(monkeypatch: pytest.MonkeyPatch, pauses: int, between: Callable[[], object] = lambda: None) -> None:
