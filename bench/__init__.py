@@ -1,1 +1,1 @@
-"""`horae bench`: starts three nodes, measures them through the doors that users have, and says how fast they are."""
+"""Benchmarks that drive a temporary three-node cluster through its public API (`horae bench`)."""

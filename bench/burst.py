@@ -1,4 +1,4 @@
-"""B1: N runs (of noop targets) due in the same second, their jobs created before."""
+"""The burst benchmark: many noop runs due in the same second."""
 
 from __future__ import annotations
 
@@ -14,39 +14,43 @@ from bench.harness.stats import Round, delay_figures, start_delay_s, unix_s
 from node.base.clock import Clock
 
 PROBE_PART, PROBE_JOBS_MIN, PROBE_JOBS_MAX = 20, 50, 1_000
-"""A twentieth of the jobs is created first, within these bounds, to learn how long creating the others will take on
-this machine: too few, and all that is learnt is how long connecting takes."""
+"""A probe of one twentieth of the jobs, within these bounds, estimates how long creating them all will take.
+
+A smaller probe would measure only connection set-up.
+"""
 MARGIN_S = 8.0
-"""Between the last create and the due second: more than the look-ahead, so that creating is over when work begins."""
+"""Gap between the last create and the due time. It exceeds the look-ahead, so the two phases do not overlap."""
 FINISH_TIMEOUT_S = 120.0
 SAMPLE = 20
-"""Runs that are looked at while waiting: to ask for all of them would be a load of its own."""
+"""Number of jobs polled while waiting. Polling all of them would add load."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Burst:
-    """What B1 does in one round."""
+    """One round of the burst benchmark."""
 
     jobs: int = 10_000
     target: Json = field(default_factory=lambda: {"type": "noop"})
-    bars: ClassVar[Mapping[str, float]] = {"start delay p99 (s)": 2.0, "start delay max (s)": 2.0}
+    limits: ClassVar[Mapping[str, float]] = {"start delay p99 (s)": 2.0, "start delay max (s)": 2.0}
 
     async def measure(self, api: Api, clock: Clock, label: str) -> Round:
         _, figures = await self.burst(api, clock, label)
         return figures
 
     async def burst(self, api: Api, clock: Clock, label: str) -> tuple[float, Round]:
-        """The due second (unix), and what came of it."""
+        """Run the burst and return its due time (Unix seconds) and measurements."""
         lead_s = await self._lead_s(api, clock, label)
-        begun = clock.monotonic()
+        started = clock.monotonic()
         due_ms = (clock.wall_ms() + round(lead_s * 1000)) // 1000 * 1000
         job_ids = await create_jobs(
             api, [f"{label}-{i}" for i in range(self.jobs)], run_at=api_time(due_ms), target=self.target
         )
-        creating_s = clock.monotonic() - begun
+        creating_s = clock.monotonic() - started
         spare_s = due_ms / 1000 - clock.wall_ms() / 1000
         if spare_s < 1.0:
-            raise BenchFailed(f"creating {self.jobs} jobs took {creating_s:.0f} s, {lead_s:.0f} s were expected")
+            raise BenchFailed(
+                f"creating {self.jobs} jobs took {creating_s:.0f} s, more than the estimated {lead_s:.0f} s"
+            )
         await asyncio.sleep(spare_s + 1.0)
         await final_runs(api, job_ids[:: max(self.jobs // SAMPLE, 1)], "", timeout_s=FINISH_TIMEOUT_S)
         runs = await final_runs(api, job_ids, "", timeout_s=FINISH_TIMEOUT_S)
@@ -54,15 +58,15 @@ class Burst:
         return due_ms / 1000, burst_figures(all_runs, due_ms / 1000, self.jobs / creating_s)
 
     async def _lead_s(self, api: Api, clock: Clock, label: str) -> float:
-        begun = clock.monotonic()
+        started = clock.monotonic()
         soon = api_time(clock.wall_ms() + 1000)
         count = min(max(self.jobs // PROBE_PART, PROBE_JOBS_MIN), PROBE_JOBS_MAX)
         await create_noop_jobs(api, [f"{label}-probe-{i}" for i in range(count)], run_at=soon)
-        return (clock.monotonic() - begun) / count * self.jobs * 1.5 + MARGIN_S
+        return (clock.monotonic() - started) / count * self.jobs * 1.5 + MARGIN_S
 
 
 def burst_figures(runs: list[Json], due_s: float, creates_per_s: float) -> Round:
-    """The figures of one burst from its runs' records."""
+    """Compute a burst's measurements from its run records."""
     succeeded = [run for run in runs if run["state"] == "succeeded"]
     return {
         **delay_figures([start_delay_s(run) for run in succeeded]),

@@ -1,4 +1,4 @@
-"""B2: N http runs due in the same second, against a fast sink on loopback; and a bare client against the same sink."""
+"""The callbacks benchmark: many HTTP runs due in the same second, compared with a bare HTTP client."""
 
 from __future__ import annotations
 
@@ -27,23 +27,23 @@ POLL_EVERY_S = 0.1
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Callbacks:
-    """What B2 does in one round: the bare client, then the burst, within a minute of each other."""
+    """One round of the callbacks benchmark: the bare client, then a burst against the same sink."""
 
     jobs: int = 5_000
-    bars: ClassVar[Mapping[str, float]] = {"bare client's rate / ours": 1 / 0.7}
+    limits: ClassVar[Mapping[str, float]] = {"bare client's rate / ours": 1 / 0.7}
 
     async def measure(self, api: Api, clock: Clock, label: str) -> Round:
         async with _sink() as url:
             bare_s = await _bare_client(url, self.jobs)
-            await _ask(url, "DELETE")
+            await _request(url, "DELETE")
             burst = Burst(jobs=self.jobs, target={"type": "http", "url": url})
             due_s, figures = await burst.burst(api, clock, label)
-            arrivals = await _ask(url, "GET")
+            arrivals = await _request(url, "GET")
         return callback_figures(figures, arrivals, due_s=due_s, jobs=self.jobs, bare_s=bare_s)
 
 
 def callback_figures(burst: Round, arrivals: Json, *, due_s: float, jobs: int, bare_s: float) -> Round:
-    """Our rate counts from the due second to the last request's arrival."""
+    """Compute callback rates. Horae's rate is measured from the due time to the last request's arrival."""
     ours = arrivals["count"] / (arrivals["last_s"] - due_s)
     bare = jobs / bare_s
     return {
@@ -62,7 +62,7 @@ async def _sink() -> AsyncIterator[str]:
     command = (sys.executable, "-c", sink.ENTRY, str(ports.ports[0]))
     process = await asyncio.create_subprocess_exec(*command, stdin=subprocess.DEVNULL, preexec_fn=death_signal())
     try:
-        await _wait_answering(url)
+        await _wait_until_up(url)
         yield url
     finally:
         process.kill()
@@ -70,9 +70,9 @@ async def _sink() -> AsyncIterator[str]:
         ports.release()
 
 
-async def _wait_answering(url: str) -> None:
+async def _wait_until_up(url: str) -> None:
     for _ in range(round(START_TIMEOUT_S / POLL_EVERY_S)):
-        if await _answers(url):
+        if await _responds(url):
             return
         await asyncio.sleep(POLL_EVERY_S)
     raise BenchFailed(f"the sink did not start within {START_TIMEOUT_S:g} s")
@@ -86,15 +86,15 @@ async def _bare_client(url: str, count: int) -> float:
     return float(output)
 
 
-async def _answers(url: str) -> bool:
+async def _responds(url: str) -> bool:
     try:
-        await _ask(url, "GET")
+        await _request(url, "GET")
     except (aiohttp.ClientError, OSError):
         return False
     return True
 
 
-async def _ask(url: str, method: str) -> Json:
+async def _request(url: str, method: str) -> Json:
     async with aiohttp.ClientSession() as session, session.request(method, url) as response:
         found: Json = await response.json() if method == "GET" else {}
         return found

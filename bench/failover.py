@@ -1,5 +1,4 @@
-"""B6: the leader is killed in the middle of a steady load; what matters is how long nothing starts, and that no tick
-is lost."""
+"""The failover benchmark: kill the leader under steady load, then measure the outage and count lost ticks."""
 
 from __future__ import annotations
 
@@ -16,16 +15,16 @@ from bench.sustained import Sustained, Window, run_window
 from node.base.clock import Clock
 
 DOWN_S = 10.0
-"""How long the killed node stays away: longer than its session's TTL, so that its claims are really taken over."""
+"""Downtime of the killed node. It exceeds the session TTL, so that other nodes take over its claims."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Failover:
-    """What B6 does in one round: B3's load, with the leader killed by SIGKILL after a quarter of the window."""
+    """One round of the failover benchmark: sustained load, with the leader killed a quarter into the window."""
 
     cluster: LocalCluster
     load: Sustained = field(default_factory=lambda: Sustained(seconds=40))
-    bars: ClassVar[Mapping[str, float]] = {
+    limits: ClassVar[Mapping[str, float]] = {
         "longest gap without a start (s)": 10.0,
         "start delay max (s)": 12.0,
         "ticks missed": 0.0,
@@ -47,7 +46,7 @@ class Failover:
 
 
 def longest_gap_s(runs: Sequence[Json]) -> float:
-    """The longest time between two starts next to each other, counting every attempt whose start is known."""
+    """Return the longest interval between consecutive attempt starts."""
     attempts = (attempt for run in runs for attempt in (*run["attempts"], run))
     starts = sorted({unix_s(attempt["started_at"]) for attempt in attempts if attempt.get("started_at")})
     return max((later - earlier for earlier, later in pairwise(starts)), default=float("nan"))

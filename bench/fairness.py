@@ -1,7 +1,7 @@
-"""B8: a team has thousands of runs queued, another one a run every second; how long does that one wait?
+"""The fairness benchmark: the start delay of a small team while another team has thousands of runs queued.
 
-All of them are callbacks that take a slot: those of the crowd hold it for a while, so that the queue lasts. First the
-single team is measured alone, then beside the crowd, on the same nodes.
+The small team ("single") has one run per second and is measured first alone, then alongside the large team ("crowd").
+The crowd's callbacks are slow, so that they occupy slots and the queue persists.
 """
 
 from __future__ import annotations
@@ -19,23 +19,23 @@ from bench.harness.stats import Round, percentile, start_delay_s, unix_s
 from node.base.clock import Clock
 
 CREATES_PER_S = 300
-"""How many jobs a second a slow machine creates: the crowd is due when all of it is there."""
+"""Job creation rate of a slow machine, used to schedule the crowd after all its jobs exist."""
 GOLDEN = 0.618034
-"""Its multiples, modulo 1, are spread evenly."""
+"""Multiples of the golden ratio are evenly distributed modulo 1."""
 FINISH_TIMEOUT_S = 300.0
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Fairness:
-    """What B8 does in one round: a crowd of `jobs` runs due at once, each holding a slot for `hold_s` on average."""
+    """One round of the fairness benchmark: `jobs` runs due at once, each holding a slot for `hold_s` on average."""
 
     jobs: int = 10_000
     hold_s: float = 2.0
     alone_s: float = 20.0
-    """How long the single team is measured without company."""
+    """Duration of the baseline measurement without the crowd."""
     lead_s: float = 8.0
-    """Between a create and what is measured: longer than the look-ahead."""
-    bars: ClassVar[Mapping[str, float]] = {"start delay p99 beside the crowd (s)": 2.0}
+    """Gap between creating jobs and measuring them. It exceeds the look-ahead."""
+    limits: ClassVar[Mapping[str, float]] = {"start delay p99 beside the crowd (s)": 2.0}
 
     async def measure(self, api: Api, clock: Clock, label: str) -> Round:
         async with slow_sink() as url:
@@ -46,23 +46,29 @@ class Fairness:
             crowd = await spread(
                 range(self.jobs),
                 lambda number: self._create(
-                    api, f"{label}-{number}", "crowd", url=f"{url}/{self.hold_of(number):.3f}", run_at=api_time(due_ms)
+                    api,
+                    f"{label}-{number}",
+                    "crowd",
+                    url=f"{url}/{self.hold_time_s(number):.3f}",
+                    run_at=api_time(due_ms),
                 ),
             )
             if clock.wall_ms() >= due_ms:
-                raise BenchFailed(f"creating {self.jobs} jobs took longer than was expected")
+                raise BenchFailed(f"creating {self.jobs} jobs took longer than estimated")
             runs = await final_runs(api, crowd, "", timeout_s=due_ms / 1000 - clock.wall_ms() / 1000 + FINISH_TIMEOUT_S)
             ended_ms = round(max(unix_s(run["finished_at"]) for of_job in runs for run in of_job) * 1000)
-            begun_ms = round(min(unix_s(run["started_at"]) for of_job in runs for run in of_job) * 1000)
+            started_ms = round(min(unix_s(run["started_at"]) for of_job in runs for run in of_job) * 1000)
             query = f"&from={api_time(alone_ms)}&to={api_time(ended_ms)}"
-            [lone] = await final_runs(api, [single], query, timeout_s=FINISH_TIMEOUT_S)
+            [single_runs] = await final_runs(api, [single], query, timeout_s=FINISH_TIMEOUT_S)
             await delete_jobs(api, [single, *crowd])
-        spans = Spans(alone_ms / 1000, alone_ms / 1000 + self.alone_s, begun_ms / 1000, ended_ms / 1000)
-        return fairness_figures(lone, spans, self.jobs)
+        spans = Spans(alone_ms / 1000, alone_ms / 1000 + self.alone_s, started_ms / 1000, ended_ms / 1000)
+        return fairness_figures(single_runs, spans, self.jobs)
 
-    def hold_of(self, number: int) -> float:
-        """From a tenth of `hold_s` to nearly twice as much: if all held their slots equally long, all slots would be
-        freed together, and nobody's turn could come in between."""
+    def hold_time_s(self, number: int) -> float:
+        """Return a hold time between 0.1 and 1.9 times `hold_s`.
+
+        With equal hold times, all slots would free up together and the small team could not get one in between.
+        """
         return self.hold_s * (0.1 + 1.8 * (number * GOLDEN % 1))
 
     async def _create(self, api: Api, name: str, team: str, *, url: str, **fields: str) -> str:
@@ -72,7 +78,7 @@ class Fairness:
 
 
 class Spans(NamedTuple):
-    """When the single team was alone, and when the crowd ran beside it (unix seconds)."""
+    """The time ranges without and with the crowd, in Unix seconds."""
 
     alone_from_s: float
     alone_until_s: float
@@ -81,7 +87,7 @@ class Spans(NamedTuple):
 
 
 def fairness_figures(runs: list[Json], spans: Spans, crowd: int) -> Round:
-    """From the runs of the single team: those of before the crowd, and those that were released beside it."""
+    """Compare the small team's start delays without and with the crowd."""
     alone = [run for run in runs if spans.alone_from_s <= unix_s(run["release_at"]) < spans.alone_until_s]
     beside = [run for run in runs if spans.crowd_from_s <= unix_s(run["release_at"]) < spans.crowd_until_s]
     delays = {"alone": alone, "beside the crowd": beside}

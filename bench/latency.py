@@ -1,5 +1,7 @@
-"""B7: how long one write takes when nothing else goes on, from the leader and from a follower, beside what the machine
-itself takes for the two things that no commit can do without: a write that is on the disk, and a round trip."""
+"""The latency benchmark: write latency of an idle cluster, through the leader and through a follower.
+
+The baselines are the two unavoidable costs of a commit: a disk flush and a network round trip.
+"""
 
 from __future__ import annotations
 
@@ -21,18 +23,18 @@ from bench.harness.stats import Round, percentile
 from node.base.clock import Clock
 
 WARM_UP = 10
-"""Samples that are thrown away: connections are made, caches are filled."""
+"""Samples discarded while connections open and caches fill."""
 PAUSE_S = 0.02
-"""Between two samples, so that each commit travels alone."""
+"""Pause between samples, so that commits are not batched."""
 BLOCK = bytes(4096)
 FAR_MS = 365 * 24 * 3600 * 1000
-"""The jobs are due in so long: their ticks are no load."""
+"""Jobs are scheduled this far ahead, so that they never fire."""
 MESSAGE = b"x" * 64
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Sample:
-    """One of each, taken one after another. Milliseconds."""
+    """One set of consecutive measurements, in milliseconds."""
 
     leader_ms: float
     follower_ms: float
@@ -42,12 +44,14 @@ class Sample:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Latency:
-    """What B7 does in one round: `writes` jobs are created one by one at either node. `directory` is on the disk that
-    the nodes write to."""
+    """One round of the latency benchmark: `writes` sequential creates at each of two nodes.
+
+    `directory` must be on the same disk as the nodes' data.
+    """
 
     directory: Path
     writes: int = 200
-    bars: ClassVar[Mapping[str, float]] = {
+    limits: ClassVar[Mapping[str, float]] = {
         "commit from the leader p50 (ms)": 10.0,
         "commit from a follower p50 (ms)": 10.0,
     }
@@ -66,12 +70,12 @@ class Latency:
                 samples.append(sample)
                 await asyncio.sleep(PAUSE_S)
         if (await _leader_and_follower(api))[0] != leader:
-            raise BenchFailed("the leader changed while its commits were measured")
+            raise BenchFailed("the leader changed during the measurement")
         return latency_figures(samples[WARM_UP:])
 
 
 def latency_figures(samples: Sequence[Sample]) -> Round:
-    """The figures of one round."""
+    """Compute the latency percentiles and their ratios to the baselines."""
     leader = [sample.leader_ms for sample in samples]
     follower = [sample.follower_ms for sample in samples]
     disk_ms = percentile([sample.fdatasync_ms for sample in samples], 0.5)
@@ -92,29 +96,29 @@ async def _leader_and_follower(api: Api) -> tuple[str, str]:
     view = await api.call("GET", "/v1/cluster")
     followers = sorted(node["node"] for node in view["nodes"] if node["node"] != view["leader"])
     if view["leader"] is None or not followers:
-        raise BenchFailed("the cluster has no leader with a follower")
+        raise BenchFailed("the cluster needs a leader and a follower")
     return view["leader"], followers[0]
 
 
 async def _write_ms(api: Api, clock: Clock, node: str, name: str) -> float:
-    """Asked once: a repeat would be another thing than one commit."""
+    """Time one create. It is not retried, because that would measure more than one commit."""
     body = {"name": name, "target": {"type": "noop"}, "run_at": api_time(clock.wall_ms() + FAR_MS)}
-    begun = clock.monotonic()
-    status, answer = await api.once("POST", "/v1/jobs", node=node, json=body)
-    took_ms = (clock.monotonic() - begun) * 1000
+    started = clock.monotonic()
+    status, response = await api.once("POST", "/v1/jobs", node=node, json=body)
+    took_ms = (clock.monotonic() - started) * 1000
     if status != 201:
-        raise BenchFailed(f"node {node} answered a create with {status}: {answer}")
+        raise BenchFailed(f"node {node} rejected a create with status {status}: {response}")
     return took_ms
 
 
 def _took_ms(clock: Clock, act: Callable[[], None]) -> float:
-    begun = clock.monotonic()
+    started = clock.monotonic()
     act()
-    return (clock.monotonic() - begun) * 1000
+    return (clock.monotonic() - started) * 1000
 
 
 class Disk(AbstractContextManager["Disk"]):
-    """A file of its own that is written to as the log is: appended, and flushed."""
+    """A scratch file that is appended to and flushed, like the Raft log."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -132,14 +136,14 @@ class Disk(AbstractContextManager["Disk"]):
 
 
 class Loopback(AbstractContextManager["Loopback"]):
-    """A TCP connection to a thread that echoes."""
+    """A TCP connection to an echo thread."""
 
     def __init__(self) -> None:
         with socket.create_server(("127.0.0.1", 0)) as server:
             self._near = socket.create_connection(server.getsockname())
             self._far, _ = server.accept()
-        for one in (self._near, self._far):
-            one.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        for item in (self._near, self._far):
+            item.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._echo = threading.Thread(target=self._echo_forever, daemon=True)
         self._echo.start()
 

@@ -1,4 +1,4 @@
-"""One table for a person, and the same as JSON for a script."""
+"""The benchmark report, as a table or as JSON."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from bench.harness.stats import Figure
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Report:
-    """All that one call of the bench has to say."""
+    """The results of one `horae bench` invocation."""
 
     machine: Mapping[str, str]
     settings: Mapping[str, Any]
@@ -27,14 +27,14 @@ class Report:
             "settings": dict(self.settings),
             "figures": [
                 {
-                    "work": figure.work,
+                    "work": figure.benchmark,
                     "figure": figure.name,
                     "median": figure.median,
                     "min": min(figure.values),
                     "max": max(figure.values),
                     "values": list(figure.values),
-                    "must": figure.must,
-                    "holds": figure.holds,
+                    "must": figure.limit,
+                    "holds": figure.is_within_limit,
                 }
                 for figure in self.figures
             ],
@@ -42,11 +42,11 @@ class Report:
 
     def as_table(self) -> Group:
         table = Table(title="horae bench")
-        for column in ("work", "figure", "median", "min", "max", "must"):
-            table.add_column(column, justify="left" if column in ("work", "figure") else "right")
+        for column in ("benchmark", "measurement", "median", "min", "max", "limit"):
+            table.add_column(column, justify="left" if column in ("benchmark", "measurement") else "right")
         for figure in self.figures:
             values = (figure.median, min(figure.values), max(figure.values))
-            table.add_row(figure.work, figure.name, *(_number(value) for value in values), _bar(figure))
+            table.add_row(figure.benchmark, figure.name, *(_number(value) for value in values), _limit(figure))
         where = [Text(f"{name}: {value}", style="dim") for name, value in {**self.machine, **self.settings}.items()]
         return Group(table, *where)
 
@@ -55,7 +55,7 @@ def _number(value: float) -> str:
     return f"{value:,.0f}" if value == round(value) or abs(value) >= 100 else f"{value:.3f}"
 
 
-def _bar(figure: Figure) -> str:
-    if figure.must is None:
+def _limit(figure: Figure) -> str:
+    if figure.limit is None:
         return ""
-    return f"≤ {figure.must:g} {'yes' if figure.holds else 'NO'}"
+    return f"≤ {figure.limit:g} {'ok' if figure.is_within_limit else 'FAIL'}"

@@ -1,10 +1,10 @@
-"""Runs the works that were asked for, each with three nodes of its own, and reports."""
+"""Run the selected benchmarks, each on a new cluster, and build the report."""
 
 from __future__ import annotations
 
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import ClassVar, Protocol
 
@@ -22,21 +22,22 @@ from bench.sustained import Sustained
 from node.base.clock import Clock, SystemClock
 
 NODES = 3
+BENCHMARKS = ("burst", "callbacks", "sustained", "failover", "latency", "fairness")
 
 
-class Work(Protocol):
-    """One of the works of the bench: what a round does, and what its figures must not exceed."""
+class Benchmark(Protocol):
+    """A benchmark: `measure` runs one round, and `limits` gives upper limits for its measurements."""
 
-    bars: ClassVar[Mapping[str, float]]
+    limits: ClassVar[Mapping[str, float]]
 
     async def measure(self, api: Api, clock: Clock, label: str) -> Round: ...
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class BenchSettings:
-    """What is asked for. `directory`: where the nodes keep their data; absent, a temporary one."""
+    """Benchmark selection and parameters. Node data goes in a temporary directory, under `directory` if set."""
 
-    works: Sequence[str] = ("B1", "B2", "B3", "B6", "B7", "B8")
+    benchmarks: Sequence[str] = BENCHMARKS
     rounds: int = 3
     burst: Burst = field(default_factory=Burst)
     callbacks: Callbacks = field(default_factory=Callbacks)
@@ -48,13 +49,13 @@ class BenchSettings:
 
 
 async def run_bench(settings: BenchSettings, progress: Callable[[str], None], clock: Clock | None = None) -> Report:
-    """Measure. `progress` is told what is going on. Raises BenchFailed, NodeDied or TimeoutError when it cannot."""
+    """Run the benchmarks, passing status messages to `progress`. Raises BenchFailed, NodeDied or TimeoutError."""
     figures: list[Figure] = []
     with tempfile.TemporaryDirectory(prefix="horae-bench-", dir=settings.directory) as root:
-        for name in settings.works:
+        for name in settings.benchmarks:
             figures += await _measure(name, settings, Path(root) / name, progress, clock or SystemClock())
         machine = describe_machine(Path(root))
-    return Report(machine=machine, settings=_settings_in_words(settings), figures=figures)
+    return Report(machine=machine, settings=_describe_settings(settings), figures=figures)
 
 
 async def _measure(
@@ -62,46 +63,40 @@ async def _measure(
 ) -> list[Figure]:
     progress(f"{name}: starting {NODES} nodes")
     async with LocalCluster(root, size=NODES) as cluster, Api(cluster.urls) as api:
-        work = _work(name, settings, cluster, root)
+        benchmark = _create_benchmark(name, settings, cluster, root)
         rounds: list[Round] = []
         for number in range(1, settings.rounds + 1):
             progress(f"{name}: round {number} of {settings.rounds}")
-            rounds.append(await work.measure(api, clock, f"{name.lower()}-{number}"))
-    return collect_figures(name, rounds, work.bars)
+            rounds.append(await benchmark.measure(api, clock, f"{name}-{number}"))
+    return collect_figures(name, rounds, benchmark.limits)
 
 
-def _work(name: str, settings: BenchSettings, cluster: LocalCluster, root: Path) -> Work:
-    if name == "B1":
-        return settings.burst
-    if name == "B2":
-        return settings.callbacks
-    if name == "B3":
-        return settings.sustained
-    if name == "B8":
-        return settings.fairness
-    if name == "B7":
-        return Latency(directory=root, writes=settings.writes)
-    load = Sustained(
-        rate=settings.sustained.rate, every_s=settings.sustained.every_s, seconds=settings.failover_seconds
-    )
-    return Failover(cluster=cluster, load=load)
+def _create_benchmark(name: str, settings: BenchSettings, cluster: LocalCluster, root: Path) -> Benchmark:
+    match name:
+        case "burst":
+            return settings.burst
+        case "callbacks":
+            return settings.callbacks
+        case "sustained":
+            return settings.sustained
+        case "failover":
+            return Failover(cluster=cluster, load=replace(settings.sustained, seconds=settings.failover_seconds))
+        case "latency":
+            return Latency(directory=root, writes=settings.writes)
+        case "fairness":
+            return settings.fairness
+    raise ValueError(f"unknown benchmark {name!r}")
 
 
-def _settings_in_words(settings: BenchSettings) -> dict[str, str]:
-    said = {"nodes": f"{NODES} on this machine", "rounds": str(settings.rounds)}
-    if "B1" in settings.works:
-        said["B1"] = f"{settings.burst.jobs:,} noop jobs due in one second"
-    if "B2" in settings.works:
-        said["B2"] = f"{settings.callbacks.jobs:,} http jobs due in one second, called at a sink on this machine"
-    for name, seconds in (("B3", settings.sustained.seconds), ("B6", settings.failover_seconds)):
-        if name in settings.works:
-            load = asdict(settings.sustained) | {"seconds": seconds}
-            said[name] = "{rate:,} runs/s for {seconds} s by noop jobs @every {every_s}s".format(**load)
-    if "B7" in settings.works:
-        said["B7"] = f"{settings.writes:,} jobs created one by one at the leader, and as many at a follower"
-    if "B8" in settings.works:
-        crowd = settings.fairness
-        said["B8"] = (
-            f"{crowd.jobs:,} callbacks of one team due at once, {crowd.hold_s:g} s each; another team's, one a second"
-        )
-    return said
+def _describe_settings(settings: BenchSettings) -> dict[str, str]:
+    load, crowd = settings.sustained, settings.fairness
+    descriptions = {
+        "burst": f"{settings.burst.jobs:,} noop jobs due in the same second",
+        "callbacks": f"{settings.callbacks.jobs:,} HTTP jobs due in the same second, calling a local sink",
+        "sustained": f"{load.rate:,} runs/s for {load.seconds} s from noop jobs @every {load.every_s}s",
+        "failover": f"{load.rate:,} runs/s for {settings.failover_seconds} s from noop jobs @every {load.every_s}s",
+        "latency": f"{settings.writes:,} sequential creates each at the leader and at a follower",
+        "fairness": f"one team with {crowd.jobs:,} callbacks of {crowd.hold_s:g} s due at once, another with 1 run/s",
+    }
+    selected = {name: text for name, text in descriptions.items() if name in settings.benchmarks}
+    return {"nodes": f"{NODES} on this machine", "rounds": str(settings.rounds), **selected}

@@ -1,4 +1,4 @@
-"""B3: a steady load of recurring jobs, and B6: the same load while the leader is killed."""
+"""The sustained benchmark: a steady load of recurring jobs. The failover benchmark uses the same load."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from bench.harness.stats import Round, delay_figures, start_delay_s, unix_s
 from node.base.clock import Clock
 
 WARM_UP_S = 7.0
-"""From the last create to the window: longer than the look-ahead, so that the load is steady in it."""
+"""Gap between the last create and the window. It exceeds the look-ahead, so that the load is steady."""
 FINISH_TIMEOUT_S = 120.0
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Window:
-    """The seconds that are judged: every tick in [from_ms, to_ms) of every job must have exactly one run."""
+    """The measured interval. Every job must have exactly one run for each tick in [from_ms, to_ms)."""
 
     from_ms: int
     to_ms: int
@@ -33,13 +33,12 @@ class Window:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Sustained:
-    """What B3 does in one round: `rate` runs a second by `rate * every_s` jobs, spread over the period by their
-    jitter."""
+    """One round of the sustained benchmark: `rate` runs per second from `rate * every_s` jobs, spread by jitter."""
 
     rate: int = 1_000
     seconds: int = 60
     every_s: int = 1
-    bars: ClassVar[Mapping[str, float]] = {"start delay p99 (s)": 0.25, "ticks missed": 0.0, "ticks doubled": 0.0}
+    limits: ClassVar[Mapping[str, float]] = {"start delay p99 (s)": 0.25, "ticks missed": 0.0, "ticks doubled": 0.0}
 
     async def measure(self, api: Api, clock: Clock, label: str) -> Round:
         _, figures = await run_window(self, api, clock, label, disturb=_nothing)
@@ -47,13 +46,13 @@ class Sustained:
 
 
 async def _nothing(window: Window) -> None:
-    """An undisturbed window."""
+    """Leave the cluster undisturbed."""
 
 
 async def run_window(
     load: Sustained, api: Api, clock: Clock, label: str, *, disturb: Callable[[Window], Awaitable[None]]
 ) -> tuple[list[Json], Round]:
-    """Put the load on, let `disturb` act within the window, and read back what became of every tick of it."""
+    """Apply the load, call `disturb` for the window, and return the window's runs and measurements."""
     job_ids = await create_noop_jobs(
         api,
         [f"{label}-{i}" for i in range(load.rate * load.every_s)],
@@ -76,14 +75,14 @@ def next_window(load: Sustained, earliest_ms: int) -> Window:
 
 
 def window_figures(runs_of_jobs: Sequence[Sequence[Json]], window: Window) -> Round:
-    """The figures of a window from the records of all runs due in it, job by job."""
+    """Compute a window's measurements from the runs due in it, grouped by job."""
     expected = {tick_ms / 1000 for tick_ms in window.ticks_ms}
     missed = doubled = 0
     succeeded: list[Json] = []
     for runs in runs_of_jobs:
-        made = Counter(unix_s(run["due_at"]) for run in runs if run["state"] != "skipped")
-        missed += len(expected - made.keys())
-        doubled += sum(count - 1 for count in made.values())
+        run_counts = Counter(unix_s(run["due_at"]) for run in runs if run["state"] != "skipped")
+        missed += len(expected - run_counts.keys())
+        doubled += sum(count - 1 for count in run_counts.values())
         succeeded += [run for run in runs if run["state"] == "succeeded"]
     seconds = (window.to_ms - window.from_ms) / 1000
     return {

@@ -1,7 +1,6 @@
-"""The API for load and for tests: spread over all nodes, or to one of them, with the bare status when that matters.
+"""An API client for load generation and cluster tests.
 
-Not httpapi.client.client, on purpose: that one stays with the node that answers and turns every failure into
-an exception.
+Unlike `httpapi.client`, it spreads requests over all nodes or targets a specific one, and can return raw status codes.
 """
 
 from __future__ import annotations
@@ -14,12 +13,12 @@ from typing import Any, TypeVar
 import aiohttp
 
 REQUEST_TIMEOUT_S = 15.0
-"""A node without a majority waits for ten before it says that it does not know."""
+"""Longer than the ten seconds after which a node without a quorum gives up."""
 RETRY_FOR_S = 60.0
 RETRY_EVERY_S = 0.2
 CONNECTIONS_MAX = 128
-"""Group commit takes what waits: with 32 a cluster creates half as many jobs a second, and B1 is mostly that."""
-_TRY_AGAIN = frozenset({429, 502, 503, 504})
+"""Group commit needs concurrency: with 32 connections, a cluster creates half as many jobs per second."""
+_RETRYABLE = frozenset({429, 502, 503, 504})
 
 Json = dict[str, Any]
 Item = TypeVar("Item")
@@ -27,7 +26,7 @@ Result = TypeVar("Result")
 
 
 class Refused(Exception):
-    """An answer that trying again would not change."""
+    """A non-retryable error response."""
 
     def __init__(self, status: int, body: Any) -> None:
         super().__init__(f"HTTP {status}: {body}")
@@ -36,7 +35,7 @@ class Refused(Exception):
 
 
 class Api:
-    """Calls any of `urls` in turn. Every write that it repeats must be safe to repeat (an idempotency key)."""
+    """A round-robin client for `urls`. Writes sent through `call` are retried, so they must be idempotent."""
 
     def __init__(
         self, urls: Mapping[str, str], *, connections: int = CONNECTIONS_MAX, token: str | None = None
@@ -56,22 +55,21 @@ class Api:
         await self._session.close()
 
     async def once(self, method: str, path: str, *, node: str | None = None, json: Any = None) -> tuple[int, Json]:
-        """One request to one node: status and body. Raises aiohttp.ClientError or TimeoutError when there is no
-        answer."""
+        """Send one request and return its status and body. Raises aiohttp.ClientError or TimeoutError."""
         url = self._urls[node or next(self._turn)] + path
         async with self._session.request(method, url, json=json) as response:
             body = await response.json(content_type=None) if response.content_type.endswith("json") else {}
             return response.status, body or {}
 
     async def text(self, path: str, *, node: str) -> tuple[int, str]:
-        """One GET of something that is not JSON."""
+        """Send one GET request and return its status and text body."""
         async with self._session.get(self._urls[node] + path) as response:
             return response.status, await response.text()
 
     async def call(
         self, method: str, path: str, *, node: str | None = None, json: Any = None, retry_for_s: float = RETRY_FOR_S
     ) -> Json:
-        """Ask until there is a definite answer. Raises Refused for a 4xx, TimeoutError after `retry_for_s`."""
+        """Send a request, retrying transient failures. Raises Refused, or TimeoutError after `retry_for_s`."""
         async with asyncio.timeout(retry_for_s):
             while True:
                 try:
@@ -80,12 +78,12 @@ class Api:
                     status, body = 503, {}
                 if status < 400:
                     return body
-                if status not in _TRY_AGAIN:
+                if status not in _RETRYABLE:
                     raise Refused(status, body)
                 await asyncio.sleep(RETRY_EVERY_S)
 
     async def pages(self, path: str, *, node: str | None = None) -> list[Json]:
-        """All items of a list, page after page. `path` may have a query."""
+        """Return the items of all pages of a list. `path` may include a query string."""
         items: list[Json] = []
         cursor: str | None = ""
         while cursor is not None:
@@ -100,7 +98,7 @@ class Api:
 async def spread(
     items: Sequence[Item], work: Callable[[Item], Awaitable[Result]], *, at_once: int = CONNECTIONS_MAX
 ) -> list[Result]:
-    """`work` on every item, `at_once` at a time; the results in the order of the items. The first failure ends it."""
+    """Run `work` on all items, `at_once` at a time, and return the results in order. Stops at the first failure."""
     results: dict[int, Result] = {}
     waiting = iter(enumerate(items))
 

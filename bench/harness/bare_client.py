@@ -1,4 +1,4 @@
-"""What B2 is compared with: an aiohttp client that does nothing but send the same requests, in a process of its own."""
+"""The baseline of the callbacks benchmark: a separate process that only sends the same HTTP requests."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from node.base.clock import SystemClock
 
 ENTRY = "from bench.harness.bare_client import main; main()"
 CONNECTIONS = 256
-"""More gave no more on the machine that this was written on."""
+"""More connections did not increase throughput on the development machine."""
 HEADERS = {
     "User-Agent": "Horae",
     "Accept-Encoding": "identity",
@@ -24,11 +24,11 @@ HEADERS = {
     "Horae-Fence-Token": "1",
     "Idempotency-Key": "0193f2a0c0de-01JDZ5T6W8Q9R0S1T2V3W4X5Y6",
 }
-"""As long as those of a callback."""
+"""Headers of the same size as those of a real callback."""
 
 
 async def send(url: str, count: int) -> float:
-    """Seconds that `count` requests took, CONNECTIONS of them at a time."""
+    """Send `count` requests over CONNECTIONS connections and return the elapsed seconds."""
     clock, left = SystemClock(), iter(range(count))
 
     async def sender(session: aiohttp.ClientSession) -> None:
@@ -37,11 +37,11 @@ async def send(url: str, count: int) -> float:
                 await response.read()
 
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=CONNECTIONS)) as session:
-        begun = clock.monotonic()
+        started = clock.monotonic()
         await asyncio.gather(*(sender(session) for _ in range(CONNECTIONS)))
-        return clock.monotonic() - begun
+        return clock.monotonic() - started
 
 
 def main() -> None:
-    """`python -c ENTRY URL COUNT`: writes the seconds."""
+    """Run as `python -c ENTRY URL COUNT` and print the elapsed seconds."""
     sys.stdout.write(f"{uvloop.run(send(sys.argv[1], int(sys.argv[2])))}\n")

@@ -1,5 +1,5 @@
-"""What can go wrong with a measurement."""
+"""Benchmark errors."""
 
 
 class BenchFailed(Exception):
-    """No figure could be taken; the message says why, in a line."""
+    """A measurement failed. The message is a one-line reason."""

@@ -1,4 +1,4 @@
-"""Creating many jobs and reading their runs, through the public API, over several connections and all nodes."""
+"""Bulk job creation, deletion and run retrieval through the public API."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ PAGE = 500
 
 
 async def create_noop_jobs(api: Api, names: Sequence[str], **fields: Any) -> list[str]:
-    """create_jobs() of jobs that do nothing."""
+    """Create one noop job per name and return the job IDs."""
     return await create_jobs(api, names, target={"type": "noop"}, **fields)
 
 
 async def create_jobs(api: Api, names: Sequence[str], **fields: Any) -> list[str]:
-    """One job a name, each with `fields`; the job ids in the same order. Repeats are safe: the name is the key."""
+    """Create one job per name and return the job IDs in order. The name is also the idempotency key."""
 
     async def create(name: str) -> str:
         body = {"name": name, "idempotency_key": name, **fields}
@@ -30,22 +30,23 @@ async def create_jobs(api: Api, names: Sequence[str], **fields: Any) -> list[str
 
 
 async def delete_jobs(api: Api, job_ids: Sequence[str]) -> None:
-    """Repeats are safe: 404 is the answer to the repeat of a delete whose own answer was lost."""
+    """Delete jobs. A 404 counts as success, because a delete is retried if its response was lost."""
 
     async def delete(job_id: str) -> None:
         try:
             await api.call("DELETE", f"/v1/jobs/{job_id}")
-        except Refused as refusal:
-            if refusal.status != 404:
+        except Refused as rejection:
+            if rejection.status != 404:
                 raise
 
     await spread(job_ids, delete)
 
 
 async def final_runs(api: Api, job_ids: Sequence[str], query: str, *, timeout_s: float) -> list[list[Json]]:
-    """All runs of each job that `query` selects, read again until every one of them is final and each job has some.
+    """Poll until every job has runs matching `query` and all of them are terminal, then return them by job.
 
-    Raises TimeoutError after `timeout_s`."""
+    Raises TimeoutError after `timeout_s`.
+    """
     found: dict[str, list[Json]] = {}
     async with asyncio.timeout(timeout_s):
         while waiting := [job_id for job_id in job_ids if not _all_final(found.get(job_id))]:
@@ -64,5 +65,5 @@ def _all_final(runs: list[Json] | None) -> bool:
 
 
 def api_time(unix_ms: int) -> str:
-    """A time as the API takes it."""
+    """Format Unix milliseconds as an RFC 3339 timestamp."""
     return datetime.fromtimestamp(unix_ms / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -1,7 +1,6 @@
-"""Real nodes on this machine: each `horae serve` in a process group of its own, on loopback, with a directory of its
-own.
+"""A cluster of real `horae serve` processes on loopback, for benchmarks and cluster tests.
 
-For the bench and for tests/cluster: nodes can be stopped, killed, paused and started again; none outlives `close()`.
+Each node has its own process group and data directory, and can be stopped, killed, paused and restarted.
 """
 
 from __future__ import annotations
@@ -26,19 +25,19 @@ from node.base.clock import Clock, SystemClock
 
 START_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 15.0
-"""Longer than a node's own limit for draining (10 s), shorter than anybody's patience."""
+"""Longer than a node's drain timeout (10 s)."""
 POLL_EVERY_S = 0.05
 PR_SET_PDEATHSIG = 1
 ENTRY = "from horae.cli.main import main; main()"
 
 
 class NodeDied(Exception):
-    """A node ended although nobody stopped it; the message has the end of its log."""
+    """A node exited unexpectedly. The message includes the end of its log."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class NodePlace:
-    """Where a node listens and keeps its data."""
+    """A node's addresses and file paths."""
 
     name: str
     http: str
@@ -53,9 +52,11 @@ class NodePlace:
 
 
 class LocalCluster:
-    """A cluster of `size` nodes below `root`, and `workers` w1, w2, … beside its members. `flags` go to every `horae
-    serve`; with `ca`, they make the nodes speak TLS, and it vouches for them. Use as an async context manager: it
-    enters with all nodes ready. `learners` are further nodes that could be made members."""
+    """A cluster with its data under `root`. As an async context manager, it enters with all nodes ready.
+
+    It has `size` members and `learners` prospective members (n1, n2, …), and `workers` workers (w1, w2, …). `flags` are
+    passed to every node. If the flags enable TLS, `ca` is the CA file that verifies the nodes.
+    """
 
     def __init__(
         self,
@@ -119,45 +120,43 @@ class LocalCluster:
                     stdin=subprocess.DEVNULL,
                     stdout=log,
                     stderr=log,
-                    start_new_session=True,  # a group of its own: what is sent to a node reaches its log process too
+                    start_new_session=True,  # signals to the group also reach the Raft process
                     env=_environment(self._environment),
                     preexec_fn=death_signal(),
                 )
             self._started.add(name)
 
     async def wait_ready(self, *names: str, timeout_s: float = START_TIMEOUT_S) -> None:
-        """Wait until /readyz of each answers 200. Raises TimeoutError, or NodeDied if one ended meanwhile."""
+        """Wait until each node's /readyz returns 200. Raises TimeoutError, or NodeDied if a node exits."""
         connector = aiohttp.TCPConnector(ssl=True if self._tls is None else self._tls)
         async with asyncio.timeout(timeout_s), aiohttp.ClientSession(connector=connector) as session:
             await asyncio.gather(*(self._wait_ready(session, name) for name in names))
 
     async def _wait_ready(self, session: aiohttp.ClientSession, name: str) -> None:
-        while not await _answers(session, f"{self.places[name].url}/readyz"):
+        while not await _responds(session, f"{self.places[name].url}/readyz"):
             self.check_alive(name)
             await asyncio.sleep(POLL_EVERY_S)
 
     def check_alive(self, *names: str) -> None:
-        """Raises NodeDied if one of the nodes (all that were started, if none is named) has ended by itself."""
+        """Raise NodeDied if any named node (by default, any started node) has exited."""
         for name in names or tuple(self._processes):
             code = self._processes[name].poll()
             if code is not None:
-                raise NodeDied(f"{name} ended with {code}:\n{self.log_tail(name)}")
+                raise NodeDied(f"{name} exited with code {code}:\n{self.log_tail(name)}")
 
     def log_tail(self, name: str, lines: int = 30) -> str:
         text = self.places[name].log.read_text(errors="replace")
         return "\n".join(text.splitlines()[-lines:])
 
     async def stop(self, name: str, *, timeout_s: float = STOP_TIMEOUT_S) -> float:
-        """SIGTERM: the node drains. Returns the seconds that it took. Raises TimeoutError if it has not ended by
-        then."""
-        begun = self._clock.monotonic()
+        """Drain a node with SIGTERM and return the seconds until it exited. Raises TimeoutError."""
+        started = self._clock.monotonic()
         self._processes[name].terminate()
         await self._wait_gone(name, timeout_s)
-        return self._clock.monotonic() - begun
+        return self._clock.monotonic() - started
 
     async def kill(self, *names: str, parent_only: bool = False) -> None:
-        """SIGKILL to both processes of each node at once, or to the node process alone; waits until all of it is
-        gone."""
+        """Send SIGKILL to both processes of each node, or only to the node process, and wait until both exit."""
         for name in names:
             if parent_only:
                 self._processes[name].kill()
@@ -166,14 +165,14 @@ class LocalCluster:
         await asyncio.gather(*(self._wait_gone(name, STOP_TIMEOUT_S) for name in names))
 
     def pause(self, name: str) -> None:
-        """SIGSTOP to both processes of the node."""
+        """Send SIGSTOP to both processes of the node."""
         self._signal(name, signal.SIGSTOP)
 
     def resume(self, name: str) -> None:
         self._signal(name, signal.SIGCONT)
 
     async def close(self) -> None:
-        """Kill whatever still runs, the groups of ended nodes too (a log process that was left behind)."""
+        """Kill all remaining processes, including Raft processes left behind by nodes that exited."""
         await self.kill(*self._processes)
         self._processes.clear()
         self._ports.release()
@@ -204,16 +203,16 @@ class LocalCluster:
 
     async def _wait_gone(self, name: str, timeout_s: float) -> None:
         async with asyncio.timeout(timeout_s):
-            while not self._is_gone(name):  # noqa: ASYNC110  (no event tells it)
+            while not self._is_gone(name):  # noqa: ASYNC110  (there is no event to wait for)
                 await asyncio.sleep(POLL_EVERY_S)
 
     def _is_gone(self, name: str) -> bool:
         process = self._processes[name]
-        return process.poll() is not None and not _group_lives(process.pid)
+        return process.poll() is not None and not _group_is_alive(process.pid)
 
 
 def death_signal() -> Callable[[], None] | None:
-    """For a child's preexec_fn: on Linux, the kernel kills it when this process dies without cleaning up (kill -9)."""
+    """Return a preexec_fn that makes Linux kill the child when this process dies, or None on other systems."""
     if not sys.platform.startswith("linux"):
         return None
     library = ctypes.CDLL(None)
@@ -221,13 +220,13 @@ def death_signal() -> Callable[[], None] | None:
 
 
 def _environment(more: Mapping[str, str]) -> dict[str, str]:
-    """This process's environment without settings that are meant for another node of this machine."""
+    """Return this process's environment without HORAE_* settings, plus `more`."""
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("HORAE_")}
     return {**inherited, **more}
 
 
-def _group_lives(group: int) -> bool:
-    """Whether a process of the group still runs. A zombie that init has not reaped yet holds nothing any more."""
+def _group_is_alive(group: int) -> bool:
+    """Return True if any process in the group is running. Zombies hold no resources and do not count."""
     return any(_group_and_state(entry) == (group, True) for entry in Path("/proc").iterdir() if entry.name.isdigit())
 
 
@@ -254,7 +253,7 @@ def _places(root: Path, names: Sequence[str], free: Iterable[int], scheme: str) 
     }
 
 
-async def _answers(session: aiohttp.ClientSession, url: str) -> bool:
+async def _responds(session: aiohttp.ClientSession, url: str) -> bool:
     try:
         async with session.get(url, timeout=aiohttp.ClientTimeout(total=2.0)) as response:
             return response.status == 200

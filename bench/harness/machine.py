@@ -1,4 +1,4 @@
-"""Where a figure was measured: without it a figure says nothing."""
+"""A description of the machine and build, for benchmark reports."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 
 
 def describe_machine(directory: Path) -> dict[str, str]:
-    """Machine, cores, commit, and the file system that the nodes write to (`directory`)."""
+    """Describe the CPU, the software versions and the file system of the data `directory`."""
     return {
         "machine": f"{_processor()} ({platform.machine()}), {platform.system()} {platform.release()}",
         "cores": str(os.cpu_count()),
@@ -29,7 +29,7 @@ def _processor() -> str:
 
 
 def commit_of_build() -> str:
-    """Of the tree that this file is in; with "-dirty" if it was changed."""
+    """Return the Git commit of this source tree, with "-dirty" appended if it has local changes."""
     found = subprocess.run(
         ["git", "describe", "--always", "--dirty", "--exclude=*"],
         cwd=Path(__file__).parent,
@@ -41,7 +41,7 @@ def commit_of_build() -> str:
 
 
 def _file_system(directory: Path) -> str:
-    """The type of the file system that holds `directory`: on tmpfs an fsync costs nothing, and a reader must know."""
+    """Return the type of the file system that holds `directory`. It matters because fsync is free on tmpfs."""
     best, kind = "", "unknown file system"
     for line in Path("/proc/mounts").read_text().splitlines():
         _, mount, this_kind, *_ = line.split()

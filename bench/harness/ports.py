@@ -1,8 +1,7 @@
-"""Ports on loopback that stay ours while a node is down.
+"""Loopback ports that stay reserved while a node is down.
 
-A killed node frees its ports, and whoever looks for free ones at that moment finds them: an outgoing connection, or
-another bench on this machine. So they come from below the ephemeral range, in blocks that are reserved among the
-benches.
+A killed node's ports could be taken by an outgoing connection or by another benchmark. Ports are therefore allocated
+below the ephemeral range, in blocks that are locked across processes.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ class PortBlock:
     """Free ports, reserved until `release()` or the end of the process."""
 
     def __init__(self, count: int) -> None:
-        """Raises OSError when no block has `count` (at most BLOCK) free ports."""
+        """Reserve `count` ports, at most BLOCK. Raises OSError if no block has enough free ports."""
         if count > BLOCK:
             raise ValueError(f"{count} ports; a block has {BLOCK}")
         blocks = range(PORT_FIRST, PORT_LAST, BLOCK)
@@ -39,7 +38,7 @@ class PortBlock:
 
 
 def _reserve(first: int) -> socket.socket | None:
-    """A name in the abstract namespace is a lock that needs no file and ends with its process."""
+    """Lock a block by binding an abstract socket, which needs no file and is released when the process exits."""
     reservation = socket.socket(socket.AF_UNIX)
     try:
         reservation.bind(f"\0horae-bench-ports-{first}")

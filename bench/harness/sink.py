@@ -1,6 +1,6 @@
-"""A target that costs as little as it can: a process that answers every request with 200 and remembers when they came.
+"""A minimal HTTP target process that responds with 200 and records arrival times.
 
-Bare protocol on uvloop, no framework: on two cores the sink must not be what is measured.
+It uses a raw uvloop protocol, so that it is not the bottleneck on a two-core machine.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ import uvloop
 from node.base.clock import Clock, SystemClock
 
 ENTRY = "from bench.harness.sink import main; main()"
-ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 _LENGTH = re.compile(rb"\r\ncontent-length: *(\d+)", re.IGNORECASE)
 
 
 class Arrivals:
-    """How many requests came since the last reset, and when (unix seconds) the first and the last of them did."""
+    """The request count and the first and last arrival times (Unix seconds) since the last reset."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -40,7 +40,7 @@ class Arrivals:
 
 
 class SinkConnection(asyncio.Protocol):
-    """Requests of one connection, one after another. GET tells of the arrivals, DELETE forgets them."""
+    """One sink connection. GET returns the arrival statistics, and DELETE resets them."""
 
     def __init__(self, arrivals: Arrivals) -> None:
         self._arrivals = arrivals
@@ -48,7 +48,7 @@ class SinkConnection(asyncio.Protocol):
         self._transport: asyncio.WriteTransport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.WriteTransport, transport)  # uvloop's are so by shape only
+        self._transport = cast(asyncio.WriteTransport, transport)  # uvloop transports do not subclass it
 
     def data_received(self, data: bytes) -> None:
         self._received += data
@@ -58,9 +58,9 @@ class SinkConnection(asyncio.Protocol):
             if len(self._received) < end:
                 return
             head, self._received = self._received, self._received[end:]
-            self._transport.write(self._answer(head))
+            self._transport.write(self._response(head))
 
-    def _answer(self, request: bytes) -> bytes:
+    def _response(self, request: bytes) -> bytes:
         if request.startswith(b"GET "):
             body = self._arrivals.as_json()
             return b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n" % len(body) + body
@@ -68,11 +68,11 @@ class SinkConnection(asyncio.Protocol):
             self._arrivals.reset()
         else:
             self._arrivals.note()
-        return ANSWER
+        return RESPONSE
 
 
 async def serve(port: int) -> None:
-    """Until cancelled."""
+    """Serve until cancelled."""
     arrivals = Arrivals(SystemClock())
     loop = asyncio.get_running_loop()
     server = await loop.create_server(lambda: SinkConnection(arrivals), "127.0.0.1", port, backlog=4096)
@@ -80,5 +80,5 @@ async def serve(port: int) -> None:
 
 
 def main() -> None:
-    """`python -c ENTRY PORT`."""
+    """Run as `python -c ENTRY PORT`."""
     uvloop.run(serve(int(sys.argv[1])))

@@ -1,4 +1,4 @@
-"""A target on loopback that answers every call after a while: callbacks that hold a slot."""
+"""An HTTP target that delays its responses, so that callbacks occupy slots."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: keep-alive\r\n\r\n"
+RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: keep-alive\r\n\r\n"
 HEAD_BYTES_MAX = 64 * 1024
 
 
 @asynccontextmanager
 async def slow_sink() -> AsyncIterator[str]:
-    """The base URL of a sink; a call of `/SECONDS` is answered after so long. Ends with the block."""
+    """Serve on loopback and yield the base URL. A request for `/SECONDS` is delayed by that long."""
     server = await asyncio.start_server(_serve, "127.0.0.1", 0, limit=HEAD_BYTES_MAX, backlog=4096)
     async with server:
         yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
@@ -23,10 +23,10 @@ async def _serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> 
         while head := await reader.readuntil(b"\r\n\r\n"):
             await reader.readexactly(_content_length(head))
             await asyncio.sleep(float(head.split(b" ", 2)[1].lstrip(b"/") or 0))
-            writer.write(ANSWER)
+            writer.write(RESPONSE)
             await writer.drain()
     except (asyncio.IncompleteReadError, ConnectionError):
-        pass  # the caller has gone
+        pass  # the client disconnected
     finally:
         writer.close()
 

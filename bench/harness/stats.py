@@ -1,4 +1,4 @@
-"""Figures: what was measured in each round, and its median, least and greatest."""
+"""Benchmark measurements and their statistics."""
 
 from __future__ import annotations
 
@@ -10,32 +10,31 @@ from datetime import datetime
 from typing import Any
 
 Round = Mapping[str, float]
-"""One round of one work: figure → value. The unit is part of the figure's name."""
+"""The measurements of one round, by name. Each name includes its unit."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Figure:
-    """One measured quantity over all rounds of a work."""
+    """One measured quantity across all rounds of a benchmark."""
 
-    work: str
+    benchmark: str
     name: str
     values: tuple[float, ...]
-    must: float | None = None
-    """What it must not exceed, if there is a bar."""
+    limit: float | None = None
+    """Upper limit for the median, if any."""
 
     @property
     def median(self) -> float:
         return statistics.median(self.values)
 
     @property
-    def holds(self) -> bool | None:
-        """Whether the median keeps the bar; None without one."""
-        return None if self.must is None else self.median <= self.must
+    def is_within_limit(self) -> bool | None:
+        """Return True if the median is within the limit, or None if there is no limit."""
+        return None if self.limit is None else self.median <= self.limit
 
 
 def percentile(values: Sequence[float], fraction: float) -> float:
-    """The nearest-rank percentile: a value that was really measured, at or above `fraction` of all. NaN for no
-    values."""
+    """Return the nearest-rank percentile, or NaN if there are no values."""
     if not values:
         return math.nan
     ordered = sorted(values)
@@ -43,7 +42,7 @@ def percentile(values: Sequence[float], fraction: float) -> float:
 
 
 def delay_figures(delays_s: Sequence[float]) -> dict[str, float]:
-    """The three that every work tells of its start delays."""
+    """Return the median, 99th percentile and maximum of the start delays."""
     return {
         "start delay p50 (s)": percentile(delays_s, 0.50),
         "start delay p99 (s)": percentile(delays_s, 0.99),
@@ -52,18 +51,18 @@ def delay_figures(delays_s: Sequence[float]) -> dict[str, float]:
 
 
 def unix_s(text: str) -> float:
-    """An API time as unix seconds."""
+    """Convert an RFC 3339 timestamp to Unix seconds."""
     return datetime.fromisoformat(text).timestamp()
 
 
 def start_delay_s(run: Mapping[str, Any]) -> float:
-    """How long after its release a run started."""
+    """Return the time from a run's release to its start."""
     return unix_s(run["started_at"]) - unix_s(run["release_at"])
 
 
-def collect_figures(work: str, rounds: Sequence[Round], bars: Mapping[str, float]) -> list[Figure]:
-    """The rounds of a work as figures, in the order in which the first round names them."""
+def collect_figures(benchmark: str, rounds: Sequence[Round], limits: Mapping[str, float]) -> list[Figure]:
+    """Group the rounds' values by measurement, in the order of the first round."""
     return [
-        Figure(work=work, name=name, values=tuple(one[name] for one in rounds), must=bars.get(name))
+        Figure(benchmark=benchmark, name=name, values=tuple(item[name] for item in rounds), limit=limits.get(name))
         for name in rounds[0]
     ]

@@ -1,4 +1,4 @@
-"""B2: the sink that is called, and what is made of its count."""
+"""Tests for the callbacks benchmark and its sink."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ import pytest
 
 from bench.callbacks import callback_figures
 from bench.harness.bare_client import send
-from bench.harness.sink import ANSWER, Arrivals, SinkConnection
+from bench.harness.sink import RESPONSE, Arrivals, SinkConnection
 from node.base.clock import SystemClock
 
 POST = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nnull"
 
 
 class Wire:
-    """A transport that remembers what was written."""
+    """A transport that records writes."""
 
     def __init__(self) -> None:
         self.written: list[bytes] = []
@@ -33,17 +33,17 @@ def connected(arrivals: Arrivals) -> tuple[SinkConnection, Wire]:
 
 
 @pytest.mark.parametrize("size", [1, 7, len(POST), 1000])
-def test_requests_are_counted_however_they_are_cut(size: int) -> None:
+def test_sink_counts_requests_regardless_of_chunking(size: int) -> None:
     arrivals = Arrivals(SystemClock())
     connection, wire = connected(arrivals)
     stream = POST * 3
     for start in range(0, len(stream), size):
         connection.data_received(stream[start : start + size])
-    assert (arrivals.count, wire.written) == (3, [ANSWER] * 3)
+    assert (arrivals.count, wire.written) == (3, [RESPONSE] * 3)
     assert 0 < arrivals.first_s <= arrivals.last_s
 
 
-def test_the_count_can_be_asked_for_and_forgotten() -> None:
+def test_sink_count_can_be_read_and_reset() -> None:
     arrivals = Arrivals(SystemClock())
     connection, wire = connected(arrivals)
     connection.data_received(POST + b"GET / HTTP/1.1\r\n\r\n")
@@ -60,13 +60,13 @@ async def sink() -> AsyncIterator[tuple[str, Arrivals]]:
         yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/", arrivals
 
 
-async def test_the_bare_client_sends_as_many_as_it_is_told(sink: tuple[str, Arrivals]) -> None:
+async def test_bare_client_sends_the_requested_count(sink: tuple[str, Arrivals]) -> None:
     url, arrivals = sink
     assert await send(url, 300) > 0
     assert arrivals.count == 300
 
 
-def test_our_rate_counts_from_the_due_second() -> None:
+def test_callback_rate_is_measured_from_the_due_time() -> None:
     arrivals = {"count": 1000, "first_s": 100.2, "last_s": 102.0}
     figures = callback_figures(
         {"not succeeded": 0, "jobs created per s": 9}, arrivals, due_s=100.0, jobs=1000, bare_s=0.8

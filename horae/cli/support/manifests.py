@@ -311,7 +311,7 @@ _Dumper.add_representer(str, _text_node)
 
 
 def dump_yaml(value: Any) -> str:
-    """Serialize plain values as YAML, preserving key order and quoting strings that are ambiguous in YAML 1.1 or 1.2."""
+    """Serialize plain values as YAML in key order, quoting strings that are ambiguous in YAML 1.1 or 1.2."""
     text: str = yaml.dump(
         value, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=120, default_flow_style=False
     )

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import click
 from rich.console import Console
@@ -14,37 +16,35 @@ from bench.callbacks import Callbacks
 from bench.fairness import Fairness
 from bench.harness.errors import BenchFailed
 from bench.harness.local_cluster import NodeDied
-from bench.run import BenchSettings, run_bench
+from bench.run import BENCHMARKS, BenchSettings, run_bench
 from bench.sustained import Sustained
 
-WORKS = ("B1", "B2", "B3", "B6", "B7", "B8")
+
+def _count_option(*names: str, default: int, text: str, minimum: int = 1) -> Callable[[Any], Any]:
+    return click.option(*names, type=click.IntRange(minimum), default=default, show_default=True, help=text)
 
 
 @click.command()
-@click.argument("works", nargs=-1, type=click.Choice(WORKS, case_sensitive=False))
+@click.argument("benchmarks", metavar="[BENCHMARK]...", nargs=-1, type=click.Choice(BENCHMARKS, case_sensitive=False))
 @click.option(
-    "-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True, help="How to print."
+    "-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True, help="Output format."
 )
-@click.option("--runs", "rounds", type=click.IntRange(1), default=3, show_default=True, help="Rounds of each work.")
-@click.option("--jobs", type=click.IntRange(1), default=10_000, show_default=True, help="B1: jobs due in one second.")
-@click.option(
-    "--callbacks", type=click.IntRange(1), default=5_000, show_default=True, help="B2: jobs due in one second."
-)
-@click.option("--rate", type=click.IntRange(1), default=1_000, show_default=True, help="B3, B6: runs a second.")
-@click.option("--seconds", type=click.IntRange(1), default=60, show_default=True, help="B3: how long.")
-@click.option(
-    "--every", type=click.IntRange(1), default=1, show_default=True, help="B3, B6: period of a job in seconds."
-)
-@click.option("--failover-seconds", type=click.IntRange(24), default=40, show_default=True, help="B6: how long.")
-@click.option("--writes", type=click.IntRange(1), default=200, show_default=True, help="B7: at each of two nodes.")
-@click.option("--crowd", type=click.IntRange(1), default=10_000, show_default=True, help="B8: runs of the big team.")
+@_count_option("--runs", "rounds", default=3, text="Number of rounds per benchmark.")
+@_count_option("--jobs", default=10_000, text="Number of jobs (burst).")
+@_count_option("--callbacks", default=5_000, text="Number of jobs (callbacks).")
+@_count_option("--rate", default=1_000, text="Runs per second (sustained, failover).")
+@_count_option("--seconds", default=60, text="Duration in seconds (sustained).")
+@_count_option("--every", default=1, text="Job period in seconds (sustained, failover).")
+@_count_option("--failover-seconds", default=40, minimum=24, text="Duration in seconds (failover).")
+@_count_option("--writes", default=200, text="Writes at each of the two measured nodes (latency).")
+@_count_option("--crowd", default=10_000, text="Queued runs of the large team (fairness).")
 @click.option(
     "--directory",
     type=click.Path(exists=True, file_okay=False, writable=True, path_type=Path),
-    help="Where the nodes keep their data, on the disk to be measured. [default: a temporary one]",
+    help="Parent directory for node data, on the disk to measure. [default: the system's temporary directory]",
 )
 def bench(
-    works: tuple[str, ...],
+    benchmarks: tuple[str, ...],
     output: str,
     rounds: int,
     jobs: int,
@@ -57,16 +57,25 @@ def bench(
     crowd: int,
     directory: Path | None,
 ) -> None:
-    """Measure a cluster of three nodes that is started for it: B1 burst, B2 callbacks, B3 sustained, B6 failover, B7
-    commit latency, B8 fairness between teams (all, if none is named).
+    """Benchmark a temporary three-node cluster.
+
+    Runs the named benchmarks, or all of them:
+
+    \b
+      burst      start delay of many runs due in the same second
+      callbacks  HTTP callback throughput, compared with a bare client
+      sustained  start delay and missed ticks under steady load
+      failover   outage and missed ticks when the leader is killed
+      latency    write latency of an idle cluster
+      fairness   start delay of a small team next to a busy one
 
     \b
     Examples:
-      horae bench B1
-      horae bench B3 --rate 2000 --seconds 30 --runs 1 -o json
+      horae bench burst
+      horae bench sustained --rate 2000 --seconds 30 --runs 1 -o json
     """
     settings = BenchSettings(
-        works=works or WORKS,
+        benchmarks=benchmarks or BENCHMARKS,
         rounds=rounds,
         burst=Burst(jobs=jobs),
         callbacks=Callbacks(jobs=callbacks),
@@ -81,7 +90,7 @@ def bench(
         with console.status("starting") as status:
             report = asyncio.run(run_bench(settings, status.update))
     except (BenchFailed, NodeDied, TimeoutError) as error:
-        raise click.ClickException(str(error) or "the cluster did not answer in time") from error
+        raise click.ClickException(str(error) or "the cluster did not respond in time") from error
     if output == "json":
         click.echo(json.dumps(report.as_json(), indent=2))
     else:

@@ -222,7 +222,7 @@ def _shrink(failed: SeedVerdict, campaign: Campaign, clock: SystemClock) -> None
     shrunk = shrink_seed(failed, campaign, clock.monotonic)
     least = "" if shrunk.minimal else "at most "
     click.echo(
-        f"seed {failed.seed}: the failure needs {least}{shrunk.faults} of {len(campaign.numbers)} faults ({shrunk.tries} runs)"
+        f"seed {failed.seed}: needs {least}{shrunk.faults} of {len(campaign.numbers)} faults ({shrunk.tries} runs)"
     )
     for line in shrunk.verdict.faults:
         click.echo(f"  {line}")

@@ -1,4 +1,4 @@
-"""The bench's client: another node when one cannot say, and no repeat of what was refused."""
+"""Tests for the benchmark API client."""
 
 import asyncio
 
@@ -17,32 +17,32 @@ async def serve(handler: object) -> tuple[web.AppRunner, str]:
     return runner, f"http://127.0.0.1:{runner.addresses[0][1]}"
 
 
-async def test_a_call_goes_on_until_a_node_can_say() -> None:
-    asked: list[str] = []
+async def test_call_retries_on_another_node() -> None:
+    requests: list[str] = []
 
     async def unavailable(request: web.Request) -> web.Response:
-        asked.append("a")
+        requests.append("a")
         return web.json_response({}, status=503)
 
     async def fine(request: web.Request) -> web.Response:
-        asked.append("b")
+        requests.append("b")
         return web.json_response(await request.json(), status=201)
 
-    (one, url_a), (two, url_b) = await serve(unavailable), await serve(fine)
+    (item, url_a), (two, url_b) = await serve(unavailable), await serve(fine)
     async with Api({"a": url_a, "b": url_b, "gone": "http://127.0.0.1:1"}) as api:
         assert await api.call("POST", "/v1/jobs", json={"x": 1}) == {"x": 1}
-        assert asked == ["a", "b"]
+        assert requests == ["a", "b"]
         with pytest.raises(TimeoutError):
             await api.call("GET", "/", node="a", retry_for_s=0.05)
-    await asyncio.gather(one.cleanup(), two.cleanup())
+    await asyncio.gather(item.cleanup(), two.cleanup())
 
 
-async def test_what_is_refused_is_not_asked_again() -> None:
-    asked = 0
+async def test_rejected_request_is_not_retried() -> None:
+    requests = 0
 
     async def refuse(request: web.Request) -> web.Response:
-        nonlocal asked
-        asked += 1
+        nonlocal requests
+        requests += 1
         return web.json_response({"title": "no"}, status=422)
 
     runner, url = await serve(refuse)
@@ -50,10 +50,10 @@ async def test_what_is_refused_is_not_asked_again() -> None:
         with pytest.raises(Refused, match=r"422.*no"):
             await api.call("POST", "/v1/jobs", json={})
     await runner.cleanup()
-    assert asked == 1
+    assert requests == 1
 
 
-async def test_pages_are_followed_to_the_end() -> None:
+async def test_pages_follows_cursors_to_the_end() -> None:
     async def page(request: web.Request) -> web.Response:
         start = int(request.query.get("cursor", "0"))
         return web.json_response({"items": [{"n": start}], "next_cursor": str(start + 1) if start < 2 else None})
@@ -64,15 +64,15 @@ async def test_pages_are_followed_to_the_end() -> None:
     await runner.cleanup()
 
 
-async def test_spread_keeps_the_order_and_the_limit() -> None:
-    under_way = most = 0
+async def test_spread_preserves_order_and_limits_concurrency() -> None:
+    in_progress = most = 0
 
     async def work(item: int) -> int:
-        nonlocal under_way, most
-        under_way += 1
-        most = max(most, under_way)
+        nonlocal in_progress, most
+        in_progress += 1
+        most = max(most, in_progress)
         await asyncio.sleep(0)
-        under_way -= 1
+        in_progress -= 1
         return item * 2
 
     assert await spread(range(50), work, at_once=4) == [item * 2 for item in range(50)]

@@ -1,4 +1,4 @@
-"""The processes of a local cluster, with a stand-in for `horae serve` that has a child of its own."""
+"""Tests for LocalCluster, using a stub of `horae serve` that has a child process."""
 
 import os
 import select
@@ -60,7 +60,7 @@ def lives(pid: int) -> bool:
 
 
 @pytest.mark.usefixtures("stand_in")
-async def test_nodes_are_ready_inside_and_gone_outside(tmp_path: Path) -> None:
+async def test_context_manager_starts_and_kills_all_processes(tmp_path: Path) -> None:
     async with LocalCluster(tmp_path, size=2) as cluster:
         pids = [cluster.pid(name) for name in cluster.running] + [child_of(cluster, name) for name in cluster.running]
         assert cluster.running == ["n1", "n2"]
@@ -81,7 +81,7 @@ async def test_only_the_first_start_bootstraps(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("stand_in")
-async def test_a_kill_takes_the_whole_group(tmp_path: Path) -> None:
+async def test_kill_terminates_the_process_group(tmp_path: Path) -> None:
     async with LocalCluster(tmp_path, size=1) as cluster:
         child = child_of(cluster, "n1")
         await cluster.kill("n1")
@@ -89,22 +89,22 @@ async def test_a_kill_takes_the_whole_group(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("stand_in")
-async def test_a_node_that_ended_by_itself_is_told_with_its_log(tmp_path: Path) -> None:
+async def test_exited_node_is_reported_with_its_log(tmp_path: Path) -> None:
     async with LocalCluster(tmp_path, size=1) as cluster:
         os.kill(cluster.pid("n1"), signal.SIGTERM)
         await cluster.stop("n1")
-        with pytest.raises(NodeDied, match=r"n1 ended with 0:\nchild"):
+        with pytest.raises(NodeDied, match=r"n1 .* 0:\nchild"):
             cluster.check_alive("n1")
 
 
-async def test_a_start_that_fails_says_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_failed_start_is_reported_with_its_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bench.harness.local_cluster, "ENTRY", "raise SystemExit('no such disk')")
     with pytest.raises(NodeDied, match="no such disk"):
         async with LocalCluster(tmp_path, size=1):
             pass
 
 
-def test_nodes_die_with_whoever_started_them() -> None:
+def test_nodes_die_with_their_parent() -> None:
     parent = subprocess.Popen([sys.executable, "-c", ORPHAN_MAKER], stdout=subprocess.PIPE, text=True)
     assert parent.stdout is not None
     child = int(parent.stdout.readline())

@@ -1,4 +1,4 @@
-"""Ports that two benches on one machine do not take from each other."""
+"""Tests for port reservation."""
 
 import socket
 
@@ -8,7 +8,7 @@ import bench.harness.ports
 from bench.harness.ports import BLOCK, PORT_FIRST, PORT_LAST, PortBlock
 
 
-def test_ports_differ_and_lie_below_the_ephemeral_range() -> None:
+def test_ports_are_distinct_and_below_the_ephemeral_range() -> None:
     block = PortBlock(6)
     assert len(set(block.ports)) == 6
     assert all(PORT_FIRST <= port < PORT_LAST for port in block.ports)
@@ -16,25 +16,25 @@ def test_ports_differ_and_lie_below_the_ephemeral_range() -> None:
 
 
 def use_blocks(monkeypatch: pytest.MonkeyPatch, count: int) -> None:
-    """That are this test's alone: others of the machine, on the other worker of the tests, take theirs before them."""
+    """Use a private port range, so that tests running in parallel cannot take these blocks."""
     monkeypatch.setattr(bench.harness.ports, "PORT_FIRST", PORT_LAST)
     monkeypatch.setattr(bench.harness.ports, "PORT_LAST", PORT_LAST + count * BLOCK)
 
 
-def test_reserved_ports_are_nobody_elses_though_no_one_listens(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reserved_ports_are_exclusive_without_a_listener(monkeypatch: pytest.MonkeyPatch) -> None:
     use_blocks(monkeypatch, 2)
-    one, other = PortBlock(6), PortBlock(6)
-    assert not set(one.ports) & set(other.ports)
+    item, other = PortBlock(6), PortBlock(6)
+    assert not set(item.ports) & set(other.ports)
     with pytest.raises(OSError, match="no block with 6 free ports"):
         PortBlock(6)
-    one.release()
+    item.release()
     again = PortBlock(6)
-    assert again.ports == one.ports
+    assert again.ports == item.ports
     other.release()
     again.release()
 
 
-def test_a_port_that_somebody_listens_on_is_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_port_in_use_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     use_blocks(monkeypatch, 1)
     first = PortBlock(1)
     first.release()
@@ -44,6 +44,6 @@ def test_a_port_that_somebody_listens_on_is_left_out(monkeypatch: pytest.MonkeyP
         second.release()
 
 
-def test_a_block_holds_no_more_than_its_size() -> None:
+def test_request_larger_than_a_block_is_rejected() -> None:
     with pytest.raises(ValueError, match="a block has 16"):
         PortBlock(BLOCK + 1)

@@ -1,4 +1,4 @@
-"""What the bench computes from runs' records."""
+"""Tests for the measurements computed from run records."""
 
 import io
 import json
@@ -23,7 +23,7 @@ DUE_S = 1796000400.0
 def run(
     started: float, *, due: float = 0.0, state: str = "succeeded", attempt: int = 1, **fields: object
 ) -> dict[str, object]:
-    """A run record whose times are seconds after DUE."""
+    """Return a run record whose times are seconds after DUE."""
     return {
         "due_at": at(due),
         "release_at": at(due),
@@ -44,15 +44,15 @@ def at(seconds: float) -> str:
 @pytest.mark.parametrize(
     ("fraction", "value"), [(0.0, 1.0), (0.01, 1.0), (0.5, 50.0), (0.99, 99.0), (0.991, 100.0), (1.0, 100.0)]
 )
-def test_a_percentile_is_a_measured_value(fraction: float, value: float) -> None:
+def test_percentile_uses_nearest_rank(fraction: float, value: float) -> None:
     assert percentile([float(number) for number in range(100, 0, -1)], fraction) == value
 
 
-def test_no_values_have_no_percentile() -> None:
+def test_percentile_of_no_values_is_nan() -> None:
     assert math.isnan(percentile([], 0.5))
 
 
-def test_a_bursts_figures() -> None:
+def test_burst_figures() -> None:
     runs = [run(started / 100) for started in range(100)] + [run(0, state="dead"), run(0.5, attempt=2)]
     figures = burst_figures(runs, DUE_S, 321.0)
     assert figures["start delay p50 (s)"] == pytest.approx(0.50, abs=0.011)
@@ -61,7 +61,7 @@ def test_a_bursts_figures() -> None:
     assert (figures["not succeeded"], figures["more than one attempt"], figures["jobs created per s"]) == (1, 1, 321.0)
 
 
-def test_missed_and_doubled_ticks_are_counted_tick_by_tick() -> None:
+def test_missed_and_doubled_ticks_are_counted_per_tick() -> None:
     window = Window(from_ms=int(DUE_S * 1000), to_ms=int(DUE_S * 1000) + 3000, every_ms=1000)
     whole = [run(0.1, due=0), run(1.1, due=1), run(2.1, due=2)]
     with_a_hole = [run(0.1, due=0), run(2.1, due=2)]
@@ -72,17 +72,17 @@ def test_missed_and_doubled_ticks_are_counted_tick_by_tick() -> None:
     assert figures["runs per s"] == pytest.approx(3.0)
 
 
-def test_a_window_begins_with_a_tick() -> None:
+def test_window_starts_on_a_tick() -> None:
     window = next_window(Sustained(seconds=20, every_s=10), 1_000_001)
     assert list(window.ticks_ms) == [1_010_000, 1_020_000]
 
 
-def test_the_longest_gap_counts_lost_attempts_too() -> None:
+def test_longest_gap_includes_lost_attempts() -> None:
     lost_first = run(5.0, attempts=[{"started_at": at(2.0)}, {"started_at": None}])
     assert longest_gap_s([run(0.0), run(0.5), lost_first]) == pytest.approx(3.0)
 
 
-def test_commits_are_told_in_disk_writes_and_round_trips() -> None:
+def test_latency_is_reported_relative_to_baselines() -> None:
     usual = Sample(leader_ms=4.0, follower_ms=6.0, fdatasync_ms=1.5, round_trip_ms=0.5)
     slow = Sample(leader_ms=40.0, follower_ms=60.0, fdatasync_ms=15.0, round_trip_ms=5.0)
     figures = latency_figures([usual] * 98 + [slow] * 2)
@@ -93,18 +93,18 @@ def test_commits_are_told_in_disk_writes_and_round_trips() -> None:
     assert figures["follower's p50 / (fdatasync + round trip)"] == 3.0
 
 
-def test_a_report_is_a_table_and_json_with_the_same_figures() -> None:
+def test_report_table_and_json_agree() -> None:
     rounds = [
         {"start delay p99 (s)": 0.5, "jobs created per s": 2000.0},
         {"start delay p99 (s)": 3.0, "jobs created per s": 1.0},
     ]
     figures = collect_figures(
-        "B1", [*rounds, {"start delay p99 (s)": 0.7, "jobs created per s": 9.0}], {"start delay p99 (s)": 0.6}
+        "burst", [*rounds, {"start delay p99 (s)": 0.7, "jobs created per s": 9.0}], {"start delay p99 (s)": 0.6}
     )
     report = Report(machine={"cores": "2", "commit": "abc"}, settings={"rounds": "3"}, figures=figures)
     as_json = json.loads(json.dumps(report.as_json()))
     assert as_json["figures"][0] == {
-        "work": "B1",
+        "work": "burst",
         "figure": "start delay p99 (s)",
         "median": 0.7,
         "min": 0.5,
@@ -117,20 +117,19 @@ def test_a_report_is_a_table_and_json_with_the_same_figures() -> None:
     console.print(report.as_table())
     text = console.export_text()
     assert "0.700" in text
-    assert "NO" in text
+    assert "FAIL" in text
     assert "commit: abc" in text
 
 
-def test_a_figure_without_a_bar_neither_holds_nor_fails() -> None:
-    assert Figure(work="B1", name="x", values=(1.0,)).holds is None
+def test_figure_without_a_limit_has_no_verdict() -> None:
+    assert Figure(benchmark="burst", name="x", values=(1.0,)).is_within_limit is None
 
 
-def test_each_figure_is_measured_at_least_three_times() -> None:
+def test_default_is_three_rounds() -> None:
     assert BenchSettings().rounds == 3
 
 
-def test_fairness_compares_the_single_team_alone_with_it_beside_the_crowd() -> None:
-    """(M9, B8)"""
+def test_fairness_compares_start_delay_with_and_without_the_crowd() -> None:
     alone = [run(second + 0.01, due=second) for second in range(20)]
     between = [run(25.0, due=22)]
     beside = [run(second + 0.02, due=second) for second in range(30, 40)]
