@@ -12,7 +12,7 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from horae.cli.apply.diff import changes_of, read_desired
+from horae.cli.apply.diff import diff_job, read_desired
 from horae.cli.main import main
 from node.interface import JobRequest, PreconditionFailed, Unavailable
 from tests.support.horae.cli import Horae, create
@@ -236,7 +236,7 @@ def test_an_exported_quarantined_job_can_be_applied(horae: Horae, file: Path, st
     original = json.loads(horae("job", "show", "beat").stdout)
     quarantined = original | {"state": "quarantined"}
     for document in (original, quarantined):
-        assert changes_of(read_desired(document, team=None, now_ms=0), quarantined) == []
+        assert diff_job(read_desired(document, team=None, now_ms=0), quarantined) == []
     file.write_text(yaml.safe_dump(quarantined | {"name": "copy"}))
     assert summary(horae("job", "apply", "-f", str(file))) == {"created": 1}
     assert json.loads(horae("job", "show", "copy").stdout)["state"] == state

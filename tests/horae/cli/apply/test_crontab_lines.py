@@ -16,7 +16,7 @@ def one(text: str, *, is_system: bool = False) -> Entry:
 
 def test_comments_and_blank_lines_are_passed_over_and_lines_counted() -> None:
     entries = list(read_crontab("# words\n\n  # more\n0 2 * * * /a  b\n\t@daily\t/c d # e\n", is_system=False))
-    shown = [(entry.line, entry.schedule, entry.command, entry.fault) for entry in entries]
+    shown = [(entry.line, entry.schedule, entry.command, entry.error) for entry in entries]
     assert shown == [(4, "0 2 * * *", "/a  b", None), (5, "@daily", "/c d # e", None)]
 
 
@@ -40,7 +40,7 @@ def test_a_user_stands_before_the_command_of_a_system_crontab() -> None:
 
 def test_percent_signs_are_told_apart() -> None:
     assert one(r"0 0 * * * date +\%F \% x").command == "date +%F % x"
-    assert "a % begins what the command reads" in (one("0 0 * * * mail x%hello%you").fault or "")
+    assert "a % begins what the command reads" in (one("0 0 * * * mail x%hello%you").error or "")
 
 
 def test_the_dash_that_keeps_a_line_out_of_the_log_means_nothing_here() -> None:
@@ -63,17 +63,17 @@ def test_the_dash_that_keeps_a_line_out_of_the_log_means_nothing_here() -> None:
     ],
 )
 def test_what_is_refused_says_why(text: str, says: str) -> None:
-    assert says in (one(text).fault or "")
+    assert says in (one(text).error or "")
 
 
 def test_a_system_line_without_a_user_is_refused() -> None:
-    assert one("0 0 * * * x", is_system=True).fault == "is not a schedule, a user and a command"
+    assert one("0 0 * * * x", is_system=True).error == "is not a schedule, a user and a command"
 
 
 @given(st.text(), st.booleans())
 def test_any_text_is_read(text: str, is_system: bool) -> None:
     for entry in read_crontab(text, is_system=is_system):
-        assert entry.fault is not None or (entry.schedule and entry.command)
+        assert entry.error is not None or (entry.schedule and entry.command)
 
 
 @pytest.mark.parametrize("character", ["\x0b", "\x0c", "\x1c", "\x85", "\u2028"])

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from horae.cli.apply.crontab_parser import NAME_LENGTH_MAX, name_of, unique_names
+from horae.cli.apply.crontab_parser import NAME_LENGTH_MAX, job_name, unique_names
 
 
 @pytest.mark.parametrize(
@@ -31,12 +31,12 @@ from horae.cli.apply.crontab_parser import NAME_LENGTH_MAX, name_of, unique_name
     ],
 )
 def test_a_name_says_what_runs(command: str, name: str) -> None:
-    assert name_of(command) == name
+    assert job_name(command) == name
 
 
 @given(st.text())
 def test_every_command_has_a_name(command: str) -> None:
-    assert 1 <= len(name_of(command)) <= NAME_LENGTH_MAX
+    assert 1 <= len(job_name(command)) <= NAME_LENGTH_MAX
 
 
 @given(st.lists(st.sampled_from(["a", "a-2", "a-3", "b"])))

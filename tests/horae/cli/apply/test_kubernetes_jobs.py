@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from horae.cli.apply.importer import Imported
-from horae.cli.apply.k8s_convert import HARMLESS, LOST, PASSED_OVER, is_harmless, job_of
+from horae.cli.apply.k8s_convert import HARMLESS, IGNORED, UNSUPPORTED, convert_cronjob, is_harmless
 from horae.cli.support.manifests import Document
 
 POD = "spec.jobTemplate.spec.template.spec"
@@ -24,14 +24,14 @@ def cron_job(**spec: Any) -> dict[str, Any]:
 
 def read(body: Any, **options: Any) -> Imported:
     settings: dict[str, Any] = {"tz": None, "team": None, "is_lossy": False} | options
-    imported = job_of(Document(file="x", place="1", body=body), **settings)
+    imported = convert_cronjob(Document(file="x", place="1", body=body), **settings)
     assert imported is not None
     return imported
 
 
 def job(body: Any, **options: Any) -> dict[str, Any]:
     imported = read(body, **options)
-    assert imported.refusals == []
+    assert imported.errors == []
     assert imported.body is not None
     return imported.body
 
@@ -135,21 +135,21 @@ def placed(path: str, value: Any) -> dict[str, Any]:
     return body
 
 
-@pytest.mark.parametrize("path", sorted(LOST))
+@pytest.mark.parametrize("path", sorted(UNSUPPORTED))
 def test_what_would_be_missed_is_refused_or_with_lossy_named(path: str) -> None:
     body = placed(path, {"some": "thing"})
-    [refusal] = read(body).refusals
-    assert refusal.startswith(f"{path}: cannot be carried over ({LOST[path]})")
+    [refusal] = read(body).errors
+    assert refusal.startswith(f"{path}: cannot be carried over ({UNSUPPORTED[path]})")
     lossy = read(body, is_lossy=True)
-    assert lossy.refusals == []
-    assert f"{path}: is lost: {LOST[path]}" in lossy.notes
+    assert lossy.errors == []
+    assert f"{path}: is lost: {UNSUPPORTED[path]}" in lossy.notes
 
 
-@pytest.mark.parametrize("path", sorted(set(PASSED_OVER) - {f"{POD}.containers[0].name", "metadata.creationTimestamp"}))
+@pytest.mark.parametrize("path", sorted(set(IGNORED) - {f"{POD}.containers[0].name", "metadata.creationTimestamp"}))
 def test_what_counts_for_nothing_is_named(path: str) -> None:
     imported = read(placed(path, {"some": "thing"}))
-    assert imported.refusals == []
-    assert f"{path}: {PASSED_OVER[path]}" in imported.notes
+    assert imported.errors == []
+    assert f"{path}: {IGNORED[path]}" in imported.notes
 
 
 @pytest.mark.parametrize("path", sorted(HARMLESS))
@@ -158,11 +158,11 @@ def test_what_kubernetes_fills_in_is_not_told(path: str) -> None:
     value = "x" if known is str else known[0] if isinstance(known, tuple) else known
     assert is_harmless(path, value)
     imported = read(placed(path, value))
-    assert not [line for line in imported.notes + imported.refusals if line.startswith(path)]
+    assert not [line for line in imported.notes + imported.errors if line.startswith(path)]
 
 
 def test_every_field_that_is_harmless_is_otherwise_named() -> None:
-    assert set(HARMLESS) <= set(LOST) | set(PASSED_OVER)
+    assert set(HARMLESS) <= set(UNSUPPORTED) | set(IGNORED)
 
 
 @pytest.mark.parametrize(
@@ -189,20 +189,20 @@ def test_every_field_that_is_harmless_is_otherwise_named() -> None:
     ],
 )
 def test_what_is_wrong_is_refused_by_its_path(body: Any, refusal: str) -> None:
-    assert any(one.startswith(refusal) for one in read(body).refusals), read(body).refusals
+    assert any(one.startswith(refusal) for one in read(body).errors), read(body).errors
 
 
 def test_secrets_and_devices_are_lost_by_name() -> None:
     secret = {"name": "P", "valueFrom": {"secretKeyRef": {"name": "s", "key": "k"}}}
     container = {"env": [secret], "resources": {"limits": {"nvidia.com/gpu": 1}}}
-    refusals = read(cron_job(container=container)).refusals
-    assert [one.split(":")[0] for one in refusals] == [
+    errors = read(cron_job(container=container)).errors
+    assert [one.split(":")[0] for one in errors] == [
         f"{POD}.containers[0].env.P",
         f"{POD}.containers[0].resources.limits.nvidia.com/gpu",
     ]
-    assert "secretKeyRef" in refusals[0] and "${secret:NAME}" in refusals[0]
+    assert "secretKeyRef" in errors[0] and "${secret:NAME}" in errors[0]
 
 
 def test_what_is_no_cron_job_is_none() -> None:
     for body in ({"kind": "ConfigMap"}, [], None):
-        assert job_of(Document(file="x", place="1", body=body), tz=None, team=None, is_lossy=False) is None
+        assert convert_cronjob(Document(file="x", place="1", body=body), tz=None, team=None, is_lossy=False) is None

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from horae.cli.apply.k8s_convert import expanded, mebibytes, quantity
+from horae.cli.apply.k8s_convert import expand_variables, mebibytes, quantity
 
 
 @pytest.mark.parametrize(
@@ -46,7 +46,7 @@ def test_memory_is_never_less_than_was_asked_for(text: Any, value: int) -> None:
     [("$(A)-$(B)", "1-$(B)"), ("$$(A)", "$(A)"), ("$A", "$A"), ("$(A", "$(A"), ("a$$b", "a$b"), ("$(A)$(A)", "11")],
 )
 def test_references_to_variables(text: str, value: str) -> None:
-    assert expanded(text, {"A": "1"}) == value
+    assert expand_variables(text, {"A": "1"}) == value
 
 
 @given(st.text())

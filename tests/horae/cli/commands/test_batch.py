@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from horae.cli.commands.job import BYTES_MAX, LINES_MAX, parts_of
+from horae.cli.commands.batch import BYTES_MAX, LINES_MAX, read_chunks
 from horae.cli.main import main
 from tests.support.horae.cli import Horae
 from tests.support.httpapi.threaded import Server
@@ -67,7 +67,7 @@ def test_a_line_that_no_node_takes_is_said_before_anything_is_sent(horae: Horae,
 
 def test_a_request_has_a_bounded_size_and_number_of_lines() -> None:
     long = b"x" * (BYTES_MAX // 4) + b"\n"
-    parts = list(parts_of(io.BytesIO(long * 5 + b"\n" * LINES_MAX)))
+    parts = list(read_chunks(io.BytesIO(long * 5 + b"\n" * LINES_MAX)))
     assert [(part.first, len(part.lines)) for part in parts] == [(1, 4), (5, LINES_MAX), (5 + LINES_MAX, 1)]
 
 

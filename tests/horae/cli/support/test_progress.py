@@ -28,7 +28,7 @@ def test_a_bar_is_shown_on_a_terminal(monkeypatch: pytest.MonkeyPatch, total: in
 def test_nothing_is_shown_where_nobody_looks_or_of_little_work(monkeypatch: pytest.MonkeyPatch) -> None:
     for stream, total in ((io.StringIO(), 100), (Screen(), 2)):
         monkeypatch.setattr(sys, "stderr", stream)
-        with progress("working", total, least=3) as told:
+        with progress("working", total, min_total=3) as told:
             told()
             told(5)
         assert stream.getvalue() == ""

@@ -12,7 +12,6 @@ import pytest
 from rich.console import Console
 
 from horae.cli.support import watch
-from horae.cli.support.output import clean
 from horae.cli.support.watch import Terminal, poll_forever
 from httpapi.client.client import NoQuorum, Unreachable
 from node.interface import Unavailable
@@ -31,7 +30,7 @@ class Seen:
     def show(self, value: Any) -> None:
         self.shown.append(value)
 
-    def troubled(self, message: str) -> bool:
+    def show_error(self, message: str) -> bool:
         self.troubles.append(message)
         return self._goes_on
 
@@ -137,9 +136,9 @@ def test_nobody_there_exits_with_3(horae: Horae, server: Server) -> None:
 def test_a_terminal_is_redrawn_and_left_with_the_last_answer() -> None:
     file = io.StringIO()
     console = Console(file=file, force_terminal=True, width=40, height=10)
-    with Terminal(lambda value: f"\x1b[31m{value}\x1b[0m line", clean, console) as terminal:
+    with Terminal(lambda value: f"\x1b[31m{value}\x1b[0m line", console) as terminal:
         terminal.show("one")  # type: ignore[arg-type]
-        assert terminal.troubled("gone\x1b[2J")
+        assert terminal.show_error("gone\x1b[2J")
         assert "gone [2J" in file.getvalue()
         terminal.show("two " + "x" * 60)  # type: ignore[arg-type]
     text = file.getvalue()

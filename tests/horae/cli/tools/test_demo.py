@@ -13,7 +13,7 @@ from rich.console import Console
 
 from horae.cli.tools.demo_jobs import Sink, sample_jobs
 from horae.cli.tools.demo_nodes import DemoNode
-from horae.cli.tools.demo_view import RUNS_KEPT, RUNS_REMEMBERED, Feed, delay_ms, line, remark, screen
+from horae.cli.tools.demo_view import RUNS_KEPT, RUNS_REMEMBERED, Feed, delay_ms, details, line, screen
 from tests.support.httpapi.backend import open_backend
 
 
@@ -49,22 +49,22 @@ def feed() -> Feed:
 
 def test_a_run_is_reported_once_for_each_move(feed: Feed) -> None:
     waiting = run_of(state="retrying", attempt=2, finished_at=None)
-    assert feed.take([run_of(2, state="claimed"), waiting]) == [waiting]
-    assert feed.take([waiting]) == []
+    assert feed.record([run_of(2, state="claimed"), waiting]) == [waiting]
+    assert feed.record([waiting]) == []
     done = run_of(attempt=2)
-    assert feed.take([done]) == [done]
+    assert feed.record([done]) == [done]
     assert feed.latest == [done]
     assert feed.counts["hello"] == {"succeeded": 1, "retries": 1}
 
 
 def test_skipped_ticks_are_counted_by_the_range(feed: Feed) -> None:
-    feed.take([run_of(state="skipped", reason="misfire", count=12), run_of(2, state="skipped", reason="overlap")])
+    feed.record([run_of(state="skipped", reason="misfire", count=12), run_of(2, state="skipped", reason="overlap")])
     assert feed.counts["hello"]["skipped"] == 13
 
 
 def test_what_is_remembered_is_bounded(feed: Feed) -> None:
     for number in range(RUNS_KEPT + 100):
-        feed.take([run_of(number)])
+        feed.record([run_of(number)])
     assert len(feed._seen) == RUNS_KEPT
     assert len(feed.latest) == RUNS_REMEMBERED
     for number in range(50):
@@ -77,8 +77,8 @@ def test_a_line_says_when_what_and_how(feed: Feed) -> None:
     assert line(feed, run_of(2)) == "01:00:02  hello         succeeded  on n2, +7 ms"
     failed = run_of(state="retrying", attempt=2)
     failed["attempts"][0] |= {"outcome": "failed", "detail": "status 500"}
-    assert remark(failed) == "on n2, attempt 2, +7 ms, status 500"
-    assert remark(run_of(state="skipped", node=None, attempts=[], reason="overlap: r1")) == "overlap: r1"
+    assert details(failed) == "on n2, attempt 2, +7 ms, status 500"
+    assert details(run_of(state="skipped", node=None, attempts=[], reason="overlap: r1")) == "overlap: r1"
 
 
 def test_a_delay_may_cross_a_second() -> None:
@@ -86,11 +86,11 @@ def test_a_delay_may_cross_a_second() -> None:
 
 
 def test_the_screen_shows_nodes_jobs_and_runs(feed: Feed) -> None:
-    feed.take([run_of(2)])
+    feed.record([run_of(2)])
     feed.add_note("n3 killed by SIGKILL")
     nodes = [
         DemoNode(node="n1", http="127.0.0.1:8101", raft="", log=Path("n1.log")),
-        DemoNode(node="n3", http="127.0.0.1:8103", raft="", log=Path("n3.log"), ending="killed by SIGKILL"),
+        DemoNode(node="n3", http="127.0.0.1:8103", raft="", log=Path("n3.log"), exit_status="killed by SIGKILL"),
     ]
     cluster = {"nodes": [{"node": "n1", "role": "leader", "buckets": 512, "applied_index": 77}]}
     console = Console(file=io.StringIO(), width=120)
@@ -107,7 +107,7 @@ def test_the_screen_fits_into_the_terminal(feed: Feed, height: int) -> None:
     for number in range(6):
         feed.add_job(f"other{number}", f"other{number}")
     for number in range(60):
-        feed.take([run_of(number)])
+        feed.record([run_of(number)])
         feed.add_note(str(number))
     nodes = [DemoNode(node=f"n{number}", http="h", raft="", log=Path("log")) for number in range(3)]
     console = Console(file=io.StringIO(), width=100)

@@ -58,7 +58,7 @@ async def test_a_killed_node_comes_back_as_another_process(nodes: DemoNodes, not
     assert await notes.next() == f"n2 is back as pid {victim.pid}"
     assert victim.pid not in (None, first_pid)
     assert victim.condition == "up"
-    assert nodes.fallen() is None
+    assert nodes.exited() is None
 
 
 @pytest.mark.cluster
@@ -70,10 +70,10 @@ async def test_a_node_that_ends_by_itself_is_shown_with_its_log(
     nodes = DemoNodes(directory=tmp_path, on_change=notes.put_nowait, restart_after_s=60)
     await nodes.start()
     await notes.next()
-    fallen = nodes.fallen()
-    assert fallen is not None
-    assert fallen.condition == "ended with 1"
-    assert tail(fallen.log) == "cannot bind\n"
+    exited = nodes.exited()
+    assert exited is not None
+    assert exited.condition == "ended with 1"
+    assert tail(exited.log) == "cannot bind\n"
     await nodes.stop()
 
 
