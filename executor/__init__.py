@@ -1,4 +1,4 @@
-"""Runs ONE attempt on this machine: an assignment in, an outcome out."""
+"""Executors: run one attempt of a job's target on this machine."""
 
 from executor.http.webhook import WebhookSender
 from executor.registry import build_executors, describe_missing

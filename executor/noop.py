@@ -1,5 +1,4 @@
-"""The target that succeeds at once: benchmarks, smoke tests, and the schedule one wants to watch before giving it
-work."""
+"""The executor for noop targets, which are useful for benchmarks and for trying out a schedule."""
 
 from __future__ import annotations
 
@@ -9,7 +8,7 @@ SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED)
 
 
 class NoopExecutor:
-    """Succeeds without doing anything. An InstantExecutor: ten thousand due in one second need no task each."""
+    """Succeeds immediately. As an InstantExecutor, it needs no task per attempt."""
 
     def run_instantly(self, assignment: Assignment) -> Outcome:
         return SUCCEEDED

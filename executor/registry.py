@@ -9,7 +9,7 @@ from executor.http.executor import HttpExecutor
 from executor.noop import NoopExecutor
 from executor.process.command import CommandExecutor
 from executor.process.container import ContainerExecutor
-from executor.process.docker import Engine
+from executor.process.docker import DockerClient
 
 NOBODY = Owner(cluster="", node="", incarnation="")
 """For executors of kinds that leave nothing behind."""
@@ -37,7 +37,9 @@ def build_executors(
     if allow_commands:
         executors["command"] = CommandExecutor(owner)
     if docker_socket is not None:
-        executors["container"] = ContainerExecutor(Engine(docker_socket), owner, allow_host_network=allow_host_network)
+        executors["container"] = ContainerExecutor(
+            DockerClient(docker_socket), owner, allow_host_network=allow_host_network
+        )
     return executors
 
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from executor.base.secret_refs import has_reference, needs_filling, reference_faults, with_placeholders
-from executor.http.request import METHODS, header_fault
+from executor.base.secret_refs import has_reference, needs_expansion, reference_errors, with_placeholders
+from executor.http.request import METHODS, header_error
 from executor.http.signing import HEADER_PREFIX, signing_key
 from executor.http.success_codes import parse_success_codes
-from executor.http.urls import parse_url, split_credentials, url_fault
+from executor.http.urls import parse_url, split_credentials, url_error
 from executor.process.validation import check_command, check_container
 
 KINDS = ("http", "container", "command", "noop")
@@ -32,14 +32,14 @@ Fault = tuple[str, str]
 def check_target(target: Mapping[str, Any], *, allow_link_local: bool = False) -> list[Fault]:
     """The faults of a target given as plain values with its `type`; empty when it can be run. Pure; looks no name
     up, and does not ask whether any node runs such a kind, or whether the secrets exist that it refers to."""
-    refused = list(reference_faults(target))
+    refused = list(reference_errors(target))
     paths = {path for path, _ in refused}
     return refused + [fault for fault in _check(_as_if_filled(target), allow_link_local) if fault[0] not in paths]
 
 
 def _as_if_filled(target: Mapping[str, Any]) -> Mapping[str, Any]:
     """What a secret will be is not known yet; that it makes a key of the right length is told by the attempt."""
-    if not needs_filling(target):
+    if not needs_expansion(target):
         return target
     known = with_placeholders(target)
     return known | {"signing_secret": SOME_KEY} if has_reference(target.get("signing_secret") or "") else known
@@ -85,7 +85,7 @@ def _check_url(text: Any, headers: Mapping[str, str], allow_link_local: bool) ->
     if len(text) > URL_CHARS_MAX:
         yield "target.url", f"is longer than {URL_CHARS_MAX} characters"
         return
-    fault = url_fault(text, allow_link_local)
+    fault = url_error(text, allow_link_local)
     if fault is not None:
         yield "target.url", fault
     elif split_credentials(parse_url(text))[1] and any(name.lower() == "authorization" for name in headers):
@@ -99,7 +99,7 @@ def _check_headers(headers: Mapping[str, str]) -> Iterator[Fault]:
     seen: set[str] = set()
     for name, value in headers.items():
         path = f"target.headers.{name}"
-        fault = header_fault(name, value)
+        fault = header_error(name, value)
         if fault is not None:
             yield path, fault
         elif max(len(name), len(value)) > HEADER_VALUE_CHARS_MAX:

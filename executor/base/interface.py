@@ -1,4 +1,4 @@
-"""One attempt on this machine: an Assignment in, an Outcome out. Knows no raft, no job table, no schedule."""
+"""The executor interface: an Assignment goes in and an Outcome comes out."""
 
 from __future__ import annotations
 
@@ -14,57 +14,57 @@ class OutcomeKind(StrEnum):
     TIMED_OUT = "timed_out"
     CANCELLED = "cancelled"
     ACCEPTED = "accepted"
-    """The target took the attempt over and will complete it through the API, with the attempt's token."""
+    """The target accepted the attempt and will complete it later through the API."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Assignment:
-    """Everything one attempt needs. `target` is the job's target as plain values, `type` naming its kind. In no `repr`
-    of what attempts are made of is there a secret."""
+    """The input of one attempt. Fields that may hold a secret are excluded from `repr`."""
 
     run_id: str
     job_id: str
     attempt: int
     fence_token: int
     due_at: str
-    """RFC 3339 UTC with milliseconds: byte for byte what the API shows as the run's due_at."""
+    """RFC 3339 UTC with milliseconds, identical to the run's `due_at` in the API."""
     target: Mapping[str, Any] = field(repr=False)
-    """With the values of the secrets that it refers to."""
+    """The job's target as plain values, with secret references already expanded."""
     args: bytes
     """JSON text."""
     timeout_s: float
     started_ms: int
-    """When it is handed to the executor, by the node's clock (unix milliseconds)."""
+    """Start time by the node's clock, in Unix milliseconds."""
     callback_url: str | None = None
-    """The run in the API of this node, for a target that completes the attempt itself: with ':complete' after it, or
-    ':heartbeat'."""
+    """The run's URL on this node. An asynchronous target appends `:complete` or `:heartbeat` to it."""
     completion_token: str | None = field(default=None, repr=False)
-    """What it shows there."""
+    """The bearer token for `callback_url`."""
     traceparent: str | None = None
-    """The attempt in a trace (W3C Trace Context), for a target that is traced, too."""
+    """The attempt's W3C Trace Context header, if tracing is enabled."""
     is_last_attempt: bool = False
     """True if the run has no retries left."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Outcome:
-    """How the attempt ended."""
+    """The result of one attempt."""
 
     kind: OutcomeKind
     status: int | None = None
     """HTTP status or exit code, when there was one."""
     detail: str | None = None
-    """One line for a person; never a secret, never a traceback."""
+    """A one-line explanation. Never contains a secret or a traceback."""
     retry_after_s: float | None = None
-    """How long the target asked to be left alone; whoever tries again bounds it."""
+    """The delay that the target requested before a retry. The retry policy caps it."""
 
 
 class OutputSink(Protocol):
-    """Where an attempt's output goes: an http target's answer, a process's stdout and stderr."""
+    """The destination of an attempt's output: an HTTP response body, or a process's stdout and stderr."""
 
     def write(self, data: bytes) -> None:
-        """Take what has just come, in pieces of any size. Costs microseconds, never blocks and never raises. The sink
-        bounds what it keeps and counts what it cuts: an executor hands over all that it reads."""
+        """Accept a chunk of any size. Must not block or raise.
+
+        Executors write everything that they read; the sink decides how much to keep.
+        """
         ...
 
 
@@ -72,22 +72,24 @@ class Executor(Protocol):
     """Runs attempts of one or more target kinds."""
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
-        """Run one attempt to its end, its output written to `output` as it comes. Never raises on what a target does;
-        a cancelled task kills the attempt at once and re-raises CancelledError. The attempt is killed at `timeout_s`
-        and ends timed_out."""
+        """Run one attempt and stream its output to `output`.
+
+        A target failure is an Outcome, never an exception. After `timeout_s` the attempt is killed and the outcome is
+        `timed_out`. Cancelling the task kills the attempt immediately and re-raises CancelledError.
+        """
         ...
 
     async def close(self) -> None:
-        """Release connections; running attempts have been cancelled before."""
+        """Release connections. The caller cancels running attempts first."""
         ...
 
 
 @runtime_checkable
 class InstantExecutor(Executor, Protocol):
-    """An executor whose attempts need no waiting: the node may settle many of them in one go, without a task each."""
+    """An executor whose attempts never wait, so the node can finish many without creating a task for each."""
 
     def run_instantly(self, assignment: Assignment) -> Outcome:
-        """What `run` would answer, at once. Does no I/O, has no output and never raises."""
+        """Return the outcome that `run` would return. Does no I/O, writes no output and never raises."""
         ...
 
 
@@ -96,10 +98,12 @@ class ReapingExecutor(Executor, Protocol):
     """An executor whose attempts could outlive this process."""
 
     async def reap(self) -> int:
-        """End whatever is of this node and not of an attempt that runs now: what an earlier start left behind, what
-        slipped out of an attempt. Returns how many were ended. Raises Unavailable when that cannot be known."""
+        """Kill this node's processes or containers that belong to no running attempt, and return their number.
+
+        Raises Unavailable if they cannot be listed.
+        """
         ...
 
 
 class Unavailable(Exception):
-    """Attempts of this kind cannot run on this node now; the message is one line for a person."""
+    """This node cannot run attempts of this target type at the moment."""

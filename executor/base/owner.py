@@ -1,4 +1,4 @@
-"""Who starts processes and containers: the names by which they are found again."""
+"""Labels and marks that identify the processes and containers of a node."""
 
 from __future__ import annotations
 
@@ -7,24 +7,24 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Owner:
-    """One start of one node of one cluster."""
+    """One start of a node in a cluster."""
 
     cluster: str
     node: str
     incarnation: str
-    """One start of the node, told apart from those before."""
+    """An id that differs for every start of the node."""
 
     @property
     def labels(self) -> dict[str, str]:
-        """What all containers of the node have, whichever start made them."""
+        """The Docker labels of all containers of this node, from any start."""
         return {"horae.cluster": self.cluster, "horae.node": self.node}
 
     @property
     def prefix(self) -> str:
-        """What the marks of all processes of the node begin with."""
+        """The prefix of the process marks of this node, from any start."""
         return f"{self.cluster}/{self.node}/"
 
     @property
     def mark(self) -> str:
-        """What the processes of this start are marked with."""
+        """The mark of the processes created since this start."""
         return f"{self.prefix}{self.incarnation}"

@@ -1,9 +1,8 @@
-"""Addresses that a job must not reach: link-local ones and the metadata services of clouds.
+"""Egress rules: the addresses that jobs may call.
 
-Whoever may create a job chooses a URL that THIS machine calls, so a metadata service would hand the machine's own
-credentials to them. Private and loopback addresses stay allowed: most targets live there.
-The check that counts happens when a socket is made (egress_rules.py), on the address that is really used: whatever
-a name resolved to before, and however the address was spelled (decimal, hex, octal, mapped into IPv6).
+A job's author chooses a URL that the node calls, so a cloud metadata service would expose the machine's credentials.
+Link-local and metadata addresses are therefore blocked by default. The rules are enforced when a socket is created, on
+the address in use. That covers DNS rebinding, redirects and unusual spellings (decimal, hex, IPv4 inside IPv6).
 """
 
 from __future__ import annotations
@@ -31,28 +30,28 @@ METADATA = frozenset(
     )
 )
 _LAST_32_BITS = tuple(map(ipaddress.IPv6Network, ("::/96", "::ffff:0:0:0/96", "64:ff9b::/96", "64:ff9b:1::/48")))
-"""IPv4-compatible, IPv4-translated (RFC 2765) and NAT64: the IPv4 address stands at the end."""
+"""IPv4-compatible, IPv4-translated (RFC 2765) and NAT64 networks, whose last 32 bits are an IPv4 address."""
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 
-class AddressRefused(OSError):
-    """The target's address is one that this node does not call."""
+class AddressBlocked(OSError):
+    """The egress rules block the target's address."""
 
 
-def refusal(address: str) -> str | None:
-    """Why this node does not call `address` (an IP address in text, a zone index allowed); None when it may."""
+def block_reason(address: str) -> str | None:
+    """Return the reason if `address` is link-local or a metadata service, or None. A zone index is allowed."""
     plain = ipaddress.ip_address(address.partition("%")[0])
     for candidate in (plain, *embedded_addresses(plain)):
         if any(candidate in network for network in LINK_LOCAL):
-            return f"{address} is link-local; this node does not call link-local addresses"
+            return f"{address} is link-local, and jobs may not call link-local addresses"
         if candidate in METADATA:
-            return f"{address} is a cloud's metadata service; this node does not call those"
+            return f"{address} is a cloud metadata service, which jobs may not call"
     return None
 
 
 def embedded_addresses(address: Address) -> Iterator[ipaddress.IPv4Address]:
-    """The IPv4 addresses that a router or the kernel may make of an IPv6 one."""
+    """Yield the IPv4 addresses to which a router or the kernel may translate an IPv6 address."""
     if not isinstance(address, ipaddress.IPv6Address):
         return
     if address.ipv4_mapped is not None:
@@ -66,7 +65,7 @@ def embedded_addresses(address: Address) -> Iterator[ipaddress.IPv4Address]:
 
 
 def literal_address(host: str) -> str | None:
-    """The address that `host` spells without any look-up, in whatever form the resolver would take; None for a name."""
+    """Return the IP address that `host` spells in any form that the resolver accepts, or None for a host name."""
     try:
         return str(ipaddress.ip_address(host.partition("%")[0]))
     except ValueError:
@@ -77,28 +76,25 @@ def literal_address(host: str) -> str | None:
         return None
 
 
-# Which addresses this node calls for jobs: link-local ones and metadata services never unless it was told to, its own
-# machine only if it serves that alone, and others as its operator says.  Judged when a socket is made, on the address
-# that is really used: after the look-up of a name, for each redirect, and for each new connection (egress.py says
-# why).
-
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 _LOCALHOST = {4: ipaddress.ip_address("127.0.0.1"), 6: ipaddress.ip_address("::1")}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class EgressRules:
-    """`allow` goes before `deny` and before what is said of loopback; nothing but `allow_link_local` lets link-local
-    and metadata addresses pass."""
+    """A node's egress rules.
+
+    `allow` overrides `deny` and `allow_loopback`. Only `allow_link_local` permits link-local and metadata addresses.
+    """
 
     allow_link_local: bool = False
     allow_loopback: bool = True
     allow: tuple[Network, ...] = ()
     deny: tuple[Network, ...] = ()
 
-    def refusal(self, address: str) -> str | None:
-        """Why this node does not call `address` (an IP address in text, a zone index allowed); None when it may."""
-        reason = None if self.allow_link_local else refusal(address)
+    def block_reason(self, address: str) -> str | None:
+        """Return why jobs may not call the IP address, or None if they may. A zone index is allowed."""
+        reason = None if self.allow_link_local else block_reason(address)
         if reason is not None:
             return reason
         plain = ipaddress.ip_address(address.partition("%")[0])
@@ -108,23 +104,22 @@ class EgressRules:
         if any(one.is_unspecified or one == _LOCALHOST[6] for one in candidates):
             candidates += (_LOCALHOST[plain.version], _LOCALHOST[4])  # they reach the same local listeners
         if not self.allow_loopback and any(one.is_loopback for one in candidates):
-            return f"{address} is this machine; start the node with --allow-egress {_span(plain)} to let jobs call it"
+            return f"{address} is a loopback address; to allow it, start the node with --allow-egress {_span(plain)}"
         if any(_is_in(one, self.deny) for one in candidates):
-            return f"{address} is among the addresses that this node does not call (--deny-egress)"
+            return f"{address} is blocked by --deny-egress"
         return None
 
     def guarded_socket(self, address_info: tuple[Any, ...]) -> socket.socket:
-        """A socket for one address of a name, as aiohttp's connector asks for it. Raises AddressRefused before
-        anything is sent."""
+        """Create a socket for aiohttp's connector. Raises AddressBlocked before anything is sent."""
         family, kind, protocol, _, address = address_info
-        reason = self.refusal(address[0])
+        reason = self.block_reason(address[0])
         if reason is not None:
-            raise AddressRefused(reason)
+            raise AddressBlocked(reason)
         return socket.socket(family, kind, protocol)
 
 
 def parse_networks(text: str) -> tuple[Network, ...]:
-    """'10.0.0.0/8,192.168.1.7' as networks; '' is none. Raises ValueError, whose text says which is none."""
+    """Parse a comma-separated list such as `10.0.0.0/8,192.168.1.7`. Raises ValueError naming the invalid item."""
     return tuple(_network(part.strip()) for part in text.split(",") if part.strip())
 
 
@@ -132,11 +127,11 @@ def _network(text: str) -> Network:
     try:
         return ipaddress.ip_network(text)
     except ValueError as error:
-        raise ValueError(f"{text!r} is no network such as 10.0.0.0/8, fd00::/8 or 192.168.1.7: {error}") from None
+        raise ValueError(f"{text!r} is not a network such as 10.0.0.0/8, fd00::/8 or 192.168.1.7: {error}") from None
 
 
 def _as_called(address: Address) -> Address:
-    """What the kernel makes of it. Other addresses within one may be reached some other way, so they allow nothing."""
+    """Unwrap an IPv4-mapped address. Other embedded addresses may be routed elsewhere, so `allow` ignores them."""
     mapped = address.ipv4_mapped if isinstance(address, ipaddress.IPv6Address) else None
     return address if mapped is None else mapped
 

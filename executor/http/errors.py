@@ -1,6 +1,6 @@
-"""Why an HTTP attempt failed, in one line for a person.
+"""One-line descriptions of failed HTTP attempts.
 
-Never a traceback, and never the URL as it is: its query, its user part or a header may carry a secret.
+A description never contains a traceback or the full URL, whose query or user part may hold a secret.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ import aiohttp
 from yarl import URL
 
 from executor.base.text import one_line
-from executor.http.egress import AddressRefused
-from executor.http.redirects import RedirectRefused
+from executor.http.egress import AddressBlocked
+from executor.http.redirects import RedirectRejected
 from executor.http.session import HeadTooLarge
 from executor.http.urls import InvalidUrl, plain_url, resolve_location
 
@@ -24,24 +24,25 @@ _RETRY_AFTER_STATUSES = frozenset({429, 503})
 
 
 def describe_status(response: aiohttp.ClientResponse) -> str:
-    """What a status that is not a success says, and for a redirect what to do about it."""
+    """Describe an unsuccessful status. For a redirect, add the location and a suggestion."""
     status = f"HTTP {response.status} {response.reason or ''}".strip()
     location = response.headers.get("Location")
     if 300 <= response.status < 400 and location is not None:
         where = _where(response.url, location)
-        return one_line(f"{status} to {where}: not followed; let the job's url name the final address")
+        return one_line(f"{status} to {where}: not followed; set the job's url to the final address")
     return one_line(status)
 
 
 def describe_error(error: BaseException) -> str:
-    """What went wrong before there was a complete answer."""
+    """Describe an error that occurred before the response was complete."""
     return one_line(_describe(error))
 
 
 def retry_after_s(status: int, headers: Mapping[str, str]) -> float | None:
-    """How long the target asks to be left alone (429 and 503 only), maybe for ever; None when it does not say.
+    """Return the Retry-After delay of a 429 or 503 response in seconds, uncapped, or None.
 
-    A date counts from the target's own Date header, so that no clock of ours, right or wrong, takes part."""
+    A date is measured from the response's own Date header, so this node's clock has no effect.
+    """
     text = headers.get("Retry-After", "").strip()
     if status not in _RETRY_AFTER_STATUSES or not text:
         return None
@@ -72,7 +73,7 @@ def _where(base: URL, location: str) -> str:
 
 def _describe(error: BaseException) -> str:
     match error:
-        case RedirectRefused() | HeadTooLarge():
+        case RedirectRejected() | HeadTooLarge():
             return str(error)
         case aiohttp.ClientConnectorDNSError():
             return f"cannot resolve {error.host}: {_os_reason(error.os_error)}"
@@ -83,25 +84,25 @@ def _describe(error: BaseException) -> str:
         case aiohttp.ClientConnectorError():
             return f"cannot connect to {error.host}:{error.port}: {_os_reason(error.os_error)}"
         case aiohttp.ServerTimeoutError():
-            return "cannot connect: the host does not answer"
+            return "cannot connect: the connection timed out"
         case aiohttp.ClientPayloadError():
-            return "the answer ended before it was complete"
+            return "the response ended before it was complete"
         case aiohttp.ClientResponseError():
-            return "the answer is not valid HTTP"
+            return "the response is not valid HTTP"
         case InvalidUrl() | aiohttp.InvalidURL() | aiohttp.NonHttpUrlClientError():
             return "the target's url is not valid"
         case aiohttp.ClientError():
-            return "the connection was closed without an answer"
+            return "the connection was closed without a response"
         case _:
-            return f"the attempt broke off: {type(error).__name__}"
+            return f"the request failed: {type(error).__name__}"
 
 
 def _os_reason(error: OSError) -> str:
-    if isinstance(error, AddressRefused):
+    if isinstance(error, AddressBlocked):
         return str(error)
     if isinstance(error, SSLError):
         return error.reason or str(error)
-    if error.errno is not None and error.errno > 0:  # a look-up's errors are negative, and their text is the better one
+    if error.errno is not None and error.errno > 0:  # DNS errors have negative numbers and their own text
         return os.strerror(error.errno)
     return error.strerror or str(error)
 

@@ -1,8 +1,8 @@
-"""Where a redirect leads, decided without a socket: the next request, or why there is none.
+"""Build the request that follows a redirect. Does no I/O.
 
-The rules are those of browsers and curl (RFC 9110, 15.4; Fetch, 4.4), but stricter where a secret could leave: what the
-job says for its own host stays there, and no step leads from https to http. The address of each host is judged when its
-socket is made (egress.py), as that of the first.
+The rules are those of browsers and curl (RFC 9110, 15.4; Fetch, 4.4), with two restrictions that protect secrets: a
+job's own headers are never sent to another host, and https is never downgraded to http. The egress rules apply to every
+hop.
 """
 
 from __future__ import annotations
@@ -14,21 +14,21 @@ from multidict import CIMultiDict
 from yarl import URL
 
 from executor.http.request import DEFAULT_HEADERS, HttpCall
-from executor.http.urls import InvalidUrl, plain_url, resolve_location, url_fault
+from executor.http.urls import InvalidUrl, plain_url, resolve_location, url_error
 
 REDIRECTS_MAX = 5
-"""Of one attempt; more are a loop, or a target that should be told its address."""
+"""Per attempt."""
 STATUSES = frozenset({301, 302, 303, 307, 308})
 _KEEPS_METHOD = frozenset({307, 308})
 _BODY_HEADERS = frozenset({"content-type", "content-encoding", "content-language"})
 
 
-class RedirectRefused(Exception):
-    """A redirect that is not followed; the message says why, without a secret."""
+class RedirectRejected(Exception):
+    """A redirect that is not followed. The message gives the reason and contains no secret."""
 
 
 def redirected(call: HttpCall, status: int, headers: Mapping[str, str], *, allow_link_local: bool) -> HttpCall:
-    """The request that the redirect asks for. Raises RedirectRefused."""
+    """Return the request that follows the redirect. Raises RedirectRejected."""
     url = _next_url(call.url, headers.get("Location", ""), allow_link_local)
     if _becomes_get(status, call.method):
         call = _without_body(call)
@@ -40,23 +40,22 @@ def redirected(call: HttpCall, status: int, headers: Mapping[str, str], *, allow
 def _next_url(base: URL, location: str, allow_link_local: bool) -> URL:
     try:
         url = resolve_location(base, location)
-        fault = url_fault(str(url), allow_link_local)
+        problem = url_error(str(url), allow_link_local)
     except InvalidUrl as error:
-        raise RedirectRefused(f"redirected to an invalid address: it {error}") from None
-    if fault is not None:
-        raise RedirectRefused(f"redirected to an address that cannot be called: it {fault}")
+        raise RedirectRejected(f"redirected to an invalid address: it {error}") from None
+    if problem is not None:
+        raise RedirectRejected(f"redirected to an address that cannot be called: it {problem}")
     if base.scheme == "https" and url.scheme == "http":
-        raise RedirectRefused(f"redirected to {plain_url(url)}, from https to http: that is not followed")
+        raise RedirectRejected(f"redirected to {plain_url(url)}: redirects from https to http are not followed")
     return url
 
 
 def _for_another_host(call: HttpCall, url: URL) -> HttpCall:
-    """Nothing that could be a credential goes to a host that the job does not name, not even on a way back from it.
-    Without its body the request would be another one, so that with a secret in it is not sent at all."""
+    """Remove credentials for the rest of the redirect chain. A request with a secret in its body is not sent."""
     if call.is_body_secret:
-        raise RedirectRefused(
-            f"redirected to {plain_url(url)}, another host: not followed with a secret in the body or Content-Type; "
-            f"let the job's url name the final address"
+        raise RedirectRejected(
+            f"redirected to another host, {plain_url(url)}: not followed with a secret in the body or Content-Type; "
+            f"set the job's url to the final address"
         )
     headers = CIMultiDict(DEFAULT_HEADERS)
     headers.update((name, value) for name, value in call.headers.items() if name.lower() not in call.private)
@@ -64,7 +63,7 @@ def _for_another_host(call: HttpCall, url: URL) -> HttpCall:
 
 
 def _becomes_get(status: int, method: str) -> bool:
-    """303 says that the result is to be fetched from there; of 301 and 302 after a POST everybody makes a GET."""
+    """Return True if the next request is a GET: after a 303, or after a POST that received 301 or 302."""
     if status in _KEEPS_METHOD:
         return False
     return method == "POST" if status != 303 else method not in ("GET", "HEAD")

@@ -1,6 +1,6 @@
-"""One HTTP attempt as plain values: what is sent, decided without a socket.
+"""Build the request of an HTTP attempt. Does no I/O.
 
-The headers with which a target deduplicates are Horae's alone: a job's own headers can neither replace nor add to them.
+A job cannot override or add to the Horae-* and Idempotency-Key headers, which targets use for deduplication.
 """
 
 from __future__ import annotations
@@ -21,20 +21,19 @@ from executor.http.urls import parse_url, split_credentials
 
 METHODS = ("GET", "HEAD", "OPTIONS", "POST", "PUT", "PATCH", "DELETE")
 METHODS_WITHOUT_BODY = frozenset({"GET", "HEAD", "OPTIONS", "DELETE"})
-"""A body means little to these, so the default one is left out unless there are args to tell."""
+"""These methods send no body unless the job has args or an explicit body."""
 RESERVED_PREFIX = "horae-"
 IDEMPOTENCY_KEY = "idempotency-key"
 FRAMING_HEADERS = frozenset(
     {"connection", "content-length", "expect", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"}
 )
-"""They belong to the connection; a wrong one would let one request smuggle another."""
+"""Jobs may not set these, because a wrong value allows request smuggling."""
 DEFAULT_HEADERS = {"User-Agent": "Horae", "Accept": "*/*", "Accept-Encoding": "identity"}
-"""Not packed: what is kept as the run's log must be readable, and a small answer must not unpack into a huge one."""
+"""Compression is disabled so that the run log is readable and a small response cannot expand into a huge one."""
 PRIVATE_HEADERS = frozenset(
     {"authorization", "cookie", "proxy-authorization", "horae-callback-url", "horae-completion-token"}
 )
-"""With a job's own headers, what a redirect does not take to another host. Where the API is, only the job's own need
-know."""
+"""Never forwarded to another host on a redirect, like the job's own headers."""
 ACCEPTED = 202
 COMPLETION_HEADER = "Horae-Completion"
 COMPLETES_LATER = "async"
@@ -46,17 +45,17 @@ _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class HttpCall:
-    """A request ready to be sent, and how its answer is judged."""
+    """A request that is ready to send, and the rules for evaluating its response."""
 
     method: str
     url: URL = field(repr=False)
-    """Without credentials: they are in the headers."""
+    """The URL without credentials, which are moved to the headers."""
     headers: CIMultiDict[str] = field(repr=False)
     private: frozenset[str]
-    """Names of headers, in lower case, that no other host may see."""
+    """Lowercase names of the headers that must not be sent to another host."""
     body: bytes | None = field(repr=False)
     is_body_secret: bool
-    """Whether no other host may see the body and what is said about it."""
+    """True if the body and its Content-Type must not be sent to another host."""
     success: frozenset[int]
     verify_tls: bool
     follow_redirects: bool
@@ -64,7 +63,7 @@ class HttpCall:
     run_id: str
 
     def headers_at(self, unix_s: float) -> CIMultiDict[str]:
-        """All headers of a request that is sent now."""
+        """Return the headers, signed with the given Unix time in seconds if the job has a signing secret."""
         if self.signing_key is None:
             return self.headers
         signature = signature_headers(
@@ -76,8 +75,7 @@ class HttpCall:
 
 
 def build_call(assignment: Assignment) -> HttpCall:
-    """The request of this attempt. Raises ValueError (in words for a person) or KeyError if the target is not a
-    valid http target."""
+    """Build the attempt's request. Raises ValueError or KeyError if the target is invalid."""
     target = assignment.target
     method = str(target.get("method", "POST")).upper()
     body, content_type = _body(method, target.get("body"), assignment.args)
@@ -102,7 +100,7 @@ def build_call(assignment: Assignment) -> HttpCall:
 
 
 def _signing_key(secret: str) -> bytes:
-    """One that a secret of the team is for cannot be judged before."""
+    """Parse the signing secret. One that comes from a secret reference could not be validated earlier."""
     try:
         return signing_key(secret)
     except ValueError as error:
@@ -110,29 +108,29 @@ def _signing_key(secret: str) -> bytes:
 
 
 def _url(text: str, own: Mapping[str, str]) -> tuple[URL, dict[str, str]]:
-    """The URL, and its user part as a header: so that it goes where the URL says, and no further."""
+    """Parse the URL and move its credentials to an Authorization header, which redirects do not forward."""
     try:
         url, authorization = split_credentials(parse_url(text))
     except (ValueError, TypeError):
-        raise ValueError("its url is not one") from None
+        raise ValueError("its url cannot be parsed") from None
     if authorization and any(name.lower() == "authorization" for name in own):
-        raise ValueError("its url has credentials and there is an Authorization header too")
+        raise ValueError("it has both credentials in the url and an Authorization header")
     return url, authorization
 
 
 def is_accepted(status: int, headers: Mapping[str, str]) -> bool:
-    """Whether the answer says that the target completes the attempt itself, later: 202 alone is an ordinary success."""
+    """Return True if the target will complete the attempt asynchronously. A plain 202 is an ordinary success."""
     return status == ACCEPTED and headers.get(COMPLETION_HEADER, "").strip().lower() == COMPLETES_LATER
 
 
-def header_fault(name: str, value: str) -> str | None:
-    """Why a job may not send this header; None when it may."""
+def header_error(name: str, value: str) -> str | None:
+    """Return why a job may not send this header, or None if it may."""
     if not _TOKEN.fullmatch(name):
         return "is not a valid header name"
     if name.lower().startswith(RESERVED_PREFIX) or name.lower() == IDEMPOTENCY_KEY:
         return "is set by Horae on every attempt and cannot be overridden"
     if name.lower() in FRAMING_HEADERS:
-        return "belongs to the connection and cannot be set by a job"
+        return "controls the connection and cannot be set by a job"
     if _CONTROL.search(value):
         return "has a line break or control character in its value"
     return None
@@ -151,9 +149,9 @@ def _headers(assignment: Assignment, own: Mapping[str, Any], content_type: str |
     if content_type is not None:
         headers["Content-Type"] = content_type
     for name, value in own.items():
-        fault = header_fault(name, value)
-        if fault is not None:
-            raise ValueError(f"header {name!r} {fault}")
+        problem = header_error(name, value)
+        if problem is not None:
+            raise ValueError(f"header {name!r} {problem}")
         headers[name] = value
     headers["Horae-Run-Id"] = assignment.run_id
     headers["Horae-Job-Id"] = assignment.job_id

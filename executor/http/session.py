@@ -1,8 +1,7 @@
 """The HTTP client for untrusted servers, used for targets and webhooks.
 
 aiohttp parses everything a socket delivers and queues every response it finds, without limit. It has no public hook
-below the response, so this module replaces the connector's protocol;
-tests/executor/http/test_executor_floods.py fails if an
+below the response, so this module replaces the connector's protocol. tests/executor/http/test_floods.py fails if an
 upgrade breaks that.
 """
 

@@ -1,6 +1,4 @@
-"""Signatures of requests, as version 1 of the Standard Webhooks specification has them (standardwebhooks.com): a target
-that shares the secret can tell who called it, with what, and when.
-"""
+"""Request signatures according to Standard Webhooks, version 1 (standardwebhooks.com)."""
 
 from __future__ import annotations
 
@@ -11,19 +9,21 @@ import hmac
 
 PREFIX = "whsec_"
 KEY_BYTES_MIN, KEY_BYTES_MAX = 24, 64
-"""What the specification asks of a key."""
+"""The key size that the specification requires."""
 PLAIN_CHARS_MIN, PLAIN_CHARS_MAX = 16, 256
 HEADER_PREFIX = "webhook-"
 MASK = "whsec_********"
-"""What is shown in the place of a secret."""
-_FORMS = f"write {PREFIX} and the base64 of {KEY_BYTES_MIN} to {KEY_BYTES_MAX} random bytes"
+"""Shown in API responses instead of the signing secret."""
+_FORMS = f"use {PREFIX} followed by {KEY_BYTES_MIN} to {KEY_BYTES_MAX} random bytes in base64"
 
 
 def signing_key(secret: str) -> bytes:
-    """The key that a secret stands for: the bytes behind the prefix, or without it the text itself. Raises ValueError,
-    its message saying what to write instead and nothing of the secret."""
+    """Return the key: the base64-decoded bytes after `whsec_`, or else the text itself.
+
+    Raises ValueError with a message that does not contain the secret.
+    """
     if secret == MASK:
-        raise ValueError("is what is shown in the place of a secret; write the secret itself")
+        raise ValueError("is the mask that responses show instead of the secret; send the real secret")
     if not secret.startswith(PREFIX):
         return _plain_key(secret)
     try:
@@ -37,13 +37,12 @@ def signing_key(secret: str) -> bytes:
 
 def _plain_key(secret: str) -> bytes:
     if not PLAIN_CHARS_MIN <= len(secret) <= PLAIN_CHARS_MAX:
-        raise ValueError(f"must have {PLAIN_CHARS_MIN} to {PLAIN_CHARS_MAX} characters; better {_FORMS}")
+        raise ValueError(f"must have {PLAIN_CHARS_MIN} to {PLAIN_CHARS_MAX} characters; preferably {_FORMS}")
     return secret.encode()
 
 
 def signature_headers(key: bytes, *, message_id: str, timestamp_s: int, body: bytes) -> dict[str, str]:
-    """The three headers of a request that is sent at this unix time. The id is the same for every attempt, so that a
-    receiver can drop repeats."""
+    """Return the three signature headers. `message_id` is the same for every attempt, so receivers can deduplicate."""
     signed = f"{message_id}.{timestamp_s}.".encode() + body
     signature = base64.b64encode(hmac.new(key, signed, hashlib.sha256).digest()).decode()
     return {

@@ -1,5 +1,4 @@
-"""Which HTTP statuses count as success: a list of codes, ranges and classes, such as "2xx", "200,204" or
-"200-299,304"."""
+"""Parser for `success_codes`: a list of statuses, ranges and classes, such as `2xx` or `200-299,304`."""
 
 from __future__ import annotations
 
@@ -17,7 +16,7 @@ _FORMS = "write codes (200), ranges (200-299) or classes (2xx), separated by com
 
 @lru_cache(maxsize=1024)
 def parse_success_codes(text: str) -> frozenset[int]:
-    """The statuses that `text` names. Raises ValueError, its message saying what to write instead."""
+    """Return the statuses that `text` lists. Raises ValueError with a suggestion."""
     if len(text) > SUCCESS_CODES_CHARS_MAX:
         raise ValueError(f"is longer than {SUCCESS_CODES_CHARS_MAX} characters")
     if not text.strip():
@@ -33,12 +32,12 @@ def _parse_item(item: str) -> range:
         return _checked(int(item), int(item), item)
     if match := _RANGE.fullmatch(item):
         return _checked(int(match[1]), int(match[2]), item)
-    raise ValueError(f"{item!r} is not understood; {_FORMS}")
+    raise ValueError(f"{item!r} is not a status, range or class; {_FORMS}")
 
 
 def _checked(first: int, last: int, item: str) -> range:
     if not STATUS_MIN <= first <= STATUS_MAX or not STATUS_MIN <= last <= STATUS_MAX:
-        raise ValueError(f"{item!r} is outside of {STATUS_MIN}-{STATUS_MAX}")
+        raise ValueError(f"{item!r} is outside {STATUS_MIN}-{STATUS_MAX}")
     if first > last:
         raise ValueError(f"{item!r} is backwards; write {last}-{first}")
     return range(first, last + 1)

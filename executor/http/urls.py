@@ -1,4 +1,4 @@
-"""The one parser of target and webhook URLs: admission, requests and redirects all use `parse_url`."""
+"""URL parsing for targets and webhooks. Validation, requests and redirects all use `parse_url`."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from urllib.parse import urljoin
 from aiohttp import BasicAuth
 from yarl import URL
 
-from executor.http.egress import literal_address, refusal
+from executor.http.egress import block_reason, literal_address
 
 _AUTHORITY = re.compile(
     r"https?://([^/?#\\\[\]]*@)?(\[[0-9a-f:.]+(%[\w.-]+)?\]|[^/?#\\\[\]@:]*)(:[0-9]*)?([/?#]|\Z)", re.I | re.ASCII
 )
 """Brackets only around an IPv6 address, and no backslash: URL libraries disagree about anything else."""
 _HOST = re.compile(r"(?=.{1,254}\Z)([\w-]{1,63}\.)*[\w-]{1,63}\.?", re.ASCII)
-"""What a resolver can be asked for, in ASCII; which names there are is its business."""
+"""The syntax of a host name in ASCII."""
 
 
 class InvalidUrl(ValueError):
@@ -27,7 +27,7 @@ def parse_url(text: str) -> URL:
     if re.search(r"[\x00-\x20\x7f]", text):
         raise InvalidUrl("has a space or control character; percent-encode it")
     if not text.lower().startswith(("http://", "https://")):
-        raise InvalidUrl("must begin with http:// or https://")
+        raise InvalidUrl("must start with http:// or https://")
     if not _AUTHORITY.match(text):
         raise InvalidUrl("is not a valid URL; check host and port, and percent-encode the user name and password")
     try:
@@ -37,9 +37,9 @@ def parse_url(text: str) -> URL:
     except (ValueError, IndexError):
         raise InvalidUrl("is not a valid URL") from None
     if not has_host:
-        raise InvalidUrl("names no host; write an absolute URL such as https://example.com/hook")
+        raise InvalidUrl("has no host; write an absolute URL such as https://example.com/hook")
     if not _HOST.fullmatch(str(url.raw_host)) and not (":" in str(url.raw_host) and literal_address(str(url.raw_host))):
-        raise InvalidUrl("names a host that cannot exist; its labels have 1 to 63 characters")
+        raise InvalidUrl("has an invalid host name; each label must have 1 to 63 characters")
     return url
 
 
@@ -58,23 +58,23 @@ def split_credentials(url: URL) -> tuple[URL, dict[str, str]]:
     return (url, {}) if login is None else (url.with_user(None), {"Authorization": login.encode()})
 
 
-def url_fault(text: str, allow_link_local: bool) -> str | None:
+def url_error(text: str, allow_link_local: bool) -> str | None:
     """Return why a job may not call this URL, or None. Does not resolve names."""
     try:
         host = str(parse_url(text).raw_host)
     except InvalidUrl as error:
         return str(error)
-    address = literal_address(host.removesuffix("."))  # with the dot that ends a full name it would not be called
-    return None if address is None else _address_fault(host, address, allow_link_local)
+    address = literal_address(host.removesuffix("."))  # a trailing dot must not hide an IP address
+    return None if address is None else _address_error(host, address, allow_link_local)
 
 
-def _address_fault(host: str, address: str, allow_link_local: bool) -> str | None:
-    refused = None if allow_link_local else refusal(address)
+def _address_error(host: str, address: str, allow_link_local: bool) -> str | None:
+    refused = None if allow_link_local else block_reason(address)
     if refused is None and ":" not in host and host != address:
-        return f"spells an address in an unusual way; write {address}"
+        return f"has an IP address in a non-standard form; write {address}"
     return refused
 
 
 def plain_url(url: URL) -> str:
-    """Without what may be secret: user part, query, fragment."""
+    """Return the URL without the parts that may hold a secret: user, query and fragment."""
     return str(url.with_user(None).with_query(None).with_fragment(None))

@@ -1,4 +1,4 @@
-"""One webhook message to one receiver: a POST, bounded in time, under the same egress rules as http targets."""
+"""Send notification webhooks, under the same egress rules as HTTP targets."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from executor.http.session import open_session
 from executor.http.urls import parse_url, split_credentials
 
 TIMEOUT_S = 10.0
-"""From the look-up to the head of the answer. A receiver that takes longer is asked again."""
+"""From the DNS lookup to the response headers."""
 CONNECTIONS_MAX = 64
 
 
 class WebhookSender:
-    """Sends messages. Made outside or inside a loop, used in one; its connections are apart from those of the runs."""
+    """Sends webhooks on its own connections. It can be created outside an event loop, but must be used in only one."""
 
     def __init__(
         self,
@@ -35,14 +35,13 @@ class WebhookSender:
         self._session: aiohttp.ClientSession | None = None
 
     async def send(self, url: str, body: bytes, headers: Mapping[str, str]) -> str | None:
-        """None when the receiver answered 2xx; else one line that says why not. Raises nothing that a receiver does.
-        Follows no redirect."""
+        """POST `body`. Return None after a 2xx response, otherwise a one-line reason. Redirects are not followed."""
         try:
             async with asyncio.timeout(self._timeout_s) as limit:
                 return await self._post(url, body, headers)
-        # Whatever a library makes of a receiver is a failed try, not a dead node.
+        # An unexpected library error must fail the delivery, not the node.
         except Exception as error:
-            return f"no answer within {self._timeout_s:g} s" if limit.expired() else describe_error(error)
+            return f"no response within {self._timeout_s:g} s" if limit.expired() else describe_error(error)
 
     async def close(self) -> None:
         if self._session is not None:
@@ -50,7 +49,7 @@ class WebhookSender:
 
     async def _post(self, url: str, body: bytes, headers: Mapping[str, str]) -> str | None:
         address, authorization = split_credentials(parse_url(url))
-        # The answer's body is of no use: the connection is closed with it, however long it is.
+        # The response body is never read, so its size does not matter.
         async with self._open_session().post(
             address, data=body, headers={**headers, **authorization}, allow_redirects=False
         ) as response:

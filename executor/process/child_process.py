@@ -1,4 +1,4 @@
-"""One process that this node started: its group, its output, its end, on the event loop and without blocking it."""
+"""Start a child process, and watch its output and exit without blocking the event loop."""
 
 from __future__ import annotations
 
@@ -16,28 +16,26 @@ from executor.base.pacing import PacedStream
 from executor.process.process_marks import pidfd_open
 
 READ_BYTES = 64 * 1024
-"""As much as a pipe holds."""
-READ_REST_S = 0.005
-"""How long a pipe is left alone after each read: a program that writes without end, or byte by byte, is held to 200
-reads and some 13 MB a second, and does not take the node's loop for itself."""
+"""The default capacity of a pipe."""
+READ_PAUSE_S = 0.005
+"""The pause after each read. It limits a program to 200 reads (about 13 MB) per second."""
 LAST_READS_MAX = 17
 """A pipe holds 1 MiB at most."""
 
 
 class _NoOutput:
-    """Implements executor.base.interface.OutputSink."""
+    """An OutputSink that discards everything."""
 
     def write(self, data: bytes) -> None:
-        """Dropped."""
+        pass
 
 
 NO_OUTPUT = _NoOutput()
-"""Of a process that nobody waits for."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ProcessPlan:
-    """What is started: its first argument is the path of the program."""
+    """The arguments, environment and working directory of a process. `argv[0]` is the program's path."""
 
     argv: Sequence[str]
     environment: Mapping[str, str] = field(repr=False)
@@ -46,7 +44,7 @@ class ProcessPlan:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Spawned:
-    """A process that runs, a handle that tells its end (a pidfd), and the read end of its output."""
+    """A running process, its pidfd (`handle`) and the read end of its output pipe."""
 
     process: subprocess.Popen[bytes]
     handle: int
@@ -54,8 +52,10 @@ class Spawned:
 
 
 def spawn(plan: ProcessPlan) -> Spawned:
-    """Start a process in a session and group of its own, without standard input, its output into one pipe. Blocks for
-    the time of an exec (0.2 ms; the interpreter is not copied). Raises OSError or ValueError."""
+    """Start a process in a new session, with no stdin and with stdout and stderr on one pipe.
+
+    Blocks for about 0.2 ms. Raises OSError or ValueError.
+    """
     with ExitStack() as undo:
         read_end, write_end = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         undo.callback(os.close, read_end)
@@ -88,7 +88,7 @@ def _end(process: subprocess.Popen[bytes]) -> None:
 
 
 class Child:
-    """Watches a process that was started: hands its output on, notices its end and ends its group with it."""
+    """A running process. Copies its output to a sink and kills its process group when it exits."""
 
     def __init__(
         self, spawned: Spawned, output: OutputSink, on_end: Callable[[Child], object] = lambda _: None
@@ -97,7 +97,7 @@ class Child:
         self._process = spawned.process
         self._output_end = spawned.output
         self._stream = PacedStream(output.write, self._on_written)
-        self._tell_end = on_end
+        self._notify_exit = on_end
         self._rest: asyncio.TimerHandle | None = None
         self._handle = spawned.handle
         self.ended = asyncio.Event()
@@ -106,37 +106,37 @@ class Child:
 
     @property
     def code(self) -> int:
-        """The exit code, or minus the signal that killed it; once it has ended."""
+        """The exit code, or the negated signal number. Valid only after the process has exited."""
         code = self._process.returncode
-        assert code is not None, "asked before the end"
+        assert code is not None, "the process is still running"
         return code
 
     async def wait_ended(self, timeout_s: float) -> bool:
-        """Whether it has, in that time at the latest."""
+        """Wait up to `timeout_s` and return True if the process has exited."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self.ended.wait()
         return self.ended.is_set()
 
     def mute(self) -> None:
-        """Drop what it still puts out: nobody waits for it any more."""
+        """Discard any further output."""
         self._stream.consume = NO_OUTPUT.write
 
     def signal_group(self, number: signal.Signals) -> None:
-        """To all of its group. The number of the group cannot be another's: its leader is not waited for before."""
+        """Signal the process group. Its id cannot have been reused, because the leader has not been reaped yet."""
         if not self.ended.is_set():
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(self._process.pid, number)
 
     def _on_end(self) -> None:
-        """What it left in its group ends with it; then all that was written is in the pipe."""
+        """Kill the rest of the process group, so that the pipe holds all remaining output."""
         self._loop.remove_reader(self._handle)
         os.close(self._handle)
         self.signal_group(signal.SIGKILL)
         self._process.wait()
         self._drain()
         self.ended.set()
-        self._tell_end(self)
+        self._notify_exit(self)
 
     def _on_output(self) -> None:
         data = os.read(self._output_end, READ_BYTES)
@@ -148,14 +148,14 @@ class Child:
 
     def _on_written(self) -> None:
         if self._output_end >= 0:
-            self._rest = self._loop.call_later(READ_REST_S, self._read_on)
+            self._rest = self._loop.call_later(READ_PAUSE_S, self._read_on)
 
     def _read_on(self) -> None:
         self._rest = None
         self._loop.add_reader(self._output_end, self._on_output)
 
     def _drain(self) -> None:
-        """What the pipe still holds. A process that left the group may hold its other end: nobody waits for that."""
+        """Read what is left in the pipe without waiting: a process that left the group may hold the write end."""
         if self._output_end < 0:
             return
         self._close_reader()

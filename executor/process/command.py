@@ -1,7 +1,8 @@
-"""The command target: one program an attempt, in a process group of its own, on this machine and as this node's user.
+"""The executor for command targets.
 
-There is no shell, no standard input and none of the node's own environment. Whatever way an attempt ends, its group
-ends with it; what left the group is found by its mark (process_marks.py).
+Each attempt runs one program as the node's user, in its own process group, with no shell, no stdin and none of the
+node's environment. The group is killed when the attempt ends. Processes that left the group are found by their mark
+(process_marks.py).
 """
 
 from __future__ import annotations
@@ -13,30 +14,30 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
-from executor.base.environment import own_variables
+from executor.base.environment import attempt_variables
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.base.owner import Owner
 from executor.base.text import one_line
 from executor.process.child_process import NO_OUTPUT, Child, Spawned, spawn
 from executor.process.command_guard import Guard
 from executor.process.command_plan import CannotRun, plan_command
-from executor.process.process_marks import MARK, Environment, end_marked, end_marked_and_wait
+from executor.process.process_marks import MARK, Environment, kill_marked, kill_marked_and_wait
 
 TIMEOUT_GRACE_S = 1.0
-"""Between SIGTERM and SIGKILL when the time is up."""
+"""From SIGTERM to SIGKILL after a timeout."""
 KILL_GRACE_S = 0.2
-"""The same when the attempt's task is cancelled: a node whose lease lapsed has 0.3 s to end what it runs."""
+"""From SIGTERM to SIGKILL after a cancellation. A node whose lease expired has 0.3 s to stop its attempts."""
 KILLED_S = 0.5
-"""How long the system is given to take away what was killed: a process that waits for a broken disk may stay."""
+"""How long to wait for a killed process to exit. One that is blocked on a broken disk may never do so."""
 SPAWNING_MAX = 4
-"""Threads that start processes: one waits for the exec while the loop goes on."""
+"""Threads that start processes, so that exec does not block the event loop."""
 
 T = TypeVar("T")
 Key = tuple[str | None, str | None]
 
 
 class CommandExecutor:
-    """Runs command targets. Implements executor.base.interface.ReapingExecutor."""
+    """Runs command targets. Implements ReapingExecutor."""
 
     def __init__(self, owner: Owner) -> None:
         self._owner = owner
@@ -48,25 +49,25 @@ class CommandExecutor:
         self._active: set[Key] = set()
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
-        key = _key(own_variables(assignment))
+        key = _key(attempt_variables(assignment))
         self._active.add(key)
         try:
             return await self._attempt(assignment, output)
         except CannotRun as error:
             return _failed(str(error))
         except ValueError as error:
-            return _failed(f"the target is not valid: {error}")
+            return _failed(f"invalid target: {error}")
         except OSError as error:
-            return _failed(f"the program cannot be started: {error.strerror or 'the system refuses'}")
+            return _failed(f"the program cannot be started: {error.strerror or 'unknown system error'}")
         finally:
             self._active.discard(key)
 
     async def reap(self) -> int:
-        """End what earlier starts of this node left behind, and what outlived its attempt; returns how many."""
-        return await self._in_thread(end_marked, self._is_leftover)
+        """Kill processes left by earlier starts of this node or by finished attempts, and return their number."""
+        return await self._in_thread(kill_marked, self._is_leftover)
 
     async def close(self) -> None:
-        """Running attempts have been cancelled before; whatever is left of them ends now."""
+        """Kill all remaining processes. The caller cancels running attempts first."""
         self._active.clear()
         if self._spawning:
             await asyncio.wait(self._spawning)
@@ -91,19 +92,19 @@ class CommandExecutor:
             child.mute()
 
     async def _end(self, child: Child, assignment: Assignment, grace_s: float) -> None:
-        """SIGTERM, then SIGKILL; at once if this is cancelled too. What has left the group is looked for."""
-        key = _key(own_variables(assignment))
+        """Send SIGTERM, then SIGKILL (immediately if cancelled), and kill marked processes that left the group."""
+        key = _key(attempt_variables(assignment))
         try:
             child.signal_group(signal.SIGTERM)
             await child.wait_ended(grace_s)
         finally:
             child.signal_group(signal.SIGKILL)
-            with contextlib.suppress(RuntimeError):  # closed meanwhile, which has looked for it
-                self._sweeper.submit(end_marked_and_wait, lambda found: self._is_of(found, key))
-        await child.wait_ended(KILLED_S)  # its end is reported when it is gone: the next attempt may start at once
+            with contextlib.suppress(RuntimeError):  # already closed, and close() has reaped
+                self._sweeper.submit(kill_marked_and_wait, lambda found: self._is_of(found, key))
+        await child.wait_ended(KILLED_S)  # the next attempt may start as soon as this one is reported
 
     async def _spawn(self, assignment: Assignment) -> Spawned:
-        """In a thread. A cancelled task must not lose sight of a process that is just being started."""
+        """Start the process in a thread. If the task is cancelled meanwhile, kill the process once it exists."""
         spawning = self._in_thread(self._spawn_guarded, assignment)
         self._spawning.add(spawning)
         spawning.add_done_callback(self._spawning.discard)
@@ -141,7 +142,7 @@ class CommandExecutor:
 
 
 def _key(environment: Mapping[str, str]) -> Key:
-    """The attempt that a process is of."""
+    """Return the (run id, fencing token) of the attempt that owns a process."""
     return environment.get("HORAE_RUN_ID"), environment.get("HORAE_FENCE_TOKEN")
 
 
@@ -150,11 +151,11 @@ def _failed(detail: str) -> Outcome:
 
 
 def _outcome(code: int) -> Outcome:
-    """Of an exit code, or minus a signal's number. A shell's way of telling a signal is the status."""
+    """Convert a return code to an Outcome. A signal is reported as status 128 + number, as shells do."""
     if code == 0:
         return Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
     if code > 0:
         return Outcome(kind=OutcomeKind.FAILED, status=code, detail=f"exit code {code}")
     name = signal.Signals(-code).name
-    hint = " (cpu_s is used up)" if name == "SIGXCPU" else ""
+    hint = " (cpu_s exceeded)" if name == "SIGXCPU" else ""
     return Outcome(kind=OutcomeKind.FAILED, status=128 - code, detail=f"killed by {name}{hint}")

@@ -1,4 +1,4 @@
-"""The guard of a node's commands: a small process of its own that ends them if the node dies without doing so."""
+"""The guard process, which kills a node's commands if the node dies."""
 
 from __future__ import annotations
 
@@ -9,13 +9,15 @@ import threading
 
 from executor.process import process_marks
 
-ONE_FILE_PREFIX = "_PYI_"
-"""PyInstaller's."""
+PYINSTALLER_PREFIX = "_PYI_"
+"""The prefix of PyInstaller's environment variables."""
 
 
 class Guard:
-    """Started with the first command, and again if somebody ended it. It reads from a pipe whose other end is this
-    process's alone, so it learns of this process's end however it came."""
+    """Starts the guard with the first command, and restarts it if it exits.
+
+    Only the node holds the write end of the guard's stdin, so the guard sees end-of-file however the node exits.
+    """
 
     def __init__(self, mark: str) -> None:
         self._mark = mark
@@ -23,14 +25,14 @@ class Guard:
         self._lock = threading.Lock()
 
     def ensure_running(self) -> None:
-        """Blocks for the time of an exec. Raises OSError."""
+        """Start the guard if it is not running. Blocks during the exec. Raises OSError."""
         with self._lock:
             if self._process is None or self._process.poll() is not None:
                 self._stop()
                 self._process = self._start()
 
     def stop(self) -> None:
-        """End it: whoever stops it has ended what it guards."""
+        """Kill the guard. The caller has already killed the commands."""
         with self._lock:
             self._stop()
 
@@ -42,7 +44,7 @@ class Guard:
             stderr=subprocess.DEVNULL,
             env=_own_variables(),
             cwd="/",
-            start_new_session=True,  # what is sent to the node's group must not reach it
+            start_new_session=True,  # signals sent to the node's process group must not reach it
         )
 
     def _stop(self) -> None:
@@ -56,13 +58,12 @@ class Guard:
 
 
 def _program() -> list[str]:
-    """The guard is a file of its own for an interpreter, and a module for the one-file program
-    (horae/standalone.py)."""
+    """Return the guard's command line: a script for Python, or a module for the standalone binary."""
     if getattr(sys, "frozen", False):
         return [sys.executable, "-m", process_marks.__name__]
     return [sys.executable, "-I", "-S", process_marks.__file__]
 
 
 def _own_variables() -> dict[str, str]:
-    """None, and so no mark; but the one-file program is told where it is unpacked."""
-    return {name: value for name, value in os.environ.items() if name.startswith(ONE_FILE_PREFIX)}
+    """Return the guard's environment: no mark, and only what the standalone binary needs to find its files."""
+    return {name: value for name, value in os.environ.items() if name.startswith(PYINSTALLER_PREFIX)}

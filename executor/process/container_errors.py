@@ -1,4 +1,4 @@
-"""How a container ended, in words: its exit code, its memory, what the engine had against it."""
+"""Convert container exit codes and engine errors to outcomes."""
 
 from __future__ import annotations
 
@@ -6,27 +6,27 @@ import signal
 from collections.abc import Mapping
 from typing import Any
 
-from executor.base.environment import without_values
+from executor.base.environment import mask_values
 from executor.base.interface import Outcome, OutcomeKind
 from executor.base.text import one_line
 from executor.process.container_plan import ContainerPlan
 
 _RUNTIME_NOISE = ("unable to start container process: ", "OCI runtime create failed: ")
-"""What the engine wraps around the reason that a program cannot be started; the reason comes last."""
+"""Prefixes that the engine puts before the reason why a program cannot start."""
 
 
 def outcome_of(plan: ContainerPlan, code: int, state: Mapping[str, Any]) -> Outcome:
-    """Of a container that ended by itself."""
+    """Return the outcome of a container that exited by itself."""
     if code == 0:
         return Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
     return Outcome(kind=OutcomeKind.FAILED, status=code, detail=_describe_code(plan, code, state))
 
 
 def failure(plan: ContainerPlan, message: str) -> Outcome:
-    """Of an attempt that the engine refused or lost. What it repeats of the environment is struck out."""
+    """Return a failed outcome for an engine error, with the job's environment values masked."""
     for noise in _RUNTIME_NOISE:
         message = message.rpartition(noise)[2]
-    text = without_values(message.removesuffix(": unknown"), plan.given)
+    text = mask_values(message.removesuffix(": unknown"), plan.given)
     return Outcome(kind=OutcomeKind.FAILED, detail=one_line(text))
 
 
@@ -39,7 +39,7 @@ def _describe_code(plan: ContainerPlan, code: int, state: Mapping[str, Any]) -> 
 
 
 def signal_name(code: int) -> str | None:
-    """The signal that an exit code above 128 usually stands for."""
+    """Return the name of the signal that an exit code above 128 usually means, or None."""
     try:
         return signal.Signals(code - 128).name if code > 128 else None
     except ValueError:

@@ -1,4 +1,4 @@
-"""One container attempt as plain values: its name, its labels, what the engine is asked for."""
+"""Build the name, labels and create request of a container attempt."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from executor.base.environment import with_own_variables
+from executor.base.environment import attempt_environment
 from executor.base.interface import Assignment
 from executor.base.owner import Owner
 from executor.process.validation import check_container
@@ -14,7 +14,7 @@ from executor.process.validation import check_container
 MIB = 1024 * 1024
 NANO = 1_000_000_000
 PIDS_MAX = 4096
-"""Processes and threads of one container: a fork bomb must not take the node with it."""
+"""Processes and threads per container, so that a fork bomb cannot take down the node."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -27,16 +27,16 @@ class ContainerPlan:
     given: Mapping[str, str] = field(repr=False)
     """The job's own variables."""
     body: Mapping[str, Any] = field(repr=False)
-    """Of the engine's call that creates it."""
+    """The body of the engine's create request."""
 
 
 def plan_container(assignment: Assignment, owner: Owner) -> ContainerPlan:
-    """What is asked of the engine. Raises ValueError for a target that admission would refuse."""
+    """Return the container to create. Raises ValueError for an invalid target."""
     target = assignment.target
     for path, message in check_container(target):
         raise ValueError(f"{path} {message}")
     given = target.get("env") or {}
-    environment = with_own_variables(assignment, given)
+    environment = attempt_environment(assignment, given)
     return ContainerPlan(
         name=f"horae-{assignment.run_id}-{assignment.fence_token}",
         image=target["image"],
@@ -68,7 +68,7 @@ def _labels(assignment: Assignment, owner: Owner) -> dict[str, str]:
 
 
 def _host_config(target: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
-    yield "LogConfig", {"Type": "none"}  # what it writes goes to Horae: a second copy would grow without a bound
+    yield "LogConfig", {"Type": "none"}  # Horae keeps the output; the engine's copy would be unbounded
     yield "RestartPolicy", {"Name": "no"}
     yield "PidsLimit", PIDS_MAX
     if (network := target.get("network")) is not None:
@@ -77,4 +77,4 @@ def _host_config(target: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
         yield "NanoCpus", round(cpu * NANO)
     if (memory_mb := target.get("memory_mb")) is not None:
         yield "Memory", memory_mb * MIB
-        yield "MemorySwap", memory_mb * MIB  # the sum of both: no swap
+        yield "MemorySwap", memory_mb * MIB  # memory plus swap, so no swap

@@ -1,8 +1,8 @@
-"""Finding and ending what commands left behind: every process that Horae starts has a mark in its environment, which
-whatever it starts inherits, into other process groups and sessions too.
+"""Find and kill the processes that commands leave behind.
 
-This file is also a program, the guard: it waits until the node that started it is gone, however that ended, and then
-ends every process with that node's mark. It imports nothing but the standard library, and starts in some 15 ms.
+Every command starts with a mark in its environment, which its descendants inherit even in other process groups. Run as
+a script, this file is the guard: it waits for the node to exit, then kills every process with that node's mark. It
+imports only the standard library.
 """
 
 from __future__ import annotations
@@ -18,11 +18,10 @@ from pathlib import Path
 
 MARK = "HORAE_MARK"
 """`cluster/node/incarnation`."""
-LOOK_EVERY_S = 0.1
-LOOKS_MAX = 50
-CLEAN_LOOKS = 4
-"""Looks in a row that found nothing before it is believed: a process that is just starting another program has no
-environment to be seen for a moment, and one that is just starting another process is two."""
+SCAN_INTERVAL_S = 0.1
+SCANS_MAX = 50
+CLEAN_SCANS = 4
+"""Consecutive empty scans before the search ends. A process is invisible during exec, and may fork during a scan."""
 _PROCESSES = Path("/proc")
 _LIBC = ctypes.CDLL(None, use_errno=True)
 _SYS_PIDFD_SEND_SIGNAL = 424
@@ -51,11 +50,12 @@ def _syscall(number: int, *arguments: int) -> int:
     return result
 
 
-def end_marked(matches: Callable[[Environment], bool]) -> int:
-    """Kill every process of this machine whose environment, as it was started, matches; returns how many.
+def kill_marked(matches: Callable[[Environment], bool]) -> int:
+    """Kill every marked process whose initial environment matches, and return their number.
 
-    Their process groups go with them, so that one that emptied its environment does not stay for that. Only
-    processes of this user are seen, which are the ones that can be killed."""
+    Their process groups are killed too, which catches children that cleared their environment. Only this user's
+    processes are visible.
+    """
     return sum(_maybe_kill(pid, matches) for pid in _others())
 
 
@@ -66,7 +66,7 @@ def _others() -> Iterator[int]:
 
 
 def _maybe_kill(pid: int, matches: Callable[[Environment], bool]) -> bool:
-    """By a handle that was taken before the look: the number may be another process's by the time of the kill."""
+    """Kill the process through a pidfd opened before the check, because the pid may be reused in between."""
     try:
         handle = pidfd_open(pid)
     except OSError:
@@ -80,7 +80,7 @@ def _maybe_kill(pid: int, matches: Callable[[Environment], bool]) -> bool:
         if group != os.getpgrp():
             os.killpg(group, signal.SIGKILL)
     except OSError:
-        return False  # it ended, or it is another user's
+        return False  # it exited, or belongs to another user
     finally:
         os.close(handle)
     return True
@@ -92,25 +92,25 @@ def _environment_of(pid: int) -> Environment:
     return {name: value for name, _, value in pairs}
 
 
-def end_marked_and_wait(matches: Callable[[Environment], bool]) -> None:
-    """The same until there are none. Blocks for CLEAN_LOOKS looks at least, LOOKS_MAX at most."""
+def kill_marked_and_wait(matches: Callable[[Environment], bool]) -> None:
+    """Repeat `kill_marked` until none is left. Blocks for between CLEAN_SCANS and SCANS_MAX scans."""
     clean = 0
-    for _ in range(LOOKS_MAX):
-        clean = 0 if end_marked(matches) else clean + 1
-        if clean == CLEAN_LOOKS:
+    for _ in range(SCANS_MAX):
+        clean = 0 if kill_marked(matches) else clean + 1
+        if clean == CLEAN_SCANS:
             return
-        select.select((), (), (), LOOK_EVERY_S)
+        select.select((), (), (), SCAN_INTERVAL_S)
 
 
 def guard(mark: str) -> None:
-    """Until standard input ends, wait; then end what has the mark."""
+    """Wait for end-of-file on stdin, then kill all processes with `mark`."""
     while os.read(sys.stdin.fileno(), 4096):
         pass
-    end_marked_and_wait(lambda environment: environment[MARK] == mark)
+    kill_marked_and_wait(lambda environment: environment[MARK] == mark)
 
 
 if __name__ == "__main__":
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.SIG_IGN)  # only the node's end ends it
+        signal.signal(number, signal.SIG_IGN)  # exit only after the node has
     with contextlib.suppress(KeyboardInterrupt):
         guard(sys.argv[1])

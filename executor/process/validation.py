@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from executor.base.environment import VARIABLES_MAX, variable_fault
+from executor.base.environment import VARIABLES_MAX, variable_error
 
 ARGUMENTS_MAX = 128
 ARGUMENT_CHARS_MAX = 8192
@@ -89,7 +89,7 @@ def _check_variables(env: Mapping[str, Any]) -> Iterator[Fault]:
         yield "target.env", f"has more than {VARIABLES_MAX} variables"
         return
     for name, value in env.items():
-        fault = variable_fault(name, value)
+        fault = variable_error(name, value)
         if fault is not None:
             yield f"target.env.{name}", fault
 

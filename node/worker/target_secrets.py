@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from executor.base.interface import Outcome, OutputSink
 from executor.base.masking import MaskedOutput, masked_paced
-from executor.base.secret_refs import filled, needs_filling
+from executor.base.secret_refs import expand, needs_expansion
 from node.base.encryption import DecryptionError, NoClusterSecret, SecretCipher
 from node.base.views import SecretsView
 from statemachine.model.records import Secret
@@ -65,7 +65,7 @@ class TargetSecrets:
 
     def resolve(self, team: str, target: Mapping[str, Any]) -> ResolvedTarget:
         """Substitute the team's secrets into a target. Raises SecretMissing, or ValueError if the result is invalid."""
-        if not needs_filling(target):
+        if not needs_expansion(target):
             return ResolvedTarget(target=target)
         values: dict[str, str] = {}
         with self._source.view() as view:
@@ -75,7 +75,7 @@ class TargetSecrets:
                     values[name] = self._decrypt(view.secret(team, name), team, name)
                 return values[name]
 
-            expanded = filled(target, value_of)
+            expanded = expand(target, value_of)
         return ResolvedTarget(target=expanded, values=tuple(values.values()))
 
     def values(self, team: str, target: Mapping[str, Any]) -> tuple[str, ...]:
@@ -88,7 +88,7 @@ class TargetSecrets:
                     values[name] = self._decrypt(view.secret(team, name), team, name)
                 return values.get(name, "")
 
-            filled(target, value_of)
+            expand(target, value_of)
         return tuple(values.values())
 
     def _decrypt(self, secret: Secret | None, team: str, name: str) -> str:

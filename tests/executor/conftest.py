@@ -1,4 +1,4 @@
-"""Nodes run on uvloop, whose errors and transports differ from asyncio's: what holds must hold on both."""
+"""Executor fixtures. Tests run on both asyncio and uvloop, whose errors and transports differ."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping

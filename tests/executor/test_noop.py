@@ -1,4 +1,4 @@
-"""The noop target, and what a node gets from the registry."""
+"""The noop executor and the executor registry."""
 
 import pytest
 
@@ -26,7 +26,7 @@ async def test_a_noop_succeeds_with_and_without_a_task() -> None:
     assert noop.run_instantly(NOOP) == await noop.run(NOOP, Collected())
 
 
-async def test_there_is_an_executor_a_target_type_and_only_noop_is_instant() -> None:
+async def test_registry_has_an_executor_per_type_and_only_noop_is_instant() -> None:
     executors = build_executors()
     assert {kind: isinstance(made, InstantExecutor) for kind, made in executors.items()} == {
         "http": False,
@@ -37,5 +37,5 @@ async def test_there_is_an_executor_a_target_type_and_only_noop_is_instant() -> 
 
 
 @pytest.mark.parametrize("allow_link_local", [True, False])
-async def test_executors_are_made_outside_of_a_loop_too(allow_link_local: bool) -> None:
+async def test_executors_can_be_created_outside_an_event_loop(allow_link_local: bool) -> None:
     assert set(build_executors(allow_link_local=allow_link_local)) == {"http", "noop"}

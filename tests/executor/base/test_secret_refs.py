@@ -1,4 +1,4 @@
-"""References to secrets in targets: what is one, what is refused, and what comes of it."""
+"""Parsing, validation and expansion of secret references."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from hypothesis import strategies as st
 from yarl import URL
 
 from executor import check_target
-from executor.base.secret_refs import filled, is_reference, is_secret_name, needs_filling, reference_faults
+from executor.base.secret_refs import expand, is_reference, is_secret_name, needs_expansion, reference_errors
 
 VALUES = {"key": "s3cret", "a.b-c_9": 'q"\n& ä/%', "x": "xyz"}
 URL_TARGET = {"type": "http", "url": "https://a.example/hook"}
 
 
 def fill(text: str) -> str:
-    target = filled(URL_TARGET | {"body": text}, VALUES.__getitem__)
+    target = expand(URL_TARGET | {"body": text}, VALUES.__getitem__)
     return str(target["body"])
 
 
@@ -38,14 +38,14 @@ def fill(text: str) -> str:
         ),
     ],
 )
-def test_a_reference_becomes_its_value_and_an_escape_the_text(text: str, becomes: str) -> None:
+def test_reference_expands_and_escape_stays_literal(text: str, becomes: str) -> None:
     assert fill(text) == becomes
-    assert needs_filling(URL_TARGET | {"body": text}) is (text != becomes)
+    assert needs_expansion(URL_TARGET | {"body": text}) is (text != becomes)
     assert check_target(URL_TARGET | {"body": text}) == []
 
 
-def test_a_value_is_no_reference() -> None:
-    assert filled(URL_TARGET | {"body": "${secret:x}"}, lambda name: "${secret:y}$${secret:z}")["body"] == (
+def test_value_is_not_expanded_again() -> None:
+    assert expand(URL_TARGET | {"body": "${secret:x}"}, lambda name: "${secret:y}$${secret:z}")["body"] == (
         "${secret:y}$${secret:z}"
     )
 
@@ -69,7 +69,7 @@ def test_a_value_is_no_reference() -> None:
         "ok ${secret:key} and ${secret:kéy}",
     ],
 )
-def test_what_only_looks_like_a_reference_is_refused_with_what_to_write(text: str) -> None:
+def test_malformed_reference_is_rejected_with_a_suggestion(text: str) -> None:
     for target in (
         URL_TARGET | {"body": text},
         URL_TARGET | {"headers": {"X-Key": text}},
@@ -79,26 +79,26 @@ def test_what_only_looks_like_a_reference_is_refused_with_what_to_write(text: st
     ):
         [(path, message)] = check_target(target)
         assert path in ("target.body", "target.headers.X-Key", "target.signing_secret", "target.env.KEY")
-        assert "which refers to no secret; write ${secret:NAME} with a NAME of 1 to 63" in message
+        assert "${secret:NAME}" in message
         assert "$${secret" in message and len(message) < 250
 
 
-def test_every_place_that_may_hold_one_is_filled() -> None:
+def test_every_supported_field_is_expanded() -> None:
     http = URL_TARGET | {
         "url": "https://a.example/${secret:key}?k=${secret:x}",
         "headers": {"A": "Bearer ${secret:key}", "B": "b"},
         "signing_secret": "${secret:x}",
         "success_codes": "200",
     }
-    assert filled(http, VALUES.__getitem__) == http | {
+    assert expand(http, VALUES.__getitem__) == http | {
         "url": "https://a.example/s3cret?k=xyz",
         "headers": {"A": "Bearer s3cret", "B": "b"},
         "signing_secret": "xyz",
     }
     for target in ({"type": "container", "image": "a"}, {"type": "command", "argv": ["a"]}):
         target |= {"env": {"A": "${secret:key}", "B": "b"}}
-        assert filled(target, VALUES.__getitem__)["env"] == {"A": "s3cret", "B": "b"}
-    assert not needs_filling({"type": "noop"})
+        assert expand(target, VALUES.__getitem__)["env"] == {"A": "s3cret", "B": "b"}
+    assert not needs_expansion({"type": "noop"})
 
 
 @pytest.mark.parametrize(
@@ -116,16 +116,16 @@ def test_every_place_that_may_hold_one_is_filled() -> None:
         "https://a.example\\${secret:x}/",
     ],
 )
-def test_no_secret_says_which_host_is_called(url: str) -> None:
+def test_reference_in_the_host_is_rejected(url: str) -> None:
     [(path, message)] = check_target(URL_TARGET | {"url": url})
-    assert (path, "where the host stands" in message) == ("target.url", True)
-    with pytest.raises(ValueError, match="where the host stands"):
-        filled(URL_TARGET | {"url": url}, VALUES.__getitem__)
+    assert (path, "host" in message) == ("target.url", True)
+    with pytest.raises(ValueError, match="host"):
+        expand(URL_TARGET | {"url": url}, VALUES.__getitem__)
 
 
 @given(value=st.text(min_size=1, max_size=30))
-def test_whatever_a_value_is_it_changes_neither_the_host_nor_the_rest_of_the_url(value: str) -> None:
-    url = filled(URL_TARGET | {"url": "https://a.example/v1/${secret:x}/end?k=${secret:x}&z=1#f"}, lambda name: value)[
+def test_value_cannot_change_the_url_structure(value: str) -> None:
+    url = expand(URL_TARGET | {"url": "https://a.example/v1/${secret:x}/end?k=${secret:x}&z=1#f"}, lambda name: value)[
         "url"
     ]
     parts = urlsplit(url)
@@ -136,8 +136,8 @@ def test_whatever_a_value_is_it_changes_neither_the_host_nor_the_rest_of_the_url
     assert URL(url).query["k"] == value
 
 
-def test_a_path_of_several_steps_stays_one() -> None:
-    url = filled(URL_TARGET | {"url": "https://a.example/${secret:x}"}, lambda name: "T0/B0/x y")["url"]
+def test_slashes_are_kept_in_a_path_value() -> None:
+    url = expand(URL_TARGET | {"url": "https://a.example/${secret:x}"}, lambda name: "T0/B0/x y")["url"]
     assert url == "https://a.example/T0/B0/x%20y"
 
 
@@ -149,15 +149,15 @@ def test_a_path_of_several_steps_stays_one() -> None:
         ({"type": "container", "image": "a", "entrypoint": ["${secret:x}"]}, "target.entrypoint[0]"),
     ],
 )
-def test_arguments_hold_none(target: dict[str, Any], path: str) -> None:
-    """They are shown to every user of a machine; a shell's own ${secret} stays possible there."""
+def test_references_in_arguments_are_rejected(target: dict[str, Any], path: str) -> None:
+    """Arguments are visible to every user of the machine. A shell's own ${secret} is still allowed."""
     assert check_target(target) == [
-        (path, "is seen by every user of the machine, so no secret goes there; put it into target.env")
+        (path, "is visible to every user of the machine and cannot contain a secret; use target.env")
     ]
     assert check_target({"type": "command", "argv": ["sh", "-c", 'echo "${secret:-none} $${secret}"']}) == []
 
 
-def test_the_other_checks_go_on_beside_a_reference() -> None:
+def test_field_with_a_reference_is_still_validated() -> None:
     target = URL_TARGET | {
         "url": "http://169.254.169.254/${secret:x}",
         "headers": {"Horae-Run-Id": "${secret:x}", "X": "${secret:}"},
@@ -172,13 +172,13 @@ def test_the_other_checks_go_on_beside_a_reference() -> None:
     ]
 
 
-def test_a_signing_secret_may_be_one_whose_length_is_not_known_yet() -> None:
+def test_signing_secret_may_be_a_reference() -> None:
     assert check_target(URL_TARGET | {"signing_secret": "${secret:x}"}) == []
     assert check_target(URL_TARGET | {"signing_secret": "whsec_${secret:x}"}) == []
     assert [path for path, _ in check_target(URL_TARGET | {"signing_secret": "x"})] == ["target.signing_secret"]
 
 
-def test_what_is_one_reference_and_nothing_else_is_known() -> None:
+def test_is_reference_requires_exactly_one_reference() -> None:
     assert is_reference("${secret:key}")
     assert not any(
         map(is_reference, ("", "key", "${secret:key} ", "$${secret:key}", "${secrets:key}", "${secret:a}${secret:b}"))
@@ -202,7 +202,7 @@ def test_what_is_one_reference_and_nothing_else_is_known() -> None:
         ("é", False),
     ],
 )
-def test_names(name: str, fits: bool) -> None:
+def test_secret_name_syntax(name: str, fits: bool) -> None:
     assert is_secret_name(name) is fits
 
 
@@ -211,8 +211,8 @@ def test_expansion_is_bounded(path: str) -> None:
     field, _, key = path.partition(".")
     text = "http://a.example/" + "${secret:a}" * 5000
     target = {"type": "http", field: {key: text} if key else text}
-    assert [found for found, _ in reference_faults(target)] == [f"target.{path}"]
+    assert [found for found, _ in reference_errors(target)] == [f"target.{path}"]
     opened = []
     with pytest.raises(ValueError, match="64 KiB"):
-        filled(target, lambda name: opened.append(name) or "x" * 16384)
+        expand(target, lambda name: opened.append(name) or "x" * 16384)
     assert len(opened) == 5

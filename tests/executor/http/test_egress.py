@@ -1,8 +1,8 @@
-"""Addresses that no job may reach, in every spelling."""
+"""Detection of link-local and metadata addresses."""
 
 import pytest
 
-from executor.http.egress import literal_address, refusal
+from executor.http.egress import block_reason, literal_address
 
 METADATA_SPELLINGS = [
     "169.254.169.254",
@@ -23,11 +23,11 @@ METADATA_SPELLINGS = [
 
 
 @pytest.mark.parametrize("spelling", METADATA_SPELLINGS)
-def test_the_metadata_address_is_refused_in_every_spelling(spelling: str) -> None:
-    """(xxl-job#3375)"""
+def test_metadata_address_is_blocked_in_every_spelling(spelling: str) -> None:
+    """Regression test for the attack in xxl-job#3375."""
     address = literal_address(spelling)
     assert address is not None
-    assert "link-local" in (refusal(address) or "")
+    assert "link-local" in (block_reason(address) or "")
 
 
 @pytest.mark.parametrize(
@@ -49,8 +49,8 @@ def test_the_metadata_address_is_refused_in_every_spelling(spelling: str) -> Non
         "::ffff:100.100.100.200",
     ],
 )
-def test_link_local_and_metadata_addresses_are_refused(address: str) -> None:
-    assert refusal(address) is not None
+def test_link_local_and_metadata_addresses_are_blocked(address: str) -> None:
+    assert block_reason(address) is not None
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ def test_link_local_and_metadata_addresses_are_refused(address: str) -> None:
     ],
 )
 def test_private_and_public_addresses_are_allowed(address: str) -> None:
-    assert refusal(address) is None
+    assert block_reason(address) is None
 
 
 @pytest.mark.parametrize("host", ["example.com", "metadata.google.internal", "a9fea9fe", "", "1.2.3.4.5"])

@@ -1,4 +1,4 @@
-"""Retry-After, and lines for a person."""
+"""Retry-After parsing and error descriptions."""
 
 from math import inf
 
@@ -47,9 +47,9 @@ def test_a_detail_is_one_bounded_printable_line() -> None:
 @pytest.mark.parametrize(
     ("error", "detail"),
     [
-        (aiohttp.ConnectionTimeoutError("http://x/?token=s3cret"), "cannot connect: the host does not answer"),
-        (RuntimeError("http://x/?token=s3cret"), "the attempt broke off: RuntimeError"),
+        (aiohttp.ConnectionTimeoutError("http://x/?token=s3cret"), "cannot connect: the connection timed out"),
+        (RuntimeError("http://x/?token=s3cret"), "the request failed: RuntimeError"),
     ],
 )
-def test_an_error_is_told_without_the_url(error: Exception, detail: str) -> None:
+def test_error_description_omits_the_url(error: Exception, detail: str) -> None:
     assert describe_error(error) == detail

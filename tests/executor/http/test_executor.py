@@ -1,4 +1,4 @@
-"""The http target against real servers: what is sent, and how the answer is judged."""
+"""HTTP attempts against real servers: the request, and the evaluation of the response."""
 
 import asyncio
 import json
@@ -12,7 +12,7 @@ from executor.base.interface import Outcome, OutcomeKind
 from executor.http.executor import HttpExecutor
 from tests.support.executor.servers import Collected, Recorder, assignment, outcome_of, run, serving, serving_raw
 
-# --- what is sent -----------------------------------------------------------------------------------------------------
+# Requests
 
 
 async def sent(http: HttpExecutor, **fields: Any) -> tuple[web.Request, bytes]:
@@ -24,8 +24,7 @@ async def sent(http: HttpExecutor, **fields: Any) -> tuple[web.Request, bytes]:
     return request
 
 
-async def test_every_attempt_carries_what_a_target_needs_to_deduplicate(http: HttpExecutor) -> None:
-    """(M7) Run, job, attempt, due time, token, and an idempotency key in each execution."""
+async def test_request_carries_deduplication_headers(http: HttpExecutor) -> None:
     request, _ = await sent(http)
     assert {name: value for name, value in request.headers.items() if name.startswith(("Horae", "Idem"))} == {
         "Horae-Run-Id": "0193f2aa-01JD",
@@ -39,19 +38,19 @@ async def test_every_attempt_carries_what_a_target_needs_to_deduplicate(http: Ht
     assert request.path_qs == "/hook?x=1"
 
 
-async def test_a_target_is_told_of_the_trace_that_the_attempt_is_in_and_of_no_other(http: HttpExecutor) -> None:
+async def test_traceparent_replaces_the_jobs_own_header(http: HttpExecutor) -> None:
     recorder = Recorder()
     async with serving(recorder.record) as url:
-        told = assignment(f"{url}/hook", headers={"Traceparent": "the job's own"})
+        reported = assignment(f"{url}/hook", headers={"Traceparent": "the job's own"})
         for traceparent in (None, "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"):
-            await run(http, replace(told, traceparent=traceparent))
+            await run(http, replace(reported, traceparent=traceparent))
     assert [request.headers.getall("traceparent") for request, _ in recorder.requests] == [
         ["the job's own"],
         ["00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"],
     ]
 
 
-async def test_a_target_is_told_where_to_complete_the_attempt(http: HttpExecutor) -> None:
+async def test_request_carries_the_callback_url(http: HttpExecutor) -> None:
     recorder = Recorder()
     callback_url = "https://horae.example/v1/runs/0193f2aa-01JD"
     async with serving(recorder.record) as url:
@@ -66,7 +65,7 @@ async def test_args_are_the_default_body_as_json(http: HttpExecutor) -> None:
     assert (request.method, request.content_type, json.loads(body)) == ("POST", "application/json", {"kind": "daily"})
 
 
-async def test_an_own_body_and_content_type_are_sent_as_they_are(http: HttpExecutor) -> None:
+async def test_custom_body_and_content_type_are_sent_unchanged(http: HttpExecutor) -> None:
     request, body = await sent(http, body="<a/>", headers={"content-type": "text/xml", "X-Env": "a: b"}, method="put")
     assert (request.method, request.headers.getall("Content-Type"), body) == ("PUT", ["text/xml"], b"<a/>")
     assert request.headers["X-Env"] == "a: b"
@@ -77,13 +76,13 @@ async def test_a_get_without_args_has_no_body(http: HttpExecutor) -> None:
     assert (request.can_read_body, body, request.headers.get("Content-Type")) == (False, b"", None)
 
 
-async def test_a_get_with_args_tells_them(http: HttpExecutor) -> None:
+async def test_get_with_args_sends_them_as_the_body(http: HttpExecutor) -> None:
     _, body = await sent(http, method="GET", args=b"[1]")
     assert body == b"[1]"
 
 
 @pytest.mark.parametrize("name", ["Horae-Run-Id", "horae-fence-token", "IDEMPOTENCY-KEY"])
-async def test_a_jobs_headers_cannot_override_ours(http: HttpExecutor, name: str) -> None:
+async def test_job_headers_cannot_override_horae_headers(http: HttpExecutor, name: str) -> None:
     recorder = Recorder()
     async with serving(recorder.record) as url:
         outcome = await run(http, assignment(url, headers={name: "forged"}))
@@ -93,7 +92,6 @@ async def test_a_jobs_headers_cannot_override_ours(http: HttpExecutor, name: str
 
 
 async def test_a_header_with_a_colon_arrives_whole(http: HttpExecutor) -> None:
-    """(a header value with a colon is not cut short)"""
     request, _ = await sent(http, headers={"X-When": "12:30:00", "X-Where": "http://a:1/b"})
     assert (request.headers["X-When"], request.headers["X-Where"]) == ("12:30:00", "http://a:1/b")
 
@@ -117,29 +115,29 @@ async def test_no_cookie_is_kept_between_attempts(http: HttpExecutor) -> None:
 async def test_the_environments_proxy_is_not_used(http: HttpExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HTTP_PROXY", "http://127.0.0.1:9")
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:9")
-    monkeypatch.delenv("NO_PROXY", raising=False)  # it would excuse the address of this test
+    monkeypatch.delenv("NO_PROXY", raising=False)  # it would exempt this test's address
     monkeypatch.delenv("no_proxy", raising=False)
     await sent(http)
 
 
-# --- how the answer is judged -----------------------------------------------------------------------------------------
+# Responses
 
 
-async def test_a_success_keeps_the_answer_as_output(http: HttpExecutor) -> None:
+async def test_successful_response_body_is_the_output(http: HttpExecutor) -> None:
     output = Collected()
     outcome = await outcome_of(http, web.Response(status=201, text="made 3 rows"), output)
     assert outcome == Outcome(kind=OutcomeKind.SUCCEEDED, status=201)
     assert output.data == b"made 3 rows"
 
 
-async def test_a_server_error_is_a_failure_with_its_answer_kept(http: HttpExecutor) -> None:
+async def test_server_error_fails_and_keeps_the_body(http: HttpExecutor) -> None:
     output = Collected()
     outcome = await outcome_of(http, web.Response(status=500, text="boom"), output)
     assert outcome == Outcome(kind=OutcomeKind.FAILED, status=500, detail="HTTP 500 Internal Server Error")
     assert output.data == b"boom"
 
 
-async def test_a_target_may_say_that_it_completes_the_attempt_itself(http: HttpExecutor) -> None:
+async def test_async_completion_header_gives_accepted(http: HttpExecutor) -> None:
     later = {"Horae-Completion": "Async "}
     assert (await outcome_of(http, web.Response(status=202, headers=later))).kind == OutcomeKind.ACCEPTED
     assert (await outcome_of(http, web.Response(status=202))).kind == OutcomeKind.SUCCEEDED
@@ -148,7 +146,7 @@ async def test_a_target_may_say_that_it_completes_the_attempt_itself(http: HttpE
     assert (refused.kind, refused.status) == (OutcomeKind.FAILED, 202)
 
 
-async def test_a_target_that_took_the_attempt_over_is_not_called_again_because_its_answer_broke(
+async def test_accepted_attempt_survives_a_broken_body(
     http: HttpExecutor,
 ) -> None:
     async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -160,24 +158,24 @@ async def test_a_target_that_took_the_attempt_over_is_not_called_again_because_i
     assert (outcome.kind, outcome.status) == (OutcomeKind.ACCEPTED, 202)
 
 
-async def test_success_codes_decide(http: HttpExecutor) -> None:
+async def test_success_codes_determine_the_outcome(http: HttpExecutor) -> None:
     assert (await outcome_of(http, web.Response(status=404), success_codes="200,404")).kind == OutcomeKind.SUCCEEDED
     assert (await outcome_of(http, web.Response(status=202), success_codes="200")).kind == OutcomeKind.FAILED
 
 
-async def test_retry_after_is_handed_on(http: HttpExecutor) -> None:
+async def test_retry_after_is_reported(http: HttpExecutor) -> None:
     outcome = await outcome_of(http, web.Response(status=429, headers={"Retry-After": "17"}))
     assert (outcome.kind, outcome.retry_after_s) == (OutcomeKind.FAILED, 17.0)
 
 
-async def test_a_redirect_is_a_failure_that_says_where_to_but_no_secret(http: HttpExecutor) -> None:
+async def test_unfollowed_redirect_fails_and_names_the_location_without_secrets(http: HttpExecutor) -> None:
     recorder = Recorder()
     async with serving(recorder.record) as elsewhere:
         location = f"{elsewhere}/new?token=s3cret".replace("http://", "http://user:s3cret@")
         outcome = await outcome_of(http, web.Response(status=302, headers={"Location": location}))
     assert (outcome.kind, outcome.status) == (OutcomeKind.FAILED, 302)
     assert outcome.detail == (
-        f"HTTP 302 Found to {elsewhere}/new: not followed; let the job's url name the final address"
+        f"HTTP 302 Found to {elsewhere}/new: not followed; set the job's url to the final address"
     )
     assert recorder.requests == []
 
@@ -187,7 +185,7 @@ async def test_a_redirect_may_be_declared_a_success(http: HttpExecutor) -> None:
     assert outcome.kind == OutcomeKind.SUCCEEDED
 
 
-async def test_a_packed_answer_is_not_asked_for(http: HttpExecutor) -> None:
+async def test_compression_is_not_requested(http: HttpExecutor) -> None:
     async def handler(request: web.Request) -> web.StreamResponse:
         response = web.Response(text="x" * 5000)
         response.enable_compression()

@@ -11,7 +11,7 @@ import pytest
 
 from executor.base.interface import OutcomeKind
 from executor.http.executor import HttpExecutor
-from tests.support.executor.servers import answer_ok, assignment, run, serving
+from tests.support.executor.servers import assignment, respond_ok, run, serving
 
 
 async def test_hanging_lookups_do_not_block_other_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -25,7 +25,7 @@ async def test_hanging_lookups_do_not_block_other_hosts(monkeypatch: pytest.Monk
 
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
     http = HttpExecutor()
-    async with serving(answer_ok) as url:
+    async with serving(respond_ok) as url:
         hanging = asyncio.gather(*(run(http, assignment(f"http://h{number}.hangs.example/")) for number in range(64)))
         try:
             outcome = await asyncio.create_task(run(http, assignment(url.replace("127.0.0.1", "localhost"))))

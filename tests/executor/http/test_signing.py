@@ -1,4 +1,4 @@
-"""Standard Webhooks signatures: the specification's own example, what is sent, and what is refused as a secret."""
+"""Standard Webhooks signatures."""
 
 from __future__ import annotations
 
@@ -18,8 +18,7 @@ from tests.support.executor.servers import STARTED_MS, Recorder, assignment, run
 SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 
 
-def test_the_published_example_comes_out() -> None:
-    """The vector that the reference libraries of the specification test themselves with."""
+def test_signature_matches_the_published_test_vector() -> None:
     headers = signature_headers(
         signing_key(SECRET),
         message_id="msg_p5jXN8AQM9LWM0D4loKWxJek",
@@ -34,7 +33,7 @@ def test_the_published_example_comes_out() -> None:
 
 
 def is_genuine(secret: str, headers: dict[str, str], body: bytes) -> bool:
-    """As a receiver checks it, written from the specification."""
+    """Verify a signature as a receiver would, following the specification."""
     key = base64.b64decode(secret.removeprefix("whsec_"))
     content = b".".join((headers["webhook-id"].encode(), headers["webhook-timestamp"].encode(), body))
     expected = base64.b64encode(hmac.digest(key, content, hashlib.sha256)).decode()
@@ -55,7 +54,7 @@ async def test_a_request_is_signed_with_its_body(http: HttpExecutor, method: str
         assert 0 <= int(headers["webhook-timestamp"]) - STARTED_MS // 1000 < 60
 
 
-async def test_the_id_is_the_same_for_every_attempt_so_that_repeats_can_be_dropped(http: HttpExecutor) -> None:
+async def test_webhook_id_is_the_same_for_every_attempt(http: HttpExecutor) -> None:
     recorder = Recorder()
     async with serving(recorder.record) as url:
         first = assignment(url, signing_secret=SECRET)
@@ -95,14 +94,14 @@ def test_a_plain_secret_is_the_key_itself() -> None:
         (MASK, "write the secret itself"),
     ],
 )
-def test_a_secret_that_cannot_be_one_is_refused_without_being_repeated(secret: str, says: str) -> None:
+def test_invalid_secret_is_rejected_without_echoing_it(secret: str, says: str) -> None:
     [(path, message)] = check_target({"type": "http", "url": "https://a.example", "signing_secret": secret})
     assert path == "target.signing_secret"
     assert says in message
     assert not secret.removeprefix("whsec_") or secret.removeprefix("whsec_") not in message
 
 
-def test_a_job_cannot_sign_by_hand_what_is_signed() -> None:
+def test_signed_job_cannot_set_signature_headers() -> None:
     headers = {"Webhook-Id": "x", "X-Env": "prod"}
     target = {"type": "http", "url": "https://a.example", "headers": headers}
     assert check_target(target) == []
@@ -110,7 +109,7 @@ def test_a_job_cannot_sign_by_hand_what_is_signed() -> None:
     assert path == "target.headers.Webhook-Id"
 
 
-async def test_a_wrong_secret_fails_the_attempt_and_is_not_told(http: HttpExecutor) -> None:
+async def test_invalid_secret_fails_the_attempt_without_leaking(http: HttpExecutor) -> None:
     outcome = await run(http, assignment("http://127.0.0.1:9", signing_secret="s3cret"))
     assert outcome.kind == OutcomeKind.FAILED
     assert "s3cret" not in (outcome.detail or "")

@@ -20,7 +20,7 @@ from executor.http.success_codes import SUCCESS_CODES_CHARS_MAX, parse_success_c
         ("1xx,599", {*range(100, 200), 599}),
     ],
 )
-def test_what_is_named_is_a_success(text: str, codes: set[int]) -> None:
+def test_codes_ranges_and_classes_are_parsed(text: str, codes: set[int]) -> None:
     assert parse_success_codes(text) == codes
 
 
@@ -29,20 +29,20 @@ def test_what_is_named_is_a_success(text: str, codes: set[int]) -> None:
     [
         ("", "is empty; write codes"),
         ("  ", "is empty"),
-        ("ok", "'ok' is not understood; write codes"),
-        ("200,", "'' is not understood"),
-        ("6xx", "'6xx' is not understood"),
-        ("20x", "'20x' is not understood"),
-        ("600", "'600' is outside of 100-599"),
-        ("099", "'099' is outside of 100-599"),
-        ("200-700", "outside of 100-599"),
+        ("ok", "'ok' is not a status"),
+        ("200,", "'' is not a status"),
+        ("6xx", "'6xx' is not a status"),
+        ("20x", "'20x' is not a status"),
+        ("600", "'600' is outside 100-599"),
+        ("099", "'099' is outside 100-599"),
+        ("200-700", "outside 100-599"),
         ("299-200", "'299-200' is backwards; write 200-299"),
-        ("200;204", "not understood"),
-        ("²00", "not understood"),
+        ("200;204", "not a status"),
+        ("²00", "not a status"),
         ("2xx," * 60, f"longer than {SUCCESS_CODES_CHARS_MAX}"),
     ],
 )
-def test_what_is_wrong_is_said_with_a_remedy(text: str, says: str) -> None:
+def test_invalid_list_is_rejected_with_a_suggestion(text: str, says: str) -> None:
     with pytest.raises(ValueError, match=says.replace("(", r"\(")):
         parse_success_codes(text)
 
@@ -58,6 +58,6 @@ def test_any_text_is_a_set_of_statuses_or_a_value_error(text: str) -> None:
 
 
 @given(st.integers(100, 599), st.integers(100, 599))
-def test_a_range_is_its_codes_one_by_one(first: int, last: int) -> None:
+def test_range_equals_the_list_of_its_codes(first: int, last: int) -> None:
     low, high = sorted((first, last))
     assert parse_success_codes(f"{low}-{high}") == set(range(low, high + 1))

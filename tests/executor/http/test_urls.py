@@ -1,4 +1,4 @@
-"""A URL that admission accepts never raises later."""
+"""A URL that passes validation never raises later."""
 
 from contextlib import suppress
 
@@ -7,8 +7,8 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from executor import check_target
-from executor.base.secret_refs import filled
-from executor.http.redirects import RedirectRefused, redirected
+from executor.base.secret_refs import expand
+from executor.http.redirects import RedirectRejected, redirected
 from executor.http.request import build_call
 from executor.http.urls import parse_url, plain_url
 from statemachine.model.records import HttpTarget
@@ -39,13 +39,13 @@ def test_ambiguous_urls_are_rejected(url: str) -> None:
 @settings(max_examples=400, deadline=None)
 @given(url=URLS, secret=NOISE, location=URLS | NOISE)
 @example(url="http://u:p%5B@[::1]:9/", secret="", location="//[::1]@")
-def test_an_admitted_url_is_usable_everywhere(url: str, secret: str, location: str) -> None:
+def test_valid_url_is_usable_everywhere(url: str, secret: str, location: str) -> None:
     target = {"type": "http", "url": url}
     if check_target(target):
         return
-    call = build_call(assignment(filled(target, lambda name: secret)["url"]))
+    call = build_call(assignment(expand(target, lambda name: secret)["url"]))
     grouped_by = str(target_name(HttpTarget(url=url))).replace("host ", f"{call.url.scheme}://")
     for other in map(parse_url, (url, plain_url(call.url), grouped_by)):
         assert (other.raw_host, other.port) == (call.url.raw_host, call.url.port)
-    with suppress(RedirectRefused):
+    with suppress(RedirectRejected):
         plain_url(redirected(call, 307, {"Location": location}, allow_link_local=False).url)

@@ -1,4 +1,4 @@
-"""The command target with real processes: what they are told, how their end is judged, what becomes of their output."""
+"""Command attempts with real processes: environment, outcome and output."""
 
 import asyncio
 import json
@@ -14,13 +14,12 @@ from executor.process.command import CommandExecutor
 from tests.support.executor.commands import attempt, is_gone, marked, shell, until
 from tests.support.executor.outputs import KeptOutput
 
-# --- what a command is told -------------------------------------------------------------------------------------------
+# Environment
 
 
-async def test_a_command_gets_a_clean_environment_with_what_it_deduplicates_by(
+async def test_command_gets_a_clean_environment_with_attempt_variables(
     command: CommandExecutor, output: KeptOutput, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """(M2, M7) Nothing of the node's own environment is in it."""
     monkeypatch.setenv("NODE_SECRET", "x")
     code = "import json, os; print(json.dumps(dict(os.environ)))"
     outcome = await command.run(
@@ -28,9 +27,9 @@ async def test_a_command_gets_a_clean_environment_with_what_it_deduplicates_by(
         output,
     )
     assert outcome == Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
-    told = json.loads(output.data)
-    told.pop("LC_CTYPE", None)  # Python's own
-    assert told == {
+    reported = json.loads(output.data)
+    reported.pop("LC_CTYPE", None)  # Python's own
+    assert reported == {
         "HORAE_RUN_ID": "0193f2aa0000-01JD",
         "HORAE_JOB_ID": "01JD",
         "HORAE_ATTEMPT": "2",
@@ -44,7 +43,9 @@ async def test_a_command_gets_a_clean_environment_with_what_it_deduplicates_by(
     }
 
 
-async def test_a_job_chooses_path_and_folder(command: CommandExecutor, output: KeptOutput, tmp_path: Path) -> None:
+async def test_job_can_set_path_and_working_directory(
+    command: CommandExecutor, output: KeptOutput, tmp_path: Path
+) -> None:
     program = tmp_path / "report"
     program.write_text('#!/bin/sh\nread line || echo "$PWD, nothing to read"\n')
     program.chmod(0o755)
@@ -52,25 +53,25 @@ async def test_a_job_chooses_path_and_folder(command: CommandExecutor, output: K
     assert (outcome.kind, output.data) == (OutcomeKind.SUCCEEDED, f"{tmp_path}, nothing to read\n".encode())
 
 
-async def test_the_usual_folder_is_the_root(command: CommandExecutor, output: KeptOutput) -> None:
+async def test_default_working_directory_is_root(command: CommandExecutor, output: KeptOutput) -> None:
     await command.run(attempt("pwd"), output)
     assert output.data == b"/\n"
 
 
-async def test_there_is_no_shell(command: CommandExecutor, output: KeptOutput) -> None:
+async def test_command_runs_without_a_shell(command: CommandExecutor, output: KeptOutput) -> None:
     await command.run(attempt("echo", "$HOME; *", "`id`"), output)
     assert output.data == b"$HOME; * `id`\n"
 
 
-async def test_no_file_of_the_node_is_open_in_a_command(command: CommandExecutor, output: KeptOutput) -> None:
+async def test_command_inherits_no_file_descriptors(command: CommandExecutor, output: KeptOutput) -> None:
     await command.run(attempt("ls", "-l", "/proc/self/fd"), output)
     ends = [line.split(b" -> ")[1] for line in output.data.splitlines() if b" -> " in line]
-    assert len(ends) == 4  # its three, and the folder that ls reads
+    assert len(ends) == 4  # stdin, stdout, stderr and the directory that ls reads
     assert ends[0] == b"/dev/null"
     assert ends[1] == ends[2]
 
 
-# --- how its end is judged --------------------------------------------------------------------------------------------
+# Outcome
 
 
 @pytest.mark.parametrize(
@@ -92,17 +93,17 @@ async def test_the_exit_code_is_the_outcome(
 @pytest.mark.parametrize(
     ("assigned", "detail"),
     [
-        (attempt("no-such-program"), "there is no program no-such-program on this node"),
-        (attempt("echo hello"), "each word of the command is an entry of target.argv"),
-        (attempt("/etc/passwd"), "it must not be executed"),
-        (attempt("true", cwd="/no/such/folder"), "there is no folder /no/such/folder on this node (target.cwd)"),
+        (attempt("no-such-program"), "no-such-program is missing"),
+        (attempt("echo hello"), "target.argv"),
+        (attempt("/etc/passwd"), "not executable"),
+        (attempt("true", cwd="/no/such/folder"), "/no/such/folder (target.cwd)"),
         (attempt(), "target.argv names no program"),
-        (attempt("true", env={"HORAE_RUN_ID": "forged"}), "target.env.HORAE_RUN_ID names that begin with HORAE_"),
+        (attempt("true", env={"HORAE_RUN_ID": "forged"}), "target.env.HORAE_RUN_ID"),
         (attempt("true", "\0"), "target.argv[1] has a NUL byte"),
-        (attempt("true", "\ud800"), "the target is not valid"),
+        (attempt("true", "\ud800"), "invalid target"),
     ],
 )
-async def test_what_cannot_be_started_has_failed_and_says_why(
+async def test_start_failure_is_explained(
     command: CommandExecutor, output: KeptOutput, assigned: Assignment, detail: str
 ) -> None:
     outcome = await command.run(assigned, output)
@@ -110,7 +111,7 @@ async def test_what_cannot_be_started_has_failed_and_says_why(
     assert detail in (outcome.detail or "")
 
 
-async def test_a_file_that_is_no_program_has_failed(
+async def test_file_with_an_invalid_executable_format_fails(
     command: CommandExecutor, output: KeptOutput, tmp_path: Path
 ) -> None:
     (tmp_path / "data").write_bytes(b"\x01\x02")
@@ -124,7 +125,7 @@ def open_files() -> int:
 
 
 @pytest.mark.parametrize("call", ["os.pipe2", "executor.process.child_process.pidfd_open"])
-async def test_a_node_without_descriptors_fails_the_attempt_and_leaves_nothing(
+async def test_descriptor_exhaustion_fails_the_attempt_without_leaks(
     command: CommandExecutor, output: KeptOutput, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
     def refuse(number: int) -> None:
@@ -140,33 +141,30 @@ async def test_a_node_without_descriptors_fails_the_attempt_and_leaves_nothing(
     assert marked(lambda found: found["HORAE_MARK"] == command._owner.mark) == []
 
 
-async def test_no_secret_of_the_environment_is_told(command: CommandExecutor, output: KeptOutput) -> None:
+async def test_detail_contains_no_environment_value(command: CommandExecutor, output: KeptOutput) -> None:
     for assigned in (attempt("nothing", env={"KEY": "s3cret"}), shell("exit 1", env={"KEY": "s3cret"})):
         assert "s3cret" not in repr(await command.run(assigned, output))
 
 
-# --- output -----------------------------------------------------------------------------------------------------------
+# Output
 
 
-async def test_output_comes_while_the_command_runs_both_streams_in_order(
-    command: CommandExecutor, output: KeptOutput
-) -> None:
-    """(M20)"""
+async def test_stdout_and_stderr_are_streamed_in_order(command: CommandExecutor, output: KeptOutput) -> None:
     running = asyncio.create_task(command.run(shell("echo one; echo two >&2; echo three; exec sleep 600"), output))
     await output.wait_for(b"one\ntwo\nthree\n")
     running.cancel()
     await asyncio.wait([running])
 
 
-async def test_all_of_a_long_output_is_handed_on(command: CommandExecutor, output: KeptOutput) -> None:
+async def test_long_output_is_copied_completely(command: CommandExecutor, output: KeptOutput) -> None:
     outcome = await command.run(attempt("seq", "1", "200000"), output)
     assert outcome.kind == OutcomeKind.SUCCEEDED
     assert output.data == b"".join(b"%d\n" % number for number in range(1, 200_001))
     assert max(map(len, output.pieces)) <= READ_BYTES
 
 
-async def test_endless_output_does_not_take_the_loop_for_itself(command: CommandExecutor) -> None:
-    """It is read once each 5 ms at most, however it is written."""
+async def test_endless_output_does_not_monopolize_the_event_loop(command: CommandExecutor) -> None:
+    """The pipe is read at most once every 5 ms."""
 
     class Counted:
         reads = 0
@@ -176,13 +174,13 @@ async def test_endless_output_does_not_take_the_loop_for_itself(command: Command
 
     counted = Counted()
     await command.run(attempt("yes", timeout_s=0.3), counted)
-    assert 0 < counted.reads <= 300 * READ_BYTES // SLICE_BYTES  # 1.3 s, if it did not listen to SIGTERM
+    assert 0 < counted.reads <= 300 * READ_BYTES // SLICE_BYTES  # 1.3 s, if it ignored SIGTERM
 
 
-async def test_a_descendant_that_keeps_the_pipe_open_does_not_keep_the_run(
+async def test_descendant_holding_the_pipe_does_not_delay_the_outcome(
     command: CommandExecutor, output: KeptOutput, tmp_path: Path
 ) -> None:
-    """Nor does it stay: it is found by its mark."""
+    """The descendant is also found by its mark and killed."""
     line = "setsid sh -c 'echo $$ | tee up; exec sleep 600' & until [ -s up ]; do :; done"
     outcome = await command.run(shell(line, cwd=str(tmp_path)), output)
     assert outcome.kind == OutcomeKind.SUCCEEDED, outcome

@@ -1,4 +1,4 @@
-"""The container target on a real engine: what a container is told, how its end is judged, and that nothing stays."""
+"""Container attempts on a real Docker Engine: configuration, outcome and clean-up."""
 
 import asyncio
 import json
@@ -28,16 +28,15 @@ async def container(docker_socket: str) -> AsyncIterator[ContainerExecutor]:
     assert containers(docker_socket) == {}, "something stayed"
 
 
-# --- what a container is told -----------------------------------------------------------------------------------------
+# Configuration
 
 
-async def test_a_container_gets_what_it_deduplicates_by(container: ContainerExecutor, output: KeptOutput) -> None:
-    """(M2, M7)"""
+async def test_container_gets_attempt_variables(container: ContainerExecutor, output: KeptOutput) -> None:
     outcome = await container.run(attempt("env", args=b'{"kind":"daily"}', env={"GREETING": "a=b c"}), output)
     assert outcome == Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
-    told = dict(line.split("=", 1) for line in output.data.decode().splitlines())
+    reported = dict(line.split("=", 1) for line in output.data.decode().splitlines())
     assert (
-        told.items()
+        reported.items()
         >= {
             "HORAE_RUN_ID": "0193f2aa0000-01JD",
             "HORAE_JOB_ID": "01JD",
@@ -50,13 +49,13 @@ async def test_a_container_gets_what_it_deduplicates_by(container: ContainerExec
     )
 
 
-async def test_an_entrypoint_takes_the_place_of_the_images(container: ContainerExecutor, output: KeptOutput) -> None:
+async def test_entrypoint_overrides_the_image(container: ContainerExecutor, output: KeptOutput) -> None:
     outcome = await container.run(attempt("echo hello $0", "you", entrypoint=["sh", "-c"]), output)
     assert (outcome.kind, output.data) == (OutcomeKind.SUCCEEDED, b"hello you\n")
 
 
 async def running(container: ContainerExecutor, assigned: Assignment, output: KeptOutput) -> asyncio.Task[Outcome]:
-    """An attempt that has put `up` out."""
+    """Start an attempt and wait until it has printed `up`."""
     task = asyncio.create_task(container.run(assigned, output))
     await output.wait_for(b"up")
     return task
@@ -68,7 +67,7 @@ async def cancelled(task: asyncio.Task[Outcome]) -> None:
         await task
 
 
-async def test_it_has_its_name_labels_and_limits(
+async def test_container_has_its_name_labels_and_limits(
     container: ContainerExecutor, output: KeptOutput, docker_socket: str
 ) -> None:
     task = await running(container, shell("echo up; exec sleep 600", cpu=0.5, memory_mb=64), output)
@@ -88,13 +87,13 @@ async def test_it_has_its_name_labels_and_limits(
     await cancelled(task)
 
 
-async def test_without_a_command_the_image_says_what_runs(container: ContainerExecutor, output: KeptOutput) -> None:
+async def test_image_command_is_the_default(container: ContainerExecutor, output: KeptOutput) -> None:
     outcome = await container.run(attempt(), output)
     assert outcome.kind == OutcomeKind.FAILED
     assert outcome.detail == "No command specified"
 
 
-# --- how its end is judged --------------------------------------------------------------------------------------------
+# Outcome
 
 
 @pytest.mark.parametrize(
@@ -110,7 +109,7 @@ async def test_the_exit_code_is_the_outcome(
     assert await container.run(shell(line), output) == outcome
 
 
-async def test_too_much_memory_is_told(container: ContainerExecutor, output: KeptOutput) -> None:
+async def test_oom_kill_is_reported(container: ContainerExecutor, output: KeptOutput) -> None:
     # containerd can miss an OOM kill just after the start, or report it after the exit (containerd#8180, #12714).
     script = "sleep 2; dd if=/dev/zero of=/dev/null bs=64M count=1; code=$?; sleep 2; exit $code"
     outcome = await container.run(shell(script, memory_mb=8), output)
@@ -124,10 +123,10 @@ async def test_too_much_memory_is_told(container: ContainerExecutor, output: Kep
         ({"image": "not-here:2", "pull": "never"}, "No such image: not-here:2"),
         ({"network": "no-net"}, "network no-net not found"),
         ({"cpu": 900}, "CPUs"),
-        ({"image": "Not An Image"}, "the target is not valid: target.image is no image"),
+        ({"image": "Not An Image"}, "invalid target: target.image is no image"),
     ],
 )
-async def test_what_cannot_be_started_has_failed_and_says_why(
+async def test_start_failure_is_explained(
     container: ContainerExecutor, output: KeptOutput, fields: dict[str, Any], detail: str
 ) -> None:
     outcome = await container.run(attempt("true", **fields), output)
@@ -135,13 +134,13 @@ async def test_what_cannot_be_started_has_failed_and_says_why(
     assert detail in (outcome.detail or "")
 
 
-async def test_no_secret_of_the_environment_is_told(container: ContainerExecutor, output: KeptOutput) -> None:
-    """The engine itself repeats what it was given."""
+async def test_detail_contains_no_environment_value(container: ContainerExecutor, output: KeptOutput) -> None:
+    """The engine's error message repeats the environment."""
     outcome = await container.run(attempt("s3cret-program", env={"KEY": "s3cret"}), output)
     assert outcome.detail == 'exec: "***-program": executable file not found in $PATH'
 
 
-async def test_the_nodes_own_network_has_to_be_allowed(
+async def test_host_network_must_be_allowed(
     container: ContainerExecutor, output: KeptOutput, docker_socket: str
 ) -> None:
     refused = await container.run(attempt("true", network="host"), output)
@@ -151,37 +150,34 @@ async def test_the_nodes_own_network_has_to_be_allowed(
     await allowed.close()
 
 
-# --- output -----------------------------------------------------------------------------------------------------------
+# Output
 
 
-async def test_output_comes_while_the_container_runs_both_streams(
-    container: ContainerExecutor, output: KeptOutput
-) -> None:
-    """(M20)"""
+async def test_stdout_and_stderr_are_streamed(container: ContainerExecutor, output: KeptOutput) -> None:
     task = await running(container, shell("echo one; echo two >&2; echo up; exec sleep 600"), output)
     await output.wait_for(b"one\n")
     await output.wait_for(b"two\n")
     await cancelled(task)
 
 
-async def test_all_of_a_long_output_is_handed_on(container: ContainerExecutor, output: KeptOutput) -> None:
+async def test_long_output_is_copied_completely(container: ContainerExecutor, output: KeptOutput) -> None:
     outcome = await container.run(attempt("seq", "1", "100000"), output)
     assert outcome.kind == OutcomeKind.SUCCEEDED
     assert output.data == b"".join(b"%d\n" % number for number in range(1, 100_001))
 
 
-# --- that nothing stays (the fixture looks at that after each test) ---------------------------------------------------
+# Clean-up (the fixture also checks after each test that no container is left)
 
 
-async def test_the_time_limit_asks_first_and_kills_then(container: ContainerExecutor, output: KeptOutput) -> None:
-    """(M3) The image's stop signal, SIGTERM, lets it clean up within a second."""
+async def test_timeout_sends_the_stop_signal_before_sigkill(container: ContainerExecutor, output: KeptOutput) -> None:
+    """After SIGTERM the container has one second to clean up."""
     line = "trap 'echo cleaned up; exit 0' TERM; echo up; sleep 600 & wait"
     outcome = await container.run(shell(line, timeout_s=2.0), output)
     assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="killed after 2 s")
     assert output.data == b"up\ncleaned up\n"
 
 
-async def test_what_does_not_listen_is_killed(container: ContainerExecutor, output: KeptOutput) -> None:
+async def test_container_ignoring_sigterm_is_killed(container: ContainerExecutor, output: KeptOutput) -> None:
     outcome = await container.run(shell("trap '' TERM; while :; do sleep 600; done", timeout_s=1.0), output)
     assert outcome.kind == OutcomeKind.TIMED_OUT
 
@@ -189,7 +185,7 @@ async def test_what_does_not_listen_is_killed(container: ContainerExecutor, outp
 async def test_a_cancelled_attempt_is_killed_at_once(
     container: ContainerExecutor, output: KeptOutput, docker_socket: str
 ) -> None:
-    """(I9) What a node does whose lease lapsed, or whose run is cancelled."""
+    """A node cancels an attempt when its lease expires or the run is cancelled."""
     task = await running(container, shell("trap '' TERM; echo up; while :; do sleep 600; done"), output)
     began = time.monotonic()
     await cancelled(task)
@@ -197,7 +193,7 @@ async def test_a_cancelled_attempt_is_killed_at_once(
     assert containers(docker_socket) == {}
 
 
-async def test_an_attempt_that_is_cancelled_twice_is_removed_all_the_same(
+async def test_container_is_removed_after_repeated_cancellation(
     container: ContainerExecutor, output: KeptOutput
 ) -> None:
     task = await running(container, shell("echo up; exec sleep 600"), output)
@@ -206,25 +202,23 @@ async def test_an_attempt_that_is_cancelled_twice_is_removed_all_the_same(
     await cancelled(task)
 
 
-async def test_an_attempt_that_is_cancelled_before_anything_leaves_nothing(
-    container: ContainerExecutor, output: KeptOutput
-) -> None:
+async def test_early_cancellation_leaves_no_container(container: ContainerExecutor, output: KeptOutput) -> None:
     task = asyncio.create_task(container.run(attempt("sleep", "600"), output))
     await asyncio.sleep(0)
     await cancelled(task)
 
 
-async def test_a_node_that_starts_again_removes_what_the_one_before_left(
+async def test_restarted_node_removes_orphaned_containers(
     container: ContainerExecutor, output: KeptOutput, docker_socket: str
 ) -> None:
-    """(dkron#316) By its labels: its own containers that run now, and other nodes', are left alone."""
+    """Orphans are found by label. Running attempts and other nodes' containers are kept (dkron#316)."""
     for name, node in (("left", "n1"), ("left-too", "n1"), ("others", "n2")):
         create(docker_socket, name, {"horae.cluster": CLUSTER, "horae.node": node})
     create(docker_socket, "another-cluster", {"horae.cluster": f"{CLUSTER}-b", "horae.node": "n1"})
     other = executor_on(docker_socket, Owner(cluster=CLUSTER, node="n2", incarnation="b"))
     try:
         task = asyncio.create_task(container.run(shell("echo up; exec sleep 600"), output))
-        await output.wait_for(b"up")  # nothing starts before the reaping
+        await output.wait_for(b"up")  # nothing starts before the first reap
         assert set(containers(docker_socket)) == {NAME, "others", "another-cluster"}
         assert await container.reap() == 0
         await cancelled(task)
@@ -235,15 +229,15 @@ async def test_a_node_that_starts_again_removes_what_the_one_before_left(
 
 
 def create(socket: str, name: str, labels: dict[str, str]) -> None:
-    """A container that runs, made without an executor."""
+    """Create and start a container without an executor."""
     body = {"Image": IMAGE, "Cmd": ["sleep", "600"], "Labels": labels, "HostConfig": {"NetworkMode": "none"}}
     connection_body = json.dumps(body).encode()
     ask(socket, "POST", f"/containers/create?name={name}", connection_body)
     ask(socket, "POST", f"/containers/{name}/start")
 
 
-async def test_two_attempts_of_a_run_do_not_meet(container: ContainerExecutor, docker_socket: str) -> None:
-    """A claim's token is in the name: what an older one left does not stand in the way of a newer."""
+async def test_two_attempts_of_a_run_use_different_containers(container: ContainerExecutor, docker_socket: str) -> None:
+    """The name contains the fencing token, so an older claim's container does not block a newer one."""
     outputs = [KeptOutput(), KeptOutput()]
     older = await running(container, shell("echo up; exec sleep 600", token=8), outputs[0])
     newer = await running(container, shell("echo up; exec sleep 600", token=9), outputs[1])

@@ -1,4 +1,4 @@
-"""When an image is pulled, from a registry on loopback, and what is told when it cannot be."""
+"""Image pull policies and errors, with a registry on loopback."""
 
 from collections.abc import AsyncIterator
 
@@ -35,7 +35,7 @@ async def container(docker_socket: str) -> AsyncIterator[ContainerExecutor]:
 async def test_a_missing_image_is_pulled_once(
     container: ContainerExecutor, registry: ImageRegistry, output: KeptOutput
 ) -> None:
-    """(M2) And what it says it runs is run, if the job says nothing else."""
+    """Without a command, the image's default command runs."""
     image = f"{registry.host}/report:1"
     assert await container.run(attempt(image=image), output) == SUCCEEDED
     assert await container.run(attempt(image=image), output) == SUCCEEDED
@@ -44,7 +44,7 @@ async def test_a_missing_image_is_pulled_once(
     assert registry.pulls == 2
 
 
-async def test_without_pulling_an_image_has_to_be_there(
+async def test_pull_never_requires_a_local_image(
     container: ContainerExecutor, registry: ImageRegistry, output: KeptOutput
 ) -> None:
     outcome = await container.run(attempt("true", image=f"{registry.host}/report:1", pull="never"), output)
@@ -54,7 +54,7 @@ async def test_without_pulling_an_image_has_to_be_there(
 
 
 @pytest.mark.parametrize("image", ["report:2", "nothing:1"])
-async def test_an_image_that_the_registry_has_not_fails_the_attempt(
+async def test_unknown_image_fails_the_attempt(
     container: ContainerExecutor, registry: ImageRegistry, output: KeptOutput, image: str
 ) -> None:
     outcome = await container.run(attempt("true", image=f"{registry.host}/{image}"), output)
@@ -62,9 +62,9 @@ async def test_an_image_that_the_registry_has_not_fails_the_attempt(
     assert f"{registry.host}/{image.partition(':')[0]}" in (outcome.detail or "")
 
 
-async def test_pulling_ends_with_the_attempts_time(
+async def test_pull_is_limited_by_the_attempt_timeout(
     container: ContainerExecutor, registry: ImageRegistry, output: KeptOutput
 ) -> None:
     outcome = await container.run(attempt("true", image=f"{registry.host}/slow:1", timeout_s=1.0), output)
     assert outcome.kind == OutcomeKind.TIMED_OUT
-    assert "pulling its image takes too long" in (outcome.detail or "")
+    assert "pulling its image" in (outcome.detail or "")

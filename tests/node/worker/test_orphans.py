@@ -16,7 +16,7 @@ from node.worker.orphans import Reaper
 from tests.support.node.fixtures import CONFIG, made_node
 
 
-class Engine:
+class DockerClient:
     """An executor with something to reap."""
 
     def __init__(self) -> None:
@@ -48,17 +48,19 @@ class Engine:
 
 
 @pytest.fixture
-async def engine() -> Engine:
-    return Engine()
+async def engine() -> DockerClient:
+    return DockerClient()
 
 
 @pytest.fixture
-def reaper(engine: Engine) -> Reaper:
+def reaper(engine: DockerClient) -> Reaper:
     executors: dict[str, Executor] = {"container": engine, "noop": NoopExecutor()}
     return Reaper(executors)
 
 
-async def test_what_is_left_is_ended_and_told(reaper: Reaper, engine: Engine, caplog: pytest.LogCaptureFixture) -> None:
+async def test_what_is_left_is_ended_and_told(
+    reaper: Reaper, engine: DockerClient, caplog: pytest.LogCaptureFixture
+) -> None:
     engine.left = 2
     await reaper.reap()
     assert [record.getMessage() for record in caplog.records] == [
@@ -69,7 +71,7 @@ async def test_what_is_left_is_ended_and_told(reaper: Reaper, engine: Engine, ca
 
 
 async def test_an_engine_that_is_away_is_told_once_and_when_it_is_back(
-    reaper: Reaper, engine: Engine, caplog: pytest.LogCaptureFixture
+    reaper: Reaper, engine: DockerClient, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
     engine.away = "no engine at /x"
@@ -87,7 +89,7 @@ async def test_an_engine_that_is_away_is_told_once_and_when_it_is_back(
 
 
 async def test_an_engine_that_hangs_does_not_keep_the_node(
-    reaper: Reaper, engine: Engine, monkeypatch: pytest.MonkeyPatch
+    reaper: Reaper, engine: DockerClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.worker.orphans.REAP_TIMEOUT_S", 0.01)
     engine.hangs = True
@@ -95,7 +97,9 @@ async def test_an_engine_that_hangs_does_not_keep_the_node(
     assert reaper.unavailable == {"container": "no answer within 0.01 s"}
 
 
-async def test_it_looks_from_time_to_time(reaper: Reaper, engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_it_looks_from_time_to_time(
+    reaper: Reaper, engine: DockerClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("node.worker.orphans.REAP_EVERY_S", 0.0)
     running = asyncio.create_task(reaper.run())
     await engine.called_thrice.wait()
@@ -107,7 +111,7 @@ async def test_without_anything_to_reap_there_is_no_loop() -> None:
 
 
 async def test_what_an_engine_that_went_away_would_run_is_offered_no_more_until_it_is_back(
-    engine: Engine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    engine: DockerClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Within a look at the engine and a renewal. The run waits, and says why, instead of failing here."""
     monkeypatch.setattr("node.worker.orphans.REAP_EVERY_S", 0.01)
@@ -134,7 +138,7 @@ async def test_what_an_engine_that_went_away_would_run_is_offered_no_more_until_
         await running
 
 
-async def test_a_session_is_opened_after_the_reaping(engine: Engine, tmp_path: Path) -> None:
+async def test_a_session_is_opened_after_the_reaping(engine: DockerClient, tmp_path: Path) -> None:
     """A session says that this node runs what it is handed, and nothing else."""
     engine.hangs = True
     async with made_node(tmp_path, executors={"container": engine}) as live:

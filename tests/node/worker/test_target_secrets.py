@@ -239,7 +239,7 @@ async def test_a_body_with_a_secret_follows_no_redirect_to_another_host(
     assert (len(sink.seen), other_host.seen) == (1, [])
     assert run.attempts[0].detail == (
         f"redirected to {other_host.url}, another host: not followed with a secret in the body or Content-Type; "
-        f"let the job's url name the final address"
+        f"set the job's url to the final address"
     )
 
 

@@ -1,4 +1,4 @@
-"""Command attempts, and looking at the processes that they make."""
+"""Build command attempts and inspect the processes that they create."""
 
 import asyncio
 import itertools
@@ -19,7 +19,7 @@ _starts = itertools.count()
 
 
 def started() -> CommandExecutor:
-    """A node's executor, of a start of its own."""
+    """Provide the command executor of a freshly started node."""
     return CommandExecutor(owner())
 
 
@@ -46,7 +46,7 @@ def shell(line: str, **fields: Any) -> Assignment:
 
 
 async def until(what: str, holds: Callable[[], bool]) -> None:
-    """For what the kernel does by itself and nothing tells."""
+    """Poll for a change that the kernel makes without a notification."""
     deadline = time.monotonic() + 10
     while not holds():
         assert time.monotonic() < deadline, f"not within 10 s: {what}"
@@ -54,7 +54,7 @@ async def until(what: str, holds: Callable[[], bool]) -> None:
 
 
 def is_gone(pid: int) -> bool:
-    """A zombie that init has not taken yet runs no more."""
+    """Return True if the process has exited. An unreaped zombie counts as exited."""
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except (FileNotFoundError, ProcessLookupError):
@@ -67,7 +67,7 @@ def pids_in(output: KeptOutput) -> list[int]:
 
 
 def marked(matches: Callable[[process_marks.Environment], bool]) -> list[int]:
-    """The living processes of this test that match."""
+    """Return this test's live processes that match."""
     found = []
     for pid in process_marks._others():
         try:

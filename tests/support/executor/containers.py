@@ -1,4 +1,4 @@
-"""Container attempts for a real engine, and looking at what is in it."""
+"""Build container attempts and inspect a real Docker Engine."""
 
 import os
 from typing import Any
@@ -6,7 +6,7 @@ from typing import Any
 from executor.base.interface import Assignment
 from executor.base.owner import Owner
 from executor.process.container import ContainerExecutor
-from executor.process.docker import Engine
+from executor.process.docker import DockerClient
 from tests.support.docker_engine import IMAGE, ask
 
 CLUSTER = f"test-{os.getpid()}"
@@ -32,9 +32,9 @@ def shell(line: str, **fields: Any) -> Assignment:
 
 
 def executor_on(socket: str, owner: Owner = OWNER, **fields: Any) -> ContainerExecutor:
-    return ContainerExecutor(Engine(socket), owner, **fields)
+    return ContainerExecutor(DockerClient(socket), owner, **fields)
 
 
 def containers(socket: str) -> dict[str, dict[str, Any]]:
-    """All that are in the engine, by name."""
+    """Return all of the engine's containers by name."""
     return {one["Names"][0].removeprefix("/"): one for one in ask(socket, "GET", "/containers/json?all=1")}

@@ -1,4 +1,4 @@
-"""An engine that does what a test tells it: for what a real one does rarely."""
+"""A scripted Docker Engine, for failures that a real one rarely shows."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -11,14 +11,15 @@ Answer = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class FakeEngine:
-    """Answers like an engine in which every container ends at once, with what it `wrote` and code 0; `answers`, by
-    the end of the path, are asked before."""
+    """An engine whose containers exit immediately with code 0 and the output `wrote`. Handlers in `handlers`, keyed by
+    path suffix, take precedence.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = str(path)
         self.api_version = "1.41"
         self.wrote = b"\1\0\0\0\0\0\0\3hi\n"
-        self.answers: dict[str, Answer] = {}
+        self.handlers: dict[str, Answer] = {}
         self.calls: list[str] = []
         self.called = asyncio.Event()
         self._runner: web.AppRunner | None = None
@@ -38,9 +39,9 @@ class FakeEngine:
     async def _answer(self, request: web.Request) -> web.StreamResponse:
         self.calls.append(f"{request.method} {request.path}")
         self.called.set()
-        for end, answer in self.answers.items():
+        for end, response in self.handlers.items():
             if request.path.endswith(end):
-                return await answer(request)
+                return await response(request)
         return await self._usual(request)
 
     async def _usual(self, request: web.Request) -> web.StreamResponse:
@@ -67,11 +68,11 @@ async def fake_engine(path: Path) -> AsyncIterator[FakeEngine]:
     await engine.close()
 
 
-def answering(text: str, status: int = 200) -> Answer:
-    async def answer(request: web.Request) -> web.StreamResponse:
+def responding(text: str, status: int = 200) -> Answer:
+    async def response(request: web.Request) -> web.StreamResponse:
         return web.Response(text=text, status=status)
 
-    return answer
+    return response
 
 
 async def hanging(request: web.Request) -> web.StreamResponse:
@@ -80,7 +81,7 @@ async def hanging(request: web.Request) -> web.StreamResponse:
 
 
 async def breaking_off(request: web.Request) -> web.StreamResponse:
-    """The engine dies with the call under way."""
+    """Drop the connection during the call."""
     assert request.transport is not None
     request.transport.abort()
     return web.Response()

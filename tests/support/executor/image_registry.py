@@ -1,4 +1,4 @@
-"""A registry with one image, as much of one as an engine pulls from; engines take loopback ones without TLS."""
+"""A minimal image registry. Docker allows plain HTTP for registries on loopback."""
 
 import gzip
 import hashlib
@@ -23,13 +23,13 @@ class ImageRegistry:
         layer = image_layer()
         packed = gzip.compress(layer, compresslevel=1, mtime=0)
         config = {"architecture": "amd64", "os": "linux", "config": {"Cmd": ["echo", "pulled"]}}
-        told = json.dumps(config | {"rootfs": {"type": "layers", "diff_ids": [digest_of(layer)]}}).encode()
-        self.blobs = {digest_of(blob): blob for blob in (packed, told)}
-        self.manifests = {"report": manifest_of(told, packed), "slow": manifest_of(told, b"never sent")}
+        reported = json.dumps(config | {"rootfs": {"type": "layers", "diff_ids": [digest_of(layer)]}}).encode()
+        self.blobs = {digest_of(blob): blob for blob in (packed, reported)}
+        self.manifests = {"report": manifest_of(reported, packed), "slow": manifest_of(reported, b"never sent")}
         self.host = ""
         self.pulls = 0
 
-    async def answer(self, request: web.Request) -> web.StreamResponse:
+    async def response(self, request: web.Request) -> web.StreamResponse:
         match request.path.split("/")[2:]:
             case [name, "manifests", tag] if self._has(name, tag):
                 self.pulls += tag == "1"
@@ -67,7 +67,7 @@ def digest_of(data: bytes) -> str:
 async def image_registry() -> AsyncIterator[ImageRegistry]:
     registry = ImageRegistry()
     app = web.Application()
-    app.router.add_route("*", "/{tail:.*}", registry.answer)
+    app.router.add_route("*", "/{tail:.*}", registry.response)
     runner = web.AppRunner(app, shutdown_timeout=0.1)
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", 0).start()

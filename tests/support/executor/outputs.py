@@ -1,4 +1,4 @@
-"""A sink that keeps all it is given, and tells when something has come."""
+"""An OutputSink that keeps all output and can wait for a given text."""
 
 import asyncio
 
@@ -19,7 +19,7 @@ class KeptOutput:
         return b"".join(self.pieces)
 
     async def wait_for(self, text: bytes) -> None:
-        """Until `text` has been put out."""
+        """Wait until the output contains `text`."""
         while text not in self.data:
             self._come.clear()
             await self._come.wait()

@@ -1,4 +1,4 @@
-"""Real servers on loopback, and the assignment that the tests run against them."""
+"""Real servers on loopback, and assignments that call them."""
 
 import asyncio
 import contextlib
@@ -45,7 +45,7 @@ async def serving(handler: Handler, tls: ssl.SSLContext | None = None) -> AsyncI
 
 @contextlib.asynccontextmanager
 async def serving_raw(talk: Talk) -> AsyncIterator[str]:
-    """A server below HTTP: `talk` gets each connection once the head of a request has arrived."""
+    """Run a raw TCP server that passes each connection to `talk` once the request headers have arrived."""
 
     async def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
@@ -58,7 +58,7 @@ async def serving_raw(talk: Talk) -> AsyncIterator[str]:
         yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
 
 
-async def answer_ok(request: web.Request) -> web.StreamResponse:
+async def respond_ok(request: web.Request) -> web.StreamResponse:
     return web.Response(text="ok")
 
 
@@ -72,7 +72,7 @@ class Recorder:
 
 
 class Collected:
-    """An OutputSink that keeps all, and tells when something has come."""
+    """An OutputSink that keeps all output and signals each write."""
 
     def __init__(self) -> None:
         self.data = b""
@@ -98,7 +98,7 @@ async def outcome_of(
 
 
 class FakeResolver(AbstractResolver):
-    """Every name stands at `address`, or cannot be found for that reason."""
+    """Resolves every name to `address`, or fails with it if it is an error."""
 
     def __init__(self, address: str | OSError) -> None:
         self.address = address
@@ -112,3 +112,9 @@ class FakeResolver(AbstractResolver):
 
     async def close(self) -> None:
         """Nothing to close."""
+
+
+def self_signed() -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(ROOT / "tests" / "executor" / "self_signed.pem")
+    return context

@@ -1,4 +1,4 @@
-"""What becomes of attempts when the engine is away, slow, old or odd."""
+"""Container attempts when the engine is unavailable, slow, old or misbehaving."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -9,9 +9,9 @@ from aiohttp import web
 
 from executor.base.interface import Outcome, OutcomeKind, Unavailable
 from executor.process.container import ContainerExecutor
-from executor.process.docker import Engine, EngineAway, EngineError, chosen_version, split_image
+from executor.process.docker import DockerClient, DockerError, DockerUnavailable, chosen_version, split_image
 from tests.support.executor.containers import attempt, executor_on
-from tests.support.executor.fake_engine import FakeEngine, answering, breaking_off, fake_engine, hanging
+from tests.support.executor.fake_engine import FakeEngine, breaking_off, fake_engine, hanging, responding
 from tests.support.executor.outputs import KeptOutput
 
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
@@ -31,7 +31,7 @@ async def container(engine: FakeEngine) -> AsyncIterator[ContainerExecutor]:
     await made.close()
 
 
-async def test_an_attempt_asks_for_one_thing_after_another(
+async def test_attempt_calls_the_engine_in_order(
     container: ContainerExecutor, engine: FakeEngine, output: KeptOutput
 ) -> None:
     assert await container.run(attempt("true"), output) == SUCCEEDED
@@ -49,30 +49,28 @@ async def test_an_attempt_asks_for_one_thing_after_another(
     ]
 
 
-# --- away -------------------------------------------------------------------------------------------------------------
+# Unavailable engine
 
 
-async def test_without_an_engine_the_attempt_fails_and_says_where_it_was_looked_for(
-    tmp_path: Path, output: KeptOutput
-) -> None:
+async def test_missing_engine_fails_the_attempt_and_names_the_socket(tmp_path: Path, output: KeptOutput) -> None:
     container = executor_on(str(tmp_path / "none.sock"))
     outcome = await container.run(attempt("true"), output)
     assert outcome.kind == OutcomeKind.FAILED
-    detail = f"the container engine at {tmp_path}/none.sock does not answer: No such file or directory"
+    detail = f"the container engine at {tmp_path}/none.sock is unavailable: No such file or directory"
     assert outcome.detail == detail
-    with pytest.raises(Unavailable, match="does not answer"):
+    with pytest.raises(Unavailable, match="is unavailable"):
         await container.reap()
     await container.close()
 
 
-async def test_nothing_starts_before_what_was_left_is_gone(
+async def test_nothing_starts_before_orphans_are_removed(
     container: ContainerExecutor, engine: FakeEngine, output: KeptOutput
 ) -> None:
-    """The engine was away when the node started; the first attempt that finds it reaps."""
-    engine.answers["/containers/json"] = answering('{"message": "busy"}', 500)
+    """The engine was unavailable when the node started, so the first attempt that reaches it reaps."""
+    engine.handlers["/containers/json"] = responding('{"message": "busy"}', 500)
     assert (await container.run(attempt("true"), output)).detail == "busy"
     assert not any(call.endswith("/create") for call in engine.calls)
-    engine.answers["/containers/json"] = answering('[{"Names": ["/left"]}, {"Names": []}]')
+    engine.handlers["/containers/json"] = responding('[{"Names": ["/left"]}, {"Names": []}]')
     assert await container.run(attempt("true"), output) == SUCCEEDED
     assert engine.calls.index("DELETE /v1.41/containers/left") < engine.calls.index("POST /v1.41/containers/create")
     assert await container.run(attempt("true"), output) == SUCCEEDED
@@ -82,15 +80,15 @@ async def test_nothing_starts_before_what_was_left_is_gone(
 async def test_an_engine_that_restarts_is_waited_for(
     container: ContainerExecutor, engine: FakeEngine, output: KeptOutput, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With live-restore, its containers have not noticed; and it may be a newer one that comes back."""
-    monkeypatch.setattr("executor.process.container.ENGINE_BACK_S", 0.0)
+    """With live-restore the containers keep running, and the engine may return as a newer version."""
+    monkeypatch.setattr("executor.process.container.RECONNECT_DELAY_S", 0.0)
 
     async def break_once(request: web.Request) -> web.StreamResponse:
-        del engine.answers["/wait"]
+        del engine.handlers["/wait"]
         engine.api_version = "1.52"
         return await breaking_off(request)
 
-    engine.answers["/wait"] = break_once
+    engine.handlers["/wait"] = break_once
     assert await container.run(attempt("true"), output) == SUCCEEDED
     assert "POST /v1.47/containers/horae-0193f2aa0000-01JD-7/wait" in engine.calls
 
@@ -98,61 +96,59 @@ async def test_an_engine_that_restarts_is_waited_for(
 async def test_an_engine_that_does_not_come_back_fails_the_attempt(
     container: ContainerExecutor, engine: FakeEngine, output: KeptOutput, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("executor.process.container.ENGINE_BACK_S", 0.0)
-    engine.answers["/wait"] = breaking_off
+    monkeypatch.setattr("executor.process.container.RECONNECT_DELAY_S", 0.0)
+    engine.handlers["/wait"] = breaking_off
     outcome = await container.run(attempt("true"), output)
     assert outcome.kind == OutcomeKind.FAILED
-    assert "does not answer" in (outcome.detail or "")
+    assert "is unavailable" in (outcome.detail or "")
     assert engine.calls[-1] == REMOVED
 
 
-async def test_what_could_not_be_removed_is_found_later(
+async def test_failed_removal_is_retried_by_reap(
     container: ContainerExecutor, engine: FakeEngine, output: KeptOutput
 ) -> None:
     name = "horae-0193f2aa0000-01JD-7"
-    engine.answers[name] = breaking_off
+    engine.handlers[name] = breaking_off
     assert await container.run(attempt("true"), output) == SUCCEEDED
-    del engine.answers[name]
-    engine.answers["/containers/json"] = answering(f'[{{"Names": ["/{name}"]}}]')
+    del engine.handlers[name]
+    engine.handlers["/containers/json"] = responding(f'[{{"Names": ["/{name}"]}}]')
     assert await container.reap() == 1
     assert engine.calls[-1] == REMOVED
 
 
-# --- slow -------------------------------------------------------------------------------------------------------------
+# Slow engine
 
 
-async def test_an_engine_that_hangs_is_told(
+async def test_hanging_engine_is_reported(
     container: ContainerExecutor, engine: FakeEngine, output: KeptOutput, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setitem(Engine._call.__kwdefaults__, "timeout_s", 0.05)
-    engine.answers["/create"] = hanging
+    monkeypatch.setitem(DockerClient._call.__kwdefaults__, "timeout_s", 0.05)
+    engine.handlers["/create"] = hanging
     outcome = await container.run(attempt("true"), output)
-    assert outcome.detail == f"the container engine at {engine.path} does not answer: no answer within 0.05 s"
+    assert outcome.detail == f"the container engine at {engine.path} is unavailable: no response within 0.05 s"
 
 
-async def test_the_time_limit_is_for_the_pulling_too(
-    container: ContainerExecutor, engine: FakeEngine, output: KeptOutput
-) -> None:
-    engine.answers["/images/create"] = hanging
+async def test_timeout_includes_the_pull(container: ContainerExecutor, engine: FakeEngine, output: KeptOutput) -> None:
+    engine.handlers["/images/create"] = hanging
     outcome = await container.run(attempt("true", pull="always", timeout_s=0.1), output)
     assert outcome.kind == OutcomeKind.TIMED_OUT
-    assert "pulling its image takes too long" in (outcome.detail or "")
+    assert "pulling its image" in (outcome.detail or "")
 
 
 async def test_a_stop_that_fails_is_still_a_timeout(
     container: ContainerExecutor, engine: FakeEngine, output: KeptOutput
 ) -> None:
-    engine.answers["/wait"] = hanging
-    engine.answers["/stop"] = answering('{"message": "cannot"}', 500)
+    engine.handlers["/wait"] = hanging
+    engine.handlers["/stop"] = responding('{"message": "cannot"}', 500)
     outcome = await container.run(attempt("true", timeout_s=0.1), output)
     assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="killed after 0.1 s")
     assert engine.calls[-1] == REMOVED
 
 
-async def test_a_removal_goes_on_when_its_task_is_cancelled_again(
+async def test_removal_survives_a_second_cancellation(
     container: ContainerExecutor, engine: FakeEngine, output: KeptOutput
 ) -> None:
-    """(I9) And closing waits for it."""
+    """close() waits for the removal."""
     may_answer = asyncio.Event()
     removing = asyncio.Event()
 
@@ -161,8 +157,8 @@ async def test_a_removal_goes_on_when_its_task_is_cancelled_again(
         await may_answer.wait()
         return web.Response(status=204)
 
-    engine.answers["horae-0193f2aa0000-01JD-7"] = remove
-    engine.answers["/wait"] = hanging
+    engine.handlers["horae-0193f2aa0000-01JD-7"] = remove
+    engine.handlers["/wait"] = hanging
     task = asyncio.create_task(container.run(attempt("true"), output))
     await output.wait_for(b"hi")
     for _ in range(2):
@@ -177,53 +173,53 @@ async def test_a_removal_goes_on_when_its_task_is_cancelled_again(
     await closing
 
 
-# --- odd --------------------------------------------------------------------------------------------------------------
+# Misbehaving engine
 
 
-async def test_output_in_no_frames_is_told_in_the_log_and_does_not_decide(
+async def test_invalid_frames_are_logged_and_do_not_change_the_outcome(
     container: ContainerExecutor, engine: FakeEngine, output: KeptOutput
 ) -> None:
     engine.wrote = b"plain text"
     assert await container.run(attempt("true"), output) == SUCCEEDED
-    assert output.data == b"[the engine's output is not in frames: the rest is missing]\n"
+    assert output.data == b"[the engine sent an invalid frame: the rest of the output is missing]\n"
 
 
 @pytest.mark.parametrize(
     ("text", "detail"),
     [('{"message": "out of space"}', "out of space"), ("<html>", "HTTP 500"), ("[]", "HTTP 500")],
 )
-async def test_a_refusal_is_told_in_the_engines_words(
+async def test_engine_error_message_is_reported(
     container: ContainerExecutor, engine: FakeEngine, output: KeptOutput, text: str, detail: str
 ) -> None:
-    engine.answers["/create"] = answering(text, 500)
+    engine.handlers["/create"] = responding(text, 500)
     assert (await container.run(attempt("true"), output)).detail == detail
 
 
 @pytest.mark.parametrize("text", ["no json", '{"half": '])
-async def test_an_answer_that_is_no_json_is_no_answer(engine: FakeEngine, text: str) -> None:
-    engine.answers["/wait"] = answering(text)
-    made = Engine(engine.path)
-    with pytest.raises(EngineAway):
+async def test_non_json_response_means_unavailable(engine: FakeEngine, text: str) -> None:
+    engine.handlers["/wait"] = responding(text)
+    made = DockerClient(engine.path)
+    with pytest.raises(DockerUnavailable):
         await made.wait("a")
     await made.close()
 
 
-async def test_something_else_on_the_socket_is_no_engine(engine: FakeEngine) -> None:
+async def test_other_server_on_the_socket_means_unavailable(engine: FakeEngine) -> None:
     engine.api_version = "nginx"
-    made = Engine(engine.path)
-    with pytest.raises(EngineAway, match="does not answer"):
+    made = DockerClient(engine.path)
+    with pytest.raises(DockerUnavailable, match="is unavailable"):
         await made.start("a")
     await made.close()
 
 
 @pytest.mark.parametrize(("status", "is_fine"), [(204, True), (404, True), (409, True), (500, False)])
-async def test_what_is_gone_or_going_is_removed(engine: FakeEngine, status: int, is_fine: bool) -> None:
-    engine.answers["/containers/a"] = answering("", status)
-    made = Engine(engine.path)
+async def test_removing_a_missing_container_succeeds(engine: FakeEngine, status: int, is_fine: bool) -> None:
+    engine.handlers["/containers/a"] = responding("", status)
+    made = DockerClient(engine.path)
     if is_fine:
         await made.remove("a")
     else:
-        with pytest.raises(EngineError):
+        with pytest.raises(DockerError):
             await made.remove("a")
     await made.close()
 
@@ -231,12 +227,12 @@ async def test_what_is_gone_or_going_is_removed(engine: FakeEngine, status: int,
 @pytest.mark.parametrize(
     ("offered", "chosen"), [("1.41", "1.41"), ("1.25", "1.25"), ("1.47", "1.47"), ("1.52", "1.47")]
 )
-def test_the_version_is_one_that_both_speak(offered: str, chosen: str) -> None:
+def test_api_version_is_negotiated(offered: str, chosen: str) -> None:
     assert chosen_version(offered) == chosen
 
 
 @pytest.mark.parametrize("offered", ["1.24", "", "x.y"])
-def test_an_engine_that_is_too_old_is_refused(offered: str) -> None:
+def test_too_old_engine_is_rejected(offered: str) -> None:
     with pytest.raises(ValueError):
         chosen_version(offered)
 

@@ -1,8 +1,7 @@
-"""The http target against real servers: timeouts, long answers, and what breaks."""
+"""HTTP attempts against real servers: timeouts, large responses and connection errors."""
 
 import asyncio
 import socket
-import ssl
 from dataclasses import replace
 from typing import Any
 
@@ -13,15 +12,23 @@ import executor.http.executor
 from executor.base.interface import Outcome, OutcomeKind
 from executor.base.pacing import CURRENT_TEAM
 from executor.http.executor import HttpExecutor
-from tests.support.executor.servers import Collected, FakeResolver, answer_ok, assignment, run, serving, serving_raw
-from tests.support.paths import ROOT
+from tests.support.executor.servers import (
+    Collected,
+    FakeResolver,
+    assignment,
+    respond_ok,
+    run,
+    self_signed,
+    serving,
+    serving_raw,
+)
 
 PIECE_BYTES = 64 * 1024
 
-# --- limits -----------------------------------------------------------------------------------------------------------
+# Limits
 
 
-async def test_an_answer_is_handed_on_as_it_arrives(http: HttpExecutor) -> None:
+async def test_response_body_is_streamed(http: HttpExecutor) -> None:
     output = Collected()
 
     async def handler(request: web.Request) -> web.StreamResponse:
@@ -39,8 +46,8 @@ async def test_an_answer_is_handed_on_as_it_arrives(http: HttpExecutor) -> None:
     assert output.data == b"first, then the rest"
 
 
-async def test_an_endless_answer_is_cut_off(http: HttpExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(executor.http.executor, "ANSWER_BYTES_MAX", 4 * PIECE_BYTES)
+async def test_endless_response_is_truncated(http: HttpExecutor, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(executor.http.executor, "RESPONSE_BYTES_MAX", 4 * PIECE_BYTES)
     broken = asyncio.Event()
 
     async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -58,7 +65,7 @@ async def test_an_endless_answer_is_cut_off(http: HttpExecutor, monkeypatch: pyt
     assert outcome.kind == OutcomeKind.SUCCEEDED
 
 
-async def test_no_answer_in_time_is_timed_out_and_the_connection_goes(http: HttpExecutor) -> None:
+async def test_timeout_closes_the_connection(http: HttpExecutor) -> None:
     gone = asyncio.Event()
 
     async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -68,10 +75,10 @@ async def test_no_answer_in_time_is_timed_out_and_the_connection_goes(http: Http
     async with serving_raw(talk) as url:
         outcome = await run(http, assignment(url, timeout_s=0.05))
         await asyncio.wait_for(gone.wait(), 5)
-    assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="no answer within 0.05 s")
+    assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="no response within 0.05 s")
 
 
-async def test_a_slow_body_is_timed_out_with_what_came_kept(http: HttpExecutor) -> None:
+async def test_slow_body_times_out_and_keeps_partial_output(http: HttpExecutor) -> None:
     async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf")
         await reader.read()
@@ -79,12 +86,12 @@ async def test_a_slow_body_is_timed_out_with_what_came_kept(http: HttpExecutor) 
     async with serving_raw(talk) as url:
         output = Collected()
         outcome = await run(http, assignment(url, timeout_s=0.1), output)
-    detail = "the answer was not complete within 0.1 s"
+    detail = "the response was not complete within 0.1 s"
     assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, status=200, detail=detail)
     assert output.data == b"half"
 
 
-async def test_waiting_for_a_place_is_not_counted_against_the_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_waiting_for_a_slot_does_not_count_towards_the_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(executor.http.executor, "CONNECTIONS_MAX", 1)
     http = HttpExecutor()
 
@@ -118,7 +125,7 @@ async def test_a_cancelled_attempt_is_killed_at_once(http: HttpExecutor) -> None
         await asyncio.wait_for(gone.wait(), 5)
 
 
-# --- what breaks ------------------------------------------------------------------------------------------------------
+# Errors
 
 
 @pytest.mark.parametrize("method", ["POST", "GET", "PUT", "DELETE"])
@@ -133,27 +140,27 @@ async def test_an_attempt_reaches_its_target_once_even_if_the_connection_breaks(
 
     async with serving_raw(talk) as url:
         outcome = await run(http, assignment(url, method=method))
-    assert outcome == Outcome(kind=OutcomeKind.FAILED, detail="the connection was closed without an answer")
+    assert outcome == Outcome(kind=OutcomeKind.FAILED, detail="the connection was closed without a response")
     assert connections == 1
 
 
 async def test_a_refused_connection_is_a_failure_in_one_line(http: HttpExecutor) -> None:
-    async with serving(answer_ok) as url:
+    async with serving(respond_ok) as url:
         port = url.rpartition(":")[2]
     outcome = await run(http, assignment(f"{url}/?token=s3cret"))
     assert outcome == Outcome(kind=OutcomeKind.FAILED, detail=f"cannot connect to 127.0.0.1:{port}: Connection refused")
 
 
 @pytest.mark.parametrize(
-    ("answer", "detail"),
+    ("response", "detail"),
     [
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", "the answer ended before it was complete"),
-        (b"SSH-2.0-OpenSSH_9.6\r\n", "the answer is not valid HTTP"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", "the response ended before it was complete"),
+        (b"SSH-2.0-OpenSSH_9.6\r\n", "the response is not valid HTTP"),
     ],
 )
-async def test_a_broken_answer_is_a_failure(http: HttpExecutor, answer: bytes, detail: str) -> None:
+async def test_broken_response_fails_the_attempt(http: HttpExecutor, response: bytes, detail: str) -> None:
     async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        writer.write(answer)
+        writer.write(response)
 
     async with serving_raw(talk) as url:
         outcome = await run(http, assignment(url))
@@ -169,15 +176,9 @@ async def test_an_unknown_host_is_a_failure_in_one_line() -> None:
     )
 
 
-def self_signed() -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(ROOT / "tests" / "executor" / "self_signed.pem")
-    return context
-
-
-@pytest.mark.filterwarnings("ignore::ResourceWarning")  # asyncio's own transport of the handshake that we refuse
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # asyncio's transport for the rejected handshake
 async def test_an_untrusted_certificate_is_a_failure_in_one_line(http: HttpExecutor) -> None:
-    async with serving(answer_ok, self_signed()) as url:
+    async with serving(respond_ok, self_signed()) as url:
         outcome = await run(http, assignment(url))
     port = url.rpartition(":")[2]
     assert outcome == Outcome(
@@ -186,14 +187,14 @@ async def test_an_untrusted_certificate_is_a_failure_in_one_line(http: HttpExecu
     )
 
 
-async def test_a_job_may_waive_the_certificate(http: HttpExecutor) -> None:
-    async with serving(answer_ok, self_signed()) as url:
+async def test_verify_tls_can_be_disabled(http: HttpExecutor) -> None:
+    async with serving(respond_ok, self_signed()) as url:
         outcome = await run(http, assignment(url, verify_tls=False))
     assert outcome.kind == OutcomeKind.SUCCEEDED
 
 
 async def test_tls_to_a_plain_server_is_a_failure_in_one_line(http: HttpExecutor) -> None:
-    async with serving(answer_ok) as url:
+    async with serving(respond_ok) as url:
         outcome = await run(http, assignment(url.replace("http:", "https:")))
     assert outcome.kind == OutcomeKind.FAILED
     assert (outcome.detail or "").startswith("the TLS handshake with 127.0.0.1:")
@@ -201,7 +202,7 @@ async def test_tls_to_a_plain_server_is_a_failure_in_one_line(http: HttpExecutor
 
 
 @pytest.mark.parametrize("target", [{"url": "no url"}, {"url": "http://x", "success_codes": "fine"}, {"url": 3}])
-async def test_a_target_that_was_never_valid_fails_and_does_not_raise(http: HttpExecutor, target: Any) -> None:
+async def test_invalid_target_fails_without_raising(http: HttpExecutor, target: Any) -> None:
     outcome = await run(http, assignment(**target))
     assert outcome.kind == OutcomeKind.FAILED
     assert outcome.detail

@@ -14,10 +14,9 @@ from executor.base import pacing
 from executor.base.interface import OutcomeKind
 from executor.http.executor import HttpExecutor
 from executor.http.session import HEAD_BYTES_MAX
-from tests.executor.http.test_executor_limits import self_signed
 from tests.support.executor.floods import FLOODS, flood
 from tests.support.executor.outputs import KeptOutput
-from tests.support.executor.servers import assignment, outcome_of, run, serving_raw
+from tests.support.executor.servers import assignment, outcome_of, run, self_signed, serving_raw
 
 
 @pytest.fixture

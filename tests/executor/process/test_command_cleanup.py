@@ -1,4 +1,4 @@
-"""Commands that are killed, left behind or limited: nothing of them stays."""
+"""Command termination, orphan clean-up and resource limits."""
 
 import asyncio
 import os
@@ -15,11 +15,11 @@ from executor.process.command import KILL_GRACE_S, CommandExecutor
 from tests.support.executor.commands import CLUSTER, attempt, is_gone, marked, owner, pids_in, shell, started, until
 from tests.support.executor.outputs import KeptOutput
 
-# --- that nothing stays -----------------------------------------------------------------------------------------------
+# Termination
 
 
-async def test_the_time_limit_asks_first_and_kills_then(command: CommandExecutor, output: KeptOutput) -> None:
-    """(M3) SIGTERM lets it clean up within a second."""
+async def test_timeout_sends_sigterm_before_sigkill(command: CommandExecutor, output: KeptOutput) -> None:
+    """After SIGTERM the command has one second to clean up."""
     line = "trap 'echo cleaned up; exit 0' TERM; echo up; sleep 600 & wait"
     outcome = await command.run(shell(line, timeout_s=0.3), output)
     assert outcome == Outcome(kind=OutcomeKind.TIMED_OUT, detail="killed after 0.3 s")
@@ -27,7 +27,9 @@ async def test_the_time_limit_asks_first_and_kills_then(command: CommandExecutor
 
 
 @pytest.mark.slow
-async def test_what_does_not_listen_is_killed_within_two_seconds(command: CommandExecutor, output: KeptOutput) -> None:
+async def test_command_ignoring_sigterm_is_killed_within_two_seconds(
+    command: CommandExecutor, output: KeptOutput
+) -> None:
     line = "trap '' TERM; (trap '' TERM; echo $$; exec sleep 600) & echo $!; wait"
     began = time.monotonic()
     outcome = await command.run(shell(line, timeout_s=0.2), output)
@@ -38,7 +40,7 @@ async def test_what_does_not_listen_is_killed_within_two_seconds(command: Comman
 
 
 async def cancelled(command: CommandExecutor, assigned: Assignment, output: KeptOutput, ready: bytes) -> float:
-    """Cancel an attempt once it has put `ready` out; the seconds that it took to end."""
+    """Cancel an attempt once it has printed `ready`, and return the seconds that it took to stop."""
     running = asyncio.create_task(command.run(assigned, output))
     await output.wait_for(ready)
     began = time.monotonic()
@@ -48,44 +50,36 @@ async def cancelled(command: CommandExecutor, assigned: Assignment, output: Kept
     return time.monotonic() - began
 
 
-async def test_a_cancelled_attempt_is_killed_whole(command: CommandExecutor, output: KeptOutput) -> None:
-    """(I9) What a node does whose lease lapsed, or whose run is cancelled."""
+async def test_cancellation_kills_the_process_group(command: CommandExecutor, output: KeptOutput) -> None:
+    """A node cancels an attempt when its lease expires or the run is cancelled."""
     await cancelled(command, shell("sleep 600 & echo $! $$ up; wait"), output, b"up")
     await until("the group is gone", lambda: all(map(is_gone, pids_in(output))))
     assert len(pids_in(output)) == 2
 
 
-async def test_a_cancelled_attempt_that_does_not_listen_is_killed_too(
-    command: CommandExecutor, output: KeptOutput
-) -> None:
+async def test_cancellation_kills_a_command_that_ignores_sigterm(command: CommandExecutor, output: KeptOutput) -> None:
     line = "trap '' TERM; echo $$ up; while :; do sleep 600; done"
     assert await cancelled(command, shell(line), output, b"up") >= KILL_GRACE_S
     await until("it is gone", lambda: all(map(is_gone, pids_in(output))))
 
 
-async def test_what_left_the_group_is_killed_with_a_cancelled_attempt(
-    command: CommandExecutor, output: KeptOutput
-) -> None:
-    """A daemon in a session of its own inherits the mark."""
+async def test_cancellation_kills_processes_that_left_the_group(command: CommandExecutor, output: KeptOutput) -> None:
+    """A daemon in its own session inherits the mark."""
     await cancelled(command, shell("setsid setsid sleep 600 & echo $! up; wait"), output, b"up")
     await until("the daemon is gone", lambda: not marked(lambda found: found.get("HORAE_FENCE_TOKEN") == "7"))
 
 
-async def test_a_task_that_is_cancelled_while_its_process_starts_leaves_none(
-    command: CommandExecutor, output: KeptOutput
-) -> None:
+async def test_cancellation_during_spawn_leaves_no_process(command: CommandExecutor, output: KeptOutput) -> None:
     running = asyncio.create_task(command.run(attempt("sleep", "600"), output))
     await asyncio.sleep(0)
     running.cancel()
     await asyncio.wait([running])
-    await command._in_thread(len, ())  # what the threads had to do before is done
+    await command._in_thread(len, ())  # wait for earlier work in the thread pool
     await until("nothing runs", lambda: not marked(lambda found: True))
 
 
-async def test_reaping_spares_what_runs_and_what_is_of_another_node(
-    command: CommandExecutor, output: KeptOutput
-) -> None:
-    other = CommandExecutor(owner("n10"))  # n1 begins like it
+async def test_reap_spares_running_attempts_and_other_nodes(command: CommandExecutor, output: KeptOutput) -> None:
+    other = CommandExecutor(owner("n10"))  # "n1" is a prefix of this name
     theirs = KeptOutput()
     tasks = [
         asyncio.create_task(command.run(shell("echo up; exec sleep 600"), output)),
@@ -100,8 +94,8 @@ async def test_reaping_spares_what_runs_and_what_is_of_another_node(
     await other.close()
 
 
-async def test_a_node_that_starts_again_ends_what_the_one_before_left(output: KeptOutput) -> None:
-    """(dkron#316) By the mark, so that a number that another process has by now is never killed."""
+async def test_restarted_node_kills_orphaned_commands(output: KeptOutput) -> None:
+    """Orphans are found by mark, so a reused pid is never killed (dkron#316)."""
     before = spawn(plan("sleep", "600", mark=owner().mark))
     child = Child(before, output)
     after = started()
@@ -115,17 +109,17 @@ def plan(*argv: str, mark: str) -> ProcessPlan:
     return ProcessPlan(argv=argv, environment={"PATH": os.environ["PATH"], "HORAE_MARK": mark}, folder="/")
 
 
-# --- limits -----------------------------------------------------------------------------------------------------------
+# Resource limits
 
 
-async def test_limits_hold_from_the_first_instruction(command: CommandExecutor, output: KeptOutput) -> None:
+async def test_limits_apply_from_the_first_instruction(command: CommandExecutor, output: KeptOutput) -> None:
     outcome = await command.run(shell("ulimit -v; ulimit -t; ulimit -n", memory_mb=256, cpu_s=9, open_files=32), output)
     assert outcome.kind == OutcomeKind.SUCCEEDED
     assert output.data.split() == [b"262144", b"9", b"32"]
 
 
 @pytest.mark.slow
-def test_the_limit_of_processor_time_is_named(output: KeptOutput) -> None:
+def test_exceeded_cpu_limit_is_named(output: KeptOutput) -> None:
     async def attempt_once() -> Outcome:
         command = started()
         outcome = await command.run(shell("while :; do :; done", cpu_s=1), output)
@@ -133,10 +127,10 @@ def test_the_limit_of_processor_time_is_named(output: KeptOutput) -> None:
         return outcome
 
     outcome = asyncio.run(attempt_once())
-    assert outcome == Outcome(kind=OutcomeKind.FAILED, status=152, detail="killed by SIGXCPU (cpu_s is used up)")
+    assert outcome == Outcome(kind=OutcomeKind.FAILED, status=152, detail="killed by SIGXCPU (cpu_s exceeded)")
 
 
-async def test_a_node_without_the_limiter_says_so(
+async def test_missing_prlimit_is_reported(
     command: CommandExecutor, output: KeptOutput, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("executor.process.command_plan.LIMITER", "no-prlimit")
@@ -172,7 +166,7 @@ def killed_node_output(cluster: str) -> bytes:
 
 @pytest.mark.slow
 async def test_a_node_that_is_killed_leaves_no_child() -> None:
-    """(M8) kill -9 of the node and its whole group: the guard ends children and grandchildren, in whatever group."""
+    """After kill -9 of the node's process group, the guard kills its children and grandchildren in any group."""
     cluster = f"{CLUSTER}-killed"
     line = await asyncio.to_thread(killed_node_output, cluster)
     await until("children are gone", lambda: all(is_gone(int(word)) for word in line.split()[:2]))

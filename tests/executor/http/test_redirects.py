@@ -1,4 +1,4 @@
-"""Redirects: followed if the job says so, by the rules of browsers, and never with a credential to another host."""
+"""Redirects are followed only on request, by browser rules, and never carry credentials to another host."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from aiohttp import web
 
 from executor.base.interface import Outcome, OutcomeKind
 from executor.http.executor import HttpExecutor
-from executor.http.redirects import REDIRECTS_MAX, RedirectRefused, redirected
+from executor.http.redirects import REDIRECTS_MAX, RedirectRejected, redirected
 from executor.http.request import HttpCall, build_call
 from tests.support.executor.servers import FakeResolver, Recorder, assignment, run, serving
 
@@ -21,12 +21,12 @@ SECRETS = {"Authorization": "Bearer s3cret", "Cookie": "a=s3cret", "X-Api-Key": 
 
 
 class Redirecting(Recorder):
-    """/STATUS?to=URL redirects there, everything else is answered 200."""
+    """A server that redirects /STATUS?to=URL and responds with 200 to everything else."""
 
     async def record(self, request: web.Request) -> web.StreamResponse:
-        answer = await super().record(request)
+        response = await super().record(request)
         if "to" not in request.query:
-            return answer
+            return response
         return web.Response(status=int(request.path[1:]), headers={"Location": request.query["to"]}, text="moved")
 
 
@@ -69,7 +69,7 @@ async def test_by_default_no_redirect_is_followed(http: HttpExecutor, here: Serv
         *((status, "GET", "GET") for status in (301, 302, 303, 307, 308)),
     ],
 )
-async def test_the_method_is_that_of_browsers(
+async def test_method_changes_as_in_browsers(
     http: HttpExecutor, here: Server, status: int, method: str, then: str
 ) -> None:
     url, recorder = here
@@ -85,7 +85,7 @@ async def test_the_method_is_that_of_browsers(
     assert request.headers["X-Env"] == "prod"
 
 
-async def test_what_is_private_stays_with_the_jobs_own_host(
+async def test_private_headers_are_not_sent_to_another_host(
     http: HttpExecutor, here: Server, elsewhere: Server
 ) -> None:
     (url, _), (other, recorder) = here, elsewhere
@@ -99,7 +99,9 @@ async def test_what_is_private_stays_with_the_jobs_own_host(
     assert (shown["Horae-Run-Id"], shown["Idempotency-Key"]) == ("0193f2aa-01JD", "0193f2aa-01JD")
 
 
-async def test_it_does_not_come_back_with_a_redirect_back(http: HttpExecutor, here: Server, elsewhere: Server) -> None:
+async def test_private_headers_are_not_restored_by_a_redirect_back(
+    http: HttpExecutor, here: Server, elsewhere: Server
+) -> None:
     (url, recorder), (other, _) = here, elsewhere
     await follow(http, url, 307, f"{other}/308?to={url}/end", headers=SECRETS, signing_secret=SECRET)
     (first, _), (last, _) = recorder.requests
@@ -107,7 +109,7 @@ async def test_it_does_not_come_back_with_a_redirect_back(http: HttpExecutor, he
     assert ("Authorization" in last.headers, "webhook-signature" in last.headers) == (False, False)
 
 
-async def test_on_the_same_host_all_goes_along_and_is_signed_anew(http: HttpExecutor, here: Server) -> None:
+async def test_same_host_redirect_keeps_headers_and_is_signed_again(http: HttpExecutor, here: Server) -> None:
     url, recorder = here
     await follow(http, url, 303, "new", headers=SECRETS, signing_secret=SECRET, args=b"[1]")
     (first, _), (last, _) = recorder.requests
@@ -116,15 +118,13 @@ async def test_on_the_same_host_all_goes_along_and_is_signed_anew(http: HttpExec
     assert last.headers["webhook-signature"] != first.headers["webhook-signature"], "the body has gone"
 
 
-async def test_a_body_with_a_secret_goes_along_on_the_same_host(http: HttpExecutor, here: Server) -> None:
+async def test_same_host_redirect_keeps_a_secret_body(http: HttpExecutor, here: Server) -> None:
     url, recorder = here
     outcome = await follow(http, url, 307, "/new", body="s3cret", body_is_secret=True)
     assert (outcome.kind, [body for _, body in recorder.requests]) == (OutcomeKind.SUCCEEDED, [b"s3cret"] * 2)
 
 
-async def test_a_users_password_stays_with_the_host_that_the_url_names(
-    http: HttpExecutor, here: Server, elsewhere: Server
-) -> None:
+async def test_url_password_is_not_sent_to_another_host(http: HttpExecutor, here: Server, elsewhere: Server) -> None:
     (url, at_home), (other, abroad) = here, elsewhere
     with_user = url.replace("http://", "http://me:s3cret@")
     await follow(http, with_user, 307, "/same")
@@ -133,16 +133,14 @@ async def test_a_users_password_stays_with_the_host_that_the_url_names(
     assert [request.headers.get("Authorization") for request, _ in abroad.requests] == [None]
 
 
-async def test_a_location_cannot_make_this_node_log_in_anywhere(
-    http: HttpExecutor, here: Server, elsewhere: Server
-) -> None:
+async def test_credentials_in_location_are_ignored(http: HttpExecutor, here: Server, elsewhere: Server) -> None:
     (url, _), (other, recorder) = here, elsewhere
     await follow(http, url, 307, other.replace("http://", "http://them:theirs@") + "/new")
     [(request, _)] = recorder.requests
     assert "Authorization" not in request.headers
 
 
-async def test_a_loop_ends(http: HttpExecutor, here: Server) -> None:
+async def test_redirect_loop_fails(http: HttpExecutor, here: Server) -> None:
     url, recorder = here
     outcome = await follow(http, url, 307, f"{url}/307?to=/307?to=/")
     assert outcome.kind == OutcomeKind.SUCCEEDED
@@ -159,7 +157,7 @@ async def test_a_loop_ends(http: HttpExecutor, here: Server) -> None:
     assert len(recorder.requests) == 1 + REDIRECTS_MAX
 
 
-async def test_the_timeout_covers_every_step(http: HttpExecutor, here: Server) -> None:
+async def test_timeout_covers_all_redirects(http: HttpExecutor, here: Server) -> None:
     async def hang(request: web.Request) -> web.StreamResponse:
         if request.path == "/":
             return web.Response(status=307, headers={"Location": "/hang"})
@@ -170,16 +168,16 @@ async def test_the_timeout_covers_every_step(http: HttpExecutor, here: Server) -
     async with serving(hang) as url:
         outcome = await run(http, assignment(url, follow_redirects=True, timeout_s=0.2))
         closed.set()
-    assert (outcome.kind, outcome.detail) == (OutcomeKind.TIMED_OUT, "the answer was not complete within 0.2 s")
+    assert (outcome.kind, outcome.detail) == (OutcomeKind.TIMED_OUT, "the response was not complete within 0.2 s")
 
 
-async def test_a_redirect_that_counts_as_a_success_is_one(http: HttpExecutor, here: Server) -> None:
+async def test_redirect_listed_in_success_codes_is_not_followed(http: HttpExecutor, here: Server) -> None:
     url, recorder = here
     outcome = await follow(http, url, 303, "/new", success_codes="2xx,303")
     assert (outcome.kind, outcome.status, len(recorder.requests)) == (OutcomeKind.SUCCEEDED, 303, 1)
 
 
-async def test_the_last_answer_is_what_counts(http: HttpExecutor, here: Server) -> None:
+async def test_final_response_determines_the_outcome(http: HttpExecutor, here: Server) -> None:
     async def busy(request: web.Request) -> web.StreamResponse:
         if request.path == "/":
             return web.Response(status=307, headers={"Location": "/busy", "Retry-After": "99"}, text="moved")
@@ -197,19 +195,19 @@ async def test_the_last_answer_is_what_counts(http: HttpExecutor, here: Server) 
         ("http://0xa9.0xfe.1/", "link-local"),
         ("http://[::ffff:169.254.1.1]/", "link-local"),
         ("http://100.100.100.200/", "metadata"),
-        ("ftp://127.0.0.1/", "must begin with http"),
+        ("ftp://127.0.0.1/", "must start with http"),
         ("file:///etc/passwd", "invalid address"),
         ("http://a:99999/", "invalid address"),
     ],
 )
-async def test_each_step_is_judged_as_the_first(http: HttpExecutor, here: Server, location: str, says: str) -> None:
+async def test_every_redirect_location_is_validated(http: HttpExecutor, here: Server, location: str, says: str) -> None:
     outcome = await follow(http, here[0], 307, location)
     assert outcome.kind == OutcomeKind.FAILED
     assert says in (outcome.detail or "")
 
 
-async def test_a_name_that_leads_to_a_refused_address_is_not_called(here: Server) -> None:
-    """The first step goes to an address, the second to a name that stands for the metadata service."""
+async def test_redirect_to_a_name_with_a_blocked_address_is_rejected(here: Server) -> None:
+    """The first request goes to an address, and the second to a name that resolves to the metadata service."""
     http = HttpExecutor(resolver=FakeResolver("169.254.169.254"))
     port = here[0].rpartition(":")[2]
     outcome = await follow(http, f"http://127.0.0.1:{port}", 307, "http://metadata.example/")
@@ -218,7 +216,7 @@ async def test_a_name_that_leads_to_a_refused_address_is_not_called(here: Server
     assert "link-local" in (outcome.detail or "")
 
 
-async def test_a_host_that_cannot_be_reached_is_a_failure_like_any(http: HttpExecutor, here: Server) -> None:
+async def test_redirect_to_an_unreachable_host_fails(http: HttpExecutor, here: Server) -> None:
     with socket.create_server(("127.0.0.1", 0)) as closed:
         address = f"http://127.0.0.1:{closed.getsockname()[1]}"
     outcome = await follow(http, here[0], 307, address)
@@ -230,8 +228,8 @@ def call(url: str) -> HttpCall:
     return build_call(assignment(url, follow_redirects=True))
 
 
-def test_no_step_leads_from_https_to_http() -> None:
-    with pytest.raises(RedirectRefused, match="from https to http") as refused:
+def test_redirect_from_https_to_http_is_rejected() -> None:
+    with pytest.raises(RedirectRejected, match="from https to http") as refused:
         redirected(
             call("https://a.example/"), 307, {"Location": "http://a.example/x?token=s3cret"}, allow_link_local=False
         )

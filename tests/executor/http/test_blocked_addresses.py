@@ -1,4 +1,4 @@
-"""The http target does not connect to link-local and metadata addresses, whatever name or spelling leads there."""
+"""HTTP attempts never connect to link-local or metadata addresses, by any name or spelling."""
 
 import pytest
 
@@ -6,11 +6,9 @@ from executor.base.interface import OutcomeKind
 from executor.http.executor import HttpExecutor
 from tests.support.executor.servers import FakeResolver, Recorder, assignment, run, serving
 
-# --- addresses that are refused ---------------------------------------------------------------------------------------
-
 
 @pytest.mark.parametrize("address", ["169.254.169.254", "fe80::1", "fd00:ec2::254", "::ffff:169.254.169.254"])
-async def test_a_name_that_stands_at_a_refused_address_is_refused_when_connecting(address: str) -> None:
+async def test_name_resolving_to_a_blocked_address_is_rejected(address: str) -> None:
     http = HttpExecutor(resolver=FakeResolver(address))
     outcome = await run(http, assignment("http://innocent.example/"))
     await http.close()
@@ -19,19 +17,19 @@ async def test_a_name_that_stands_at_a_refused_address_is_refused_when_connectin
 
 
 @pytest.mark.parametrize("host", ["169.254.169.254", "[::ffff:a9fe:a9fe]", "0xA9FEA9FE", "0xA9.0xFE.0xA9.0xFE"])
-async def test_a_refused_address_is_refused_in_every_spelling(http: HttpExecutor, host: str) -> None:
+async def test_blocked_address_is_rejected_in_every_spelling(http: HttpExecutor, host: str) -> None:
     outcome = await run(http, assignment(f"http://{host}/latest/meta-data"))
     assert outcome.kind == OutcomeKind.FAILED
-    assert "is link-local; this node does not call" in (outcome.detail or "")
+    assert "link-local" in (outcome.detail or "")
 
 
 @pytest.mark.parametrize("host", ["2852039166", "0251.0376.43518"])
-async def test_a_spelling_that_the_client_does_not_take_goes_nowhere(http: HttpExecutor, host: str) -> None:
+async def test_spelling_that_the_client_rejects_is_not_called(http: HttpExecutor, host: str) -> None:
     outcome = await run(http, assignment(f"http://{host}/latest/meta-data"))
     assert (outcome.kind, outcome.detail) == (OutcomeKind.FAILED, "the target's url is not valid")
 
 
-async def test_a_name_is_judged_by_the_address_it_has_now() -> None:
+async def test_egress_check_uses_the_current_dns_result() -> None:
     resolver = FakeResolver("127.0.0.1")
     recorder = Recorder()
     async with serving(recorder.record) as url:
@@ -45,7 +43,7 @@ async def test_a_name_is_judged_by_the_address_it_has_now() -> None:
 
 
 async def test_a_node_may_allow_link_local() -> None:
-    # Without a zone the kernel refuses this address itself: no packet leaves, and the refusal is not ours.
+    # The kernel rejects this address because it has no zone, so no packet is sent and the error is not Horae's.
     http = HttpExecutor(resolver=FakeResolver("fe80::1"), allow_link_local=True)
     outcome = await run(http, assignment("http://neighbour.example/"))
     await http.close()
