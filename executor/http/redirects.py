@@ -54,7 +54,7 @@ def _for_another_host(call: HttpCall, url: URL) -> HttpCall:
     """Remove credentials for the rest of the redirect chain. A request with a secret in its body is not sent."""
     if call.is_body_secret:
         raise RedirectRejected(
-            f"redirected to another host, {plain_url(url)}: not followed with a secret in the body or Content-Type; "
+            f"redirected to {plain_url(url)}, another host: not followed with a secret in the body or Content-Type; "
             f"set the job's url to the final address"
         )
     headers = CIMultiDict(DEFAULT_HEADERS)

@@ -91,7 +91,7 @@ def test_a_plain_secret_is_the_key_itself() -> None:
         ("whsec_" + base64.b64encode(b"x" * 65).decode(), "has a key of 65 bytes"),
         ("whsec_not base64!", "is not base64"),
         ("whsec_ä", "is not base64"),
-        (MASK, "write the secret itself"),
+        (MASK, "send the real secret"),
     ],
 )
 def test_invalid_secret_is_rejected_without_echoing_it(secret: str, says: str) -> None:

@@ -30,7 +30,7 @@ async def test_webhook_is_delivered_with_its_headers() -> None:
     assert request.headers["webhook-id"] == "1"
 
 
-@pytest.mark.parametrize(("status", "told"), [(500, "HTTP 500"), (302, "not followed"), (410, "HTTP 410")])
+@pytest.mark.parametrize(("status", "reported"), [(500, "HTTP 500"), (302, "not followed"), (410, "HTTP 410")])
 async def test_unsuccessful_status_is_reported(status: int, reported: str) -> None:
     seen = 0
 

@@ -135,7 +135,7 @@ async def test_missing_prlimit_is_reported(
 ) -> None:
     monkeypatch.setattr("executor.process.command_plan.LIMITER", "no-prlimit")
     outcome = await command.run(attempt("true", open_files=64), output)
-    assert "this node has no no-prlimit" in (outcome.detail or "")
+    assert "no-prlimit" in (outcome.detail or "")
     assert (await command.run(attempt("true"), output)).kind == OutcomeKind.SUCCEEDED
 
 

@@ -11,6 +11,7 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 
 from executor.base.interface import Assignment, Outcome, OutputSink
 from executor.http.executor import HttpExecutor
+from tests.support.paths import ROOT
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 STARTED_MS = 1_796_000_400_000
