@@ -1,1 +1,1 @@
-"""The pure state machine: commands in, replies and events out, inside one LMDB transaction."""
+"""The deterministic state machine: it applies commands inside an LMDB transaction and returns replies and events."""

@@ -1,8 +1,8 @@
-"""The state machine: applies proposals, one after another, inside the log's write transaction.
+"""The entry point: apply proposals in order, inside the Raft log's write transaction.
 
-The rules of the package: nothing here reads a clock, a random number or the environment, and nothing raises on what a
-proposal contains; a bad command is a value in its reply. An unexpected exception is rolled back and quarantines the
-job that triggered it (recovery.py). Only a local fault propagates; it stops the node before anything is committed.
+Nothing in this package reads a clock, a random number or the environment. An invalid command gets an error code in its
+reply. An unexpected exception is rolled back and quarantines the job that triggered it (recovery/rollback.py). Only a
+local error propagates, which stops the node before anything is committed.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from statemachine.access.secrets import delete_secret, put_secret
 from statemachine.access.teams import delete_team, put_team
 from statemachine.access.tokens import create_token, revoke_token
 from statemachine.cluster.buckets import assign_buckets
-from statemachine.cluster.repair import heal
+from statemachine.cluster.repair import repair
 from statemachine.cluster.sessions import expire_session, open_session, renew_session, suspect_session
-from statemachine.dispatch.dispatcher import hand_out
+from statemachine.dispatch.dispatcher import dispatch
 from statemachine.history.outbox import report_notification
 from statemachine.history.retention import prune_runs
 from statemachine.jobs.backfills import cancel_backfill, start_backfill, step_backfill
@@ -41,18 +41,18 @@ from statemachine.runs.release import release, run_now
 from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step
 from statemachine.store.dedupe import (
     Proposal,
-    keep_result,
-    kept_result,
+    store_result,
+    stored_result,
     last_incarnation,
     newest_incarnation,
-    refusal_of,
+    rejection_code,
 )
 from statemachine.store.keys import U64
 from statemachine.store.snapshot import StateCopy, clear_tables, write_chunk
 from statemachine.store.tables import APPLIED_KEY, Tables, create_state, read_applied_index
 
 # Not the decoder's message: it may differ between library versions, and replies are part of the state.
-_MALFORMED = encode_reply(c.PlainReply(code="malformed", detail=c.REFUSALS["malformed"]))
+_MALFORMED = encode_reply(c.PlainReply(code="malformed", detail=c.ERROR_CODES["malformed"]))
 _REJECTED_IN_QUARANTINE = frozenset({c.PutJob, c.PauseJob, c.ResumeJob, c.RunNow, c.StartBackfill, c.Redrive})
 
 
@@ -102,7 +102,7 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
     c.DeleteTeam: delete_team,
     c.ReportNotification: report_notification,
     c.PruneRuns: prune_runs,
-    c.Repair: heal,
+    c.Repair: repair,
     c.CreateToken: create_token,
     c.RevokeToken: revoke_token,
     c.PutSecret: put_secret,
@@ -113,14 +113,14 @@ _HANDLERS: dict[type, Callable[[ApplyContext, Any], c.Reply]] = {
 
 
 class Applied(NamedTuple):
-    """What applying one proposal gave: a reply a command, in order, and the events for the node processes."""
+    """The result of one proposal: one reply per command, in order, and the events for the nodes."""
 
     replies: Sequence[bytes]
     events: Sequence[Event] = ()
 
 
 class Machine:
-    """The Applier of raftlog (by shape). Holds the handles of the tables and nothing else: all state is in LMDB."""
+    """The state machine, implementing raftlog's `Applier` protocol. All its state is in LMDB."""
 
     def __init__(self, environment: Any, on_failure: Callable[[ApplyFailure], None] = lambda _: None) -> None:
         """Open or create the tables; must not be called inside a write transaction of the environment.
@@ -131,11 +131,11 @@ class Machine:
         self._state = create_state(environment)
 
     def tables(self, transaction: Any) -> Tables:
-        """The tables that count in this transaction."""
+        """Return the active tables as of this transaction."""
         return self._state.tables(transaction)
 
     def applied_index(self, transaction: Any) -> int:
-        """The index that the state in this transaction stands at; 0 for an empty store."""
+        """Return the index of the last applied entry, or 0 for an empty store."""
         return read_applied_index(transaction, self.tables(transaction))
 
     def unreplayable_index(self, transaction: Any, after: int) -> int | None:
@@ -143,15 +143,15 @@ class Machine:
         return last_confirmed_failure(transaction, self.tables(transaction), after)
 
     def incarnation_of(self, transaction: Any, node: str) -> int:
-        """The newest incarnation of a node that has proposed anything; 0: it has not."""
+        """Return the node's latest incarnation that has proposed anything, or 0."""
         return last_incarnation(transaction, self.tables(transaction), node)
 
     def newest_incarnation(self, transaction: Any) -> int:
-        """The newest incarnation of any node; 0: none has proposed anything."""
+        """Return the highest incarnation of any proposer, or 0."""
         return newest_incarnation(transaction, self.tables(transaction))
 
     def apply(self, transaction: Any, *, index: int, proposal: Proposal | None) -> Applied:
-        """Apply the entry at `index`, the one after the last. None is an entry without commands."""
+        """Apply the entry at `index`, which must be the next one. `proposal` is None for an entry without commands."""
         tables = self.tables(transaction)
         assert index == read_applied_index(transaction, tables) + 1, "entries are applied in order, each once"
         applied = Applied(()) if proposal is None else self._apply_once(transaction, tables, index, proposal)
@@ -159,10 +159,10 @@ class Machine:
         return applied
 
     def _apply_once(self, transaction: Any, tables: Tables, index: int, proposal: Proposal) -> Applied:
-        code = refusal_of(transaction, tables, proposal)
+        code = rejection_code(transaction, tables, proposal)
         if code is not None:
             return Applied([encode_reply(c.PlainReply(code=code))] * len(proposal.commands))
-        kept = kept_result(transaction, tables, proposal)
+        kept = stored_result(transaction, tables, proposal)
         if kept is not None:
             return Applied(kept)
         commands = [_decode(data) for data in proposal.commands]
@@ -175,30 +175,29 @@ class Machine:
             recovery.finish(failed)
             for failure in recovery.failures:
                 self._on_failure(failure)
-        keep_result(transaction, tables, proposal, replies)
+        store_result(transaction, tables, proposal, replies)
         return Applied(replies, entry.events)
 
-    # Copies of the whole state, from one node to another.
+    # Snapshots
 
     def open_snapshot(self) -> StateCopy:
-        """The state as it is committed now, for reading while it goes on changing. To be closed."""
+        """Open a snapshot of the committed state. The caller must close it."""
         return StateCopy(self._environment, self._state)
 
     def receive(self, transaction: Any, chunk: bytes) -> bool:
-        """Write the next chunk of another node's copy beside the state; False if it is none, or not the next."""
-        return write_chunk(transaction, self._state.beside(transaction), chunk)
+        """Write the next chunk of a snapshot to the standby tables. Return False if it is invalid or out of order."""
+        return write_chunk(transaction, self._state.standby(transaction), chunk)
 
     def install(self, transaction: Any, *, index: int) -> bool:
-        """What was received becomes the state; False, and nothing is changed, if it does not stand at this index."""
-        if read_applied_index(transaction, self._state.beside(transaction)) != index:
+        """Activate the received snapshot. Return False, changing nothing, if it is not at `index`."""
+        if read_applied_index(transaction, self._state.standby(transaction)) != index:
             return False
         self._state.flip(transaction)
         return True
 
     def discard(self, transaction: Any) -> bool:
-        """Drop a part of what is beside the state: a copy half received, or the state before the last one. Whether
-        nothing is left of it."""
-        return clear_tables(transaction, self._state.beside(transaction))
+        """Clear part of the standby tables. Return whether they are now empty."""
+        return clear_tables(transaction, self._state.standby(transaction))
 
 
 def _apply_commands(ctx: ApplyContext, commands: Sequence[c.Command | None]) -> list[bytes]:
@@ -236,7 +235,7 @@ def _decode(data: bytes) -> c.Command | None:
 
 
 def _execute(ctx: ApplyContext, command: c.Command) -> bytes:
-    ctx.hear(command.now_ms)
+    ctx.observe_clock(command.now_ms)
     reply = _handle(ctx, command)
     promote_freed(ctx)
     ctx.subject = None
@@ -250,5 +249,5 @@ def _maintain(ctx: ApplyContext, step: Step) -> None:
 
 def _dispatch(ctx: ApplyContext) -> None:
     if ctx.now_ms != NO_TIME:
-        hand_out(ctx)
+        dispatch(ctx)
         promote_freed(ctx)

@@ -1,7 +1,6 @@
-"""Read-only access to the state, from another process or from the writer's own (the in-memory twin, tests).
+"""Read-only access to the state, from another process or from the writer's own.
 
-Each snapshot is a new read transaction: it sees what was committed when it began, and nothing later. It pins pages
-while it lives, so keep it short.
+A read view sees the state as committed when it was opened. It pins LMDB pages, so keep it short-lived.
 """
 
 from __future__ import annotations
@@ -18,22 +17,24 @@ from statemachine.store.tables import open_environment, open_state
 
 
 class StateMissing(Exception):
-    """There is no state in this directory yet: the log process has to be started first."""
+    """The directory has no state yet: the Raft process must be started first."""
 
 
-class Space(NamedTuple):
-    """Bytes of the file that were ever used (LMDB uses freed pages again, but keeps them), and what it may grow to."""
+class DiskUsage(NamedTuple):
+    """The high-water mark of the LMDB file, which reuses freed pages but never shrinks, and its maximum size."""
 
     used_bytes: int
     map_bytes: int
 
 
 class StateReader:
-    """Hands out snapshots of the state in a directory that another process writes, or in an environment of this one."""
+    """A source of read views and snapshots."""
 
     def __init__(self, source: Any) -> None:
-        """`source` is a path, or an lmdb Environment (LMDB forbids opening one directory twice in a process); with the
-        latter, not inside a write transaction. Raises StateMissing."""
+        """Open the state at a path or in an `lmdb.Environment`. Raise StateMissing if there is none.
+
+        Pass the environment if this process already has it open, but not inside a write transaction.
+        """
         self._owned = not isinstance(source, lmdb.Environment)
         self.closed = False
         try:
@@ -44,22 +45,24 @@ class StateReader:
 
     @contextmanager
     def read_view(self) -> Iterator[ReadView]:
-        """A view of what is committed now. Which generation counts is read inside the transaction that reads the rest:
-        it may be exchanged for another node's at any moment."""
+        """Open a view of the committed state.
+
+        The active generation is read in the same transaction, because a snapshot install can change it at any time.
+        """
         with self._environment.begin() as transaction:
             yield ReadView(transaction, self._state.tables(transaction))
 
     def open_snapshot(self) -> StateCopy:
-        """The whole state as it is committed now, to be read in chunks. To be closed."""
+        """Open a snapshot of the committed state. The caller must close it."""
         return StateCopy(self._environment, self._state)
 
-    def space(self) -> Space:
-        """How full the environment is, the log's part too."""
+    def space(self) -> DiskUsage:
+        """Return the disk usage of the environment, including the Raft log."""
         info, stat = self._environment.info(), self._environment.stat()
-        return Space((info["last_pgno"] + 1) * stat["psize"], info["map_size"])
+        return DiskUsage((info["last_pgno"] + 1) * stat["psize"], info["map_size"])
 
     def close(self) -> None:
-        """Close the environment, if this reader opened it. Nothing can be read afterwards."""
+        """Close the reader, and the environment if the reader opened it."""
         self.closed = True
         if self._owned:
             self._environment.close()

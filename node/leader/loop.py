@@ -100,9 +100,9 @@ class LeaderLoop:
             codes = reply.codes if isinstance(reply, RepairReply) else ()
             for item, code in zip(repair.items, codes, strict=False):
                 if code != HEALTHY:
-                    subject = subject_of(item.place, item.key)
-                    fields = {"run_id": subject} if item.place in RUN_ID_AT else {}
-                    logger.warning("repaired %s in %s: %s", subject, item.place, code, extra=fields)
+                    subject = subject_of(item.table, item.key)
+                    fields = {"run_id": subject} if item.table in RUN_ID_AT else {}
+                    logger.warning("repaired %s in %s: %s", subject, item.table, code, extra=fields)
         self._finished_repairs.append(RepairFinished())
 
     async def _propose(self, action: Action) -> None:

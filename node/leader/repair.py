@@ -112,5 +112,5 @@ class Repairer:
             cursor.place, cursor.last_key, rows_max=cursor.rows_max, keys_max=capacity, until_ms=until_ms
         )
         cursor.last_key = scan.last_key
-        found = [RepairItem(place=cursor.place, key=key) for key in scan.keys]
+        found = [RepairItem(table=cursor.place, key=key) for key in scan.keys]
         return [item for item in found if item not in self._proposed]

@@ -1,6 +1,7 @@
-"""Audited commands: what somebody asked for, applied together with the record of it.
+"""The audit log: apply a user's command and record it in the same transaction.
 
-The records are bounded by age and by number; each new one removes at most two, so none costs more than another."""
+The log is bounded by age and size. Each new entry removes at most AUDIT_PRUNE_MAX old ones, so its cost is constant.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +41,7 @@ Handle = Callable[[ApplyContext, c.Command], c.Reply]
 
 
 class _Subject(NamedTuple):
-    """What a command is about. `version` None: it has none, or is not there."""
+    """The resource that a command acts on. `version` is None if the resource is unversioned or missing."""
 
     about: str = ""
     name: str | None = None
@@ -49,13 +50,13 @@ class _Subject(NamedTuple):
 
 
 def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
-    """Apply the command inside, and record what came of it."""
+    """Apply the wrapped command, record its outcome and return its reply."""
     try:
         inner = decode_command(command.command)
     except Undecodable:
         inner = command
     if isinstance(inner, c.Audited):
-        return c.PlainReply(code="malformed", detail=c.REFUSALS["malformed"])
+        return c.PlainReply(code="malformed", detail=c.ERROR_CODES["malformed"])
     if command.caller_id == ANONYMOUS and requires_tokens(ctx.transaction, ctx.tables):
         # The proposing node had not yet applied the entry that turned authentication on.
         return c.PlainReply(code="token_required")
@@ -69,9 +70,9 @@ def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
         caller=command.caller,
         address=command.address,
         verb=inner.verb if isinstance(inner, c.NoteAction) else str(type(inner).__struct_config__.tag),
-        about=_made(reply) or _cut(before.about),
-        name=None if before.name is None else _cut(before.name),
-        team=None if before.team is None else _cut(before.team),
+        about=_created_id(reply) or _truncate(before.about),
+        name=None if before.name is None else _truncate(before.name),
+        team=None if before.team is None else _truncate(before.team),
         version_before=before.version,
         version_after=after.version,
         code=reply.code,
@@ -85,12 +86,12 @@ def audited(ctx: ApplyContext, command: c.Audited, handle: Handle) -> c.Reply:
 
 
 def note_action(ctx: ApplyContext, command: c.NoteAction) -> c.PlainReply:
-    """What it tells is recorded by the Audited around it."""
+    """Do nothing: the enclosing `Audited` command records the action."""
     return c.PlainReply()
 
 
-def _made(reply: c.Reply) -> str | None:
-    """The id of what came to be, or was there already."""
+def _created_id(reply: c.Reply) -> str | None:
+    """Return the id of the job or run that the command created or found."""
     if isinstance(reply, c.JobReply):
         return reply.job_id
     return reply.run_id if isinstance(reply, c.RunReply) else None
@@ -168,8 +169,8 @@ def _secret(ctx: ApplyContext, team: str, name: str) -> _Subject:
     return _Subject(name, team=team, version=None if secret is None else secret.version)
 
 
-def _cut(text: str) -> str:
-    """What is refused may be longer than anything that is kept."""
+def _truncate(text: str) -> str:
+    """Truncate a name, which in a rejected command may exceed every limit."""
     return text[:NAME_LENGTH_MAX]
 
 
@@ -183,7 +184,7 @@ def _team_key(entry: AuditEntry) -> bytes:
 
 
 def _prune(ctx: ApplyContext, team: str | None) -> None:
-    """Remove old entries after `team` added one. The newest is never one of them."""
+    """Remove old entries after `team` added one. The newest entry is never removed."""
     for _ in range(AUDIT_PRUNE_MAX):
         entry = _next_to_prune(ctx, team)
         if entry is None:
@@ -194,7 +195,8 @@ def _prune(ctx: ApplyContext, team: str | None) -> None:
 
 
 def _next_to_prune(ctx: ApplyContext, team: str | None) -> AuditEntry | None:
-    """A team over its share overwrites its own entries, so that it cannot erase the history of others."""
+    """Return the entry to remove, if any. A team over its share loses its own, so it cannot erase other teams' history.
+    """
     cursor = ctx.transaction.cursor(db=ctx.tables.audit)
     cursor.first()
     oldest = decode_audit_entry(cursor.value())

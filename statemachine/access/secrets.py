@@ -1,4 +1,4 @@
-"""PutSecret and DeleteSecret: sealed texts of teams. Who seals and opens them is the nodes' business."""
+"""Store and delete team secrets. Nodes encrypt and decrypt them; the state machine sees only ciphertext."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ from statemachine.store.keys import secret_key, team_prefix
 
 
 def put_secret(ctx: ApplyContext, command: PutSecret) -> SecretReply:
-    """Set a secret. Attempts that begin from now on are given it."""
+    """Create or replace a secret. Attempts that start afterwards get the new value."""
     secret = command.secret
-    flaw = next((field for field, is_right in _CHECKS if not is_right(secret)), None)
-    if flaw is not None:
-        return SecretReply(code="malformed", detail=f"secret.{flaw} is out of its limits")
+    error = next((field for field, is_valid in _CHECKS if not is_valid(secret)), None)
+    if error is not None:
+        return SecretReply(code="malformed", detail=f"secret.{error} is out of range")
     before = secret_of(ctx, secret.team, secret.name)
     version = 0 if before is None else before.version
     if command.expected_version != version:
         return SecretReply(code="version_conflict", version=version)
-    full = None if before is not None else _full(ctx, secret.team)
-    if full is not None:
-        return SecretReply(code="secrets_limit", detail=full)
+    limit_error = None if before is not None else _limit_error(ctx, secret.team)
+    if limit_error is not None:
+        return SecretReply(code="secrets_limit", detail=limit_error)
     created_ms = ctx.now_ms if before is None else before.created_ms
     stored = msgspec.structs.replace(secret, version=version + 1, created_ms=created_ms, updated_ms=ctx.now_ms)
     ctx.transaction.put(secret_key(secret.team, secret.name), encode(stored), db=ctx.tables.secrets)
@@ -42,7 +42,7 @@ def put_secret(ctx: ApplyContext, command: PutSecret) -> SecretReply:
 
 
 def delete_secret(ctx: ApplyContext, command: DeleteSecret) -> SecretReply:
-    """Take a secret away. Jobs may name it all the same: their attempts fail until there is one again."""
+    """Delete a secret, even if jobs refer to it. Their attempts fail until it is set again."""
     before = secret_of(ctx, command.team, command.name)
     if before is None:
         return SecretReply(code="unknown_secret")
@@ -53,20 +53,20 @@ def delete_secret(ctx: ApplyContext, command: DeleteSecret) -> SecretReply:
 
 
 def secret_of(ctx: ApplyContext, team: str, name: str) -> Secret | None:
-    """A team's secret; None if it has none of that name."""
+    """Return a team's secret, or None if it does not exist."""
     value = ctx.transaction.get(secret_key(team, name), db=ctx.tables.secrets)
     return None if value is None else decode_secret(value)
 
 
-def _full(ctx: ApplyContext, team: str) -> str | None:
-    """Why there cannot be one more."""
+def _limit_error(ctx: ApplyContext, team: str) -> str | None:
+    """Return an error message if the team cannot add a secret, else None."""
     prefix = team_prefix(team)
     cursor = ctx.transaction.cursor(db=ctx.tables.secrets)
     keys = list(islice(cursor.iternext(values=False), SECRETS_TEAM_MAX)) if cursor.set_range(prefix) else []
     own = sum(1 for key in keys if key.startswith(prefix))
     if not within_share(held=own, used=ctx.transaction.stat(ctx.tables.secrets)["entries"], capacity=SECRETS_MAX):
         return f"team {team} has used its share of the cluster's {SECRETS_MAX} secrets"
-    return f"team {team} has {SECRETS_TEAM_MAX} secrets" if own == SECRETS_TEAM_MAX else None
+    return f"team {team} has reached its limit of {SECRETS_TEAM_MAX} secrets" if own == SECRETS_TEAM_MAX else None
 
 
 _CHECKS: tuple[tuple[str, Callable[[Secret], bool]], ...] = (

@@ -1,4 +1,4 @@
-"""PutTeam and DeleteTeam: what a team may use."""
+"""Store and delete team settings: quotas, weight and defaults."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from statemachine.store.keys import KINDS
 
 
 def put_team(ctx: ApplyContext, command: PutTeam) -> TeamReply:
-    """Set or change what a team may use. A quota that is lowered drains: it takes back nothing."""
-    flaw = _flaw_of(command.team)
-    if flaw is not None:
-        return TeamReply(code="malformed", detail=flaw)
+    """Create or replace a team's settings. Lowering a quota does not revoke existing claims."""
+    error = _validation_error(command.team)
+    if error is not None:
+        return TeamReply(code="malformed", detail=error)
     name = command.team.team
     before = ctx.team_record(name)
     version = 0 if before is None else before.version
@@ -29,26 +29,26 @@ def put_team(ctx: ApplyContext, command: PutTeam) -> TeamReply:
         return TeamReply(code="teams_limit")
     team = msgspec.structs.replace(command.team, version=version + 1, updated_ms=ctx.now_ms)
     ctx.transaction.put(name.encode(), encode(team), db=ctx.tables.teams)
-    ctx.forget_team(name)
+    ctx.invalidate_team(name)
     return TeamReply(version=team.version)
 
 
 def delete_team(ctx: ApplyContext, command: DeleteTeam) -> TeamReply:
-    """Back to the defaults."""
+    """Reset a team to the default settings."""
     before = ctx.team_record(command.team)
     if before is None:
         return TeamReply(code="unknown_team")
     if command.expected_version not in (None, before.version):
         return TeamReply(code="version_conflict", version=before.version)
     ctx.transaction.delete(command.team.encode(), db=ctx.tables.teams)
-    ctx.forget_team(command.team)
+    ctx.invalidate_team(command.team)
     return TeamReply(version=before.version)
 
 
-def _flaw_of(team: Team) -> str | None:
-    for field, is_right in _CHECKS:
-        if not is_right(team):
-            return f"team.{field} is out of its limits"
+def _validation_error(team: Team) -> str | None:
+    for field, is_valid in _CHECKS:
+        if not is_valid(team):
+            return f"team.{field} is out of range"
     return None
 
 

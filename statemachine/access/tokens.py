@@ -1,4 +1,4 @@
-"""CreateToken and RevokeToken: who may call the API. What a role allows is the API's business."""
+"""Create and revoke API tokens. The HTTP API enforces their roles."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ from statemachine.store.team_counts import add_to_count, count_of
 
 
 def create_token(ctx: ApplyContext, command: CreateToken) -> TokenReply:
-    """Names are unique, so that a person who reads one knows which token is meant."""
+    """Store a token. Names are unique, so that a name identifies a token in the audit log."""
     token = command.token
-    flaw = _flaw_of(token)
-    if flaw is not None:
-        return TokenReply(code="malformed", detail=flaw)
+    error = _validation_error(token)
+    if error is not None:
+        return TokenReply(code="malformed", detail=error)
     tables, name_key = ctx.tables, pair_prefix(token.name)
     if ctx.transaction.get(name_key, db=tables.token_names) is not None or _token(ctx, token.token_id) is not None:
         return TokenReply(code="token_name_taken")
@@ -43,7 +43,7 @@ def create_token(ctx: ApplyContext, command: CreateToken) -> TokenReply:
 
 
 def revoke_token(ctx: ApplyContext, command: RevokeToken) -> TokenReply:
-    """From the next command on it is as if it had never been."""
+    """Delete a token."""
     token = _token(ctx, command.token_id)
     if token is None or command.team not in (None, token.team):
         return TokenReply(code="unknown_token")
@@ -58,8 +58,8 @@ def _token(ctx: ApplyContext, token_id: str) -> Token | None:
     return None if value is None else decode_token(value)
 
 
-def _flaw_of(token: Token) -> str | None:
-    return next((f"token.{field} is out of its limits" for field, is_right in _CHECKS if not is_right(token)), None)
+def _validation_error(token: Token) -> str | None:
+    return next((f"token.{field} is out of range" for field, is_valid in _CHECKS if not is_valid(token)), None)
 
 
 _CHECKS: tuple[tuple[str, Callable[[Token], bool]], ...] = (

@@ -1,4 +1,4 @@
-"""Buckets: which node fires which jobs. Each move is a compare-and-set on the bucket's epoch, and raises it."""
+"""Assign buckets to nodes. A bucket's owner fires the ticks of its jobs."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 
 
 def assign_buckets(ctx: ApplyContext, command: AssignBuckets) -> AssignReply:
-    """Apply each move alone: one verdict a move."""
+    """Apply each move as a compare-and-set on the bucket's epoch, and return one code per move."""
     codes = tuple([_move(ctx, move) for move in command.moves])
     if "ok" in codes:
         ctx.emit(EVERY_NODE, BucketsMoved())
@@ -22,12 +22,12 @@ def _move(ctx: ApplyContext, move: BucketMove) -> str:
     owner = ctx.bucket(move.bucket)
     if owner.epoch != move.expected_epoch:
         return "stale_epoch"
-    seat = None if move.node is None else ctx.seats.get(move.node)
-    if move.node is not None and (seat is None or not seat.session.live):
+    node_state = None if move.node is None else ctx.nodes.get(move.node)
+    if move.node is not None and (node_state is None or not node_state.session.live):
         return "unknown_session"
-    if seat is not None and seat.session.draining:
+    if node_state is not None and node_state.session.draining:
         return "draining"
-    if seat is not None and not seat.session.takes_buckets:
+    if node_state is not None and not node_state.session.takes_buckets:
         return "takes_no_buckets"
     ctx.put_bucket(move.bucket, BucketOwner(node=move.node, epoch=owner.epoch + 1))
     return "ok"

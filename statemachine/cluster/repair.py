@@ -1,9 +1,7 @@
-"""Heal: what rests past its deadline is moved on by the state itself.
+"""Repair stuck runs and inconsistent indexes left by a bug, an operator error or data corruption.
 
-The leader's node suggests (node/leader/repair.py); here each suggestion is judged again (resting.py), and
-what is fine stays
-as it is. Healing takes the move that whoever was late should have asked for, so tokens, counts and indices come out as
-always. It is for faults: a bug, an operator's mistake, damage.
+The leader proposes suspicious rows (node/leader/repair.py), and each is checked again here with stuck.py. A repair uses
+the normal state transition, so fencing tokens, counts and indexes stay consistent.
 """
 
 from __future__ import annotations
@@ -11,48 +9,48 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from statemachine.cluster.sessions import reap
-from statemachine.cluster.stuck import Defect, Sight, fault_at, subject_of
+from statemachine.cluster.stuck import Defect, Inspector, find_defect, subject_of
 from statemachine.model.records import BucketOwner, Job, Run, Session
 from statemachine.protocol.commands import HEALTHY, Repair, RepairItem, RepairReply
 from statemachine.protocol.events import BucketsMoved, StopRequested
-from statemachine.runs.async_completion import lapse
+from statemachine.runs.async_completion import expire_lease
 from statemachine.runs.deadlines import enforce
 from statemachine.runs.indexes import RUN_ID_AT, rows_of
-from statemachine.runs.lifecycle import hold, is_held, occupy
-from statemachine.runs.losses import lose
+from statemachine.runs.lifecycle import hold, is_held, count_detached
+from statemachine.runs.losses import revoke_claim
 from statemachine.runs.overlap import promote_freed
-from statemachine.runs.release import begin
+from statemachine.runs.release import release_run
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import session_prefix, split_due_key, split_session_key
-from statemachine.store.schedule_cursor import next_tick, stand_at, tell_owner
+from statemachine.store.schedule_cursor import next_tick, set_next_due, notify_bucket_owner
 
 
-def heal(ctx: ApplyContext, command: Repair) -> RepairReply:
-    """Judge each place, and heal what is not as it should be."""
-    return RepairReply(codes=tuple([_heal(ctx, item) for item in command.items]))
+def repair(ctx: ApplyContext, command: Repair) -> RepairReply:
+    """Check each row, repair it if necessary, and return one code per row."""
+    return RepairReply(codes=tuple([_repair_item(ctx, item) for item in command.items]))
 
 
-def _heal(ctx: ApplyContext, item: RepairItem) -> str:
+def _repair_item(ctx: ApplyContext, item: RepairItem) -> str:
     clock_ms = ctx.clock_ms
     if clock_ms is None:
         return HEALTHY
-    sight = _sight_of(ctx, clock_ms)
-    is_job_row = item.place != "ended_sessions" and sight.has(item.place, item.key)
-    ctx.subject = subject_of(item.place, item.key) if is_job_row else None
-    fault = fault_at(sight, item.place, item.key)
-    if fault is None or not _HEALERS[fault](ctx, item):
+    inspector = _inspector_of(ctx, clock_ms)
+    is_job_row = item.table != "ended_sessions" and inspector.has(item.table, item.key)
+    ctx.subject = subject_of(item.table, item.key) if is_job_row else None
+    defect = find_defect(inspector, item.table, item.key)
+    if defect is None or not _REPAIRS[defect](ctx, item):
         return HEALTHY
-    ctx.count_healed(fault.value)
-    promote_freed(ctx)  # now: what was held back by this is not forgotten by anybody
-    return fault.value
+    ctx.count_repair(defect.value)
+    promote_freed(ctx)  # Now, so that a later item does not report these parked runs as stuck.
+    return defect.value
 
 
-def _sight_of(ctx: ApplyContext, clock_ms: int) -> Sight:
+def _inspector_of(ctx: ApplyContext, clock_ms: int) -> Inspector:
     def session(node: str) -> Session | None:
-        seat = ctx.seats.get(node)
-        return None if seat is None else seat.current()
+        node_state = ctx.nodes.get(node)
+        return None if node_state is None else node_state.current()
 
-    return Sight(
+    return Inspector(
         transaction=ctx.transaction,
         tables=ctx.tables,
         clock_ms=clock_ms,
@@ -60,22 +58,22 @@ def _sight_of(ctx: ApplyContext, clock_ms: int) -> Sight:
         job=ctx.job,
         session=session,
         owner=ctx.bucket,
-        waits=ctx.waiting.holds,
+        is_waiting=ctx.waiting.holds,
     )
 
 
 def _run_at(ctx: ApplyContext, item: RepairItem) -> Run:
-    run = ctx.run(RUN_ID_AT[item.place](item.key))
-    assert run is not None, "it was judged"
+    run = ctx.run(RUN_ID_AT[item.table](item.key))
+    assert run is not None, "find_defect loaded it"
     return run
 
 
 def _release(ctx: ApplyContext, item: RepairItem) -> bool:
     run = _run_at(ctx, item)
     if run.lease is not None:
-        lapse(ctx, run)
+        expire_lease(ctx, run)
     else:
-        begin(ctx, run)
+        release_run(ctx, run)
     return True
 
 
@@ -84,109 +82,107 @@ def _enforce(ctx: ApplyContext, item: RepairItem) -> bool:
     return True
 
 
-def _take_back(ctx: ApplyContext, item: RepairItem) -> bool:
-    """As if the session had ended. A holder that lives is told: what it still runs is in vain."""
+def _revoke(ctx: ApplyContext, item: RepairItem) -> bool:
+    """Revoke the claim as if its session had ended, and tell a live holder to stop."""
     run = _run_at(ctx, item)
     assert run.node is not None
     ctx.emit(run.node, StopRequested(run_id=run.run_id, token=run.token))
-    lose(ctx, run)
+    revoke_claim(ctx, run)
     return True
 
 
 def _reap(ctx: ApplyContext, item: RepairItem) -> bool:
-    """A slice, as ExpireSession does; the rest stands there still."""
+    """Revoke one batch of the session's claims, as ExpireSession does."""
     reap(ctx, *split_session_key(item.key))
     return True
 
 
-def _let_go(ctx: ApplyContext, item: RepairItem) -> bool:
-    """What comes behind each item does the rest."""
+def _unpark(ctx: ApplyContext, item: RepairItem) -> bool:
+    """Mark the job for `promote_freed`, which runs after each repair."""
     ctx.freed.add(_run_at(ctx, item).job_id)
     return True
 
 
-def _hand_over(ctx: ApplyContext, item: RepairItem) -> bool:
-    """Give the bucket to the next node that takes buckets, after its owner; to the owner anew, if there is no other: it
-    reads everything again then."""
+def _reassign_bucket(ctx: ApplyContext, item: RepairItem) -> bool:
+    """Give the bucket to the next eligible node. If that is the owner, the new epoch makes it reload the bucket."""
     _, bucket, _ = split_due_key(item.key)
     owner = ctx.bucket(bucket)
-    takers = [node for node, seat in ctx.seats.items() if seat.takes_claims and seat.session.takes_buckets]
-    if not takers:
+    eligible = [node for node, node_state in ctx.nodes.items() if node_state.takes_claims and node_state.session.takes_buckets]
+    if not eligible:
         return False
-    node = next((node for node in takers if node > (owner.node or "")), takers[0])
+    node = next((node for node in eligible if node > (owner.node or "")), eligible[0])
     ctx.put_bucket(bucket, BucketOwner(node=node, epoch=owner.epoch + 1))
     ctx.emit(EVERY_NODE, BucketsMoved())
     return True
 
 
 def _remove(ctx: ApplyContext, item: RepairItem) -> bool:
-    """What was held back by the row need not wait any more."""
-    ctx.transaction.delete(item.key, db=getattr(ctx.tables, item.place))
-    if item.place in ("active_by_job", "parked"):
+    """Delete an orphaned index row, which may have blocked parked runs."""
+    ctx.transaction.delete(item.key, db=getattr(ctx.tables, item.table))
+    if item.table in ("active_by_job", "parked"):
         ctx.freed.add(item.key.partition(b"\0")[0].decode())
     return True
 
 
-def _put_back(ctx: ApplyContext, item: RepairItem) -> bool:
-    if item.place == "jobs":
+def _reindex(ctx: ApplyContext, item: RepairItem) -> bool:
+    if item.table == "jobs":
         job = ctx.job(item.key.decode())
-        assert job is not None, "it was judged"
-        _put_job_back(ctx, job)
+        assert job is not None, "find_defect loaded it"
+        _reindex_job(ctx, job)
     else:
         run = ctx.run(item.key.decode())
-        assert run is not None, "it was judged"
-        _put_run_back(ctx, run)
+        assert run is not None, "find_defect loaded it"
+        _reindex_run(ctx, run)
     return True
 
 
-def _put_job_back(ctx: ApplyContext, job: Job) -> None:
+def _reindex_job(ctx: ApplyContext, job: Job) -> None:
     due_ms = next_tick(ctx.transaction, ctx.tables, job)
-    assert due_ms is not None, "it was judged"
-    stand_at(ctx, job, due_ms)
-    tell_owner(ctx, job.job_id, due_ms)
+    assert due_ms is not None, "find_defect found a next tick"
+    set_next_due(ctx, job, due_ms)
+    notify_bucket_owner(ctx, job.job_id, due_ms)
 
 
-def _put_run_back(ctx: ApplyContext, run: Run) -> None:
-    for place, key, value in rows_of(run):
-        if place == "waiting":
+def _reindex_run(ctx: ApplyContext, run: Run) -> None:
+    for table, key, value in rows_of(run):
+        if table == "waiting":
             if not ctx.waiting.holds(key):
                 ctx.waiting.restore(key, run.priority)
-        elif ctx.transaction.put(key, value, overwrite=False, db=getattr(ctx.tables, place)):
-            _count_again(ctx, run, place)
+        elif ctx.transaction.put(key, value, overwrite=False, db=getattr(ctx.tables, table)):
+            _recount(ctx, run, table)
     ctx.freed.add(run.job_id)
 
 
-def _count_again(ctx: ApplyContext, run: Run, place: str) -> None:
-    """What holds the run counts it beside its row. The row is gone; the count is, if there are as many rows as it says
-    now that this one is back but one."""
-    if place == "claims" and not _is_counted(ctx, run):
+def _recount(ctx: ApplyContext, run: Run, table: str) -> None:
+    """Count a restored row against its session and team, unless their counts still include it."""
+    if table == "claims" and not _is_counted(ctx, run):
         hold(ctx, run, 1)
-    elif place == "timers" and not ctx.usage[run.team].held:
-        occupy(ctx, run, 1)
+    elif table == "timers" and not ctx.usage[run.team].held:
+        count_detached(ctx, run, 1)
 
 
 def _is_counted(ctx: ApplyContext, run: Run) -> bool:
     assert is_held(run) and run.node is not None and run.session is not None
-    seat = ctx.seat_of(run)
-    if seat is None:
+    node_state = ctx.holder_of(run)
+    if node_state is None:
         return bool(ctx.usage[run.team].held)
     prefix = session_prefix(run.node, run.session)
     cursor = ctx.transaction.cursor(db=ctx.tables.claims)
     found, rows = cursor.set_range(prefix), 0
     while found and cursor.key().startswith(prefix):
         found, rows = cursor.next(), rows + 1
-    return seat.held_due + seat.held_ahead >= rows
+    return node_state.held_due + node_state.held_ahead >= rows
 
 
-_HEALERS: dict[Defect, Callable[[ApplyContext, RepairItem], bool]] = {
+_REPAIRS: dict[Defect, Callable[[ApplyContext, RepairItem], bool]] = {
     Defect.TIMER: _release,
     Defect.DEADLINE: _enforce,
-    Defect.STOP: _take_back,
-    Defect.CLAIM: _take_back,
+    Defect.STOP: _revoke,
+    Defect.CLAIM: _revoke,
     Defect.SESSION: _reap,
-    Defect.PARKED: _let_go,
-    Defect.BUCKET: _hand_over,
+    Defect.PARKED: _unpark,
+    Defect.BUCKET: _reassign_bucket,
     Defect.STRAY: _remove,
-    Defect.MISSING: _put_back,
+    Defect.MISSING: _reindex,
 }
-"""Whether anything could be done."""
+"""The repair for each defect. It returns False if it could do nothing."""

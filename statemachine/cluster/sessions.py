@@ -1,7 +1,7 @@
-"""Sessions: a node's lease, what it offers, and how its claims come back when it ends.
+"""Open, renew and end node sessions, and revoke the claims of ended ones.
 
-A session ends once, by ExpireSession or by a newer incarnation of its node. From then on it stands in `ended_sessions`
-until a slice of ExpireSession finds no claim left: whoever leads finds the unfinished work there.
+A session ends by ExpireSession or when its node opens a newer one. It then stays in `ended_sessions` until all its
+claims are revoked, so a new leader can finish the work.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from itertools import islice
 import msgspec
 
 from statemachine.access.grants import require_tokens
-from statemachine.history.lateness import note_late
-from statemachine.history.rollup import settle
-from statemachine.model.limits import RECOVERY_SETTLED_MAX, SETTLED_MAX
+from statemachine.history.lateness import scan_late_runs
+from statemachine.history.rollup import roll_up
+from statemachine.model.limits import RECOVERY_ROLLUP_MAX, ROLLUP_MAX
 from statemachine.model.records import Session
 from statemachine.protocol.commands import (
     REAP_SLICE_MAX,
@@ -28,40 +28,40 @@ from statemachine.protocol.commands import (
 )
 from statemachine.protocol.events import SessionEnded, SessionRenewed
 from statemachine.recovery.quarantine import abort_run
-from statemachine.runs.losses import lose
+from statemachine.runs.losses import revoke_claim
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext, NodeState
 from statemachine.store.keys import session_prefix
 
 
 def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:
-    """Begin a node's newer session; an older one that still lives ends at once."""
-    seat = ctx.seats.get(command.node)
-    if seat is not None:
-        if command.incarnation <= seat.session.incarnation:
-            return PlainReply(code="stale_incarnation", detail=f"incarnation {seat.session.incarnation} was opened")
-        if seat.session.live:
-            _end(ctx, seat)
+    """Open a session, and end the node's previous one if it is still live."""
+    node_state = ctx.nodes.get(command.node)
+    if node_state is not None:
+        if command.incarnation <= node_state.session.incarnation:
+            return PlainReply(code="stale_incarnation", detail=f"latest incarnation is {node_state.session.incarnation}")
+        if node_state.session.live:
+            _end(ctx, node_state)
     if command.requires_tokens:
         require_tokens(ctx.transaction, ctx.tables)
-    ctx.open_seat(_session_of(ctx, command))
+    ctx.add_session(_session_of(ctx, command))
     _announce(ctx, command, 0)
     return SessionReply()
 
 
 def renew_session(ctx: ApplyContext, command: RenewSession) -> Reply:
-    """Renew a live session. A repeat of the last renewal is granted; an older one was overtaken."""
-    seat = ctx.seats.get(command.node)
-    if seat is not None and command.incarnation < seat.session.incarnation:
+    """Renew a live session. A repeat of the last renewal succeeds; an older renewal is rejected."""
+    node_state = ctx.nodes.get(command.node)
+    if node_state is not None and command.incarnation < node_state.session.incarnation:
         return PlainReply(code="stale_incarnation")
-    if seat is None or command.incarnation != seat.session.incarnation or not seat.session.live:
+    if node_state is None or command.incarnation != node_state.session.incarnation or not node_state.session.live:
         return PlainReply(code="unknown_session")
-    if command.renewal < seat.session.renewal:
+    if command.renewal < node_state.session.renewal:
         return PlainReply(code="renewed")
-    has_company = any(other is not seat and other.session.live for other in ctx.seats.values())
-    seat.session = msgspec.structs.replace(
-        seat.session,
+    has_peers = any(other is not node_state and other.session.live for other in ctx.nodes.values())
+    node_state.session = msgspec.structs.replace(
+        node_state.session,
         renewal=command.renewal,
-        alone=0 if has_company else seat.session.alone + command.renewal - seat.session.renewal,
+        alone=0 if has_peers else node_state.session.alone + command.renewal - node_state.session.renewal,
         draining=command.draining,
         applied_index=command.applied_index,
         commands_failed=command.commands_failed,
@@ -70,8 +70,8 @@ def renew_session(ctx: ApplyContext, command: RenewSession) -> Reply:
         suspect=False,
         off_at_ms=ctx.off_at_ms(command.now_ms),
     )
-    seat.wall_ms = command.now_ms
-    ctx.reread_clocks()
+    node_state.wall_ms = command.now_ms
+    ctx.invalidate_clock()
     _run_maintenance(ctx)
     _announce(ctx, command, command.renewal)
     return SessionReply()
@@ -80,51 +80,51 @@ def renew_session(ctx: ApplyContext, command: RenewSession) -> Reply:
 def _run_maintenance(ctx: ApplyContext) -> None:
     """Do the periodic work that renewals drive. A bug in it must not fail the renewal and expire the session."""
     if ctx.deferred is None:
-        settle(ctx, SETTLED_MAX)
-        note_late(ctx)
+        roll_up(ctx, ROLLUP_MAX)
+        scan_late_runs(ctx)
     else:
-        slices = [partial(settle, limit=RECOVERY_SETTLED_MAX)] * (SETTLED_MAX // RECOVERY_SETTLED_MAX)
-        ctx.deferred += [*slices, note_late]
+        slices = [partial(roll_up, limit=RECOVERY_ROLLUP_MAX)] * (ROLLUP_MAX // RECOVERY_ROLLUP_MAX)
+        ctx.deferred += [*slices, scan_late_runs]
 
 
 def suspect_session(ctx: ApplyContext, command: SuspectSession) -> Reply:
-    """Give a session no further claims until its next renewal."""
-    seat = ctx.seats.get(command.node)
-    if seat is None or command.incarnation != seat.session.incarnation or not seat.session.live:
+    """Stop dispatching to a session until its next renewal."""
+    node_state = ctx.nodes.get(command.node)
+    if node_state is None or command.incarnation != node_state.session.incarnation or not node_state.session.live:
         return PlainReply(code="unknown_session")
-    if command.renewal < seat.session.renewal:
+    if command.renewal < node_state.session.renewal:
         return PlainReply(code="renewed")
-    seat.session = msgspec.structs.replace(seat.session, suspect=True)
-    ctx.reread_clocks()
+    node_state.session = msgspec.structs.replace(node_state.session, suspect=True)
+    ctx.invalidate_clock()
     return SessionReply()
 
 
 def expire_session(ctx: ApplyContext, command: ExpireSession) -> Reply:
-    """End a session, and give back a slice of its claims; also for one that has ended before."""
-    seat = ctx.seats.get(command.node)
-    if seat is None or command.incarnation > seat.session.incarnation:
+    """End a session if it is live, and revoke one batch of its claims."""
+    node_state = ctx.nodes.get(command.node)
+    if node_state is None or command.incarnation > node_state.session.incarnation:
         return PlainReply(code="unknown_session")
-    if command.incarnation == seat.session.incarnation and seat.session.live:
-        if command.renewal < seat.session.renewal:
+    if command.incarnation == node_state.session.incarnation and node_state.session.live:
+        if command.renewal < node_state.session.renewal:
             return PlainReply(code="renewed")
-        if not seat.session.draining:
+        if not node_state.session.draining:
             ctx.count("sessions_expired")
-        _end(ctx, seat)
+        _end(ctx, node_state)
     return SessionReply(remaining=reap(ctx, command.node, command.incarnation))
 
 
-def _end(ctx: ApplyContext, seat: NodeState) -> None:
-    session = seat.session
-    seat.session = msgspec.structs.replace(session, live=False)
-    ctx.reread_clocks()
-    if seat.held_due or seat.held_ahead:
+def _end(ctx: ApplyContext, node_state: NodeState) -> None:
+    session = node_state.session
+    node_state.session = msgspec.structs.replace(session, live=False)
+    ctx.invalidate_clock()
+    if node_state.held_due or node_state.held_ahead:
         key = session_prefix(session.node, session.incarnation)
         ctx.transaction.put(key, b"", db=ctx.tables.ended_sessions)
     ctx.emit(EVERY_NODE, SessionEnded(node=session.node, incarnation=session.incarnation))
 
 
 def reap(ctx: ApplyContext, node: str, incarnation: int) -> bool:
-    """Take back the next claims of an ended session; whether there are more."""
+    """Revoke one batch of an ended session's claims. Return whether more remain."""
     prefix = session_prefix(node, incarnation)
     if ctx.transaction.get(prefix, db=ctx.tables.ended_sessions) is None:
         return False
@@ -136,7 +136,7 @@ def reap(ctx: ApplyContext, node: str, incarnation: int) -> bool:
             continue
         run = ctx.run(run_id)
         assert run is not None, "a claim must have its run"
-        lose(ctx, run)
+        revoke_claim(ctx, run)
     if len(run_ids) > REAP_SLICE_MAX:
         return True
     ctx.transaction.delete(prefix, db=ctx.tables.ended_sessions)
@@ -144,7 +144,7 @@ def reap(ctx: ApplyContext, node: str, incarnation: int) -> bool:
 
 
 def _claimed_run_ids(ctx: ApplyContext, prefix: bytes) -> list[str]:
-    """The session's first claims, one more than a slice. They are listed before any is moved."""
+    """Return the run ids of up to one batch of claims, plus one to show that more remain."""
     cursor = ctx.transaction.cursor(db=ctx.tables.claims)
     if not cursor.set_range(prefix):
         return []

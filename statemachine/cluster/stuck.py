@@ -1,8 +1,7 @@
-"""What rests past its deadline, and what stands where nobody would find it: judged alike by who proposes to heal it and
-by who does (healing.py).
+"""Detect overdue runs and records missing from their indexes.
 
-Everything is judged by the cluster's clock, which lags behind a right one (clock.py): late rather than early. The
-limits are such that whoever a move is up to comes first; DESIGN.md has them as a table.
+The leader's scan and the Repair command (repair.py) share these checks. They use the cluster clock, which lags real
+time, and long thresholds, so the normal path always acts first. See "Deadlines and repair" in DESIGN.md.
 """
 
 from __future__ import annotations
@@ -13,9 +12,9 @@ from enum import StrEnum
 from typing import Any
 
 from statemachine.model.limits import (
-    HEAL_HELD_AFTER_MS,
-    HEAL_STOPPED_AFTER_MS,
-    HEAL_UNFIRED_AFTER_MS,
+    REPAIR_HELD_AFTER_MS,
+    REPAIR_STOPPED_AFTER_MS,
+    REPAIR_UNFIRED_AFTER_MS,
     REPAIR_AFTER_MS,
 )
 from statemachine.model.records import BucketOwner, Job, Run, Session
@@ -38,198 +37,198 @@ from statemachine.store.tables import Tables
 
 
 class Defect(StrEnum):
-    """What is healed, and how it is counted."""
+    """A kind of inconsistency. The value is the key in `Counters.healed`."""
 
-    TIMER = "timer"  # nobody proposed Release: the run is released
-    DEADLINE = "deadline"  # nobody proposed Deadline: the run is ended, or its holder told to
-    STOP = "stop"  # who is to stop it is gone, or has not said a word for an hour: the run is taken back, and ended
-    CLAIM = "claim"  # its session is gone, or holds it a day beyond its timeout: the run is taken back
-    SESSION = "session"  # an ended session whose claims nobody gives back: they are
-    PARKED = "parked"  # no run of the job holds it back: it is let go
-    BUCKET = "bucket"  # a tick that nobody fires: another node gets its bucket
-    STRAY = "stray"  # a row that leads to nothing: it is removed
-    MISSING = "missing"  # a run, or the tick of a job, that stands nowhere: it is put back
+    TIMER = "timer"  # a run was not released on time
+    DEADLINE = "deadline"  # a deadline was not enforced
+    STOP = "stop"  # the holder of a run that must stop is gone or does not respond
+    CLAIM = "claim"  # a claim outlived its session, or its timeout by a day
+    SESSION = "session"  # the claims of an ended session were not revoked
+    PARKED = "parked"  # a run is parked although its job has no active run
+    BUCKET = "bucket"  # a tick was not fired
+    STRAY = "stray"  # an index row matches no record
+    MISSING = "missing"  # a run or a job is missing from an index
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Sight:
-    """The state as it is judged: that of an apply, or what a reader sees."""
+class Inspector:
+    """The state that the checks read, backed by an apply context or a read view."""
 
     transaction: Any
     tables: Tables
     clock_ms: int
     run: Callable[[str], Run | None]
     job: Callable[[str], Job | None]
-    """Live ones."""
+    """Look up a live job."""
     session: Callable[[str], Session | None]
-    """The node's last one."""
+    """Look up a node's latest session."""
     owner: Callable[[int], BucketOwner]
-    waits: Callable[[bytes], bool]
-    """Whether a run waits at this key of `waiting`."""
+    is_waiting: Callable[[bytes], bool]
+    """Check for a key in the ready queue."""
 
-    def has(self, place: str, key: bytes) -> bool:
-        """Whether there is such a row."""
-        if place == "waiting":
-            return self.waits(key)
-        return self.transaction.get(key, db=getattr(self.tables, place)) is not None
+    def has(self, table: str, key: bytes) -> bool:
+        """Return whether the table has this key."""
+        if table == "waiting":
+            return self.is_waiting(key)
+        return self.transaction.get(key, db=getattr(self.tables, table)) is not None
 
-    def is_past(self, at_ms: int, patience_ms: int) -> bool:
-        return at_ms + patience_ms < self.clock_ms
+    def is_past(self, at_ms: int, threshold_ms: int) -> bool:
+        return at_ms + threshold_ms < self.clock_ms
 
     def is_live(self, node: str | None, incarnation: int | None = None) -> bool:
-        """Whether the node has a session, and it is this one."""
+        """Return whether the node has a live session, with this incarnation if one is given."""
         session = None if node is None else self.session(node)
         return session is not None and session.live and incarnation in (None, session.incarnation)
 
 
-def fault_at(sight: Sight, place: str, key: bytes) -> Defect | None:
-    """What is wrong with what stands in this row; None: nothing, or there is no such row."""
-    if not sight.has(place, key):
+def find_defect(inspector: Inspector, table: str, key: bytes) -> Defect | None:
+    """Return the defect of a row, or None if the row is healthy, missing or belongs to a quarantined job."""
+    if not inspector.has(table, key):
         return None
-    if place != "ended_sessions" and sight.has("quarantine", job_id_of(subject_of(place, key)).encode()):
+    if table != "ended_sessions" and inspector.has("quarantine", job_id_of(subject_of(table, key)).encode()):
         return None
-    if place in RUN_ID_AT:
-        return _fault_of_row(sight, place, key)
-    return _FAULTS[place](sight, key)
+    if table in RUN_ID_AT:
+        return _check_run_index(inspector, table, key)
+    return _CHECKS[table](inspector, key)
 
 
-def _fault_of_row(sight: Sight, place: str, key: bytes) -> Defect | None:
-    run = sight.run(RUN_ID_AT[place](key))
-    if run is None or not any((place, key) == (other, its_key) for other, its_key, _ in rows_of(run)):
+def _check_run_index(inspector: Inspector, table: str, key: bytes) -> Defect | None:
+    run = inspector.run(RUN_ID_AT[table](key))
+    if run is None or not any((table, key) == (other, row_key) for other, row_key, _ in rows_of(run)):
         return Defect.STRAY
-    return _OVERDUE[place](sight, run)
+    return _OVERDUE[table](inspector, run)
 
 
-def _overdue_timer(sight: Sight, run: Run) -> Defect | None:
-    return Defect.TIMER if sight.is_past(max(timer_ms(run), run.created_ms), REPAIR_AFTER_MS) else None
+def _overdue_timer(inspector: Inspector, run: Run) -> Defect | None:
+    return Defect.TIMER if inspector.is_past(max(timer_ms(run), run.created_ms), REPAIR_AFTER_MS) else None
 
 
-def _overdue_deadline(sight: Sight, run: Run) -> Defect | None:
+def _overdue_deadline(inspector: Inspector, run: Run) -> Defect | None:
     at_ms = deadline_ms(run)
-    assert at_ms is not None, "it stands in deadlines"
+    assert at_ms is not None, "the run has a row in deadlines"
     if run.stop is not None:
-        return Defect.STOP if sight.is_past(at_ms, HEAL_STOPPED_AFTER_MS) else None
-    return Defect.DEADLINE if sight.is_past(max(at_ms, run.created_ms), REPAIR_AFTER_MS) else None
+        return Defect.STOP if inspector.is_past(at_ms, REPAIR_STOPPED_AFTER_MS) else None
+    return Defect.DEADLINE if inspector.is_past(max(at_ms, run.created_ms), REPAIR_AFTER_MS) else None
 
 
-def _unstopped(sight: Sight, run: Run) -> Defect | None:
-    return Defect.STOP if _is_forsaken(sight, run) else None
+def _orphaned_stop(inspector: Inspector, run: Run) -> Defect | None:
+    return Defect.STOP if _is_orphaned(inspector, run) else None
 
 
-def _overdue_claim(sight: Sight, run: Run) -> Defect | None:
+def _overdue_claim(inspector: Inspector, run: Run) -> Defect | None:
     assert run.node is not None
-    if not sight.is_live(run.node, run.session):
-        return Defect.CLAIM if _is_forsaken(sight, run) else None
-    job = _definition_of(sight, run)
-    begun_ms = run.started_ms if run.started_ms is not None and run.started_ms <= sight.clock_ms else 0
-    since_ms = max(run.claimed_ms or 0, run.release_ms, begun_ms)
+    if not inspector.is_live(run.node, run.session):
+        return Defect.CLAIM if _is_orphaned(inspector, run) else None
+    job = _definition_of(inspector, run)
+    started_ms = run.started_ms if run.started_ms is not None and run.started_ms <= inspector.clock_ms else 0
+    since_ms = max(run.claimed_ms or 0, run.release_ms, started_ms)
     timeout_ms = 0 if job is None else round(job.timeout_s * 1000)
-    return Defect.CLAIM if sight.is_past(since_ms + timeout_ms, HEAL_HELD_AFTER_MS) else None
+    return Defect.CLAIM if inspector.is_past(since_ms + timeout_ms, REPAIR_HELD_AFTER_MS) else None
 
 
-def _is_forsaken(sight: Sight, run: Run) -> bool:
-    """Its session is gone, and does not stand among those whose claims are given back."""
+def _is_orphaned(inspector: Inspector, run: Run) -> bool:
+    """Return whether the run's session is gone and is not listed in `ended_sessions`."""
     assert run.node is not None and run.session is not None
-    is_to_be_reaped = sight.has("ended_sessions", session_prefix(run.node, run.session))
-    return not sight.is_live(run.node, run.session) and not is_to_be_reaped
+    is_to_be_reaped = inspector.has("ended_sessions", session_prefix(run.node, run.session))
+    return not inspector.is_live(run.node, run.session) and not is_to_be_reaped
 
 
-def _definition_of(sight: Sight, run: Run) -> Job | None:
-    job = sight.job(run.job_id)
+def _definition_of(inspector: Inspector, run: Run) -> Job | None:
+    job = inspector.job(run.job_id)
     if job is not None and job.version == run.job_version:
         return job
-    value = sight.transaction.get(archive_key(run.job_id, run.job_version), db=sight.tables.job_archive)
+    value = inspector.transaction.get(archive_key(run.job_id, run.job_version), db=inspector.tables.job_archive)
     return None if value is None else decode_job(value)
 
 
-def _forgotten(sight: Sight, run: Run) -> Defect | None:
-    cursor, prefix = sight.transaction.cursor(db=sight.tables.active_by_job), parked_prefix(run.job_id)
-    is_held_back = cursor.set_range(prefix) and cursor.key().startswith(prefix)
-    return None if is_held_back else Defect.PARKED
+def _needlessly_parked(inspector: Inspector, run: Run) -> Defect | None:
+    cursor, prefix = inspector.transaction.cursor(db=inspector.tables.active_by_job), parked_prefix(run.job_id)
+    is_blocked = cursor.set_range(prefix) and cursor.key().startswith(prefix)
+    return None if is_blocked else Defect.PARKED
 
 
-def _is_in_order(sight: Sight, run: Run) -> Defect | None:
-    """What ends the run is another row's matter."""
+def _no_defect(inspector: Inspector, run: Run) -> Defect | None:
+    """Report no defect: the run's other rows cover its progress."""
     return None
 
 
-_OVERDUE: dict[str, Callable[[Sight, Run], Defect | None]] = {
+_OVERDUE: dict[str, Callable[[Inspector, Run], Defect | None]] = {
     "timers": _overdue_timer,
     "deadlines": _overdue_deadline,
-    "stops": _unstopped,
+    "stops": _orphaned_stop,
     "claims": _overdue_claim,
-    "parked": _forgotten,
-    "active_by_job": _is_in_order,
-    "backfill_runs": _is_in_order,
+    "parked": _needlessly_parked,
+    "active_by_job": _no_defect,
+    "backfill_runs": _no_defect,
 }
 
 
-def _fault_of_session(sight: Sight, key: bytes) -> Defect | None:
+def _check_ended_session(inspector: Inspector, key: bytes) -> Defect | None:
     node, incarnation = split_session_key(key)
-    session = sight.session(node)
+    session = inspector.session(node)
     if session is None:
         return Defect.SESSION
-    if sight.is_live(node, incarnation):
+    if inspector.is_live(node, incarnation):
         return Defect.STRAY
     ended_ms = session.wall_ms if session.incarnation == incarnation else session.opened_ms
-    return Defect.SESSION if sight.is_past(ended_ms, REPAIR_AFTER_MS) else None
+    return Defect.SESSION if inspector.is_past(ended_ms, REPAIR_AFTER_MS) else None
 
 
-def _fault_of_tick(sight: Sight, key: bytes) -> Defect | None:
+def _check_tick(inspector: Inspector, key: bytes) -> Defect | None:
     due_ms, bucket, job_id = split_due_key(key)
-    job = sight.job(job_id)
-    if job is None or tick_key(sight, job) != key:
+    job = inspector.job(job_id)
+    if job is None or tick_key(inspector, job) != key:
         return Defect.STRAY
-    is_served = sight.is_live(sight.owner(bucket).node)
-    patience_ms = HEAL_UNFIRED_AFTER_MS if is_served else REPAIR_AFTER_MS
-    if not sight.is_past(due_ms, patience_ms) or not sight.is_past(_moved_ms(sight, job), patience_ms):
+    is_served = inspector.is_live(inspector.owner(bucket).node)
+    threshold_ms = REPAIR_UNFIRED_AFTER_MS if is_served else REPAIR_AFTER_MS
+    if not inspector.is_past(due_ms, threshold_ms) or not inspector.is_past(_last_progress_ms(inspector, job), threshold_ms):
         return None
-    # Missed ticks that are made good wait for the parked ones before them.
-    return None if _has_parked(sight, job_id) else Defect.BUCKET
+    # Catch-up waits for the job's parked runs.
+    return None if _has_parked(inspector, job_id) else Defect.BUCKET
 
 
-def _moved_ms(sight: Sight, job: Job) -> int:
-    """When the job was last changed, or moved on: it may stand in the past, and be on its way through it."""
-    row = tick_row(sight.transaction, sight.tables, job)
-    run = None if row is None else sight.run(run_id_of(job.job_id, row.due_ms))
+def _last_progress_ms(inspector: Inspector, job: Job) -> int:
+    """Return when the job was last changed or fired. A job that is catching up has an old tick but is not stuck."""
+    row = tick_row(inspector.transaction, inspector.tables, job)
+    run = None if row is None else inspector.run(run_id_of(job.job_id, row.due_ms))
     return job.updated_ms if run is None else max(job.updated_ms, run.created_ms)
 
 
-def _has_parked(sight: Sight, job_id: str) -> bool:
-    cursor, prefix = sight.transaction.cursor(db=sight.tables.parked), parked_prefix(job_id)
+def _has_parked(inspector: Inspector, job_id: str) -> bool:
+    cursor, prefix = inspector.transaction.cursor(db=inspector.tables.parked), parked_prefix(job_id)
     return bool(cursor.set_range(prefix)) and bool(cursor.key().startswith(prefix))
 
 
-def _fault_of_job(sight: Sight, key: bytes) -> Defect | None:
-    job = sight.job(key.decode())
-    place = None if job is None else tick_key(sight, job)
-    return None if place is None or sight.has("due", place) else Defect.MISSING
+def _check_job(inspector: Inspector, key: bytes) -> Defect | None:
+    job = inspector.job(key.decode())
+    due = None if job is None else tick_key(inspector, job)
+    return None if due is None or inspector.has("due", due) else Defect.MISSING
 
 
-def _fault_of_run(sight: Sight, key: bytes) -> Defect | None:
-    run = sight.run(key.decode())
+def _check_run(inspector: Inspector, key: bytes) -> Defect | None:
+    run = inspector.run(key.decode())
     rows = () if run is None else rows_of(run)
-    return None if all(sight.has(place, its_key) for place, its_key, _ in rows) else Defect.MISSING
+    return None if all(inspector.has(table, row_key) for table, row_key, _ in rows) else Defect.MISSING
 
 
-_FAULTS: dict[str, Callable[[Sight, bytes], Defect | None]] = {
-    "ended_sessions": _fault_of_session,
-    "due": _fault_of_tick,
-    "jobs": _fault_of_job,
-    "runs": _fault_of_run,
+_CHECKS: dict[str, Callable[[Inspector, bytes], Defect | None]] = {
+    "ended_sessions": _check_ended_session,
+    "due": _check_tick,
+    "jobs": _check_job,
+    "runs": _check_run,
 }
 
 
-def subject_of(place: str, key: bytes) -> str:
-    """Of whom a row is: a run, a job, or a node whose session has ended."""
-    if place in RUN_ID_AT:
-        return RUN_ID_AT[place](key)
-    if place == "ended_sessions":
+def subject_of(table: str, key: bytes) -> str:
+    """Return the run id, job id or node id in a row's key."""
+    if table in RUN_ID_AT:
+        return RUN_ID_AT[table](key)
+    if table == "ended_sessions":
         return split_session_key(key)[0]
-    return split_due_key(key)[2] if place == "due" else key.decode()
+    return split_due_key(key)[2] if table == "due" else key.decode()
 
 
-def tick_key(sight: Sight, job: Job) -> bytes | None:
-    """Where the job should stand in `due`."""
-    due_ms = next_tick(sight.transaction, sight.tables, job)
+def tick_key(inspector: Inspector, job: Job) -> bytes | None:
+    """Return the key that the job should have in `due`, or None if it has no next tick."""
+    due_ms = next_tick(inspector.transaction, inspector.tables, job)
     return None if due_ms is None else due_key(due_ms, bucket_of(job.job_id), job.job_id)

@@ -2,7 +2,7 @@
 
 Teams come first: the next claim goes to the team that holds the fewest of the contested slots relative to its weight.
 Within a team, due runs precede future ones, then priority decides, then release time. A run that no session admits
-(rooms.py) blocks only its own team's runs with the same need. See "Dispatch" in DESIGN.md for the bounds on the work.
+(capacity.py) blocks only its own team's runs with the same need. See "Dispatch" in DESIGN.md for the bounds on the work.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from typing import NamedTuple
 
 from statemachine.dispatch.capacity import Capacity, takes_claims
 from statemachine.dispatch.queue_scan import QueueScan
-from statemachine.model.limits import AGED_AFTER_MS, HANDOUT_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
+from statemachine.model.limits import AGED_AFTER_MS, DISPATCH_MAX, REDEFINED_ROWS_MAX, SLOW_SHARE
 from statemachine.model.records import Run, RunState, SkipReason
-from statemachine.model.transitions import Move
+from statemachine.model.transitions import Transition
 from statemachine.protocol.events import RunClaimed
 from statemachine.recovery.quarantine import abort_run
-from statemachine.runs.deadlines import end_by_fields, is_late_to_begin
+from statemachine.runs.deadlines import end_by_fields, missed_start_deadline
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import change, move_lane, skip
 from statemachine.runs.supersede import is_superseded, supersede
@@ -40,13 +40,13 @@ _DUE, _AHEAD, _STALE = range(3)
 """Stages of a lane, in the order in which a team serves them. A stale lane was assigned before node tags changed."""
 
 
-def hand_out(ctx: ApplyContext) -> None:
-    """Dispatch waiting runs. At most HANDOUT_MAX runs are claimed, skipped or moved; the next apply continues."""
+def dispatch(ctx: ApplyContext) -> None:
+    """Dispatch waiting runs. At most DISPATCH_MAX runs are claimed, skipped or moved; the next apply continues."""
     if not ctx.waiting:
         return
-    seats = {node: seat for node, seat in ctx.seats.items() if takes_claims(ctx, seat)}
-    if seats:
-        _Dispatcher(ctx, seats).run()
+    nodes = {node: node_state for node, node_state in ctx.nodes.items() if takes_claims(ctx, node_state)}
+    if nodes:
+        _Dispatcher(ctx, nodes).run()
 
 
 class _Head(NamedTuple):
@@ -59,7 +59,7 @@ class _Head(NamedTuple):
     prefix: bytes
     """The common prefix of the lane's keys."""
     need: bytes
-    rooms: Capacity | None
+    capacity: Capacity | None
 
 
 class _Team:
@@ -73,28 +73,28 @@ class _Team:
         self.use = ctx.usage[name]
         self.heads: list[_Head] = []
         self.blocked: set[bytes] = set()
-        """Needs that refused a run. Later runs with the same need must not overtake it."""
+        """Needs for which a run was not admitted. Later runs with the same need must not overtake it."""
         self.discarded = 0
         """Runs skipped or moved in this apply. They count as load, so that one team cannot use up the budget."""
 
     def is_full(self, *, ahead: bool) -> bool:
-        """Return whether the quota is used up (I7). Future runs get at most half, to leave room for due runs."""
+        """Return whether the quota is used up. Future runs get at most half of it, to leave capacity for due runs."""
         if self.quota is None:
             return False
         return self.use.held >= self.quota or (ahead and self.use.held_ahead >= self.quota // 2)
 
 
 class _Dispatcher:
-    """The dispatch of one apply. `seats` are the sessions that accept claims."""
+    """The dispatch of one apply, over the sessions that accept claims."""
 
-    def __init__(self, ctx: ApplyContext, seats: dict[str, NodeState]) -> None:
+    def __init__(self, ctx: ApplyContext, nodes: dict[str, NodeState]) -> None:
         self._work = ctx
-        self._seats = seats
+        self._nodes = nodes
         self._now_ms = ctx.now_ms
-        self._slow_limit = max(1, sum(seat.session.slots for seat in seats.values()) // SLOW_SHARE)
-        self._runs_left = HANDOUT_MAX
+        self._slow_limit = max(1, sum(node_state.session.slots for node_state in nodes.values()) // SLOW_SHARE)
+        self._runs_left = DISPATCH_MAX
         self._scan = QueueScan(ctx)
-        self._rooms: dict[bytes, Capacity | None] = {}
+        self._capacities: dict[bytes, Capacity | None] = {}
         self._queues: set[bytes] = set()
         self._teams: dict[str, _Team] = {}
 
@@ -102,8 +102,8 @@ class _Dispatcher:
         self._supersede_redefined()
         scans: dict[bytes, Iterator[list[bytes]]] = {}
         for key in self._scan.needs():
-            rooms = self._rooms_for(key)
-            if rooms is None or rooms.has_free(ahead=False) or rooms.has_free(ahead=True):
+            capacity = self._capacity_for(key)
+            if capacity is None or capacity.has_free(ahead=False) or capacity.has_free(ahead=True):
                 batches = scans[need_of(key)] = self._scan.teams(need_of(key))
                 self._add_queues(next(batches))
         # Runs queued by this apply do not wait until the scan reaches their team.
@@ -115,38 +115,38 @@ class _Dispatcher:
                 self._serve()
 
     def _can_continue(self, need: bytes) -> bool:
-        rooms = self._rooms.get(need)
-        return self._scan.budget > 0 and self._runs_left > 0 and (rooms is None or rooms.has_free(ahead=False))
+        capacity = self._capacities.get(need)
+        return self._scan.budget > 0 and self._runs_left > 0 and (capacity is None or capacity.has_free(ahead=False))
 
     def _supersede_redefined(self) -> None:
         """Supersede the newest waiting runs of jobs changed in this apply: the scan may never reach their lanes."""
         ctx = self._work
         job_ids = (job_id for job_id in sorted(ctx.redefined) if not ctx.is_quarantined(job_id))
         run_ids = chain.from_iterable(newest_run_ids(ctx, job_id, REDEFINED_ROWS_MAX) for job_id in job_ids)
-        for run_id in ctx.each(list(islice(run_ids, HANDOUT_MAX // 2))):
+        for run_id in ctx.each(list(islice(run_ids, DISPATCH_MAX // 2))):
             run = self._load(run_id)
             if run.state is RunState.QUEUED and not run.parked and is_superseded(ctx, run):
                 self._runs_left -= 1
                 supersede(ctx, run)
 
-    # --- finding candidates
+    # Finding candidates
 
-    def _rooms_for(self, key: bytes) -> Capacity | None:
+    def _capacity_for(self, key: bytes) -> Capacity | None:
         """Return the sessions for the need of a waiting key, or None if its run must leave the lane."""
         need = need_of(key)
-        if need in self._rooms:
-            return self._rooms[need]
-        ctx, seats, is_stale = self._work, list(self._seats.values()), False
+        if need in self._capacities:
+            return self._capacities[need]
+        ctx, nodes, is_stale = self._work, list(self._nodes.values()), False
         if len(need) > 1:
-            # All runs of a need resolve to the same nodes, so any one of them can be asked.
+            # All runs of a need resolve to the same nodes, so any one of them will do.
             run_id = split_waiting_key(key)[3]
             if ctx.is_quarantined(run_id):
                 return None
             [placement] = [ctx.topology.place(self._load(one).run_on) for one in ctx.each([run_id])]
-            seats = [self._seats[node] for node in placement.nodes if node in self._seats]
+            nodes = [self._nodes[node] for node in placement.nodes if node in self._nodes]
             is_stale = placement.digest != need[1:]
-        rooms = self._rooms[need] = None if is_stale else Capacity(seats, need[0] & KIND_MASK)
-        return rooms
+        capacity = self._capacities[need] = None if is_stale else Capacity(nodes, need[0] & KIND_MASK)
+        return capacity
 
     def _add_queues(self, keys: Iterable[bytes]) -> None:
         """For each key, add all lanes with its need and team to the candidates."""
@@ -165,17 +165,17 @@ class _Dispatcher:
         while (key := self._work.waiting.first_from(start)) is not None and key.startswith(queue):
             prefix = key[: len(queue) + 1]
             self._scan.budget -= 1
-            heappush(team.heads, self._head(key, prefix, need, self._rooms_for(key)))
+            heappush(team.heads, self._head(key, prefix, need, self._capacity_for(key)))
             start = prefix + LANE_END
 
-    def _head(self, key: bytes, prefix: bytes, need: bytes, rooms: Capacity | None) -> _Head:
+    def _head(self, key: bytes, prefix: bytes, need: bytes, capacity: Capacity | None) -> _Head:
         position = key[len(prefix) :]
         waited_ms = self._now_ms - U64.unpack_from(position)[0]
-        stage = _STALE if rooms is None else _AHEAD if waited_ms < 0 else _DUE
+        stage = _STALE if capacity is None else _AHEAD if waited_ms < 0 else _DUE
         class_ = max(prefix[-1] - 1, 0) if waited_ms >= AGED_AFTER_MS else prefix[-1]
-        return _Head(stage, class_, position, prefix, need, rooms)
+        return _Head(stage, class_, position, prefix, need, capacity)
 
-    # --- serving them
+    # Serving candidates
 
     def _serve(self) -> None:
         """Dispatch the candidates, always for the team of the lowest rank."""
@@ -193,13 +193,13 @@ class _Dispatcher:
     def _has_next(self, team: _Team) -> bool:
         """Drop the team's lanes until the first one can be served. Return whether one is left."""
         while team.heads:
-            stage, _, _, _, need, rooms = team.heads[0]
-            if rooms is None:
+            stage, _, _, _, need, capacity = team.heads[0]
+            if capacity is None:
                 return True
             ahead = stage == _AHEAD
             is_throttled = need[0] & LANE_SLOW and team.use.held_slow >= self._slow_limit
             is_blocked = is_throttled or need in team.blocked or team.is_full(ahead=ahead)
-            if not is_blocked and rooms.admit(team.use, team.weight, ahead=ahead):
+            if not is_blocked and capacity.admit(team.use, team.weight, ahead=ahead):
                 return True
             team.blocked.add(need)
             heappop(team.heads)
@@ -208,19 +208,19 @@ class _Dispatcher:
     def _rank(self, team: _Team) -> tuple[float, int, str]:
         """Order teams by weighted load on the slots that their next run needs, then by least recent turn."""
         head = team.heads[0]
-        held = 0 if head.rooms is None else head.rooms.held_by(team.use, ahead=head.stage == _AHEAD)
+        held = 0 if head.capacity is None else head.capacity.held_by(team.use, ahead=head.stage == _AHEAD)
         return (held + team.discarded) / team.weight, team.use.turn, team.name
 
     def _serve_lane(self, team: _Team, *, alone: bool) -> None:
         """Serve the head of the team's first lane. In a burst without competition, continue down the lane."""
         ctx = self._work
-        _, _, position, prefix, need, rooms = heappop(team.heads)
-        is_burst = alone and rooms is not None and team.quota is None and not need[0] & LANE_SLOW
-        may_move = rooms is None or bool(need[0] & LANE_SLOW) or ctx.targets.has_any()
+        _, _, position, prefix, need, capacity = heappop(team.heads)
+        is_burst = alone and capacity is not None and team.quota is None and not need[0] & LANE_SLOW
+        may_move = capacity is None or bool(need[0] & LANE_SLOW) or ctx.targets.has_any()
         key, id_start = prefix + position, len(prefix) + U64.size
         while True:
             ctx.subject = key[id_start:].decode()
-            has_left = self._serve_run(team, key, ctx.subject, rooms, may_move=may_move)
+            has_left = self._serve_run(team, key, ctx.subject, capacity, may_move=may_move)
             ctx.subject = None
             ctx.items += 1
             self._runs_left -= 1
@@ -228,10 +228,10 @@ class _Dispatcher:
             if not key.startswith(prefix):
                 return
             if not (is_burst and has_left and self._runs_left) or team.heads:
-                heappush(team.heads, self._head(key, prefix, need, self._rooms_for(key)))
+                heappush(team.heads, self._head(key, prefix, need, self._capacity_for(key)))
                 return
 
-    def _serve_run(self, team: _Team, key: bytes, run_id: str, rooms: Capacity | None, *, may_move: bool) -> bool:
+    def _serve_run(self, team: _Team, key: bytes, run_id: str, capacity: Capacity | None, *, may_move: bool) -> bool:
         """Claim, end or move a run. Return False if it stays because no session admits it."""
         ctx = self._work
         if ctx.is_quarantined(run_id):
@@ -240,14 +240,14 @@ class _Dispatcher:
             team.discarded += 1
             return True
         run, node = self._load(run_id), None
-        if rooms is not None:
+        if capacity is not None:
             ahead = run.release_ms > self._now_ms
-            node = rooms.choose(run, team.use, team.weight, ctx.owner_of(run.job_id), ahead=ahead)
+            node = capacity.choose(run, team.use, team.weight, ctx.owner_of(run.job_id), ahead=ahead)
             if node is None:
                 return False
         if is_superseded(ctx, run):
             supersede(ctx, run)
-        elif is_late_to_begin(ctx, run):
+        elif missed_start_deadline(ctx, run):
             skip(ctx, run, SkipReason.DEADLINE.value)
         elif may_move and (lane := waiting_fields(ctx, run)["lane"]) != run.lane:
             self._move(team, run, lane)
@@ -266,7 +266,7 @@ class _Dispatcher:
         key = self._work.waiting.first_from(prefix)
         assert key is not None
         team.heads = [head for head in team.heads if head.prefix != prefix]
-        team.heads.append(self._head(key, prefix, need, self._rooms_for(key)))
+        team.heads.append(self._head(key, prefix, need, self._capacity_for(key)))
         heapify(team.heads)
 
     def _load(self, run_id: str) -> Run:
@@ -277,11 +277,11 @@ class _Dispatcher:
 
 def claim(ctx: ApplyContext, run: Run, node: str) -> None:
     """Give the run to the node's session, under the next fencing token."""
-    session = ctx.seats[node].session
+    session = ctx.nodes[node].session
     claimed = change(
         ctx,
         run,
-        Move.CLAIM,
+        Transition.CLAIM,
         node=node,
         session=session.incarnation,
         token=run.token + 1,
@@ -293,7 +293,7 @@ def claim(ctx: ApplyContext, run: Run, node: str) -> None:
 
 
 def claim_event(run: Run) -> RunClaimed:
-    """What the holder of a run is told; the same as when it was handed out, for as long as the claim lasts."""
+    """Return the event that announces a claim to its holder. It can be rebuilt for as long as the claim lasts."""
     assert run.session is not None
     return RunClaimed(
         run_id=run.run_id,

@@ -1,10 +1,9 @@
-"""Late runs that have not even begun: told while they wait, where their job asks for that.
+"""Detect late runs that are still waiting, for jobs that ask for `late` notifications.
 
-With every renewal the next rows of `waiting` are looked at, from where the last look stopped: so it costs nothing by
-the run that waits, and 50,000 of them are gone through in two minutes. The run remembers that it was told: its start
-surprises nobody then.
+Each session renewal scans the next rows of `waiting`, so a waiting run costs nothing by itself; 50,000 runs take about
+two minutes. A reported run is marked, so that its start does not report it again.
 
-The same sweep removes superseded and quarantined runs from lanes that the dispatcher cannot serve.
+The same scan removes superseded and quarantined runs from lanes that the dispatcher cannot serve.
 """
 
 from __future__ import annotations
@@ -12,10 +11,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from statemachine.history.rollup import notify_of
-from statemachine.model.limits import LATE_NOTED_MS, LATE_ROWS_MAX
+from statemachine.model.limits import LATE_THRESHOLD_MS, LATE_ROWS_MAX
 from statemachine.model.records import Run
 from statemachine.recovery.quarantine import abort_run
-from statemachine.runs.finished_queue import note_waiting
+from statemachine.runs.finished_queue import record_late_wait
 from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import move_lane
 from statemachine.runs.supersede import is_superseded, supersede
@@ -24,40 +23,40 @@ from statemachine.store.keys import LANE_END, SEPARATOR, UNMATCHED_START, queue_
 from statemachine.store.tables import LATE_KEY, LATE_UNMATCHED_KEY
 
 
-def note_late(ctx: ApplyContext) -> None:
-    """Note what has waited for too long."""
+def scan_late_runs(ctx: ApplyContext) -> None:
+    """Continue the scan for late runs."""
     if not ctx.waiting:
         return
-    # Two sweeps, so that any number of runs that wait for a missing tag does not delay notices about the others.
+    # Two scans, so that runs that wait for a missing tag cannot delay notifications about the others.
     for name, first, end in ((LATE_KEY, b"", UNMATCHED_START), (LATE_UNMATCHED_KEY, UNMATCHED_START, LANE_END)):
         start = ctx.transaction.get(name, db=ctx.tables.meta)
-        place = _look(ctx, start or first, end)
-        if place:
-            ctx.transaction.put(name, place, db=ctx.tables.meta)
+        position = _scan(ctx, start or first, end)
+        if position:
+            ctx.transaction.put(name, position, db=ctx.tables.meta)
         elif start:
             ctx.transaction.delete(name, db=ctx.tables.meta)
 
 
-def _look(ctx: ApplyContext, place: bytes, end: bytes) -> bytes:
-    """Look at the next rows; where to go on, or nothing at the end."""
+def _scan(ctx: ApplyContext, position: bytes, end: bytes) -> bytes:
+    """Scan the next rows. Return the key to resume at, or b"" at the end."""
     for _ in range(LATE_ROWS_MAX):
-        key = ctx.waiting.first_from(place)
+        key = ctx.waiting.first_from(position)
         if key is None or key >= end:
             return b""
         lane, _, release_ms, run_id = split_waiting_key(key)
         late_ms = ctx.now_ms - release_ms
-        if late_ms < LATE_NOTED_MS:
-            place = queue_of(key) + lane[:1] + LANE_END  # what follows of the team in this lane is younger
+        if late_ms < LATE_THRESHOLD_MS:
+            position = queue_of(key) + lane[:1] + LANE_END  # the team's other runs in this lane are newer
         else:
             ctx.subject = run_id
             _check(ctx, key, run_id, late_ms)
             ctx.subject = None
-            place = key + SEPARATOR
-    return place
+            position = key + SEPARATOR
+    return position
 
 
 def _has_live_node(ctx: ApplyContext, run: Run) -> bool:
-    return any(seat.session.live and run.run_on.items() <= seat.session.tags.items() for seat in ctx.seats.values())
+    return any(node_state.session.live and run.run_on.items() <= node_state.session.tags.items() for node_state in ctx.nodes.values())
 
 
 def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int) -> None:
@@ -82,4 +81,4 @@ def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int) -> None:
     if run.has_started or run.late_noted:
         return
     ctx.put_run(replace(run, late_noted=True))
-    note_waiting(ctx, run, late_ms)
+    record_late_wait(ctx, run, late_ms)

@@ -1,7 +1,7 @@
-"""The outbox: notifications that are owed, replicated, so that no crash loses one and a new leader goes on with them.
+"""The outbox of pending notifications. It is replicated, so they survive a crash or a change of leader.
 
-The leader's node delivers them and reports each try; what was delivered, or was tried too often, leaves. It is bounded
-as a whole and by team: a receiver that is dead fills its own team's share.
+The leader sends them and reports each attempt. The outbox is bounded in total and per team, so an unreachable receiver
+fills only its own team's share.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from statemachine.model.limits import (
-    NOTIFICATION_BACK_OFF_MAX_MS,
-    NOTIFICATION_BACK_OFF_MS,
+    NOTIFICATION_BACKOFF_MAX_MS,
+    NOTIFICATION_BACKOFF_MS,
     NOTIFICATION_TRIES_MAX,
     OUTBOX_MAX,
     OUTBOX_TEAM_MAX,
@@ -30,8 +30,8 @@ from statemachine.store.team_counts import add_to_count, count_of
 _OUTBOX = Struct(">QQ")
 
 
-def owe(ctx: ApplyContext, notification: Notification) -> bool:
-    """Let a notification leave as soon as possible, under the next number; False if there is no room for it."""
+def enqueue_notification(ctx: ApplyContext, notification: Notification) -> bool:
+    """Queue a notification for immediate delivery. Return False if the outbox is full."""
     number, pending = read_outbox(ctx.transaction, ctx.tables)
     team_pending = count_of(ctx, ctx.tables.outbox_counts, notification.team)
     if team_pending >= OUTBOX_TEAM_MAX or not within_share(held=team_pending, used=pending, capacity=OUTBOX_MAX):
@@ -43,7 +43,7 @@ def owe(ctx: ApplyContext, notification: Notification) -> bool:
 
 
 def report_notification(ctx: ApplyContext, command: ReportNotification) -> PlainReply:
-    """A try to deliver has ended: the notification leaves, or is tried again later."""
+    """Record a delivery attempt: remove the notification or schedule its retry."""
     key = outbox_key(command.at_ms, command.number)
     value = ctx.transaction.get(key, db=ctx.tables.outbox)
     if value is None:
@@ -55,18 +55,18 @@ def report_notification(ctx: ApplyContext, command: ReportNotification) -> Plain
         ctx.count("notifications_sent" if command.error is None else "notifications_failed")
         _store_counts(ctx, notification.team, read_outbox(ctx.transaction, ctx.tables)[0], -1)
     else:
-        next_ms = ctx.now_ms + back_off_ms(tries)
+        next_ms = ctx.now_ms + backoff_ms(tries)
         _put(ctx, replace(notification, tries=tries, next_ms=next_ms, error=command.error))
     return PlainReply()
 
 
-def back_off_ms(tries: int) -> int:
-    """From the end of a try to the next."""
-    return min(NOTIFICATION_BACK_OFF_MS << (tries - 1), NOTIFICATION_BACK_OFF_MAX_MS)
+def backoff_ms(tries: int) -> int:
+    """Return the delay after the given number of failed delivery attempts."""
+    return min(NOTIFICATION_BACKOFF_MS << (tries - 1), NOTIFICATION_BACKOFF_MAX_MS)
 
 
 def read_outbox(transaction: Any, tables: Tables) -> tuple[int, int]:
-    """(the next number, how many notifications are owed)."""
+    """Return the next sequence number and the number of pending notifications."""
     value = transaction.get(OUTBOX_KEY, db=tables.meta)
     if value is None:
         return 0, 0

@@ -1,9 +1,8 @@
-"""Retention: runs that are over go after a while, and so does what is left of deleted jobs and of old definitions.
+"""Delete expired runs, backfills, old job versions and deleted jobs.
 
-A reader beside the leader finds what may go (`find_expired`), a part at a time; PruneRuns asks for it, and apply judges
-all of it again. A row that says where its job stands must stay, and so must those of ticks that the job may come to
-again: without the first it would fall off its schedule, without the second a tick could have two runs, and its tokens
-would begin anew.
+The leader finds expired records in batches (`find_expired`) and proposes PruneRuns, which checks them again. Two kinds
+of run must stay. One is the job's last tick, which stores its next tick. The other is any tick that the job may fire
+again: without its record, the tick could get a second run whose fencing tokens start over.
 """
 
 from __future__ import annotations
@@ -46,58 +45,58 @@ from statemachine.store.tables import Tables
 
 
 class RetentionRule(NamedTuple):
-    """How much of a job's history stays: what ended since `after_ms`, and `runs` at most (None: all of that)."""
+    """The history to keep: runs that ended since `after_ms`, and at most `runs` of them (None: no limit)."""
 
     after_ms: int
     runs: int | None
 
 
 class ExpiredRecords(NamedTuple):
-    """What may go of a job, if anything, and how many rows were looked at to find it."""
+    """The expired records of one job, if any, and the number of rows scanned."""
 
     item: PruneItem | None
     looked_at: int
 
 
-# --- asked by a reader
+# Scanning, outside apply
 
 
 def find_expired(
     transaction: Any, tables: Tables, job: Job, keep: RetentionRule, now_ms: int, runs_max: int = PRUNED_RUNS_MAX
 ) -> ExpiredRecords:
-    """What of a job may go now, up to so many runs; `now_ms` is the cluster's clock."""
+    """Return a job's expired records, with at most `runs_max` runs. `now_ms` is the cluster clock."""
     if transaction.get(job.job_id.encode(), db=tables.quarantine) is not None:
         return ExpiredRecords(None, 0)  # keep the history for diagnosis
     needed_ms, latest_ms = _needed_from_ms(transaction, tables, job), now_ms - PRUNE_AFTER_MS
     found: dict[str, None] = {}
     looked_at = 0
-    for run_id, ended_before_ms in _outdated(transaction, tables, job.job_id, keep, latest_ms):
+    for run_id, ended_before_ms in _expiry_candidates(transaction, tables, job.job_id, keep, latest_ms):
         if len(found) == runs_max or looked_at == PRUNE_SCAN_MAX:
             break
         looked_at += 1
         run = decode_run(transaction.get(run_id.encode(), db=tables.runs))
-        if _may_go(run, needed_ms, min(ended_before_ms, latest_ms)):
+        if _is_prunable(run, needed_ms, min(ended_before_ms, latest_ms)):
             found[run_id] = None
     versions = next(_old_versions(transaction, tables, job), None) is not None
-    backfills = _outdated_backfills(transaction, tables, job, now_ms)
-    forget = _is_forgotten(transaction, tables, job, min(keep.after_ms, latest_ms))
-    if not (found or versions or backfills or forget):
+    backfills = _expired_backfills(transaction, tables, job, now_ms)
+    tombstone = _is_tombstone_expired(transaction, tables, job, min(keep.after_ms, latest_ms))
+    if not (found or versions or backfills or tombstone):
         return ExpiredRecords(None, looked_at)
     item = PruneItem(
         job_id=job.job_id,
         version=job.version,
         run_ids=tuple(found),
         versions=versions,
-        job=forget,
+        job=tombstone,
         backfills=tuple(backfills),
     )
     return ExpiredRecords(item, looked_at + len(backfills))
 
 
-def _outdated(
+def _expiry_candidates(
     transaction: Any, tables: Tables, job_id: str, keep: RetentionRule, latest_ms: int
 ) -> Iterator[tuple[str, int]]:
-    """Runs of which there are newer ones enough, and those that are old enough; each with when it must have ended."""
+    """Yield runs beyond the age or count limit, each with the time before which it must have ended."""
     aged = ((run_id, keep.after_ms) for run_id in _oldest(transaction, tables, job_id, keep.after_ms))
     if keep.runs is None:
         return aged
@@ -105,17 +104,17 @@ def _outdated(
     return chain(aged, ((run_id, latest_ms) for run_id in surplus))
 
 
-def _outdated_backfills(transaction: Any, tables: Tables, job: Job, now_ms: int) -> list[str]:
-    """The oldest that may go."""
+def _expired_backfills(transaction: Any, tables: Tables, job: Job, now_ms: int) -> list[str]:
+    """Return the ids of the job's oldest expired backfills."""
     before_ms = _backfills_before_ms(transaction, tables, job, now_ms)
     oldest = islice(_backfills_of(transaction, tables, job.job_id), BACKFILLS_SCAN_MAX)
-    return [one.backfill_id for one in oldest if _is_outdated(transaction, tables, one, before_ms)][
+    return [one.backfill_id for one in oldest if _is_backfill_expired(transaction, tables, one, before_ms)][
         :PRUNED_BACKFILLS_MAX
     ]
 
 
 def _oldest(transaction: Any, tables: Tables, job_id: str, before_ms: int) -> Iterator[str]:
-    """Runs that were due before, of either class the oldest first."""
+    """Yield the runs due before `before_ms`, oldest first: scheduled runs, then the others."""
     for scheduled in (True, False):
         prefix = row_prefix(job_id, scheduled=scheduled)
         cursor = transaction.cursor(db=tables.job_runs)
@@ -126,7 +125,7 @@ def _oldest(transaction: Any, tables: Tables, job_id: str, before_ms: int) -> It
 
 
 def _newest(transaction: Any, tables: Tables, job_id: str) -> Iterator[str]:
-    """All runs, the newest first."""
+    """Yield all runs of the job, newest first."""
 
     def rows(scheduled: bool) -> Iterator[str]:
         for key, _ in rows_before(transaction, tables, row_prefix(job_id, scheduled=scheduled), None):
@@ -136,7 +135,7 @@ def _newest(transaction: Any, tables: Tables, job_id: str) -> Iterator[str]:
 
 
 def deleted_jobs(transaction: Any, tables: Tables, after_id: str | None) -> Iterator[Job]:
-    """Jobs that were deleted, as they were last, in order of id."""
+    """Yield the last version of each deleted job, in order of id."""
     cursor = transaction.cursor(db=tables.job_archive)
     found = cursor.set_range(b"" if after_id is None else after_id.encode() + AFTER_SEPARATOR)
     while found:
@@ -147,11 +146,11 @@ def deleted_jobs(transaction: Any, tables: Tables, after_id: str | None) -> Iter
         found = cursor.set_range(job_id + AFTER_SEPARATOR)
 
 
-# --- judged by both
+# Checks shared by the scan and apply
 
 
 def _needed_from_ms(transaction: Any, tables: Tables, job: Job) -> int | None:
-    """From this tick on the rows of a live job are needed; None: they are not."""
+    """Return the time from which the job's scheduled runs must be kept, or None if none must be."""
     if job.deleted_ms is None and job.paused_ms is not None:
         # A resume or an update goes back to the ticks that were not released when the pause began.
         unreleased_ms = job.paused_ms - round(job.jitter_s * 1000)
@@ -162,15 +161,17 @@ def _needed_from_ms(transaction: Any, tables: Tables, job: Job) -> int | None:
     return job.first_due_ms if row is None else row.due_ms
 
 
-def _may_go(run: Run, needed_ms: int | None, ended_before_ms: int) -> bool:
+def _is_prunable(run: Run, needed_ms: int | None, ended_before_ms: int) -> bool:
     if run.state not in FINAL_STATES or max(run.finished_ms or 0, run.until_ms or run.due_ms) >= ended_before_ms:
         return False
     return run.kind is not RunKind.SCHEDULED or needed_ms is None or run.due_ms < needed_ms
 
 
 def _old_versions(transaction: Any, tables: Tables, job: Job) -> Iterator[bytes]:
-    """Keys of archived definitions of which no run is left. A definition makes runs until it is replaced, of ticks
-    that are up to a minute and a half ahead: so all of its runs are older than that."""
+    """Yield the keys of archived versions that have no runs left.
+
+    A version creates runs until it is replaced, at most FIRE_AHEAD_MAX_MS ahead, which bounds their due times.
+    """
     archived = list(_archived(transaction, tables, job.job_id))
     successors = [one for _, one in archived[1:]] + ([job] if job.deleted_ms is None else [])
     oldest_ms = _oldest_due_ms(transaction, tables, job.job_id)
@@ -189,7 +190,7 @@ def _archived(transaction: Any, tables: Tables, job_id: str) -> Iterator[tuple[b
 
 
 def _oldest_due_ms(transaction: Any, tables: Tables, job_id: str) -> int | None:
-    """When the job's oldest run was due; None: it has none."""
+    """Return the due time of the job's oldest run, or None if it has no runs."""
     dues = []
     for scheduled in (True, False):
         prefix = row_prefix(job_id, scheduled=scheduled)
@@ -200,7 +201,7 @@ def _oldest_due_ms(transaction: Any, tables: Tables, job_id: str) -> int | None:
 
 
 def _backfills_of(transaction: Any, tables: Tables, job_id: str) -> Iterator[Backfill]:
-    """Of a job, the oldest first."""
+    """Yield the job's backfills, oldest first."""
     prefix = job_backfill_key(job_id, "")
     cursor = transaction.cursor(db=tables.job_backfills)
     found = cursor.set_range(prefix)
@@ -210,13 +211,13 @@ def _backfills_of(transaction: Any, tables: Tables, job_id: str) -> Iterator[Bac
 
 
 def _backfills_before_ms(transaction: Any, tables: Tables, job: Job, now_ms: int) -> int:
-    """Backfills of the job that ended before may go; of a deleted one they go with its last run."""
+    """Return the expiry cutoff for the job's backfills. Those of a deleted job expire with its last run."""
     is_gone = job.deleted_ms is not None and _oldest_due_ms(transaction, tables, job.job_id) is None
     return now_ms - (PRUNE_AFTER_MS if is_gone else BACKFILLS_KEPT_MS)
 
 
-def _is_outdated(transaction: Any, tables: Tables, backfill: Backfill, before_ms: int) -> bool:
-    """A backfill with its own args is kept while its range has runs, because a redrive needs the args."""
+def _is_backfill_expired(transaction: Any, tables: Tables, backfill: Backfill, before_ms: int) -> bool:
+    """Return whether a backfill has expired. One with its own args outlives its runs, because a redrive needs them."""
     if backfill.finished_ms is None or backfill.finished_ms >= before_ms:
         return False
     if backfill.args is None:
@@ -228,19 +229,19 @@ def _is_outdated(transaction: Any, tables: Tables, backfill: Backfill, before_ms
     )
 
 
-def _is_forgotten(transaction: Any, tables: Tables, job: Job, before_ms: int) -> bool:
-    """Whether nothing is left of a deleted job but its last definition."""
+def _is_tombstone_expired(transaction: Any, tables: Tables, job: Job, before_ms: int) -> bool:
+    """Return whether a job was deleted before `before_ms` and has no runs or backfills left."""
     if job.deleted_ms is None or job.deleted_ms >= before_ms:
         return False
     has_runs = _oldest_due_ms(transaction, tables, job.job_id) is not None
     return not has_runs and next(_backfills_of(transaction, tables, job.job_id), None) is None
 
 
-# --- applied
+# Applying PruneRuns
 
 
 def prune_runs(ctx: ApplyContext, command: PruneRuns) -> PlainReply:
-    """Remove what may go of what the command names; the rest stays without a word."""
+    """Delete the listed records, silently skipping those that must be kept."""
     if sum(len(item.run_ids) for item in command.items) > PRUNED_RUNS_MAX:
         return PlainReply(code="malformed", detail="too many runs")
     items = ctx.each(command.items, attrgetter("job_id"))
@@ -260,7 +261,7 @@ def _prune(ctx: ApplyContext, item: PruneItem) -> list[Run]:
         for key in list(_old_versions(ctx.transaction, ctx.tables, job)):
             ctx.transaction.delete(key, db=ctx.tables.job_archive)
     _prune_backfills(ctx, job, item)
-    if item.job and _is_forgotten(ctx.transaction, ctx.tables, job, ctx.now_ms - PRUNE_AFTER_MS):
+    if item.job and _is_tombstone_expired(ctx.transaction, ctx.tables, job, ctx.now_ms - PRUNE_AFTER_MS):
         for key, _ in list(_archived(ctx.transaction, ctx.tables, job.job_id)):
             ctx.transaction.delete(key, db=ctx.tables.job_archive)
         ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.job_stats)
@@ -276,7 +277,7 @@ def _prune_backfills(ctx: ApplyContext, job: Job, item: PruneItem) -> None:
         if (
             backfill
             and backfill.job_id == job.job_id
-            and _is_outdated(ctx.transaction, ctx.tables, backfill, before_ms)
+            and _is_backfill_expired(ctx.transaction, ctx.tables, backfill, before_ms)
         ):
             ctx.transaction.delete(key, db=ctx.tables.backfills)
             ctx.transaction.delete(job_backfill_key(job.job_id, backfill_id), db=ctx.tables.job_backfills)
@@ -287,7 +288,7 @@ def _prune_runs(ctx: ApplyContext, job: Job, item: PruneItem) -> list[Run]:
     pruned = []
     for run_id in item.run_ids:
         key, run = parse_run_id(run_id), ctx.run(run_id)
-        if key is None or run is None or run.job_id != job.job_id or not _may_go(run, needed_ms, latest_ms):
+        if key is None or run is None or run.job_id != job.job_id or not _is_prunable(run, needed_ms, latest_ms):
             continue
         ctx.drop_run(run_id)
         if run.state is RunState.DEAD:

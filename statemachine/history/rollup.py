@@ -1,7 +1,7 @@
-"""Settling: what ended is added to the history of its job, and told to whom it concerns, behind the tick's path.
+"""Roll up run results into job statistics, notifications and post-run actions, off the hot path.
 
-lifecycle.py notes every end in `ended`, in order. Each renewal of a session settles the oldest of them, sorted by job:
-so a job's row is written once for all its runs of a second or two, and rows that are neighbours together.
+Results are appended to the `ended` table. Each session renewal processes the oldest ones, sorted by job, so each job's
+statistics row is written once per batch and neighbouring rows are written together.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from statemachine.history.outbox import owe
-from statemachine.jobs.post_run import follow
-from statemachine.model.notification_rules import events_of, with_told
+from statemachine.history.outbox import enqueue_notification
+from statemachine.jobs.post_run import run_post_run_actions
+from statemachine.model.notification_rules import events_of, with_notified
 from statemachine.model.records import Job, JobStats, Notification, Notify, NotifyEvent, RollupEntry, RunState
 from statemachine.model.stats import with_rollup_entry
 from statemachine.protocol.codec import decode_rollup_entry, decode_stats, encode
@@ -27,78 +27,78 @@ from statemachine.store.schedule_cursor import last_version
 from statemachine.store.tables import Tables
 
 
-def settle(ctx: ApplyContext, limit: int) -> None:
-    """Settle the oldest ends, `limit` at most."""
-    endings = sorted(_take(ctx, limit), key=_job_of)
-    for job_id, group in ctx.each(groupby(endings, key=_job_of), itemgetter(0)):
+def roll_up(ctx: ApplyContext, limit: int) -> None:
+    """Process the oldest entries of `ended`, at most `limit`."""
+    entries = sorted(_take(ctx, limit), key=_job_of)
+    for job_id, group in ctx.each(groupby(entries, key=_job_of), itemgetter(0)):
         if ctx.is_quarantined(job_id):
             _update_stats_only(ctx, job_id, group)
         else:
-            _settle_job(ctx, job_id, group)
+            _roll_up_job(ctx, job_id, group)
 
 
 def read_stats(transaction: Any, tables: Tables, job_id: str) -> JobStats:
-    """The job's history as far as it is settled."""
+    """Return the job's statistics as of the last rollup."""
     value = transaction.get(job_id.encode(), db=tables.job_stats)
     return JobStats() if value is None else decode_stats(value)
 
 
-def _settle_job(ctx: ApplyContext, job_id: str, endings: Iterable[RollupEntry]) -> None:
+def _roll_up_job(ctx: ApplyContext, job_id: str, entries: Iterable[RollupEntry]) -> None:
     live_job = ctx.job(job_id)
     job = live_job or last_version(ctx.transaction, ctx.tables, job_id)
     if job is None:
-        return  # it was deleted long ago, and is forgotten with its history
+        return  # retention has already removed the job
     stats = read_stats(ctx.transaction, ctx.tables, job_id)
     notify = notify_of(ctx, job)
-    for ending in endings:
-        stats = with_rollup_entry(stats, ending)
+    for entry in entries:
+        stats = with_rollup_entry(stats, entry)
         if notify is not None:
-            stats = _tell(ctx, job, notify, stats, ending)
+            stats = _notify(ctx, job, notify, stats, entry)
     if live_job is not None:
-        stats = follow(ctx, live_job, stats)
+        stats = run_post_run_actions(ctx, live_job, stats)
     ctx.transaction.put(job_id.encode(), encode(stats), db=ctx.tables.job_stats)
 
 
-def _update_stats_only(ctx: ApplyContext, job_id: str, endings: Iterable[RollupEntry]) -> None:
+def _update_stats_only(ctx: ApplyContext, job_id: str, entries: Iterable[RollupEntry]) -> None:
     """Count the results of a quarantined job, without notifications, automatic pause or automatic deletion."""
     stats = read_stats(ctx.transaction, ctx.tables, job_id)
     with best_effort():
-        value = encode(reduce(with_rollup_entry, endings, stats))
+        value = encode(reduce(with_rollup_entry, entries, stats))
         ctx.transaction.put(job_id.encode(), value, db=ctx.tables.job_stats)
 
 
 def notify_of(ctx: ApplyContext, job: Job) -> Notify | None:
-    """Whom the job tells: its own word counts, else that of its team."""
+    """Return the job's notification settings, or its team's if it has none."""
     if job.notify is not None:
         return job.notify
     team = ctx.team_record(job.team)
     return None if team is None else team.notify
 
 
-def _tell(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, ending: RollupEntry) -> JobStats:
-    """Owe what the ending gives cause for, and remember it; what found no room counts as not told."""
-    for event in list(events_of(notify, stats, ending, ctx.now_ms)):
-        if owe(ctx, _notification(job, notify, event, stats, ending)):
-            stats = with_told(stats, event, ctx.now_ms)
-    if ending.kind == "ended" and ending.state is RunState.SUCCEEDED:
+def _notify(ctx: ApplyContext, job: Job, notify: Notify, stats: JobStats, entry: RollupEntry) -> JobStats:
+    """Queue the notifications for an entry and record them in `stats`. One that the outbox drops counts as unsent."""
+    for event in list(events_of(notify, stats, entry, ctx.now_ms)):
+        if enqueue_notification(ctx, _notification(job, notify, event, stats, entry)):
+            stats = with_notified(stats, event, ctx.now_ms)
+    if entry.kind == "ended" and entry.state is RunState.SUCCEEDED:
         return replace(stats, told_failing=False)
     return stats
 
 
-def _notification(job: Job, notify: Notify, event: NotifyEvent, stats: JobStats, ending: RollupEntry) -> Notification:
+def _notification(job: Job, notify: Notify, event: NotifyEvent, stats: JobStats, entry: RollupEntry) -> Notification:
     return Notification(
         event=event,
         url=notify.url,
         team=job.team,
         job_id=job.job_id,
         job_name=job.name,
-        run_id=ending.run_id,
-        attempt=ending.attempt,
-        at_ms=ending.at_ms,
-        reason=ending.reason,
-        detail=ending.detail,
+        run_id=entry.run_id,
+        attempt=entry.attempt,
+        at_ms=entry.at_ms,
+        reason=entry.reason,
+        detail=entry.detail,
         failures=stats.consecutive_failures,
-        late_ms=ending.late_ms if event == "late" else None,
+        late_ms=entry.late_ms if event == "late" else None,
         signing_secret=notify.signing_secret,
     )
 
@@ -112,5 +112,5 @@ def _take(ctx: ApplyContext, limit: int) -> Iterable[RollupEntry]:
         cursor.delete()
 
 
-def _job_of(ending: RollupEntry) -> str:
-    return job_id_of(ending.run_id)
+def _job_of(entry: RollupEntry) -> str:
+    return job_id_of(entry.run_id)

@@ -1,8 +1,8 @@
-"""Backfills: a job is run for ticks that are past, slice after slice, by the owner of its bucket.
+"""Backfills: run a job for past ticks, in batches proposed by the owner of its bucket.
 
-A step is a compare-and-set on where the backfill stands, and a run's id names its backfill and tick: so whatever
-crashes, each tick gets one. At most BACKFILL_OUTSTANDING_MAX of them are not over at once. Unless it says otherwise,
-those of a job with an overlap policy wait for one another and for the job's other runs: a backfill drops nothing.
+A step is a compare-and-set on the backfill's position, and a run id contains the backfill and the tick, so each tick
+gets exactly one run despite crashes. At most BACKFILL_OUTSTANDING_MAX runs are unfinished at once. If the job has an
+overlap policy, backfill runs default to `queue_all`, so that none is skipped.
 """
 
 from __future__ import annotations
@@ -22,40 +22,40 @@ from statemachine.protocol.commands import BackfillReply, CancelBackfill, StartB
 from statemachine.recovery.quarantine import QUARANTINED
 from statemachine.runs.cancel import CANCELLED, stop
 from statemachine.runs.lifecycle import attempt_policy, create
-from statemachine.runs.overlap import judge
+from statemachine.runs.overlap import apply_overlap_policy
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.idempotency import entry_of, remember
+from statemachine.store.idempotency import find_idempotency_entry, store_idempotency_entry
 from statemachine.store.keys import NONCE_PATTERN, SEPARATOR, RunKey, job_backfill_key, row_key, run_id_of
 
 _ID = re.compile(NONCE_PATTERN, re.ASCII)
 
 
 def start_backfill(ctx: ApplyContext, command: StartBackfill) -> BackfillReply:
-    """Begin a backfill; the owner of the bucket finds it and makes its runs."""
+    """Store a new backfill. The owner of the job's bucket then creates its runs."""
     if _ID.fullmatch(command.backfill_id) is None or command.from_ms >= command.to_ms:
-        detail = "an id is made of letters, digits, '_' and '-'; from is before to"
+        detail = "backfill_id may contain only letters, digits, '_' and '-', and from must be before to"
         return BackfillReply(code="malformed", detail=detail)
     job = ctx.job(command.job_id)
     if job is None:
         return BackfillReply(code="unknown_job")
-    entry = entry_of(ctx, job.team, command.idempotency_key)
+    entry = find_idempotency_entry(ctx, job.team, command.idempotency_key)
     if entry is not None:
         code = "existing" if entry.digest == command.body_digest else "idempotency_conflict"
         return BackfillReply(code=code, backfill_id=entry.run_id)
     if denial := missing_grant(ctx.transaction, ctx.tables, job):
         return BackfillReply(code="target_not_granted", detail=denial)
     if command.to_ms > ctx.now_ms:
-        return BackfillReply(code="clock_off", detail="what is to come is the schedule's")
+        return BackfillReply(code="clock_off", detail="a backfill range must be in the past")
     if _backfill(ctx, command.backfill_id) is None:
         teams = [team for _, team in ctx.transaction.cursor(db=ctx.tables.active_backfills)]
         if not within_share(held=teams.count(job.team.encode()), used=len(teams), capacity=BACKFILLS_ACTIVE_MAX):
             return BackfillReply(code="backfills_limit")
-        _begin(ctx, job, command)
+        _create(ctx, job, command)
     return BackfillReply(backfill_id=command.backfill_id)
 
 
 def step_backfill(ctx: ApplyContext, command: StepBackfill) -> BackfillReply:
-    """Make the runs of the next ticks, or find that all are over."""
+    """Create the runs of the next ticks, or complete the backfill if all its runs have finished."""
     backfill = _backfill(ctx, command.backfill_id)
     if backfill is None or backfill.state != "running" or backfill.next_ms != command.expected_ms:
         return BackfillReply(code="not_due")
@@ -73,10 +73,10 @@ def step_backfill(ctx: ApplyContext, command: StepBackfill) -> BackfillReply:
         return BackfillReply(code="stale_version")
     if not _is_wellformed(backfill, command):
         return BackfillReply(code="malformed")
-    if len(command.due_ms) > _room(ctx, backfill):
+    if len(command.due_ms) > _remaining_capacity(ctx, backfill):
         return BackfillReply(code="backlog")
     for due_ms in command.due_ms:
-        _make_run(ctx, job, backfill, due_ms)
+        _create_run(ctx, job, backfill, due_ms)
     backfill = msgspec.structs.replace(backfill, next_ms=command.next_ms, made=backfill.made + len(command.due_ms))
     if backfill.next_ms is None and not outstanding(ctx, backfill.backfill_id, 1):
         _end(ctx, backfill, "completed", None)
@@ -86,7 +86,7 @@ def step_backfill(ctx: ApplyContext, command: StepBackfill) -> BackfillReply:
 
 
 def cancel_backfill(ctx: ApplyContext, command: CancelBackfill) -> BackfillReply:
-    """End a backfill and what it has under way; a repeat changes nothing."""
+    """Cancel a backfill and its unfinished runs. Idempotent."""
     backfill = _backfill(ctx, command.backfill_id)
     if backfill is None:
         return BackfillReply(code="unknown_backfill")
@@ -97,13 +97,13 @@ def cancel_backfill(ctx: ApplyContext, command: CancelBackfill) -> BackfillReply
         _end(ctx, backfill, "cancelled", command.reason)
         for run_id in outstanding(ctx, backfill.backfill_id, BACKFILL_OUTSTANDING_MAX):
             run = ctx.run(run_id)
-            assert run is not None, "what is outstanding exists"
+            assert run is not None, "a listed run must exist"
             stop(ctx, run, f"{CANCELLED}: its backfill was cancelled")
     return BackfillReply(backfill_id=backfill.backfill_id)
 
 
 def outstanding(ctx: ApplyContext, backfill_id: str, count_max: int) -> list[str]:
-    """The first runs of a backfill that are not over, so many at most."""
+    """Return the ids of up to `count_max` unfinished runs of a backfill."""
     prefix = backfill_id.encode() + SEPARATOR
     cursor = ctx.transaction.cursor(db=ctx.tables.backfill_runs)
     found = cursor.set_range(prefix)
@@ -114,7 +114,7 @@ def outstanding(ctx: ApplyContext, backfill_id: str, count_max: int) -> list[str
     return run_ids
 
 
-def _begin(ctx: ApplyContext, job: Job, command: StartBackfill) -> None:
+def _create(ctx: ApplyContext, job: Job, command: StartBackfill) -> None:
     backfill = Backfill(
         backfill_id=command.backfill_id,
         job_id=job.job_id,
@@ -129,10 +129,10 @@ def _begin(ctx: ApplyContext, job: Job, command: StartBackfill) -> None:
     _put(ctx, backfill)
     ctx.transaction.put(job_backfill_key(backfill.job_id, backfill.backfill_id), b"", db=ctx.tables.job_backfills)
     ctx.transaction.put(backfill.backfill_id.encode(), backfill.team.encode(), db=ctx.tables.active_backfills)
-    made = IdempotencyEntry(
+    entry = IdempotencyEntry(
         digest=command.body_digest, job_id=job.job_id, created_ms=ctx.now_ms, run_id=backfill.backfill_id
     )
-    remember(ctx, job.team, command.idempotency_key, made)
+    store_idempotency_entry(ctx, job.team, command.idempotency_key, entry)
 
 
 def _end(ctx: ApplyContext, backfill: Backfill, state: BackfillState, reason: str | None) -> None:
@@ -143,12 +143,12 @@ def _end(ctx: ApplyContext, backfill: Backfill, state: BackfillState, reason: st
         maybe_remove(ctx, job)
 
 
-def _room(ctx: ApplyContext, backfill: Backfill) -> int:
-    """How many runs it may make now."""
+def _remaining_capacity(ctx: ApplyContext, backfill: Backfill) -> int:
+    """Return how many more runs the backfill may create now."""
     return BACKFILL_OUTSTANDING_MAX - len(outstanding(ctx, backfill.backfill_id, BACKFILL_OUTSTANDING_MAX))
 
 
-def _make_run(ctx: ApplyContext, job: Job, backfill: Backfill, due_ms: int) -> None:
+def _create_run(ctx: ApplyContext, job: Job, backfill: Backfill, due_ms: int) -> None:
     key = RunKey(due_ms, job.job_id, RunKind.BACKFILL, backfill.backfill_id)
     run = Run(
         run_id=run_id_of(job.job_id, due_ms, RunKind.BACKFILL, backfill.backfill_id),
@@ -166,17 +166,17 @@ def _make_run(ctx: ApplyContext, job: Job, backfill: Backfill, due_ms: int) -> N
         run_on=job.run_on,
     )
     ctx.transaction.put(row_key(key), b"", db=ctx.tables.job_runs)
-    judge(ctx, create(ctx, run))
+    apply_overlap_policy(ctx, create(ctx, run))
 
 
 def _is_wellformed(backfill: Backfill, command: StepBackfill) -> bool:
-    """Whether the ticks go on from where it stands, in order, within its range, and the next place is behind them."""
+    """Return whether the ticks ascend from the current position, lie in the range and precede the next position."""
     if command.expected_ms is None:
         return not command.due_ms and command.next_ms is None
-    places = [command.expected_ms - 1, *command.due_ms]
-    in_order = all(before < after for before, after in pairwise(places))
+    times = [command.expected_ms - 1, *command.due_ms]
+    in_order = all(before < after for before, after in pairwise(times))
     end_ms = backfill.to_ms if command.next_ms is None else command.next_ms
-    return in_order and places[-1] < end_ms <= backfill.to_ms
+    return in_order and times[-1] < end_ms <= backfill.to_ms
 
 
 def _backfill(ctx: ApplyContext, backfill_id: str) -> Backfill | None:

@@ -1,5 +1,7 @@
-"""PutCalendar and DeleteCalendar: named days on which jobs do not run. What they mean for a tick is computed before the
-log, by whoever fires it; here they are kept, and kept from going while a job names them."""
+"""Store and delete calendars: named sets of days on which jobs do not run.
+
+Nodes evaluate calendars when they fire ticks. The state machine only prevents deleting one that a job uses.
+"""
 
 from __future__ import annotations
 
@@ -22,10 +24,10 @@ from statemachine.store.keys import SEPARATOR
 
 
 def put_calendar(ctx: ApplyContext, command: PutCalendar) -> CalendarReply:
-    """Set the days of a calendar. It counts for every tick that is not fired yet."""
+    """Create or replace a calendar. It applies to all ticks that have not been fired yet."""
     name = command.calendar.name
     if not _is_wellformed(command.calendar):
-        return CalendarReply(code="malformed", detail="the calendar is out of its limits")
+        return CalendarReply(code="malformed", detail="calendar name, tz or spans are invalid")
     before = _calendar(ctx, name)
     version = 0 if before is None else before.version
     if command.expected_version not in (None, version):
@@ -38,13 +40,13 @@ def put_calendar(ctx: ApplyContext, command: PutCalendar) -> CalendarReply:
 
 
 def delete_calendar(ctx: ApplyContext, command: DeleteCalendar) -> CalendarReply:
-    """Take a calendar away that no job names."""
+    """Delete a calendar unless a job uses it."""
     before = _calendar(ctx, command.name)
     if before is None:
         return CalendarReply(code="unknown_calendar")
     if command.expected_version not in (None, before.version):
         return CalendarReply(code="version_conflict", version=before.version)
-    job_id = _first_user(ctx, command.name)
+    job_id = _first_job_using(ctx, command.name)
     if job_id is not None:
         return CalendarReply(code="calendar_in_use", detail=job_id)
     ctx.transaction.delete(command.name.encode(), db=ctx.tables.calendars)
@@ -52,20 +54,20 @@ def delete_calendar(ctx: ApplyContext, command: DeleteCalendar) -> CalendarReply
 
 
 def unknown_calendar(ctx: ApplyContext, job: Job) -> str | None:
-    """The first calendar that the job names and that does not exist."""
+    """Return the name of the first of the job's calendars that does not exist, or None."""
     return next((name for name in job.exclude_calendars if _calendar(ctx, name) is None), None)
 
 
-def enlist(ctx: ApplyContext, job: Job) -> None:
-    """A job names its calendars from now on."""
+def add_calendar_refs(ctx: ApplyContext, job: Job) -> None:
+    """Record that the job uses its calendars."""
     for name in job.exclude_calendars:
-        ctx.transaction.put(_use_key(name, job.job_id), b"", db=ctx.tables.calendar_jobs)
+        ctx.transaction.put(_ref_key(name, job.job_id), b"", db=ctx.tables.calendar_jobs)
 
 
-def discharge(ctx: ApplyContext, job: Job) -> None:
-    """A definition that named them is gone."""
+def remove_calendar_refs(ctx: ApplyContext, job: Job) -> None:
+    """Remove the job's references to its calendars."""
     for name in job.exclude_calendars:
-        ctx.transaction.delete(_use_key(name, job.job_id), db=ctx.tables.calendar_jobs)
+        ctx.transaction.delete(_ref_key(name, job.job_id), db=ctx.tables.calendar_jobs)
 
 
 def _calendar(ctx: ApplyContext, name: str) -> Calendar | None:
@@ -73,15 +75,15 @@ def _calendar(ctx: ApplyContext, name: str) -> Calendar | None:
     return None if value is None else decode_calendar(value)
 
 
-def _first_user(ctx: ApplyContext, name: str) -> str | None:
-    prefix = _use_key(name, "")
+def _first_job_using(ctx: ApplyContext, name: str) -> str | None:
+    prefix = _ref_key(name, "")
     cursor = ctx.transaction.cursor(db=ctx.tables.calendar_jobs)
     if not cursor.set_range(prefix) or not cursor.key().startswith(prefix):
         return None
     return str(cursor.key()[len(prefix) :].decode())
 
 
-def _use_key(name: str, job_id: str) -> bytes:
+def _ref_key(name: str, job_id: str) -> bytes:
     return name.encode() + SEPARATOR + job_id.encode()
 
 

@@ -1,7 +1,7 @@
-"""What follows the end of a run for its job: one that dies too often may be paused, one whose last run is over deleted.
+"""Post-run actions: pause a job that keeps failing, and delete one that has completed.
 
-Judged when an end is settled, a second or two after it, never on the tick's path; and when a backfill ends, since until
-then there may be more to run. A change that leaves a job no tick is settled like an end.
+They run during the rollup, a second or two after a run ends. The completion check also runs when a backfill ends and
+when a change leaves a job without further ticks.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ from statemachine.store.recent_runs import is_over_budget, newest_runs
 from statemachine.store.schedule_cursor import next_tick
 
 
-def follow(ctx: ApplyContext, job: Job, stats: JobStats) -> JobStats:
-    """Something of the live job has ended; its definition may ask for more than that it is counted."""
+def run_post_run_actions(ctx: ApplyContext, job: Job, stats: JobStats) -> JobStats:
+    """Apply `after_completion` and `pause_on_failure` to a live job, and return its updated statistics."""
     if maybe_remove(ctx, job):
         return stats
     return stats if job.pause_on_failure is None else _maybe_pause(ctx, job, job.pause_on_failure, stats)
 
 
 def maybe_remove(ctx: ApplyContext, job: Job) -> bool:
-    """Delete the live job, if it is over and wants that; whether it was."""
+    """Delete the job if it has completed and asks for auto-delete. Return whether it was deleted."""
     if job.after_completion != "delete" or not _is_completed(ctx, job):
         return False
     remove_job(ctx, job)
@@ -35,8 +35,10 @@ def maybe_remove(ctx: ApplyContext, job: Job) -> bool:
 
 
 def _maybe_pause(ctx: ApplyContext, job: Job, failures_max: int, stats: JobStats) -> JobStats:
-    """Pause a job after so many dead runs in a row; after a resume, as many anew. Those that die while it is paused are
-    no reason to pause it again."""
+    """Pause the job after `failures_max` consecutive dead runs.
+
+    The count restarts after a resume, and runs that die during a pause do not count.
+    """
     if job.paused_ms is None:
         if stats.consecutive_failures - stats.failures_answered < failures_max:
             return stats
@@ -45,8 +47,10 @@ def _maybe_pause(ctx: ApplyContext, job: Job, failures_max: int, stats: JobStats
 
 
 def _is_completed(ctx: ApplyContext, job: Job) -> bool:
-    """Whether the job has no tick to come, no backfill under way and no run that is not over, as far as its newest
-    runs say. Never while it is paused: a resume may take up last ticks that the pause withdrew."""
+    """Return whether the job has no future tick, no running backfill and no unfinished run among its newest.
+
+    A paused job is never complete: a resume may restore final ticks that the pause withdrew.
+    """
     if job.paused_ms is not None or job.quarantine is not None:
         return False
     if next_tick(ctx.transaction, ctx.tables, job) is not None or _is_backfilled(ctx, job):

@@ -1,4 +1,4 @@
-"""What every change of a job's definition shares: the archive of what it was before, and the keys of repeats."""
+"""The version archive and idempotency keys, shared by all commands that change a job."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from statemachine.model.records import IdempotencyEntry, Job
 from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import JobReply
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.idempotency import entry_of, remember
+from statemachine.store.idempotency import find_idempotency_entry, store_idempotency_entry
 from statemachine.store.keys import archive_key
 from statemachine.store.schedule_cursor import next_tick
 
 
 class Repeatable(Protocol):
-    """A command that its sender may send again."""
+    """A command that may carry an idempotency key."""
 
     @property
     def idempotency_key(self) -> str | None: ...
@@ -25,16 +25,16 @@ class Repeatable(Protocol):
 
 
 def archive(ctx: ApplyContext, job: Job) -> None:
-    """Keep a definition that is about to change, for the runs and the history that it made."""
+    """Archive a job version that is about to be replaced, for the runs that refer to it."""
     ctx.transaction.put(archive_key(job.job_id, job.version), encode(job), db=ctx.tables.job_archive)
     if job.version > JOB_VERSIONS_KEPT_MAX:
         oldest = archive_key(job.job_id, job.version - JOB_VERSIONS_KEPT_MAX)
         ctx.transaction.delete(oldest, db=ctx.tables.job_archive)
 
 
-def repeated(ctx: ApplyContext, team: str, command: Repeatable) -> JobReply | None:
-    """The answer to an idempotency key that was used before: the job as it is now."""
-    entry = entry_of(ctx, team, command.idempotency_key)
+def replay_idempotent(ctx: ApplyContext, team: str, command: Repeatable) -> JobReply | None:
+    """Return the reply to a reused idempotency key, describing the job as it is now. None if the key is new."""
+    entry = find_idempotency_entry(ctx, team, command.idempotency_key)
     if entry is None:
         return None
     if entry.digest != command.body_digest:
@@ -46,7 +46,7 @@ def repeated(ctx: ApplyContext, team: str, command: Repeatable) -> JobReply | No
     return JobReply(code="existing", job_id=job.job_id, version=job.version, next_ms=next_ms)
 
 
-def remember_job(ctx: ApplyContext, job: Job, command: Repeatable) -> None:
-    """Let the command's key, if it has one, answer this job from now on."""
+def store_idempotency_key(ctx: ApplyContext, job: Job, command: Repeatable) -> None:
+    """Associate the command's idempotency key, if any, with the job."""
     entry = IdempotencyEntry(digest=command.body_digest, job_id=job.job_id, created_ms=ctx.now_ms)
-    remember(ctx, job.team, command.idempotency_key, entry)
+    store_idempotency_entry(ctx, job.team, command.idempotency_key, entry)

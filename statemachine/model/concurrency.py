@@ -1,18 +1,20 @@
-"""How many runs of a job may be active at once, as its definition says."""
+"""Limits on the number of active runs of one job."""
 
 from __future__ import annotations
 
 from statemachine.model.records import Job, OverlapPolicy
 
 
-def is_judged(job: Job) -> bool:
-    """Whether its runs are judged against one another when their time comes. The others are handed out ahead of it.
-    A job that catches up is judged, since its newer ticks wait behind those that were missed."""
+def has_concurrency_limit(job: Job) -> bool:
+    """Return whether the job's runs must be checked for overlap at release, instead of being dispatched ahead of time.
+
+    This includes `catch_up` jobs, whose newer ticks wait behind the missed ones.
+    """
     return job.overlap_policy != "allow" or job.max_concurrent is not None or job.misfire_policy == "catch_up"
 
 
-def limit_of(job: Job, policy: OverlapPolicy) -> int | None:
-    """How many may be active for one more to begin under this policy; None: any number."""
+def concurrency_limit(job: Job, policy: OverlapPolicy) -> int | None:
+    """Return the maximum number of active runs under this policy, or None for no limit."""
     if job.max_concurrent is not None:
         return job.max_concurrent
     return None if policy == "allow" else 1

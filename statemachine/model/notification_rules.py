@@ -1,8 +1,7 @@
-"""What people are told of a job's runs, and what is kept from them: thresholds, silence, recoveries. Pure.
+"""Decide which notifications a run result triggers, applying thresholds and silence periods.
 
-An ending is told as one event at most of failures and recoveries, beside `late`. Failures below the threshold and
-what falls into the silence after an equal event are not told. `recovered` follows a failure that was told, always:
-silence would leave somebody believing that it still fails.
+A result triggers at most one event, plus `late`. `recovered` follows every notified failure and is never silenced,
+because the receiver would otherwise assume that the job is still failing.
 """
 
 from __future__ import annotations
@@ -13,39 +12,39 @@ from msgspec.structs import replace
 
 from statemachine.model.records import JobStats, Notify, NotifyEvent, RollupEntry, RunState, SkipReason
 
-SKIPS_TOLD = frozenset(reason.value for reason in (SkipReason.OVERLAP, SkipReason.MISFIRE, SkipReason.DEADLINE))
-"""Skips that nobody asked for. A pause, an update and a calendar are somebody's wish."""
+NOTIFIED_SKIP_REASONS = frozenset(reason.value for reason in (SkipReason.OVERLAP, SkipReason.MISFIRE, SkipReason.DEADLINE))
+"""Skip reasons that trigger a notification. Pauses, updates and calendars skip ticks on purpose."""
 
 
-def events_of(notify: Notify, stats: JobStats, ending: RollupEntry, now_ms: int) -> Iterator[NotifyEvent]:
-    """What is to be told of this ending; `stats` count it already."""
-    for event in _events(notify, stats, ending):
+def events_of(notify: Notify, stats: JobStats, entry: RollupEntry, now_ms: int) -> Iterator[NotifyEvent]:
+    """Yield the events to send for an entry. `stats` must already include it."""
+    for event in _events(notify, stats, entry):
         if event in notify.on and not _is_silenced(notify, stats, event, now_ms):
             yield event
 
 
-def with_told(stats: JobStats, event: NotifyEvent, now_ms: int) -> JobStats:
-    """Remember that an event was told."""
+def with_notified(stats: JobStats, event: NotifyEvent, now_ms: int) -> JobStats:
+    """Return `stats` with the event recorded as sent."""
     failing = stats.told_failing or event in ("dead", "failed")
     return replace(stats, told_ms=stats.told_ms | {event: now_ms}, told_failing=failing)
 
 
-def _events(notify: Notify, stats: JobStats, ending: RollupEntry) -> Iterator[NotifyEvent]:
-    if ending.late_ms is not None and ending.late_ms >= notify.late_s * 1000:
+def _events(notify: Notify, stats: JobStats, entry: RollupEntry) -> Iterator[NotifyEvent]:
+    if entry.late_ms is not None and entry.late_ms >= notify.late_s * 1000:
         yield "late"
-    if ending.kind == "retried" and stats.failed_attempts >= notify.threshold:
+    if entry.kind == "retried" and stats.failed_attempts >= notify.threshold:
         yield "failed"
-    if ending.kind == "ended":
-        yield from _end_events(notify, stats, ending)
+    if entry.kind == "ended":
+        yield from _end_events(notify, stats, entry)
 
 
-def _end_events(notify: Notify, stats: JobStats, ending: RollupEntry) -> Iterator[NotifyEvent]:
-    if ending.state is RunState.SUCCEEDED and stats.told_failing:
+def _end_events(notify: Notify, stats: JobStats, entry: RollupEntry) -> Iterator[NotifyEvent]:
+    if entry.state is RunState.SUCCEEDED and stats.told_failing:
         yield "recovered"
-    elif ending.state is RunState.SKIPPED and (ending.reason or "").partition(":")[0] in SKIPS_TOLD:
+    elif entry.state is RunState.SKIPPED and (entry.reason or "").partition(":")[0] in NOTIFIED_SKIP_REASONS:
         yield "skipped"
-    elif ending.state is RunState.DEAD:
-        # Who asked for both is told the graver one.
+    elif entry.state is RunState.DEAD:
+        # A subscriber to both gets only the more severe event.
         if "dead" in notify.on and stats.consecutive_failures >= notify.threshold:
             yield "dead"
         elif stats.failed_attempts >= notify.threshold:

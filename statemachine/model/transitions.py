@@ -1,25 +1,19 @@
-"""The rules of a run: what each state means, and the one table of legal moves. A missing key is the refusal.
+"""Run states and the table of legal transitions.
 
-Every non-final state has somebody who ends it, by a deadline: that is why no run can rest (I4). What they leave undone
-is found by resting.py and done by healing.py; DESIGN.md has the deadlines as a table.
+Every non-terminal state has a component that must advance it by a deadline; cluster/repair.py steps in if it does not.
 
-scheduled   made ahead of its time, for a job whose overlap has to be judged at that time. Stands in `timers` at its
-            release time; the owner of its bucket proposes Release then, and a later owner finds the timer there.
-queued      may run as soon as a session has room. Stands in `waiting`; apply itself hands it out, whenever a command
-            frees or fills something (renewals come every 1.5 s, so at the latest then). A parked one stands in `parked`
-            until a run of its job ends that holds it back; whatever ends that one promotes it in the same apply.
-claimed     a session holds it, under a fencing token. Stands in `claims`; its node starts it at the release time and
-            reports Finish, or gives it back by Withdraw; if the session ends, the leader's ExpireSession takes it back.
-            Marked with `stop` it ends with the next of these, whatever that says.
-running     the holder has reported a start (a report, not a gate: short runs never do). Ends as `claimed` does, except
-            that it can no longer be withdrawn. If the target took the attempt over, to complete it later, no session
-            holds the run: it has a lease of its own, stands in `timers` at the end of that, and ends by Complete, or by
-            Release once the lease has lapsed.
-retrying    an attempt failed and there are more. Stands in `timers` at the time of the next; the bucket's owner
-            proposes Release then.
-succeeded, dead, cancelled, skipped are final: a result, attempts used up, somebody's wish, a reason not to run. A skip
-            because the definition changed can be taken back (`rearm`), by a tick of the new definition; a dead run
-            stands in `dead_runs`, and can be tried anew (`redrive`).
+scheduled   Created ahead of time for a job whose overlap must be checked at release. Indexed in `timers`; the
+            bucket owner proposes Release.
+queued      Ready to run. Indexed in `waiting`, from which every apply dispatches. A run blocked by its job's overlap
+            policy is in `parked` instead, and is promoted in the apply that ends the blocking run.
+claimed     Held by a session under a fencing token. Indexed in `claims`. The node reports Finish or Withdraw, or
+            ExpireSession revokes the claim. If `stop` is set, whichever comes first ends the run.
+running     Like `claimed`, but the start was reported (short runs skip this) and it cannot be withdrawn. A detached
+            run has a lease instead of a session, is indexed in `timers`, and ends by Complete or lease expiry.
+retrying    An attempt failed and retries remain. Indexed in `timers`; the bucket owner proposes Release.
+
+succeeded, dead, cancelled and skipped are terminal, with two exceptions: a new job version can re-arm a run that a job
+change skipped, and a dead run can be redriven.
 """
 
 from __future__ import annotations
@@ -31,71 +25,71 @@ from statemachine.model.records import RunState
 _S = RunState
 
 
-class Move(StrEnum):
-    """What happens to a run, and who makes it happen."""
+class Transition(StrEnum):
+    """A state transition of a run. The comments name its trigger."""
 
-    RELEASE = "release"  # its time has come: Release by the bucket's owner
-    PARK = "park"  # the same, but other runs of the job hold it back
-    PROMOTE = "promote"  # apply, when a run of the job has ended that held it back
-    CLAIM = "claim"  # apply hands it to a session
+    RELEASE = "release"  # Release by the bucket owner
+    PARK = "park"  # Release, while other runs of the job block this one
+    PROMOTE = "promote"  # the blocking run ended
+    CLAIM = "claim"  # dispatch to a session
     START = "start"  # Start by the holder
-    DETACH = "detach"  # Detach by the holder: the target completes the attempt
-    EXTEND = "extend"  # Heartbeat by the target that completes it
+    DETACH = "detach"  # Detach by the holder: the target will complete the attempt
+    EXTEND = "extend"  # Heartbeat by the target
     SUCCEED = "succeed"  # Finish by the holder, Complete by the target
-    RETRY = "retry"  # Finish or Complete(failed | timed_out), or a lease that lapsed, with attempts left
-    EXHAUST = "exhaust"  # the same with none left; a lost attempt that is not redelivered; or the run took too long
-    CANCEL = "cancel"  # CancelRun if nobody holds it; else the report, or the end of the session, of its holder
-    LOSE = "lose"  # ExpireSession or Heal: the run is redelivered
+    RETRY = "retry"  # a failure, timeout or expired lease with retries left
+    EXHAUST = "exhaust"  # the same without retries, a lost attempt that is not redelivered, or a run timeout
+    CANCEL = "cancel"  # CancelRun; for a held run, the holder's next report or the end of its session
+    LOSE = "lose"  # ExpireSession or Repair: the run is redelivered
     WITHDRAW = "withdraw"  # Withdraw without a reason, by the holder
     SKIP = "skip"  # overlap, a deleted job, Withdraw with a reason
-    REDRIVE = "redrive"  # Redrive: somebody wants it tried anew; it is judged again at once
-    REARM = "rearm"  # a new definition has the tick, too: by its Fire, or when the run of the old one is withdrawn
+    REDRIVE = "redrive"  # Redrive of a dead run
+    REARM = "rearm"  # a new job version takes over the tick, on Fire or when the old run is withdrawn
 
 
-BIRTHS = (_S.SCHEDULED, _S.QUEUED, _S.SKIPPED)
-"""The states that a run can begin in."""
+INITIAL_STATES = (_S.SCHEDULED, _S.QUEUED, _S.SKIPPED)
+"""The states in which a run can be created."""
 
-TRANSITIONS: dict[tuple[RunState, Move], RunState] = {
-    (_S.SCHEDULED, Move.RELEASE): _S.QUEUED,
-    (_S.SCHEDULED, Move.PARK): _S.QUEUED,
-    (_S.SCHEDULED, Move.SKIP): _S.SKIPPED,
-    (_S.SCHEDULED, Move.CANCEL): _S.CANCELLED,
-    (_S.SCHEDULED, Move.REARM): _S.SCHEDULED,
-    (_S.QUEUED, Move.PROMOTE): _S.QUEUED,
-    (_S.QUEUED, Move.CLAIM): _S.CLAIMED,
-    (_S.QUEUED, Move.SKIP): _S.SKIPPED,
-    (_S.QUEUED, Move.CANCEL): _S.CANCELLED,
-    (_S.QUEUED, Move.EXHAUST): _S.DEAD,
-    (_S.QUEUED, Move.REARM): _S.SCHEDULED,
-    (_S.CLAIMED, Move.START): _S.RUNNING,
-    (_S.CLAIMED, Move.DETACH): _S.RUNNING,
-    (_S.CLAIMED, Move.SUCCEED): _S.SUCCEEDED,
-    (_S.CLAIMED, Move.RETRY): _S.RETRYING,
-    (_S.CLAIMED, Move.EXHAUST): _S.DEAD,
-    (_S.CLAIMED, Move.CANCEL): _S.CANCELLED,
-    (_S.CLAIMED, Move.LOSE): _S.QUEUED,
-    (_S.CLAIMED, Move.WITHDRAW): _S.QUEUED,
-    (_S.CLAIMED, Move.SKIP): _S.SKIPPED,
-    (_S.CLAIMED, Move.REARM): _S.SCHEDULED,
-    (_S.RUNNING, Move.START): _S.RUNNING,
-    (_S.RUNNING, Move.DETACH): _S.RUNNING,
-    (_S.RUNNING, Move.EXTEND): _S.RUNNING,
-    (_S.RUNNING, Move.SUCCEED): _S.SUCCEEDED,
-    (_S.RUNNING, Move.RETRY): _S.RETRYING,
-    (_S.RUNNING, Move.EXHAUST): _S.DEAD,
-    (_S.RUNNING, Move.CANCEL): _S.CANCELLED,
-    (_S.RUNNING, Move.LOSE): _S.QUEUED,
-    (_S.RETRYING, Move.RELEASE): _S.QUEUED,
-    (_S.RETRYING, Move.CANCEL): _S.CANCELLED,
-    (_S.RETRYING, Move.EXHAUST): _S.DEAD,
-    (_S.SKIPPED, Move.REARM): _S.SCHEDULED,
-    (_S.DEAD, Move.REDRIVE): _S.SCHEDULED,
+TRANSITIONS: dict[tuple[RunState, Transition], RunState] = {
+    (_S.SCHEDULED, Transition.RELEASE): _S.QUEUED,
+    (_S.SCHEDULED, Transition.PARK): _S.QUEUED,
+    (_S.SCHEDULED, Transition.SKIP): _S.SKIPPED,
+    (_S.SCHEDULED, Transition.CANCEL): _S.CANCELLED,
+    (_S.SCHEDULED, Transition.REARM): _S.SCHEDULED,
+    (_S.QUEUED, Transition.PROMOTE): _S.QUEUED,
+    (_S.QUEUED, Transition.CLAIM): _S.CLAIMED,
+    (_S.QUEUED, Transition.SKIP): _S.SKIPPED,
+    (_S.QUEUED, Transition.CANCEL): _S.CANCELLED,
+    (_S.QUEUED, Transition.EXHAUST): _S.DEAD,
+    (_S.QUEUED, Transition.REARM): _S.SCHEDULED,
+    (_S.CLAIMED, Transition.START): _S.RUNNING,
+    (_S.CLAIMED, Transition.DETACH): _S.RUNNING,
+    (_S.CLAIMED, Transition.SUCCEED): _S.SUCCEEDED,
+    (_S.CLAIMED, Transition.RETRY): _S.RETRYING,
+    (_S.CLAIMED, Transition.EXHAUST): _S.DEAD,
+    (_S.CLAIMED, Transition.CANCEL): _S.CANCELLED,
+    (_S.CLAIMED, Transition.LOSE): _S.QUEUED,
+    (_S.CLAIMED, Transition.WITHDRAW): _S.QUEUED,
+    (_S.CLAIMED, Transition.SKIP): _S.SKIPPED,
+    (_S.CLAIMED, Transition.REARM): _S.SCHEDULED,
+    (_S.RUNNING, Transition.START): _S.RUNNING,
+    (_S.RUNNING, Transition.DETACH): _S.RUNNING,
+    (_S.RUNNING, Transition.EXTEND): _S.RUNNING,
+    (_S.RUNNING, Transition.SUCCEED): _S.SUCCEEDED,
+    (_S.RUNNING, Transition.RETRY): _S.RETRYING,
+    (_S.RUNNING, Transition.EXHAUST): _S.DEAD,
+    (_S.RUNNING, Transition.CANCEL): _S.CANCELLED,
+    (_S.RUNNING, Transition.LOSE): _S.QUEUED,
+    (_S.RETRYING, Transition.RELEASE): _S.QUEUED,
+    (_S.RETRYING, Transition.CANCEL): _S.CANCELLED,
+    (_S.RETRYING, Transition.EXHAUST): _S.DEAD,
+    (_S.SKIPPED, Transition.REARM): _S.SCHEDULED,
+    (_S.DEAD, Transition.REDRIVE): _S.SCHEDULED,
 }
 
 
 def diagram() -> str:
-    """The table as a Mermaid state diagram; statemachine/DESIGN.md holds it, and a test compares the two."""
-    births = [f"    [*] --> {state}" for state in BIRTHS]
+    """Return the table as a Mermaid state diagram. A test compares it with the one in DESIGN.md."""
+    initial = [f"    [*] --> {state}" for state in INITIAL_STATES]
     moves = [f"    {state} --> {end}: {move}" for (state, move), end in TRANSITIONS.items()]
     ends = [f"    {state} --> [*]" for state in (_S.SUCCEEDED, _S.DEAD, _S.CANCELLED, _S.SKIPPED)]
-    return "\n".join(["stateDiagram-v2", *births, *moves, *ends])
+    return "\n".join(["stateDiagram-v2", *initial, *moves, *ends])

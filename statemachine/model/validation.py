@@ -50,8 +50,8 @@ _JOB_ID = re.compile(JOB_ID_PATTERN, re.ASCII)
 
 def flaw_of(job: Job) -> str | None:
     """The first field that is out of its limits, for a person; None if the machine can live with the job."""
-    for field, is_right in _CHECKS:
-        if not is_right(job):
+    for field, is_valid in _CHECKS:
+        if not is_valid(job):
             return f"job.{field} is out of its limits"
     return None
 

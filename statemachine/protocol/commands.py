@@ -1,8 +1,7 @@
-"""The commands of the log, their replies and the events of applying them.
+"""The commands of the Raft log and their replies.
 
-A command is one format-version byte followed by tagged msgpack. Each is idempotent or a compare-and-set; each carries
-what its proposer decided (ids, times, jitter, the next instants), and `now_ms`, the proposer's wall clock, which is
-believed as far as the cluster's allows (clock.py). A bad command is a value in the reply, never an exception.
+Every command is idempotent or a compare-and-set. It carries everything non-deterministic that its proposer decided:
+ids, times, jitter and next ticks. An invalid command gets an error code in its reply and never raises.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from statemachine.model.limits import (
     CALENDAR_NAME_LENGTH_MAX,
     DETAIL_LENGTH_MAX,
     DIGEST_BYTES_MAX,
-    HEAL_KEY_BYTES_MAX,
+    REPAIR_KEY_BYTES_MAX,
     IDEMPOTENCY_KEY_LENGTH_MAX,
     INT_MAX,
     JOB_ID_LENGTH_MAX,
@@ -68,15 +67,16 @@ Reason = Annotated[str, Meta(max_length=DETAIL_LENGTH_MAX)]
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag=True, forbid_unknown_fields=True):
-    """Base of the commands: `now_ms` is the proposer's wall clock.
+    """Base class of commands. `now_ms` is the proposer's wall clock, trusted within limits (model/clock.py).
 
-    Unknown fields are refused, at every depth: an older replica must not apply half of what a newer one meant."""
+    Unknown fields are rejected at every depth, so that an older replica never applies part of a newer command.
+    """
 
     now_ms: TimeMs
 
 
 class Reply(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag=True):
-    """`code` is 'ok' or the name of a refusal (see REFUSALS); `detail` says it for a person."""
+    """Base class of replies. `code` is "ok" or a key of ERROR_CODES; `detail` is a human-readable message."""
 
     code: str = "ok"
     detail: str | None = None
@@ -87,7 +87,7 @@ Digest = Annotated[bytes, Meta(max_length=DIGEST_BYTES_MAX)]
 
 
 class FireSkip(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
-    """A range of ticks that are not run: one record, one decision. `reason` is a SkipReason, maybe with ': detail'."""
+    """A range of skipped ticks, stored as one record. `reason` is a SkipReason, optionally followed by ": detail"."""
 
     from_ms: int
     until_ms: int
@@ -101,33 +101,35 @@ class FireSkip(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbi
 
 
 class PutJob(Command, frozen=True, kw_only=True, tag="put_job"):
-    """Create (expected_version 0) or replace (expected_version = the current one) a job.
+    """Create a job (`expected_version` 0) or replace it. `job.version` must be `expected_version` + 1.
 
-    `job.version` must be expected_version + 1. An idempotency key (scoped to the team) with the same body digest
-    answers the first job again (`existing`); with another digest it is refused (`idempotency_conflict`)."""
+    Reusing an idempotency key within the team returns the first job (`existing`) if the body digest matches, and
+    `idempotency_conflict` otherwise.
+    """
 
     job: Job
     expected_version: Count = 0
     idempotency_key: IdempotencyKey | None = None
     body_digest: Digest = b""
     skip: FireSkip | None = None
-    """Of an update: the ticks of the definition before that are due and were not fired. An update that passes over
-    one without a word is refused (`not_due`): it would never have a record."""
+    """The previous version's overdue, unfired ticks. An update that would drop one unrecorded gets `not_due`."""
 
 
 class DeleteJob(Command, frozen=True, kw_only=True, tag="delete_job"):
-    """Delete a job (a tombstone stays, for its history). Its runs that nobody holds end skipped(superseded) when they
-    would be handed out; sessions that hold unstarted ones are told by JobDeleted and answer Withdraw. expected_version
-    None = any."""
+    """Delete a job, leaving a tombstone for its history. `expected_version` None matches any version.
+
+    Its unclaimed runs are skipped as `superseded`. Nodes receive JobDeleted and withdraw unstarted claims.
+    """
 
     job_id: JobId
     expected_version: Count | None = None
 
 
 class PauseJob(Command, frozen=True, kw_only=True, tag="pause_job"):
-    """Stop a job's schedule: the next version of its definition stands at no tick. Runs of ticks that were not
-    attempted end skipped(paused), as `DeleteJob` tells; what was asked for by hand goes on. A paused job stays as it
-    is. expected_version None = any."""
+    """Pause a job by creating a version without a next tick. `expected_version` None matches any version.
+
+    Unstarted scheduled runs are skipped as `paused`; manual and backfill runs continue. Idempotent.
+    """
 
     job_id: JobId
     reason: Reason | None = None
@@ -137,9 +139,10 @@ class PauseJob(Command, frozen=True, kw_only=True, tag="pause_job"):
 
 
 class ResumeJob(Command, frozen=True, kw_only=True, tag="resume_job"):
-    """Let a paused job stand at a tick again, under the next version of its definition. The ticks from the one that it
-    stood at (`first_due_ms` of the paused job) to the new one are one recorded `skip`, or there are none: else
-    `malformed`. A job that is not paused stays as it is."""
+    """Resume a paused job at `first_due_ms`, under a new version. A job that is not paused is left unchanged.
+
+    `skip` must cover any ticks between the paused job's position and `first_due_ms`, or the command is `malformed`.
+    """
 
     job_id: JobId
     expected_version: Count
@@ -159,8 +162,10 @@ BackfillId = Annotated[str, Meta(min_length=1, max_length=NONCE_LENGTH_MAX)]
 
 
 class StartBackfill(Command, frozen=True, kw_only=True, tag="start_backfill"):
-    """Run a job for each of its ticks from `from_ms` to before `to_ms`, which is past. The id is made of letters,
-    digits, '_' and '-'; with an idempotency key, as of RunNow."""
+    """Run a job for each of its past ticks in [`from_ms`, `to_ms`).
+
+    The id may contain letters, digits, '_' and '-'. The idempotency key works as in RunNow.
+    """
 
     backfill_id: BackfillId
     job_id: JobId
@@ -168,14 +173,16 @@ class StartBackfill(Command, frozen=True, kw_only=True, tag="start_backfill"):
     to_ms: TimeMs
     args: Annotated[bytes, Meta(max_length=ARGS_BYTES_MAX)] | None = None
     overlap_policy: OverlapPolicy | None = None
-    """Of its runs. None: `allow` if that is the job's, else `queue_all`."""
+    """Policy for the backfill's runs. None means `allow` if the job's policy is `allow`, else `queue_all`."""
     idempotency_key: IdempotencyKey | None = None
     body_digest: Digest = b""
 
 
 class StepBackfill(Command, frozen=True, kw_only=True, tag="step_backfill"):
-    """Make the next runs of a backfill: a compare-and-set on where it stands, by the owner of the job's bucket.
-    `due_ms` are the ticks from there on, in order, and `next_ms` is where to go on (None: there are no more)."""
+    """Create a backfill's next runs: a compare-and-set on its position, proposed by the bucket owner.
+
+    `due_ms` lists the ticks in order. `next_ms` is the new position, or None if no ticks remain.
+    """
 
     node: NodeId
     epoch: Count
@@ -187,7 +194,7 @@ class StepBackfill(Command, frozen=True, kw_only=True, tag="step_backfill"):
 
 
 class CancelBackfill(Command, frozen=True, kw_only=True, tag="cancel_backfill"):
-    """Make no further runs of a backfill, and end those that are not over."""
+    """Stop a backfill and cancel its unfinished runs."""
 
     backfill_id: BackfillId
     reason: Reason | None = None
@@ -201,15 +208,17 @@ class BackfillReply(Reply, frozen=True, kw_only=True, tag="backfill"):
 
 
 class PutCalendar(Command, frozen=True, kw_only=True, tag="put_calendar"):
-    """Set the days of a calendar. `expected_version` None: whatever it was; 0: there is none yet; else a
-    compare-and-set. The machine itself counts the version on and stamps it."""
+    """Create or replace a calendar. The state machine sets its version and timestamp.
+
+    `expected_version` None matches any version, and 0 requires that the calendar does not exist.
+    """
 
     calendar: Calendar
     expected_version: Count | None = None
 
 
 class DeleteCalendar(Command, frozen=True, kw_only=True, tag="delete_calendar"):
-    """Take a calendar away. Refused (`calendar_in_use`) while a job names it."""
+    """Delete a calendar. Rejected with `calendar_in_use` while a job refers to it."""
 
     name: Annotated[str, Meta(min_length=1, max_length=CALENDAR_NAME_LENGTH_MAX)]
     expected_version: Count | None = None
@@ -222,11 +231,12 @@ class CalendarReply(Reply, frozen=True, kw_only=True, tag="calendar"):
 
 
 class RunNow(Command, frozen=True, kw_only=True, tag="run_now"):
-    """Make a manual run, due now. Repeating (job, now_ms, nonce) answers the same run. `nonce` is made of letters,
-    digits, '_' and '-'. Overlap is judged at once, by `overlap_policy` if that is set: the run may be made as
-    skipped(overlap). An idempotency key
-    (scoped to the job's team) with the same body digest answers the first run again (`existing`); with another digest
-    it is refused (`idempotency_conflict`)."""
+    """Create a manual run that is due now. The same job, `now_ms` and `nonce` return the same run.
+
+    `nonce` may contain letters, digits, '_' and '-'. Overlap is checked immediately, with `overlap_policy` if set, so
+    the run may be skipped. Reusing an idempotency key within the job's team returns the first run (`existing`) if the
+    body digest matches, and `idempotency_conflict` otherwise.
+    """
 
     job_id: JobId
     nonce: str
@@ -237,41 +247,50 @@ class RunNow(Command, frozen=True, kw_only=True, tag="run_now"):
 
 
 class Release(Command, frozen=True, kw_only=True, tag="release"):
-    """A scheduled run's time has come (overlap is judged now), or a retry fell due. Refused unless `token` is the
-    run's; `clock_off` if its time is too far ahead of the cluster's clock."""
+    """Release a scheduled run or a retry that is due, or expire the lease of a detached attempt.
+
+    Rejected with `fenced` if `token` is not the run's, and with `clock_off` if it is too early by the cluster clock.
+    """
 
     run_id: RunId
     token: Count
 
 
 class Deadline(Command, frozen=True, kw_only=True, tag="deadline"):
-    """A run's deadline has passed: it is skipped(deadline) if it has not begun, else it ends dead. `no_deadline` if it
-    has another or none, `clock_off` if it is still to come by the cluster's clock."""
+    """Enforce a deadline: an unstarted run is skipped, and any other run ends dead.
+
+    Rejected with `no_deadline` if `at_ms` is not the run's deadline, and with `clock_off` if it has not passed.
+    """
 
     run_id: RunId
     at_ms: TimeMs
 
 
 class Redrive(Command, frozen=True, kw_only=True, tag="redrive"):
-    """Try a dead run anew, by the job's current definition and with its number of attempts; they are counted on, and
-    the token rises. Refused: `unknown_job` (it was deleted), `illegal_state` (not dead), `backlog` (too many of the
-    job's runs are held back already)."""
+    """Retry a dead run under the job's current version, with a new retry budget. Attempt numbers continue.
+
+    Errors: `unknown_job` (deleted), `illegal_state` (not dead), `backlog` (the job has too many parked runs).
+    """
 
     run_id: RunId
 
 
 class CancelRun(Command, frozen=True, kw_only=True, tag="cancel_run"):
-    """End a run for good, in whatever state it is: at once if nobody holds it; else its holder is told, and whatever
-    it reports ends the run `cancelled`. Refused (`illegal_state`) if it has ended otherwise."""
+    """Cancel a run. A held run ends `cancelled` on its holder's next report, any other run immediately.
+
+    Rejected with `illegal_state` if the run has already finished in another state.
+    """
 
     run_id: RunId
     reason: Reason | None = None
 
 
 class Detach(Command, frozen=True, kw_only=True, tag="detach"):
-    """The target took the attempt over and will complete it (HTTP 202): the holder lets go of it. `left_ms` is left of
-    the attempt's timeout, `heartbeat_ms` how long it may go unheard, `backoff_ms` the wait before the next attempt,
-    should it go unheard for longer."""
+    """Hand an attempt over to its target, which returned HTTP 202 and will complete it.
+
+    `left_ms` is the remaining timeout, `heartbeat_ms` the longest time between heartbeats, and `backoff_ms` the retry
+    delay if the lease expires.
+    """
 
     run_id: RunId
     token: Count
@@ -283,7 +302,7 @@ class Detach(Command, frozen=True, kw_only=True, tag="detach"):
 
 
 class Heartbeat(Command, frozen=True, kw_only=True, tag="heartbeat"):
-    """The target is still at it: extends the lease of a detached attempt, at most to the end of its timeout."""
+    """Extend the lease of a detached attempt, at most to its timeout."""
 
     run_id: RunId
     token: Count
@@ -291,9 +310,11 @@ class Heartbeat(Command, frozen=True, kw_only=True, tag="heartbeat"):
 
 
 class Complete(Command, frozen=True, kw_only=True, tag="complete"):
-    """The target's own report of the end (succeeded or failed), by any node; it may overtake the holder's Detach. A
-    repeat with the same token and outcome is answered ok. `retry_at_ms` as in Finish. `log_bytes`: the target's output,
-    which `log_node` keeps in the place of what it answered at first."""
+    """Report an attempt's result on behalf of its target, through any node. It may arrive before the Detach.
+
+    A repeat with the same token and outcome succeeds. `retry_at_ms` works as in Finish. `log_bytes` is the size of the
+    target's output, which `log_node` stores in place of the initial response.
+    """
 
     run_id: RunId
     token: Count
@@ -305,9 +326,10 @@ class Complete(Command, frozen=True, kw_only=True, tag="complete"):
 
 
 class Audited(Command, frozen=True, kw_only=True, tag="audited"):
-    """A command that somebody asked for: it is applied, and its outcome recorded, or neither. The reply is its own.
+    """Apply an encoded command and record it in the audit log, atomically. The reply is the inner command's.
 
-    `command` is encoded as it would be alone. One that is itself Audited is refused as malformed."""
+    A nested Audited command is `malformed`.
+    """
 
     caller_id: Word
     caller: Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
@@ -317,22 +339,24 @@ class Audited(Command, frozen=True, kw_only=True, tag="audited"):
 
 
 class NoteAction(Command, frozen=True, kw_only=True, tag="note_action"):
-    """Changes nothing: in an Audited it records what is done beside the log."""
+    """A no-op that, wrapped in Audited, records an action performed outside the Raft log."""
 
     verb: Word
     about: Word = ""
 
 
 class PutSecret(Command, frozen=True, kw_only=True, tag="put_secret"):
-    """Set a secret. Always a compare-and-set, from `expected_version` (0: there is none yet) to the next one: that is
-    the version that the value was sealed for. The machine itself stamps the times."""
+    """Create or replace a secret. `expected_version` is 0 for a new one.
+
+    This is always a compare-and-set, because the value is encrypted for one specific version.
+    """
 
     secret: Secret
     expected_version: Count
 
 
 class DeleteSecret(Command, frozen=True, kw_only=True, tag="delete_secret"):
-    """Take a secret away. `expected_version` None: whatever it was."""
+    """Delete a secret. `expected_version` None matches any version."""
 
     team: Annotated[str, Meta(min_length=1, max_length=TEAM_LENGTH_MAX)]
     name: Annotated[str, Meta(min_length=1, max_length=SECRET_NAME_LENGTH_MAX)]
@@ -340,34 +364,36 @@ class DeleteSecret(Command, frozen=True, kw_only=True, tag="delete_secret"):
 
 
 class SecretReply(Reply, frozen=True, kw_only=True, tag="secret"):
-    """code: ok | version_conflict | unknown_secret | secrets_limit (detail: how many there may be, and of whom)."""
+    """code: ok | version_conflict | unknown_secret | secrets_limit (detail: the limit that was reached)."""
 
     version: int | None = None
 
 
 class PutTeam(Command, frozen=True, kw_only=True, tag="put_team"):
-    """Set what a team may use. `expected_version` None: whatever it was; 0: it has no settings yet; else a
-    compare-and-set. The machine itself counts the version on and stamps it."""
+    """Create or replace a team's settings. The state machine sets their version and timestamp.
+
+    `expected_version` None matches any version, and 0 requires that the team has no settings.
+    """
 
     team: Team
     expected_version: Count | None = None
 
 
 class DeleteTeam(Command, frozen=True, kw_only=True, tag="delete_team"):
-    """Take a team's settings away: it has the defaults again. Its jobs stay."""
+    """Reset a team to the default settings. Its jobs are kept."""
 
     team: Annotated[str, Meta(min_length=1, max_length=TEAM_LENGTH_MAX)]
     expected_version: Count | None = None
 
 
 class CreateToken(Command, frozen=True, kw_only=True, tag="create_token"):
-    """Let somebody in. The proposer made the secret and hands over its digest; the machine itself stamps the time."""
+    """Store an API token. The proposer generates the secret and sends only its digest."""
 
     token: Token
 
 
 class RevokeToken(Command, frozen=True, kw_only=True, tag="revoke_token"):
-    """Let them in no more. `team`: only if the token is that team's (any other is `unknown_token`)."""
+    """Revoke an API token. If `team` is set, a token of another team is reported as `unknown_token`."""
 
     token_id: Annotated[str, Meta(min_length=1, max_length=TOKEN_ID_LENGTH_MAX)]
     team: str | None = None
@@ -392,32 +418,33 @@ RepairTable = Literal[
     "jobs",
     "runs",
 ]
-"""The tables that are gone through."""
+"""The tables that are scanned for stuck records."""
 
 
 class RepairItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
-    """A row, of whatever should have been moved on from there long ago."""
+    """A row that appears stuck or inconsistent: its table and its key."""
 
-    place: RepairTable
-    key: Annotated[bytes, Meta(min_length=1, max_length=HEAL_KEY_BYTES_MAX)]
+    table: RepairTable
+    key: Annotated[bytes, Meta(min_length=1, max_length=REPAIR_KEY_BYTES_MAX)]
 
 
 class Repair(Command, frozen=True, kw_only=True, tag="heal"):
-    """Heal what rests at these places; each is judged again. Verdict an item in RepairReply.codes."""
+    """Check rows again, and repair those that are stuck or inconsistent."""
 
     items: Annotated[tuple[RepairItem, ...], Meta(max_length=REPAIR_ITEMS_MAX)]
 
 
 class RepairReply(Reply, frozen=True, kw_only=True, tag="heal"):
-    """codes: one an item: a Fault that was healed (resting.py), or `healthy`: nothing was changed."""
+    """One code per item: the `Defect` that was repaired, or `healthy` if nothing changed."""
 
     codes: tuple[str, ...] = ()
 
 
 class ReportNotification(Command, frozen=True, kw_only=True, tag="report_notification"):
-    """A try to deliver the notification at this place of the outbox has ended. error None: the receiver took it, and
-    it leaves. Else it is tried again after a while, or leaves undelivered after the last try. A repeat finds it gone
-    from there (`unknown_notification`)."""
+    """Report a delivery attempt for the notification with this outbox key. `error` is None on success.
+
+    A failed notification is retried with backoff until its attempts run out. A repeat gets `unknown_notification`.
+    """
 
     at_ms: TimeMs
     number: Count
@@ -425,21 +452,21 @@ class ReportNotification(Command, frozen=True, kw_only=True, tag="report_notific
 
 
 class PruneItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
-    """What of a job, as it is in this version (of a deleted one: was last), may be forgotten."""
+    """The expired records of one job. Ignored unless `version` is the job's latest version."""
 
     job_id: JobId
     version: Count
     run_ids: Annotated[tuple[RunId, ...], Meta(max_length=PRUNED_RUNS_MAX)] = ()
     versions: bool = False
-    """Its earlier definitions of which no run is left."""
+    """Delete archived versions that have no runs left."""
     job: bool = False
-    """All that is left of it: it was deleted, and has neither runs nor backfills any more."""
+    """Delete the tombstone of a deleted job that has no runs or backfills left."""
     backfills: Annotated[tuple[BackfillId, ...], Meta(max_length=PRUNED_BACKFILLS_MAX)] = ()
-    """Backfills that are over."""
+    """Finished backfills to delete."""
 
 
 class PruneRuns(Command, frozen=True, kw_only=True, tag="prune_runs"):
-    """Forget runs that are over, PRUNED_RUNS_MAX in all. What must stay, does."""
+    """Delete expired records, including at most PRUNED_RUNS_MAX runs. Records that are still needed are kept."""
 
     items: Annotated[tuple[PruneItem, ...], Meta(max_length=PRUNED_RUNS_MAX)]
 
@@ -448,21 +475,23 @@ FIRE_ITEMS_MAX = 512
 FIRE_RUNS_MAX = 64
 """Runs that one item of a Fire may create."""
 REAP_SLICE_MAX = 1000
-"""Claims that one ExpireSession gives back; the reply says whether more remain."""
+"""Claims revoked per ExpireSession. The reply says whether more remain."""
 
 
 class FireRun(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+    """A tick to create a run for. `release_ms` is its due time plus jitter."""
     due_ms: int
     release_ms: int
     catch_up: bool = False
-    """A missed tick that is to be made good in order (overlap.py)."""
+    """True for a missed tick that must run in order (runs/overlap.py)."""
 
 
 class FireItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
-    """One job's step: from the tick it stands at to the next, with everything in between accounted for.
+    """One job's advance from the tick `expected_ms` to `next_ms` (None: no further ticks).
 
-    Runs and skips, in order of time, do not overlap; the first of them is at `expected_ms`, the last before `next_ms`
-    (None: no tick is to come). An item that accounts for nothing is `malformed`."""
+    The runs and skips must not overlap, must start at `expected_ms` and must end before `next_ms`. An item with neither
+    is `malformed`.
+    """
 
     job_id: str
     expected_ms: int
@@ -474,7 +503,7 @@ class FireItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbi
 
 
 class Fire(Command, frozen=True, kw_only=True, tag="fire"):
-    """Create runs and move next_run_at past them, in one step. Verdict an item in FireReply.codes."""
+    """Create runs for due ticks and advance their jobs' schedules, atomically."""
 
     node: str
     items: Annotated[tuple[FireItem, ...], Meta(max_length=FIRE_ITEMS_MAX)]
@@ -483,7 +512,7 @@ class Fire(Command, frozen=True, kw_only=True, tag="fire"):
 class Start(Command, frozen=True, kw_only=True, tag="start"):
     """Report that an attempt has started or, with `intent`, ask for permission to start it.
 
-    An intent leaves the run `claimed`. It is refused if the job has changed (`stale_version`), the run is being stopped
+    An intent leaves the run `claimed`. It is rejected if the job has changed (`stale_version`), the run is being stopped
     (`illegal_state`) or the holder's session has ended (`unknown_session`); the holder then withdraws the claim."""
 
     run_id: RunId
@@ -493,8 +522,11 @@ class Start(Command, frozen=True, kw_only=True, tag="start"):
 
 
 class Finish(Command, frozen=True, kw_only=True, tag="finish"):
-    """An attempt's end. `retry_at_ms` is the proposer's choice of when to try again, used if attempts are left; as a
-    delay from `now_ms` if that clock is off."""
+    """Report an attempt's result.
+
+    `retry_at_ms` is the time of the retry, if retries remain. If the proposer's clock is skewed, only its distance from
+    `now_ms` is used.
+    """
 
     run_id: RunId
     token: Count
@@ -508,8 +540,7 @@ class Finish(Command, frozen=True, kw_only=True, tag="finish"):
 
 
 class Withdraw(Command, frozen=True, kw_only=True, tag="withdraw"):
-    """The holder gives an unstarted claim back. reason None: to the queue (draining; no attempt is used); else the run
-    ends skipped with that reason."""
+    """Return an unstarted claim. The run is queued again if `reason` is None, and otherwise skipped."""
 
     run_id: RunId
     token: Count
@@ -517,11 +548,11 @@ class Withdraw(Command, frozen=True, kw_only=True, tag="withdraw"):
 
 
 Down = Annotated[tuple[Word, ...], Meta(max_length=KIND_SLOTS_MAX)]
-"""Kinds of targets that the node cannot run at present, whatever it has slots for."""
+"""Target kinds that the node currently cannot run, regardless of its slots."""
 
 
 class OpenSession(Command, frozen=True, kw_only=True, tag="open_session"):
-    """Open a node's session. Refused unless `incarnation` is newer than the node's last; ends an older one at once."""
+    """Open a node's session and end its previous one. `incarnation` must be higher than the node's last."""
 
     node: NodeId
     incarnation: Count
@@ -532,7 +563,7 @@ class OpenSession(Command, frozen=True, kw_only=True, tag="open_session"):
     version: Word
     tzdata: Word
     takes_buckets: bool = True
-    """Whether the node fires ticks: a worker-only node runs what others fired."""
+    """False for a worker-only node, which fires no ticks."""
     kind_slots: Annotated[dict[Word, Slots], Meta(max_length=KIND_SLOTS_MAX)] = msgspec.field(default_factory=dict)
     tags: Annotated[dict[Tag, Tag], Meta(max_length=TAGS_MAX)] = msgspec.field(default_factory=dict)
     down: Down = ()
@@ -541,24 +572,23 @@ class OpenSession(Command, frozen=True, kw_only=True, tag="open_session"):
 
 
 class RenewSession(Command, frozen=True, kw_only=True, tag="renew_session"):
-    """Renew a session (now_ms is the node's wall clock); renewals count up. `draining` asks for no further claims."""
+    """Renew a session. `renewal` increases with each renewal, and `draining` stops further claims."""
 
     node: NodeId
     incarnation: Count
     renewal: Count
     draining: bool = False
     applied_index: Count = 0
-    """Where the node's own state stood when it sent this: shown to people, decides nothing."""
+    """The node's applied index when it sent the renewal. Informational."""
     running: Count = 0
-    """Attempts under way on the node then: likewise."""
+    """The number of attempts in progress on the node. Informational."""
     commands_failed: Count = 0
     """The node's `Counters.commands_failed` at `applied_index`. Other nodes compare it with their own."""
     down: Down = ()
 
 
 class SuspectSession(Command, frozen=True, kw_only=True, tag="suspect_session"):
-    """The leader has seen no renewal newer than `renewal` for a while: the session gets no further claims until its
-    next one. Refused if a newer renewal was applied."""
+    """Stop dispatching to a session that is late to renew. Rejected if a renewal newer than `renewal` was applied."""
 
     node: NodeId
     incarnation: Count
@@ -566,9 +596,10 @@ class SuspectSession(Command, frozen=True, kw_only=True, tag="suspect_session"):
 
 
 class ExpireSession(Command, frozen=True, kw_only=True, tag="expire_session"):
-    """End a session: the leader saw no renewal newer than `renewal` for a TTL, or the node itself leaves (its own last
-    renewal). Refused if a newer renewal was applied. Gives back up to REAP_SLICE_MAX claims; repeat while the reply
-    says `remaining`."""
+    """End a session whose TTL has passed or whose node is leaving, and revoke up to REAP_SLICE_MAX claims.
+
+    Repeat while the reply has `remaining` set. Rejected if a renewal newer than `renewal` was applied.
+    """
 
     node: NodeId
     incarnation: Count
@@ -576,15 +607,14 @@ class ExpireSession(Command, frozen=True, kw_only=True, tag="expire_session"):
 
 
 class BucketMove(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+    """A new owner for a bucket, or None to leave it unowned."""
     bucket: int
     expected_epoch: int
     node: str | None
 
 
 class AssignBuckets(Command, frozen=True, kw_only=True, tag="assign_buckets"):
-    """Move buckets; each move is a compare-and-set on the bucket's epoch, which it raises by one. Verdict a move in
-    AssignReply.codes: ok | stale_epoch | unknown_session (the node has no live one) | draining | takes_no_buckets |
-    malformed."""
+    """Reassign buckets. Each move is a compare-and-set that increments the bucket's epoch."""
 
     moves: Annotated[tuple[BucketMove, ...], Meta(max_length=MOVES_MAX)]
 
@@ -632,7 +662,7 @@ AnyCommand = (
 
 
 class PlainReply(Reply, frozen=True, kw_only=True, tag="plain"):
-    """Nothing to add to the code."""
+    """A reply with only a code and a detail."""
 
 
 class JobReply(Reply, frozen=True, kw_only=True, tag="job"):
@@ -645,7 +675,7 @@ class JobReply(Reply, frozen=True, kw_only=True, tag="job"):
 
 
 class TeamReply(Reply, frozen=True, kw_only=True, tag="team"):
-    """code: ok | version_conflict | unknown_team | teams_limit; `version` is the one that the team has now."""
+    """code: ok | version_conflict | unknown_team | teams_limit. `version` is the team's current version."""
 
     version: int | None = None
 
@@ -657,23 +687,26 @@ class RunReply(Reply, frozen=True, kw_only=True, tag="run"):
 
 
 class LeaseReply(Reply, frozen=True, kw_only=True, tag="lease"):
-    """Until when the target may go unheard (None: the node that called it has not let go of the run yet)."""
+    """The lease expiry, or None if the attempt has not been detached yet."""
 
     until_ms: int | None = None
 
 
 class FireReply(Reply, frozen=True, kw_only=True, tag="fire"):
-    """codes: one an item: ok | not_due (compare-and-set failed) | stale_epoch | stale_version | clock_off |
-    backlog (so many runs that catch up are enough) | malformed."""
+    """One code per item: ok | not_due (compare-and-set failed) | stale_epoch | stale_version | clock_off | backlog (too
+    many catch-up runs) | malformed.
+    """
 
     codes: tuple[str, ...] = ()
 
 
 class SessionReply(Reply, frozen=True, kw_only=True, tag="session"):
+    """`remaining` is True if an ended session has more claims to revoke."""
     remaining: bool = False
 
 
 class AssignReply(Reply, frozen=True, kw_only=True, tag="assign"):
+    """One code per move: ok | stale_epoch | unknown_session | draining | takes_no_buckets | malformed."""
     codes: tuple[str, ...] = ()
 
 
@@ -693,46 +726,46 @@ AnyReply = (
     | SecretReply
 )
 
-REFUSALS = {
-    "malformed": "the command's bytes do not decode, or break a named limit",
+ERROR_CODES = {
+    "malformed": "the command cannot be decoded or exceeds a limit",
     "unknown_job": "no such job, or it is deleted",
     "internal_error": "the command raised an unexpected exception and was rolled back",
     "quarantined": "the job is quarantined",
     "unknown_run": "no such run",
-    "unknown_notification": "nothing is owed at this place: its delivery was reported before",
+    "unknown_notification": "no such notification, or this delivery attempt was already reported",
     "unknown_session": "no such session, or it has ended",
-    "draining": "the node's session is leaving",
-    "takes_no_buckets": "the node runs what others fired, and fires nothing itself",
+    "draining": "the node is draining",
+    "takes_no_buckets": "the node is a worker and owns no buckets",
     "unknown_team": "the team has no settings of its own",
-    "jobs_limit": "the team has as many jobs as it may have",
-    "teams_limit": "there are as many teams with settings as there may be",
+    "jobs_limit": "the team has reached its job limit",
+    "teams_limit": "the cluster has reached its team limit",
     "name_taken": "another job of the team has this name",
     "unknown_backfill": "no such backfill",
-    "backfills_limit": "there are as many backfills running as there may be",
-    "backlog": "so many runs that are not over are enough",
+    "backfills_limit": "the limit on running backfills is reached",
+    "backlog": "too many runs are waiting",
     "unknown_calendar": "no such calendar",
-    "calendar_in_use": "a job names the calendar",
-    "calendars_limit": "there are as many calendars as there may be",
+    "calendar_in_use": "a job uses the calendar",
+    "calendars_limit": "the cluster has reached its calendar limit",
     "token_required": "the cluster requires tokens and the caller presented none",
     "target_not_granted": "the team may not use this target type",
     "unknown_token": "no such token, or it is revoked",
     "token_name_taken": "another token has this name",
-    "tokens_limit": "there are as many tokens as there may be",
+    "tokens_limit": "the token limit is reached",
     "unknown_secret": "the team has no secret of this name",
-    "secrets_limit": "there are as many secrets as there may be",
+    "secrets_limit": "the secret limit is reached",
     "idempotency_conflict": "the idempotency key was used with another body",
     "version_conflict": "the version is not the expected one",
     "not_due": "the job's next tick is not the expected one",
-    "stale_epoch": "the bucket has been assigned anew",
+    "stale_epoch": "the bucket was reassigned",
     "stale_version": "the job was changed",
-    "clock_off": "the proposer's wall clock is too far from the cluster's",
+    "clock_off": "the proposer's wall clock is too far from the cluster clock",
     "stale_incarnation": "a newer incarnation of the proposer or session exists",
-    "stale_proposal": "the proposer has acknowledged this result before; it is no longer kept",
+    "stale_proposal": "the result was already acknowledged and is no longer kept",
     "renewed": "a newer renewal was applied",
     "no_deadline": "the run has another deadline, or none",
     "fenced": "the fencing token is not the run's current one",
-    "leased": "the lease of the run's target has not lapsed",
-    "illegal_state": "the run's state does not allow this move",
+    "leased": "the target's lease has not expired",
+    "illegal_state": "the run's state does not allow this transition",
 }
 
 

@@ -1,4 +1,4 @@
-"""The events of applying commands: hints for the node processes, which can rebuild what they need from the state."""
+"""Events emitted by apply. They are hints: a node that misses one can recover from the state."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ import msgspec
 
 from statemachine.model.records import Run, RunKind, RunState
 
-REASON_LENGTH_TOLD = 200
-"""Of a run's reason, in what watchers are told; the run has all of it."""
+EVENT_REASON_LENGTH_MAX = 200
+"""Longer reasons are truncated in `RunChange`. The run keeps the full text."""
 
 
 class RunClaimed(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="run_claimed"):
-    """To the holder's node: start this at release_ms."""
+    """Sent to the holder: start the run at `release_ms`."""
 
     run_id: str
     job_id: str
@@ -25,45 +25,44 @@ class RunClaimed(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag
     release_ms: int
     team: str = ""
     end_by_ms: int | None = None
-    """Until when the whole run may last: an attempt must not go beyond it."""
+    """Deadline of the whole run, which also limits each attempt."""
     start_by_ms: int | None = None
-    """Of a run that was never attempted: from then on it must not begin any more."""
+    """Start deadline, set only if the run has never started."""
     commit_start: bool = False
     retries: int = 0
     losses: int = 0
     has_started: bool = False
-    """These four are copied from the Run."""
 
 
 class StopRequested(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="stop_requested"):
-    """To the holder's node: end this claim now, and report what became of it."""
+    """Sent to the holder: stop the attempt and report its result."""
 
     run_id: str
     token: int
 
 
 class JobDeleted(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="job_deleted"):
-    """To every node: withdraw unstarted claims of this job."""
+    """Sent to every node: withdraw unstarted claims of this job."""
 
     job_id: str
 
 
 class JobUpdated(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="job_updated"):
-    """To every node: withdraw unstarted claims of this job that an earlier version made."""
+    """Sent to every node: withdraw unstarted claims of this job's earlier versions."""
 
     job_id: str
     version: int
 
 
 class SessionEnded(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="session_ended"):
-    """To every node (the ended one stops what it holds of that incarnation)."""
+    """Sent to every node. The session's own node stops the attempts of that incarnation."""
 
     node: str
     incarnation: int
 
 
 class SessionRenewed(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="session_renewed"):
-    """To every node: an open or renewal was applied, sent when the node's wall clock showed `wall_ms`."""
+    """Sent to every node: a session was opened or renewed at `wall_ms` on its node's clock."""
 
     node: str
     incarnation: int
@@ -72,25 +71,25 @@ class SessionRenewed(msgspec.Struct, frozen=True, kw_only=True, array_like=True,
 
 
 class BucketsMoved(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="buckets_moved"):
-    """To every node: the assignment changed; read it anew."""
+    """Sent to every node: reload the bucket assignment."""
 
 
 class DueChanged(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="due_changed"):
-    """To the owner of the bucket: a tick or timer at `at_ms` appeared outside the usual course (a new job, a retry)."""
+    """Sent to the bucket owner: a tick or timer was added at `at_ms`, for example by a new job or a retry."""
 
     at_ms: int
 
 
 class RunsPruned(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="runs_pruned"):
-    """To every node: forget the logs of these runs; each with its last attempt's number."""
+    """Sent to every node: delete the logs of these runs, given as (run id, last attempt number)."""
 
     runs: tuple[tuple[str, int], ...]
     by: str = ""
-    """The node that asked for it, and that is to see to what the nodes share: an object store is asked once."""
+    """The proposing node. Only this node deletes from shared storage, so the object store is called once."""
 
 
 class RunChange(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
-    """A run that came to be or moved on, as it is behind the apply."""
+    """A run that was created or changed, as of the end of the apply."""
 
     run_id: str
     job_id: str
@@ -104,13 +103,13 @@ class RunChange(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class RunsChanged(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag="runs_changed"):
-    """To whoever watches runs: all that one apply changed."""
+    """Sent to watchers: all runs that one apply changed."""
 
     changes: tuple[RunChange, ...]
 
 
 def change_of(run: Run) -> RunChange:
-    """What watchers are told of a run."""
+    """Return the summary of a run that is sent to watchers."""
     return RunChange(
         run_id=run.run_id,
         job_id=run.job_id,
@@ -120,5 +119,5 @@ def change_of(run: Run) -> RunChange:
         attempt=run.attempt,
         node=run.node,
         token=run.token,
-        reason=None if run.reason is None else run.reason[:REASON_LENGTH_TOLD],
+        reason=None if run.reason is None else run.reason[:EVENT_REASON_LENGTH_MAX],
     )

@@ -24,36 +24,36 @@ class AccessQueries(TeamQueries):
         return missing_grant(self._transaction, self._tables, job)
 
     def token(self, token_id: str) -> Token | None:
-        """The token of this id, expired or not; None for one that was revoked."""
+        """Return a token, even if it has expired. None if it is unknown or revoked."""
         if not 1 <= len(token_id) <= TOKEN_ID_LENGTH_MAX:
             return None
         value = self._get(self._tables.tokens, token_id.encode())
         return None if value is None else decode_token(value)
 
     def tokens(self, after: str | None = None) -> Iterator[Token]:
-        """In order of id, after this one."""
+        """Yield tokens in order of id, starting after `after`."""
         start = b"" if after is None else after[:TOKEN_ID_LENGTH_MAX].encode() + SEPARATOR
-        for _, value in self._under(self._tables.tokens, b"", start):
+        for _, value in self._scan_prefix(self._tables.tokens, b"", start):
             yield decode_token(value)
 
     def secret(self, team: str, name: str) -> Secret | None:
-        """A team's secret, sealed as it is kept."""
+        """Return a team's secret, still encrypted."""
         if not (1 <= len(team) <= TEAM_LENGTH_MAX and 1 <= len(name) <= SECRET_NAME_LENGTH_MAX):
             return None
         value = self._get(self._tables.secrets, secret_key(team, name))
         return None if value is None else decode_secret(value)
 
     def secrets(self, team: str | None = None, after: tuple[str, str] | None = None) -> Iterator[Secret]:
-        """A team's or everybody's, in order of team and name, after this one (team, name)."""
+        """Yield the secrets of one team or of all, in order of (team, name), starting after `after`."""
         prefix = b"" if team is None else team_prefix(team[:TEAM_LENGTH_MAX])
         start = b""
         if after is not None:
             start = secret_key(after[0][:TEAM_LENGTH_MAX], after[1][:SECRET_NAME_LENGTH_MAX]) + SEPARATOR
-        for _, value in self._under(self._tables.secrets, prefix, start):
+        for _, value in self._scan_prefix(self._tables.secrets, prefix, start):
             yield decode_secret(value)
 
     def audit_entries(self, before: int = INT_MAX) -> Iterator[AuditEntry]:
-        """Who changed what, newest first, from behind this number on."""
+        """Yield audit entries numbered below `before`, newest first."""
         cursor = self._transaction.cursor(db=self._tables.audit)
         found = cursor.prev() if cursor.set_range(U64.pack(before)) else cursor.last()
         while found:

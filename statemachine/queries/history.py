@@ -23,11 +23,11 @@ class HistoryQueries:
     _tables: Tables
 
     def job_stats(self, job_id: str) -> JobStats:
-        """The history of a job that exists, as far as it is settled: a second or two behind its runs."""
+        """Return the job's statistics, which lag its runs by a second or two."""
         return read_stats(self._transaction, self._tables, job_id)
 
     def notifications_until(self, horizon_ms: int) -> Iterator[Notification]:
-        """What is owed and is to be sent up to the horizon, the first first."""
+        """Yield the pending notifications due by `horizon_ms`, earliest first."""
         end = outbox_key(horizon_ms + 1, 0)
         for key, value in self._transaction.cursor(db=self._tables.outbox):
             if key >= end:
@@ -35,15 +35,15 @@ class HistoryQueries:
             yield decode_notification(value)
 
     def notifications_pending(self) -> int:
-        """How many notifications are owed."""
+        """Return the number of pending notifications."""
         return read_outbox(self._transaction, self._tables)[1]
 
     def deleted_jobs(self, after_id: str | None = None, limit: int = 50) -> list[Job]:
-        """Deleted jobs as they were last, in order of id, after `after_id`."""
+        """Return the last versions of deleted jobs in order of id, starting after `after_id`."""
         return list(islice(deleted_jobs(self._transaction, self._tables, after_id), limit))
 
     def find_expired(
         self, job: Job, keep: RetentionRule, now_ms: int, runs_max: int = PRUNED_RUNS_MAX
     ) -> ExpiredRecords:
-        """What of the job may go, if `keep` is how much of it stays; `now_ms` is the cluster's clock."""
+        """Return the job's records that have expired under `keep`. `now_ms` is the cluster clock."""
         return find_expired(self._transaction, self._tables, job, keep, now_ms, runs_max)

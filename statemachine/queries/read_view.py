@@ -1,4 +1,4 @@
-"""What can be asked of the state, as of one transaction."""
+"""Queries on the state, as of one read transaction."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ from statemachine.queries.jobs import JobQueries
 from statemachine.queries.repair import HealingQueries
 from statemachine.queries.upcoming import upcoming_ms
 from statemachine.recovery.rollback import commands_failed_at
-from statemachine.store.apply_context import NOBODY, read_clock_ms, read_counters
+from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_counters
 from statemachine.store.dead_letters import dead_run_ids
 from statemachine.store.digest import digest_of
 from statemachine.store.keys import (
@@ -60,7 +60,7 @@ from statemachine.store.keys import (
     job_backfill_key,
     pair_key,
     parse_run_id,
-    place_of,
+    row_suffix,
     row_prefix,
     row_run_id,
     session_prefix,
@@ -74,35 +74,35 @@ from statemachine.store.schedule_cursor import (
     next_tick,
     recorded_ticks,
     rows_before,
-    settled_until,
+    skipped_until,
 )
 from statemachine.store.tables import read_applied_index
 
 DuePlace = tuple[int, int, str]
-"""(at_ms, bucket, job id or run id): where an entry of `due` or `timers` stands."""
+"""The key of a row in `due`, `timers` or `deadlines`: (at_ms, bucket, job id or run id)."""
 
 
 class RunsPage(NamedTuple):
-    """Runs, newest first, and the `before_key` of the next page; None when there is no more."""
+    """A page of runs, newest first. `next_key` is the `before_key` of the next page, or None on the last."""
 
     items: list[Run]
     next_key: str | None
 
 
 class ReadView(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
-    """Queries on one transaction. Valid until the transaction ends; ids that cannot exist are simply not found."""
+    """A consistent view of the state, valid until its transaction ends. Malformed ids are treated as not found."""
 
     def applied_index(self) -> int:
         return read_applied_index(self._transaction, self._tables)
 
     def digest(self) -> str:
-        """Fingerprint of the whole state; reads all of it."""
+        """Return a digest of the whole state. This reads every table."""
         return digest_of(self._transaction, self._tables)
 
-    # --- jobs
+    # Jobs
 
     def job(self, job_id: str) -> Job | None:
-        """The job; a deleted one as it was last, with `deleted_ms`."""
+        """Return a job. A deleted job is returned in its last version, with `deleted_ms` set."""
         if not 1 <= len(job_id) <= JOB_ID_LENGTH_MAX:
             return None
         value = self._get(self._tables.jobs, job_id.encode())
@@ -111,7 +111,7 @@ class ReadView(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
         return last_version(self._transaction, self._tables, job_id)
 
     def job_version(self, job_id: str, version: int) -> Job | None:
-        """The job as it was at a version: the current one, or one of the last few before it."""
+        """Return a version of a job, or None if it is no longer kept."""
         job = self.job(job_id)
         if job is None or job.version == version:
             return job
@@ -119,29 +119,29 @@ class ReadView(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
         return None if value is None else decode_job(value)
 
     def next_run_ms(self, job_id: str) -> int | None:
-        """The tick that a live job stands at; None if no tick is to come."""
+        """Return the job's next unfired tick, or None if it has none."""
         job = self.job(job_id)
         if job is None or job.deleted_ms is not None or job.quarantine is not None:
             return None
         return next_tick(self._transaction, self._tables, job)
 
     def upcoming_ms(self, job: Job) -> int | None:
-        """When a live job runs next, runs that were made ahead among it; by the cluster's clock."""
+        """Return when a live job next runs, including runs created ahead of time."""
         return upcoming_ms(self._transaction, self._tables, job, self.clock_ms() or 0)
 
     def first_unrecorded_ms(self, job_id: str) -> int | None:
-        """The first tick of a live job that has neither a run nor a skip; of a paused one, where its pause begins."""
+        """Return a live job's first tick that has neither a run nor a skip record."""
         job = self.job(job_id)
         if job is None or job.deleted_ms is not None:
             return None
         return first_unrecorded(self._transaction, self._tables, job)
 
     def skipped_until_ms(self, job_id: str, from_ms: int) -> int | None:
-        """The end of the job's last range of skipped ticks, if that is not before `from_ms`: it cannot go on there."""
-        return settled_until(self._transaction, self._tables, self.run, job_id, from_ms)
+        """Return the end of the job's last skipped range, or None if it ends before `from_ms`."""
+        return skipped_until(self._transaction, self._tables, self.run, job_id, from_ms)
 
     def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
-        """Due times of the job's scheduled records from `from_ms` on."""
+        """Return the due times of the job's scheduled records from `from_ms` on."""
         return recorded_ticks(self._transaction, self._tables, job_id, from_ms)
 
     def backfill(self, backfill_id: str) -> Backfill | None:
@@ -151,24 +151,24 @@ class ReadView(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
         return None if value is None else decode_backfill(value)
 
     def backfills_of(self, job_id: str, after: str | None = None) -> Iterator[Backfill]:
-        """The job's backfills, oldest first, after this one."""
+        """Yield the job's backfills, oldest first, starting after `after`."""
         prefix = job_backfill_key(job_id[:JOB_ID_LENGTH_MAX], "")
         start = prefix if after is None else prefix + after[:NONCE_LENGTH_MAX].encode() + SEPARATOR
-        for key, _ in self._under(self._tables.job_backfills, prefix, start):
+        for key, _ in self._scan_prefix(self._tables.job_backfills, prefix, start):
             found = self.backfill(key[len(prefix) :].decode())
             assert found is not None, "a listed backfill must exist"
             yield found
 
     def active_backfills(self) -> Iterator[Backfill]:
-        """Those that are running, of all jobs."""
-        for key, _ in self._under(self._tables.active_backfills, b""):
+        """Yield the running backfills of all jobs."""
+        for key, _ in self._scan_prefix(self._tables.active_backfills, b""):
             found = self.backfill(key.decode())
             assert found is not None, "an active backfill must exist"
             yield found
 
     def backfill_outstanding(self, backfill_id: str) -> int:
-        """How many of its runs are not over."""
-        return sum(1 for _ in self._under(self._tables.backfill_runs, backfill_id.encode() + SEPARATOR))
+        """Return the number of unfinished runs of a backfill."""
+        return sum(1 for _ in self._scan_prefix(self._tables.backfill_runs, backfill_id.encode() + SEPARATOR))
 
     def calendar(self, name: str) -> Calendar | None:
         if not 1 <= len(name) <= CALENDAR_NAME_LENGTH_MAX:
@@ -177,39 +177,38 @@ class ReadView(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
         return None if value is None else decode_calendar(value)
 
     def calendars(self, after: str | None = None) -> Iterator[Calendar]:
-        """In order of name, after this one."""
+        """Yield calendars in order of name, starting after `after`."""
         start = b"" if after is None else after[:CALENDAR_NAME_LENGTH_MAX].encode() + SEPARATOR
-        for _, value in self._under(self._tables.calendars, b"", start):
+        for _, value in self._scan_prefix(self._tables.calendars, b"", start):
             yield decode_calendar(value)
 
     def idempotency_entry(self, team: str, key: str) -> IdempotencyEntry | None:
-        """What an idempotency key of a team made; perhaps longer ago than keys count (IDEMPOTENCY_KEPT_MS)."""
+        """Return the record of a team's idempotency key. It may be older than IDEMPOTENCY_KEPT_MS."""
         value = self._get(self._tables.idempotency, pair_key(team, key))
         return None if value is None else decode_idempotency(value)
 
-    # --- what is to be done, and when
+    # Ticks, timers and deadlines
 
     def due_until(
         self, horizon_ms: int, limit: int | None = None, after: DuePlace | None = None
     ) -> Iterator[tuple[int, int, str, DueEntry]]:
-        """(due_ms, bucket, job id, entry) of ticks up to the horizon, in order of time; `after` goes on from a
-        place."""
+        """Yield (due_ms, bucket, job id, entry) for ticks up to `horizon_ms` in time order, starting after `after`."""
         for place, value in self._until(self._tables.due, horizon_ms, limit, after):
             yield (*place, decode_due(value))
 
     def timers_until(
         self, horizon_ms: int, limit: int | None = None, after: DuePlace | None = None
     ) -> Iterator[tuple[int, int, str, TimerEntry]]:
-        """(at_ms, bucket, run id, entry) of runs to be released up to the horizon, in order of time."""
+        """Yield (at_ms, bucket, run id, entry) for timers up to `horizon_ms` in time order, starting after `after`."""
         for place, value in self._until(self._tables.timers, horizon_ms, limit, after):
             yield (*place, decode_timer(value))
 
     def deadlines_until(self, horizon_ms: int) -> Iterator[DuePlace]:
-        """(at_ms, bucket, run id) of runs to be ended up to the horizon, in order of time."""
+        """Yield (at_ms, bucket, run id) for deadlines up to `horizon_ms` in time order."""
         for place, _ in self._until(self._tables.deadlines, horizon_ms, None, None):
             yield place
 
-    # --- runs
+    # Runs
 
     def run(self, run_id: str) -> Run | None:
         if parse_run_id(run_id) is None:
@@ -226,9 +225,10 @@ class ReadView(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
         before_key: str | None = None,
         limit: int = 50,
     ) -> RunsPage:
-        """The job's runs of every kind, newest first: due from `from_ms` (inclusive) to `to_ms` (exclusive), in one of
-        `states` (none: any), older than the run id `before_key`. A page may be short of `limit` and still have a
-        next."""
+        """Return a page of the job's runs due in [`from_ms`, `to_ms`), newest first, before the run id `before_key`.
+
+        Empty `states` matches any state. A page may be shorter than `limit` and still have a successor.
+        """
         items: list[Run] = []
         last = None
         for scanned, run_id in enumerate(self._run_ids(job_id, to_ms, before_key)):
@@ -245,94 +245,96 @@ class ReadView(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
     def dead_runs(
         self, team: str | None = None, job_id: str | None = None, before_key: str | None = None, limit: int = 50
     ) -> RunsPage:
-        """Of a team, of all, or of one job of the team; the latest due first, older than the run id `before_key`."""
+        """Return a page of dead runs, newest first, before the run id `before_key`, optionally of one team or job."""
         run_ids = list(islice(dead_run_ids(self._transaction, self._tables, team, job_id, before_key), limit + 1))
         items = [self._existing_run(run_id) for run_id in run_ids[:limit]]
         return RunsPage(items, items[-1].run_id if len(run_ids) > limit else None)
 
     def claims_of(self, node: str, incarnation: int) -> Iterator[tuple[str, int]]:
-        """(run id, token) of what a session holds, in order of due time."""
+        """Yield (run id, token) for a session's claims, in order of due time."""
         prefix = session_prefix(node, incarnation)
-        for key, value in self._under(self._tables.claims, prefix):
+        for key, value in self._scan_prefix(self._tables.claims, prefix):
             yield key[len(prefix) :].decode(), int(U64.unpack(value)[0])
 
     def stops_of(self, node: str, incarnation: int) -> Iterator[tuple[str, int]]:
-        """(run id, token) of what a session holds and is to end."""
+        """Yield (run id, token) for a session's claims that must be stopped."""
         prefix = session_prefix(node, incarnation)
-        for key, value in self._under(self._tables.stops, prefix):
+        for key, value in self._scan_prefix(self._tables.stops, prefix):
             yield key[len(prefix) :].decode(), int(U64.unpack(value)[0])
 
     def claims_of_job(self, job_id: str) -> Iterator[str | None]:
-        """Run ids of the job's claims, whoever holds them. It goes through all claims of the cluster, which its slots
-        bound: for each one of another job there is a None, so that the reader may rest."""
+        """Yield the ids of the job's claimed runs.
+
+        This scans all claims, and yields None for each claim of another job so that the caller can pause.
+        """
         middle = b"-" + job_id.encode()
-        for key, _ in self._under(self._tables.claims, b""):
+        for key, _ in self._scan_prefix(self._tables.claims, b""):
             run_id = key[key.index(SEPARATOR) + 1 + U64.size :]
             is_jobs = run_id[12:].startswith(middle) and run_id[12 + len(middle) :][:1] in (b"", b"-")
             yield run_id.decode() if is_jobs else None
 
     def queue_depth(self) -> list[int]:
-        """How many runs wait for a session with room, by priority (0..9)."""
+        """Return the number of runs in the ready queue, indexed by priority (0-9)."""
         return read_depth(self._transaction, self._tables)
 
-    # --- sessions and buckets
+    # Sessions and buckets
 
     def session(self, node: str) -> Session | None:
-        """The node's last session, live or not."""
+        """Return the node's latest session, live or not."""
         if not 1 <= len(node) <= NODE_LENGTH_MAX:
             return None
         value = self._get(self._tables.sessions, node.encode())
         return None if value is None else decode_session(value)
 
     def sessions(self) -> list[Session]:
-        """Every node's last session, live or not, in order of node id."""
-        return [decode_session(value) for _, value in self._under(self._tables.sessions, b"")]
+        """Return each node's latest session, live or not, in order of node id."""
+        return [decode_session(value) for _, value in self._scan_prefix(self._tables.sessions, b"")]
 
     def ended_sessions(self) -> list[tuple[str, int]]:
-        """(node, incarnation) of sessions whose claims are still to be given back: ExpireSession goes on with them."""
-        return [split_session_key(key) for key, _ in self._under(self._tables.ended_sessions, b"")]
+        """Return (node, incarnation) for ended sessions that still have claims to revoke."""
+        return [split_session_key(key) for key, _ in self._scan_prefix(self._tables.ended_sessions, b"")]
 
     def buckets(self) -> list[BucketOwner]:
-        """The owner of every bucket, by bucket."""
+        """Return the owners of all buckets, indexed by bucket."""
         cursor = self._transaction.cursor(db=self._tables.buckets)
         values = list(cursor.iternext(keys=False))
         decoded = {value: decode_bucket(value) for value in dict.fromkeys(values)}
-        if len(values) == BUCKETS:  # from the first assignment on: the keys say nothing then
+        if len(values) == BUCKETS:  # every bucket has a row, so the keys need not be read
             return [decoded[value] for value in values]
-        return [decoded.get(cursor.get(U16.pack(bucket)), NOBODY) for bucket in range(BUCKETS)]
+        return [decoded.get(cursor.get(U16.pack(bucket)), NO_OWNER) for bucket in range(BUCKETS)]
 
     def clock_ms(self) -> int | None:
-        """The cluster's clock as of the last command; None before the first session."""
+        """Return the cluster clock as of the last command, or None before the first session."""
         return read_clock_ms(self._transaction, self._tables)
 
     def counters(self) -> Counters:
-        dead = {key.decode(): U64.unpack(value)[0] for key, value in self._under(self._tables.dead_counts, b"")}
+        dead = {key.decode(): U64.unpack(value)[0] for key, value in self._scan_prefix(self._tables.dead_counts, b"")}
         return replace(read_counters(self._transaction, self._tables), dead_by_team=dead)
 
     def commands_failed_at(self, index: int) -> int | None:
         """Return `Counters.commands_failed` as of a past log index, or None if it is no longer known."""
         return commands_failed_at(self._transaction, self._tables, index)
 
-    # --- how
+    # Helpers
 
     def _until(
         self, table: Any, horizon_ms: int, limit: int | None, after: DuePlace | None
     ) -> Iterator[tuple[DuePlace, bytes]]:
         start = b"" if after is None else due_key(*after) + b"\0"
-        for key, value in islice(self._under(table, b"", start), limit):
+        for key, value in islice(self._scan_prefix(table, b"", start), limit):
             place = split_due_key(key)
             if place[0] > horizon_ms:
                 return
             yield place, value
 
     def _run_ids(self, job_id: str, to_ms: int | None, before_key: str | None) -> Iterator[str]:
-        """Ids of the job's runs, newest first: scheduled ticks and other runs, merged."""
+        """Yield the ids of the job's runs of all kinds, newest first."""
         if not 1 <= len(job_id) <= JOB_ID_LENGTH_MAX:
             return iter(())
         ends = [] if to_ms is None else [U64.pack(min(max(to_ms, 0), TIME_MS_MAX + 1))]
         before = None if before_key is None else parse_run_id(before_key)
         if before is not None:
-            ends.append(place_of(before))
+            ends.append(row_suffix(before))
         return merge(*(self._rows(job_id, scheduled, ends) for scheduled in (True, False)), reverse=True)
 
     def _rows(self, job_id: str, scheduled: bool, ends: list[bytes]) -> Iterator[str]:

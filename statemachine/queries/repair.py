@@ -1,28 +1,28 @@
-"""What can be asked of the state about what rests past its deadline: the part of a snapshot that the healer goes by."""
+"""Scan a table for stuck or inconsistent rows, outside apply."""
 
 from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from statemachine.cluster.stuck import Sight, fault_at
+from statemachine.cluster.stuck import Inspector, find_defect
 from statemachine.model.records import FINAL_STATES, BucketOwner, Job, Record, Run, RunKind, RunState, Session
 from statemachine.protocol.codec import decode_bucket, decode_job, decode_run, decode_session, decoder_of
 from statemachine.protocol.commands import RepairTable
 from statemachine.recovery.errors import is_local_error
-from statemachine.store.apply_context import NOBODY, read_clock_ms
+from statemachine.store.apply_context import NO_OWNER, read_clock_ms
 from statemachine.store.keys import U16, U64
 from statemachine.store.tables import Tables
 
 
 class RepairScan(NamedTuple):
-    """Rows that were looked at: the keys of those that are to be healed, and the last key; None: there are no more."""
+    """The keys that need repair, and the last key scanned (None at the end of the table)."""
 
     keys: list[bytes]
     last_key: bytes | None
 
 
 class RunHead(Record, frozen=True, kw_only=True):
-    """The beginning of a Run: to tell what is over from what is not, a fifth of the time is enough."""
+    """The leading fields of a Run: enough to read its state, at a fifth of the decoding cost."""
 
     run_id: str
     job_id: str
@@ -45,30 +45,32 @@ class HealingQueries:
     _tables: Tables
 
     def find_stuck(
-        self, place: RepairTable, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
+        self, table: RepairTable, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
     ) -> RepairScan:
-        """What is not as it should be among the next rows of a table, after this key; at most so many. `until_ms`: of a
-        table in order of time, only what is older."""
+        """Scan up to `rows_max` rows after `after_key`, and return at most `keys_max` keys that need repair.
+
+        In a table ordered by time, the scan ends at `until_ms`.
+        """
         clock_ms = read_clock_ms(self._transaction, self._tables)
-        cursor = self._transaction.cursor(db=getattr(self._tables, place))
+        cursor = self._transaction.cursor(db=getattr(self._tables, table))
         keys: list[bytes] = []
         last_key = None
         if clock_ms is None:
             return RepairScan(keys, None)
-        sight = self._sight(clock_ms)
+        inspector = self._inspector(clock_ms)
         found = cursor.set_range(b"" if after_key is None else after_key + b"\0")
         for _ in range(rows_max):
             if not found or (until_ms is not None and U64.unpack_from(cursor.key())[0] > until_ms):
                 return RepairScan(keys, None)
             last_key = cursor.key()
-            if _is_resting(sight, place, last_key, cursor.value()):
+            if _is_stuck(inspector, table, last_key, cursor.value()):
                 keys.append(last_key)
                 if len(keys) == keys_max:
                     break
             found = cursor.next()
         return RepairScan(keys, last_key)
 
-    def _sight(self, clock_ms: int) -> Sight:
+    def _inspector(self, clock_ms: int) -> Inspector:
         def get(table: Any, key: bytes) -> Any:
             return self._transaction.get(key, db=table)
 
@@ -86,9 +88,9 @@ class HealingQueries:
 
         def owner(bucket: int) -> BucketOwner:
             value = get(self._tables.buckets, U16.pack(bucket))
-            return NOBODY if value is None else decode_bucket(value)
+            return NO_OWNER if value is None else decode_bucket(value)
 
-        return Sight(
+        return Inspector(
             transaction=self._transaction,
             tables=self._tables,
             clock_ms=clock_ms,
@@ -96,16 +98,16 @@ class HealingQueries:
             job=job,
             session=session,
             owner=owner,
-            waits=lambda key: get(self._tables.waiting, key) is not None,
+            is_waiting=lambda key: get(self._tables.waiting, key) is not None,
         )
 
 
-def _is_resting(sight: Sight, place: RepairTable, key: bytes, value: bytes) -> bool:
-    if place == "runs" and _decode_head(value).state in FINAL_STATES:
+def _is_stuck(inspector: Inspector, table: RepairTable, key: bytes, value: bytes) -> bool:
+    if table == "runs" and _decode_head(value).state in FINAL_STATES:
         return False
     try:
-        return fault_at(sight, place, key) is not None
+        return find_defect(inspector, table, key) is not None
     except Exception as error:
         if is_local_error(error):
             raise
-        return True  # Heal repeats the check during apply, where the same exception quarantines the job.
+        return True  # Repair repeats the check during apply, where the exception quarantines the job.

@@ -23,7 +23,7 @@ class TeamQueries:
         self._tables = tables
 
     def team(self, team: str) -> Team | None:
-        """The team's settings; None if it has none of its own."""
+        """Return the team's settings, or None if it uses the defaults."""
         if not 1 <= len(team) <= TEAM_LENGTH_MAX:
             return None
         value = self._get(self._tables.teams, team.encode())
@@ -33,11 +33,11 @@ class TeamQueries:
         return read_use(self._transaction, self._tables, team[:TEAM_LENGTH_MAX] or " ")
 
     def team_names(self, after: str | None = None) -> Iterator[str]:
-        """Every team that has settings, jobs or claims, in order, after this one."""
+        """Yield, in order and starting after `after`, the teams that have settings, jobs or claims."""
         start = b"" if after is None else team_prefix(after[:TEAM_LENGTH_MAX])
         tables = (self._tables.teams, self._tables.team_use)
         last = None
-        for key, _ in merge(*(self._under(table, b"", start) for table in tables)):
+        for key, _ in merge(*(self._scan_prefix(table, b"", start) for table in tables)):
             if key != last:
                 yield key.decode()
             last = key
@@ -54,15 +54,15 @@ class TeamQueries:
 
     def need_depth(self, need: bytes, limit: int) -> int:
         """Count the runs that wait with this need, up to the limit."""
-        return sum(1 for _ in islice(self._under(self._tables.waiting, need), limit))
+        return sum(1 for _ in islice(self._scan_prefix(self._tables.waiting, need), limit))
 
     def unmatched_depth(self, limit: int) -> int:
         """Count the runs that wait for a tag that no node has, up to the limit."""
-        return sum(1 for _ in islice(self._under(self._tables.waiting, b"", UNMATCHED_START), limit))
+        return sum(1 for _ in islice(self._scan_prefix(self._tables.waiting, b"", UNMATCHED_START), limit))
 
     def slow_targets(self) -> list[str]:
         """Return the names of slow targets, once per team, among the first RUNS_SCAN_MAX scores."""
-        rows = islice(self._under(self._tables.targets, b""), RUNS_SCAN_MAX)
+        rows = islice(self._scan_prefix(self._tables.targets, b""), RUNS_SCAN_MAX)
         scores = [decode_target_score(value) for _, value in rows]
         return sorted(score.target for score in scores if score.slow)
 
@@ -72,8 +72,8 @@ class TeamQueries:
         value: bytes | None = self._transaction.get(key, db=table)
         return value
 
-    def _under(self, table: Any, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Entries whose keys begin with the prefix, in order, from the key `start`."""
+    def _scan_prefix(self, table: Any, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        """Yield the rows whose keys start with `prefix`, in order, from the key `start`."""
         cursor = self._transaction.cursor(db=table)
         if cursor.set_range(max(prefix, start)):
             for entry in cursor:

@@ -1,4 +1,4 @@
-"""When a job runs next, as people are shown it: ticks that are near have become runs already, ahead of their time."""
+"""Compute the next run time shown to users, which includes runs already created ahead of time."""
 
 from __future__ import annotations
 
@@ -11,13 +11,12 @@ from statemachine.store.schedule_cursor import next_tick
 from statemachine.store.tables import Tables
 
 RUNS_AHEAD_MAX = 100
-"""Of a job, that are looked at: a minute and a half of one that runs every second. Nearly always it is the first."""
+"""Runs scanned per job: enough for a job that fires every second, 90 s ahead. The first one nearly always matches."""
 _UNSTARTED = (RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED)
 
 
 def upcoming_ms(transaction: Any, tables: Tables, job: Job, now_ms: int) -> int | None:
-    """When the first run of a live job is due that was made ahead and has not started; else the tick that it stands at.
-    None: no tick is to come, or the job is paused."""
+    """Return the due time of the job's first unstarted future run, or else its next tick. None if it has neither."""
     if job.paused_ms is not None or job.quarantine is not None:
         return None
     prefix = row_prefix(job.job_id, scheduled=True)

@@ -1,4 +1,4 @@
-"""Classify unexpected exceptions: a local fault stops one node, and any other is a bug that must be contained."""
+"""Classify unexpected exceptions: a local error stops one node, and any other is a bug that must be contained."""
 
 from __future__ import annotations
 

@@ -15,11 +15,11 @@ from statemachine.protocol.commands import JobReply, ReleaseQuarantine
 from statemachine.protocol.events import RunsChanged, StopRequested, change_of
 from statemachine.recovery.errors import best_effort
 from statemachine.runs.indexes import rows_of
-from statemachine.runs.lifecycle import hold, is_held, occupy
+from statemachine.runs.lifecycle import hold, is_held, count_detached
 from statemachine.runs.max_runs import refund
 from statemachine.store.apply_context import WATCHERS, ApplyContext
 from statemachine.store.keys import bucket_of, dead_key, due_key
-from statemachine.store.schedule_cursor import next_tick, stand_at, tell_owner
+from statemachine.store.schedule_cursor import next_tick, set_next_due, notify_bucket_owner
 
 QUARANTINED = "quarantined"
 """Reply code of a rejected command, and the reason of an aborted run."""
@@ -54,8 +54,8 @@ def release_quarantine(ctx: ApplyContext, command: ReleaseQuarantine) -> JobRepl
         ctx.put_job(job)
         due_ms = next_tick(ctx.transaction, ctx.tables, job)
         if due_ms is not None:
-            stand_at(ctx, job, due_ms)
-            tell_owner(ctx, job.job_id, due_ms)
+            set_next_due(ctx, job, due_ms)
+            notify_bucket_owner(ctx, job.job_id, due_ms)
     return JobReply(job_id=job.job_id, version=job.version)
 
 
@@ -71,7 +71,7 @@ def abort_run(ctx: ApplyContext, run_id: str) -> None:
     run = ctx.run(run_id)
     if run is None or run.state in FINAL_STATES:
         return
-    with best_effort():  # The healer removes any rows that remain, after the release.
+    with best_effort():  # Repair removes any remaining rows after the quarantine is released.
         _remove_index_rows(ctx, run)
     if run.budget_id is not None and not run.attempts and not is_held(run) and run.lease is None:
         with best_effort():
@@ -90,7 +90,7 @@ def abort_run(ctx: ApplyContext, run_id: str) -> None:
     ctx.put_run(dead)
     with best_effort():
         ctx.emit(WATCHERS, RunsChanged(changes=(change_of(dead),)))
-    ctx.note_ending(RollupEntry(run_id=run_id, kind="ended", state=dead.state, at_ms=ctx.now_ms, reason=QUARANTINED))
+    ctx.add_rollup_entry(RollupEntry(run_id=run_id, kind="ended", state=dead.state, at_ms=ctx.now_ms, reason=QUARANTINED))
     ctx.transaction.put(dead_key(run.team, run_id), b"", db=ctx.tables.dead_runs)
     ctx.count("runs_dead")
     ctx.count_dead(run.team)
@@ -106,4 +106,4 @@ def _remove_index_rows(ctx: ApplyContext, run: Run) -> None:
             ctx.emit(run.node, StopRequested(run_id=run.run_id, token=run.token))
             hold(ctx, run, -1)
         elif table == "timers":
-            occupy(ctx, run, -1)
+            count_detached(ctx, run, -1)

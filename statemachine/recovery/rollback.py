@@ -55,7 +55,7 @@ class Entry:
         self.events: list[Event] = []
 
     def run(self, step: Callable[[ApplyContext], T]) -> T:
-        """Run a step atomically. Raise StepFailed for a bug; local faults propagate unchanged."""
+        """Run a step atomically. Raise StepFailed for a bug; local errors propagate unchanged."""
         with self._environment.begin(write=True, parent=self._transaction) as transaction:
             ctx = ApplyContext(transaction, self._tables, self._proposer)
             try:
@@ -106,7 +106,7 @@ class Recovery:
 
         def prepared(ctx: ApplyContext) -> T:
             ctx.deferred = deferred
-            ctx.hear(self.proposer_ms)
+            ctx.observe_clock(self.proposer_ms)
             return step(ctx)
 
         result = self._entry.run(prepared)

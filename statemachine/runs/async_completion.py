@@ -1,10 +1,8 @@
-"""Asynchronous completion: the target takes the attempt over (HTTP 202), and reports its end itself, to any node.
+"""Asynchronous completion: the target accepts an attempt (HTTP 202) and later reports its result to any node.
 
-From Detach on no session holds the run: the node that called the target may die, and the slot is free. What the target
-holds is a lease of its own: `heartbeat_ms` from each Heartbeat, at most to the end of the attempt's timeout. It stands
-in `timers`; the owner of the bucket proposes Release then, and the attempt ends timed_out.
-
-The lease is judged on the cluster's clock, which lags behind a right one (clock.py): it lapses late rather than early.
+After Detach, no session holds the run, so its slot is free and the node may fail. The target holds a lease instead,
+which each Heartbeat extends up to the attempt's timeout. When the lease expires, the bucket owner proposes Release and
+the attempt ends `timed_out`. Leases use the cluster clock, so they expire late rather than early.
 """
 
 from __future__ import annotations
@@ -13,9 +11,9 @@ import msgspec
 
 from statemachine.model.limits import DETAIL_LENGTH_MAX, TIME_MS_MAX
 from statemachine.model.records import Attempt, AttemptOutcome, Lease, Run, RunState
-from statemachine.model.transitions import Move
+from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import Complete, Detach, Heartbeat, LeaseReply, PlainReply, Reply
-from statemachine.runs.attempts import OK, as_may_be, end_attempt, held_run, retry_at_ms
+from statemachine.runs.attempts import OK, clamp_time, end_attempt, held_run, retry_at_ms
 from statemachine.runs.cancel import end_stopped
 from statemachine.runs.lifecycle import change
 from statemachine.store.apply_context import ApplyContext
@@ -24,13 +22,13 @@ COMPLETIONS = (AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED)
 
 
 def detach(ctx: ApplyContext, command: Detach) -> Reply:
-    """The holder lets go; a repeat changes nothing."""
-    run = held_run(ctx, command, Move.DETACH)
+    """Replace the holder's claim with a lease for the target. Idempotent."""
+    run = held_run(ctx, command, Transition.DETACH)
     if isinstance(run, Reply):
         return run
-    fields = {"started_ms": as_may_be(ctx, run, command.started_ms), "log_bytes": command.log_bytes}
+    fields = {"started_ms": clamp_time(ctx, run, command.started_ms), "log_bytes": command.log_bytes}
     if run.stop is not None:
-        end_stopped(ctx, run, is_under_way=True, finished_ms=ctx.now_ms, **fields)
+        end_stopped(ctx, run, in_progress=True, finished_ms=ctx.now_ms, **fields)
     elif run.lease is None:
         ends_ms = min(ctx.now_ms + command.left_ms, TIME_MS_MAX)
         lease = Lease(
@@ -39,12 +37,12 @@ def detach(ctx: ApplyContext, command: Detach) -> Reply:
             heartbeat_ms=command.heartbeat_ms,
             backoff_ms=command.backoff_ms,
         )
-        change(ctx, run, Move.DETACH, lease=lease, session=None, ahead=False, **fields)
+        change(ctx, run, Transition.DETACH, lease=lease, session=None, ahead=False, **fields)
     return OK
 
 
 def heartbeat(ctx: ApplyContext, command: Heartbeat) -> Reply:
-    """Extend the lease; never shorten it, whatever the sender's clock."""
+    """Extend the lease. It is never shortened, whatever the sender's clock says."""
     run = _attempted_run(ctx, command)
     if isinstance(run, Reply):
         return run
@@ -53,14 +51,14 @@ def heartbeat(ctx: ApplyContext, command: Heartbeat) -> Reply:
     lease = run.lease
     until_ms = max(lease.until_ms, min(ctx.now_ms + lease.heartbeat_ms, lease.ends_ms))
     progress = lease.progress if command.progress is None else command.progress[:DETAIL_LENGTH_MAX]
-    change(ctx, run, Move.EXTEND, lease=msgspec.structs.replace(lease, until_ms=until_ms, progress=progress))
+    change(ctx, run, Transition.EXTEND, lease=msgspec.structs.replace(lease, until_ms=until_ms, progress=progress))
     return LeaseReply(until_ms=until_ms)
 
 
 def complete(ctx: ApplyContext, command: Complete) -> Reply:
-    """The attempt's end, from whoever was called with its token."""
+    """End an attempt with the result that its target reported."""
     if command.outcome not in COMPLETIONS:
-        return PlainReply(code="malformed", detail="a target completes an attempt as succeeded or failed")
+        return PlainReply(code="malformed", detail="outcome must be succeeded or failed")
     before = ctx.run(command.run_id)
     if before is not None and _is_repeat(before, command):
         return OK
@@ -74,10 +72,10 @@ def complete(ctx: ApplyContext, command: Complete) -> Reply:
     return OK
 
 
-def lapse(ctx: ApplyContext, run: Run) -> Reply:
-    """End the attempt of a target that has not been heard in time, or has used up its timeout."""
+def expire_lease(ctx: ApplyContext, run: Run) -> Reply:
+    """Time out a detached attempt if its lease has expired."""
     lease, clock_ms = run.lease, ctx.clock_ms
-    assert lease is not None and clock_ms is not None, "a lease began in a session, whose clock is known"
+    assert lease is not None and clock_ms is not None, "a lease implies a session, so the clock is known"
     if clock_ms < lease.until_ms:
         return PlainReply(code="leased")
     detail = "no heartbeat in time" if lease.until_ms < lease.ends_ms else "not completed within timeout_s"
@@ -87,13 +85,15 @@ def lapse(ctx: ApplyContext, run: Run) -> Reply:
 
 
 def _attempted_run(ctx: ApplyContext, command: Heartbeat | Complete) -> Run | Reply:
-    """The run, if the token's attempt is under way; else the refusal. Whatever comes from an attempt that is over is
-    fenced (I3), and so is what comes before it began."""
+    """Return the run if the token's attempt is in progress, or else an error reply.
+
+    Reports before the attempt's release time or after its end are fenced.
+    """
     run = ctx.run(command.run_id)
     if run is None:
         return PlainReply(code="unknown_run")
-    is_begun = run.state is RunState.RUNNING or (run.state is RunState.CLAIMED and run.release_ms <= ctx.now_ms)
-    if run.token != command.token or not is_begun:
+    in_progress = run.state is RunState.RUNNING or (run.state is RunState.CLAIMED and run.release_ms <= ctx.now_ms)
+    if run.token != command.token or not in_progress:
         ctx.count("fenced_writes")
         return PlainReply(code="fenced", detail=run.state.value)
     return run

@@ -1,8 +1,8 @@
-"""Deadlines of runs: when one must have begun, and how long one may take, whatever becomes of its attempts.
+"""Enforce start deadlines and run timeouts.
 
-`start_by_ms` counts from the release, for what has not begun: scheduled, waiting, parked. `end_by_ms` counts from the
-first claim. lifecycle.py keeps whichever comes next in `deadlines`; the bucket's owner proposes Deadline then, and it
-is judged by the cluster's clock, which lags behind a right one (clock.py): late rather than early.
+`start_by_ms` counts from the release and applies to unstarted runs. `end_by_ms` counts from the first claim. The next
+one is indexed in `deadlines`, and the bucket owner proposes Deadline when it passes. Deadlines use the cluster clock,
+so they pass late rather than early.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from statemachine.model.limits import TIME_MS_MAX
 from statemachine.model.records import Job, Run, SkipReason
 from statemachine.protocol.commands import Deadline, PlainReply, Reply
 from statemachine.runs.cancel import RUN_TIMEOUT, stop
-from statemachine.runs.lifecycle import deadline_ms, is_unbegun, skip
+from statemachine.runs.lifecycle import deadline_ms, is_unstarted, skip
 from statemachine.store.apply_context import ApplyContext
 
 
@@ -31,22 +31,21 @@ def deadline(ctx: ApplyContext, command: Deadline) -> Reply:
 
 
 def enforce(ctx: ApplyContext, run: Run) -> None:
-    """End a run whose deadline has passed, now or as soon as its holder lets go of it."""
-    if is_late_to_begin(ctx, run):
+    """Skip a run that missed its start deadline, or stop one that exceeded its run timeout."""
+    if missed_start_deadline(ctx, run):
         skip(ctx, run, SkipReason.DEADLINE.value)
     else:
         stop(ctx, run, RUN_TIMEOUT)
 
 
-def is_late_to_begin(ctx: ApplyContext, run: Run) -> bool:
-    """Whether a run that has not begun must not begin any more."""
+def missed_start_deadline(ctx: ApplyContext, run: Run) -> bool:
+    """Return whether an unstarted run is past its start deadline."""
     start_by_ms, clock_ms = run.start_by_ms, ctx.clock_ms
-    return start_by_ms is not None and clock_ms is not None and start_by_ms <= clock_ms and is_unbegun(run)
+    return start_by_ms is not None and clock_ms is not None and start_by_ms <= clock_ms and is_unstarted(run)
 
 
-def must_not_begin(ctx: ApplyContext, run: Run, at_ms: int) -> bool:
-    """Whether its holder is right that the run must not begin any more: the cluster's clock may lag, but a node's that
-    is far from it is no judge."""
+def missed_start_deadline_at(ctx: ApplyContext, run: Run, at_ms: int) -> bool:
+    """Return whether the start deadline has passed by the holder's clock, which is trusted unless it is skewed."""
     return (
         run.start_by_ms is not None
         and run.start_by_ms <= at_ms
@@ -55,18 +54,18 @@ def must_not_begin(ctx: ApplyContext, run: Run, at_ms: int) -> bool:
     )
 
 
-def is_out_of_time(run: Run, at_ms: int) -> bool:
-    """Whether the run may not go on until then."""
+def is_past_run_timeout(run: Run, at_ms: int) -> bool:
+    """Return whether `at_ms` is at or past the run's timeout."""
     return run.end_by_ms is not None and at_ms >= run.end_by_ms
 
 
 def start_by_ms(job: Job, release_ms: int) -> int | None:
-    """By when a run of the job must have begun."""
+    """Return the start deadline of a run released at `release_ms`, or None if the job has none."""
     return None if job.start_deadline_s is None else _after(release_ms, job.start_deadline_s)
 
 
 def end_by_fields(ctx: ApplyContext, run: Run) -> dict[str, Any]:
-    """What a claim sets: the time that the run may take begins with its first one, at its release at the earliest."""
+    """Return the `end_by_ms` field for a run's first claim. The timeout never starts before the release time."""
     job = ctx.job(run.job_id)
     if run.end_by_ms is not None or job is None or job.version != run.job_version or job.run_timeout_s is None:
         return {}

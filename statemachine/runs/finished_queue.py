@@ -1,49 +1,45 @@
-"""Notes what ends, for settling.py: in order, so that the tick's path writes nothing by job.
-
-lifecycle.py calls `note_birth` and `note_change` for every run that begins or changes, lateness.py `note_waiting`;
-an update and a resume call `maybe_note_spent`.
-"""
+"""Append run results to the `ended` queue for history/rollup.py, so that the hot path needs no per-job writes."""
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
-from statemachine.model.limits import LATE_NOTED_MS
+from statemachine.model.limits import LATE_THRESHOLD_MS
 from statemachine.model.records import FINAL_STATES, Job, RollupEntry, RollupKind, Run, RunState
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import run_id_of
 
 WAITING = "waiting"
-"""The reason in what is told of a run that is late, and has not begun."""
+"""The reason given in a `late` notification for a run that has not started."""
 
 
-def note_birth(ctx: ApplyContext, run: Run) -> None:
-    """A run may begin as skipped."""
+def record_creation(ctx: ApplyContext, run: Run) -> None:
+    """Queue an entry for a run that is created as skipped."""
     if run.state is RunState.SKIPPED:
-        _note(ctx, run, "ended")
+        _record(ctx, run, "ended")
 
 
-def note_change(ctx: ApplyContext, before: Run, run: Run) -> None:
-    """Called with every change of a run: most of them end nothing."""
+def record_change(ctx: ApplyContext, before: Run, run: Run) -> None:
+    """Queue an entry if a state change affects statistics or notifications."""
     if run.state in FINAL_STATES:
-        _note(ctx, run, "ended", late_ms=_late_ms(before, run))
+        _record(ctx, run, "ended", late_ms=_late_ms(before, run))
     elif run.state is RunState.RETRYING:
-        _note(ctx, run, "retried", late_ms=_late_ms(before, run))
+        _record(ctx, run, "retried", late_ms=_late_ms(before, run))
     elif before.state in FINAL_STATES:
-        _note(ctx, before, "reopened")
+        _record(ctx, before, "reopened")
     elif run.state is RunState.RUNNING:
         late_ms = _late_ms(before, run)
-        if late_ms is not None and late_ms >= LATE_NOTED_MS:
-            _note(ctx, run, "started", late_ms=late_ms)
+        if late_ms is not None and late_ms >= LATE_THRESHOLD_MS:
+            _record(ctx, run, "started", late_ms=late_ms)
 
 
-def note_waiting(ctx: ApplyContext, run: Run, late_ms: int) -> None:
-    """A run that waits is late already."""
-    _note(ctx, replace(run, reason=WAITING), "waiting", late_ms=late_ms)
+def record_late_wait(ctx: ApplyContext, run: Run, late_ms: int) -> None:
+    """Queue an entry for a waiting run that is already late."""
+    _record(ctx, replace(run, reason=WAITING), "waiting", late_ms=late_ms)
 
 
-def maybe_note_spent(ctx: ApplyContext, job: Job) -> None:
-    """A change has left no tick to a job that goes when it is over: there may be no run either whose end would tell."""
+def maybe_request_completion_check(ctx: ApplyContext, job: Job) -> None:
+    """Queue the auto-delete check for a job that a change left with no future ticks."""
     if job.after_completion == "delete" and job.first_due_ms is None:
         request_completion_check(ctx, job)
 
@@ -51,11 +47,11 @@ def maybe_note_spent(ctx: ApplyContext, job: Job) -> None:
 def request_completion_check(ctx: ApplyContext, job: Job) -> None:
     """Make a later renewal check whether the job is complete."""
     no_run = run_id_of(job.job_id, 0)
-    ctx.note_ending(RollupEntry(run_id=no_run, kind="spent", state=RunState.SCHEDULED, at_ms=ctx.now_ms))
+    ctx.add_rollup_entry(RollupEntry(run_id=no_run, kind="spent", state=RunState.SCHEDULED, at_ms=ctx.now_ms))
 
 
-def _note(ctx: ApplyContext, run: Run, kind: RollupKind, late_ms: int | None = None) -> None:
-    ctx.note_ending(
+def _record(ctx: ApplyContext, run: Run, kind: RollupKind, late_ms: int | None = None) -> None:
+    ctx.add_rollup_entry(
         RollupEntry(
             run_id=run.run_id,
             kind=kind,
@@ -71,8 +67,10 @@ def _note(ctx: ApplyContext, run: Run, kind: RollupKind, late_ms: int | None = N
 
 
 def _late_ms(before: Run, run: Run) -> int | None:
-    """Only the first start can be late: retries wait for their backoff. It is told by what takes it out of
-    `claimed`, so once; and not if it was told while the run waited."""
+    """Return the start delay when a run's first attempt leaves `claimed`, unless it was already reported.
+
+    Retries are never late, because they wait for their backoff.
+    """
     if before.late_noted or before.state is not RunState.CLAIMED or before.has_started or run.started_ms is None:
         return None
     return run.started_ms - run.release_ms

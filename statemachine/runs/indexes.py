@@ -1,4 +1,4 @@
-"""Where a run that is not final stands: the rows that its next mover finds it by. lifecycle.py writes them."""
+"""Compute the index rows that an unfinished run should have. lifecycle.py writes them."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from statemachine.runs.lifecycle import (
     outstanding_key,
     timer_key,
     timer_value,
-    turn_value,
+    catch_up_value,
 )
 from statemachine.store.keys import SEPARATOR, U64, bucket_of, due_key, parked_key, split_due_key, waiting_key
 
@@ -23,20 +23,20 @@ Row = tuple[str, bytes, bytes]
 
 
 def rows_of(run: Run) -> Iterator[Row]:
-    """The rows that say where the run stands and what ends it; none of a final one."""
+    """Yield the run's index rows. A finished run has none."""
     if run.state in FINAL_STATES:
         return
-    yield from _place_of(run)
+    yield from _state_rows(run)
     at_ms = deadline_ms(run)
     if at_ms is not None:
         yield "deadlines", due_key(at_ms, bucket_of(run.job_id), run.run_id), b""
     if run.exclusive:
-        yield "active_by_job", active_key(run), turn_value(run)
+        yield "active_by_job", active_key(run), catch_up_value(run)
     if run.kind is RunKind.BACKFILL:
         yield "backfill_runs", outstanding_key(run), b""
 
 
-def _place_of(run: Run) -> Iterator[Row]:
+def _state_rows(run: Run) -> Iterator[Row]:
     if is_held(run):
         yield "claims", claim_key(run), U64.pack(run.token)
         if run.stop is not None:
@@ -44,31 +44,31 @@ def _place_of(run: Run) -> Iterator[Row]:
     elif has_timer(run):
         yield "timers", timer_key(run), timer_value(run)
     elif run.parked:
-        yield "parked", parked_key(run.job_id, run.release_ms, run.run_id), turn_value(run)
+        yield "parked", parked_key(run.job_id, run.release_ms, run.run_id), catch_up_value(run)
     else:
         assert run.state is RunState.QUEUED
         yield "waiting", waiting_key(run.lane, run.team, run.release_ms, run.run_id), b""
 
 
-def _timed(key: bytes) -> str:
+def _after_time(key: bytes) -> str:
     return split_due_key(key)[2]
 
 
-def _behind_number(key: bytes) -> str:
+def _after_number(key: bytes) -> str:
     return key.partition(SEPARATOR)[2][U64.size :].decode()
 
 
-def _behind_name(key: bytes) -> str:
+def _after_name(key: bytes) -> str:
     return key.partition(SEPARATOR)[2].decode()
 
 
 RUN_ID_AT: dict[str, Callable[[bytes], str]] = {
-    "timers": _timed,
-    "deadlines": _timed,
-    "stops": _behind_number,
-    "claims": _behind_number,
-    "parked": _behind_number,
-    "active_by_job": _behind_name,
-    "backfill_runs": _behind_name,
+    "timers": _after_time,
+    "deadlines": _after_time,
+    "stops": _after_number,
+    "claims": _after_number,
+    "parked": _after_number,
+    "active_by_job": _after_name,
+    "backfill_runs": _after_name,
 }
-"""Of the tables whose rows are of runs: the run that a key is of."""
+"""For each run index, the function that extracts the run id from a key."""

@@ -1,7 +1,7 @@
 """Assign waiting runs to lanes.
 
 A lane is a priority class (0 is priority 9) and a *need*: the kind of the target, whether the target is slow, and the
-nodes that can run it (placement.py). `keys.waiting_key` turns a lane into a position in the `waiting` table.
+nodes that can run it (store/selectors.py). `keys.waiting_key` turns a lane into a position in the `waiting` table.
 
     class byte, kind and flags byte, [8 bytes: placement digest]
 """

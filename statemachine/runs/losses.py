@@ -1,4 +1,4 @@
-"""Take claims back from lost nodes. A loss never consumes a retry (I4); DESIGN.md, "Delivery", has the rules."""
+"""Revoke the claims of lost nodes. A loss never consumes a retry; see "Delivery" in DESIGN.md."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from statemachine.model.limits import LOSSES_MAX
 from statemachine.model.records import Attempt, AttemptOutcome, Run, RunState
-from statemachine.model.transitions import Move
+from statemachine.model.transitions import Transition
 from statemachine.runs.cancel import RUN_TIMEOUT, end_stopped
 from statemachine.runs.lifecycle import change, requeue, with_attempt
 from statemachine.store.apply_context import ApplyContext
@@ -28,18 +28,18 @@ _EXPLANATIONS = {
     LossCause.SESSION_EXPIRED: "stopped renewing its session (crash, stall or network partition)",
     LossCause.SESSION_REPLACED: "restarted, or reconnected after its lease lapsed",
     LossCause.NODE_SHUTDOWN: "was shut down before the attempt finished",
-    LossCause.CLAIM_OVERDUE: "never reported a result, and the healer revoked its claim",
+    LossCause.CLAIM_OVERDUE: "never reported a result, so its claim was revoked",
 }
 
 
-def lose(ctx: ApplyContext, run: Run) -> None:
+def revoke_claim(ctx: ApplyContext, run: Run) -> None:
     """Revoke the claim on a held run, then queue the run for redelivery or end it."""
     if _may_have_started(ctx, run):
         _lose_attempt(ctx, run)
     elif _must_stop(run):
         end_stopped(ctx, run, finished_ms=ctx.now_ms)
     else:
-        requeue(ctx, run, Move.LOSE, stop=None, redelivered=True)
+        requeue(ctx, run, Transition.LOSE, stop=None, redelivered=True)
 
 
 def _may_have_started(ctx: ApplyContext, run: Run) -> bool:
@@ -61,21 +61,21 @@ def _lose_attempt(ctx: ApplyContext, run: Run) -> None:
     if _must_stop(run):
         end_stopped(ctx, run, **final)
     elif run.delivery == "at_most_once" or losses >= LOSSES_MAX:
-        change(ctx, run, Move.EXHAUST, reason=AttemptOutcome.LOST.value, stop=None, **final)
+        change(ctx, run, Transition.EXHAUST, reason=AttemptOutcome.LOST.value, stop=None, **final)
     else:
         ctx.count("attempts_retried")
         numbers = {"attempt": run.attempt + 1, "attempts_max": run.attempts_max + 1}
         lost = replace(run, attempts=attempts, losses=losses)
-        requeue(ctx, lost, Move.LOSE, stop=None, redelivered=True, commit_start=True, **numbers)
+        requeue(ctx, lost, Transition.LOSE, stop=None, redelivered=True, commit_start=True, **numbers)
 
 
 def _cause(ctx: ApplyContext, run: Run) -> LossCause:
-    seat = ctx.seat_of(run)
-    if seat is None:
+    node_state = ctx.holder_of(run)
+    if node_state is None:
         return LossCause.SESSION_REPLACED
-    if seat.session.live:
+    if node_state.session.live:
         return LossCause.CLAIM_OVERDUE
-    return LossCause.NODE_SHUTDOWN if seat.session.draining else LossCause.SESSION_EXPIRED
+    return LossCause.NODE_SHUTDOWN if node_state.session.draining else LossCause.SESSION_EXPIRED
 
 
 def _lost_attempt(ctx: ApplyContext, run: Run, cause: LossCause) -> Attempt:

@@ -17,7 +17,7 @@ from statemachine.model.records import FINAL_STATES, Job, Run
 from statemachine.protocol.commands import FireItem, FireRun
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import run_id_of
-from statemachine.store.schedule_cursor import stand_at, tell_owner
+from statemachine.store.schedule_cursor import set_next_due, notify_bucket_owner
 
 _BUDGET = Struct(">QQQQ")
 
@@ -35,9 +35,9 @@ class _Budget(NamedTuple):
 
 
 def fire_within_limit(
-    ctx: ApplyContext, job: Job, item: FireItem, make_run: Callable[[ApplyContext, Job, FireRun], None]
+    ctx: ApplyContext, job: Job, item: FireItem, create_run: Callable[[ApplyContext, Job, FireRun], None]
 ) -> FireItem:
-    """Call `make_run` for each tick that fits the budget. Return the item, cut off where the budget ends."""
+    """Call `create_run` for each tick that fits the budget. Return the item, cut off where the budget ends."""
     assert job.max_runs is not None
     used, budget_id, *_ = _read(ctx, job.job_id) or _Budget(0, job.version)
     next_ms = item.next_ms
@@ -48,7 +48,7 @@ def fire_within_limit(
         if used - is_reserved >= job.max_runs:
             next_ms = tick.due_ms
             break
-        make_run(ctx, job, tick)
+        create_run(ctx, job, tick)
         run = ctx.run(run_id)
         if run is not None and not is_reserved and run.state not in FINAL_STATES:
             ctx.put_run(replace(run, budget_id=budget_id))
@@ -76,14 +76,14 @@ def refund(ctx: ApplyContext, run: Run) -> None:
     if budget.used < job.max_runs and budget.stopped_version == version:
         ctx.put_job(replace(job, first_due_ms=budget.stopped_at_ms))
         if job.paused_ms is None and job.quarantine is None:
-            stand_at(ctx, job, budget.stopped_at_ms)
-            tell_owner(ctx, job.job_id, budget.stopped_at_ms)
+            set_next_due(ctx, job, budget.stopped_at_ms)
+            notify_bucket_owner(ctx, job.job_id, budget.stopped_at_ms)
         budget = _Budget(budget.used, budget.budget_id)
     _write(ctx, job.job_id, budget)
 
 
-def forget_runs_made(ctx: ApplyContext, job: Job) -> None:
-    """The job has no limit any more, or is gone."""
+def delete_budget(ctx: ApplyContext, job: Job) -> None:
+    """Delete the job's budget when the job or its limit is removed."""
     if job.max_runs is not None:
         ctx.transaction.delete(job.job_id.encode(), db=ctx.tables.run_counts)
 

@@ -1,22 +1,22 @@
-"""Redrive: dead runs, tried anew.
+"""Redrive dead runs.
 
-What died of a wrong definition is redriven after that was mended, so it runs by the job's current one. It keeps its id,
-its history and its token, which only rises.
+A redriven run uses the job's current version, because the job has often been fixed since. It keeps its id, attempts and
+fencing token.
 """
 
 from __future__ import annotations
 
 from statemachine.access.grants import missing_grant
 from statemachine.model.records import Job, Run, RunState
-from statemachine.model.transitions import Move
+from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import PlainReply, Redrive, Reply
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change
-from statemachine.runs.overlap import is_backlog_full, judge
+from statemachine.runs.overlap import is_backlog_full, apply_overlap_policy
 from statemachine.store.apply_context import ApplyContext
 
 
 def redrive(ctx: ApplyContext, command: Redrive) -> Reply:
-    """Let a dead run begin anew, and judge its overlap at once: it waits for others, but is never skipped for them."""
+    """Restart a dead run. It may wait for other runs of the job, but is never skipped for overlap."""
     run = ctx.run(command.run_id)
     if run is None:
         return PlainReply(code="unknown_run")
@@ -29,15 +29,15 @@ def redrive(ctx: ApplyContext, command: Redrive) -> Reply:
         return PlainReply(code="target_not_granted", detail=denial)
     if is_backlog_full(ctx, job.job_id):
         return PlainReply(code="backlog")
-    judge(ctx, _begin_anew(ctx, run, job))
+    apply_overlap_policy(ctx, _restart(ctx, run, job))
     return PlainReply()
 
 
-def _begin_anew(ctx: ApplyContext, run: Run, job: Job) -> Run:
+def _restart(ctx: ApplyContext, run: Run, job: Job) -> Run:
     return change(
         ctx,
         run,
-        Move.REDRIVE,
+        Transition.REDRIVE,
         **UNCLAIMED,
         job_version=job.version,
         priority=job.priority,

@@ -1,4 +1,4 @@
-"""Release and RunNow: a run's time has come, and its overlap with the job's other runs is judged."""
+"""Release runs that are due, and create manual runs."""
 
 from __future__ import annotations
 
@@ -7,53 +7,52 @@ import re
 from statemachine.access.grants import missing_grant
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
 from statemachine.model.records import IdempotencyEntry, Job, Run, RunKind, RunState
-from statemachine.model.transitions import Move
+from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import PlainReply, Release, Reply, RunNow, RunReply
-from statemachine.runs.async_completion import lapse
+from statemachine.runs.async_completion import expire_lease
 from statemachine.runs.deadlines import start_by_ms
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change, create, timer_ms
-from statemachine.runs.overlap import judge
+from statemachine.runs.overlap import apply_overlap_policy
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.idempotency import entry_of, remember
+from statemachine.store.idempotency import find_idempotency_entry, store_idempotency_entry
 from statemachine.store.keys import NONCE_PATTERN, RunKey, row_key, run_id_of
 
 _NONCE = re.compile(NONCE_PATTERN, re.ASCII)
 
 
 def release(ctx: ApplyContext, command: Release) -> Reply:
-    """A scheduled run becomes queued or skipped; a retry becomes queued, with the next attempt; the attempt of a target
-    that has not been heard in time is over."""
+    """Handle a run's timer: release a scheduled run or a retry, or time out a detached attempt."""
     run = ctx.run(command.run_id)
     if run is None:
         return PlainReply(code="unknown_run")
     if run.token != command.token:
         return PlainReply(code="fenced")
     if run.lease is not None:
-        return lapse(ctx, run)
+        return expire_lease(ctx, run)
     if run.state not in (RunState.RETRYING, RunState.SCHEDULED):
         return PlainReply(code="illegal_state", detail=run.state.value)
     if ctx.clock_ms is not None and timer_ms(run) > ctx.clock_ms + CLOCK_SKEW_MAX_MS:
         return PlainReply(code="clock_off")
-    begin(ctx, run)
+    release_run(ctx, run)
     return PlainReply()
 
 
-def begin(ctx: ApplyContext, run: Run) -> None:
-    """The time of a scheduled run or of a retry has come."""
+def release_run(ctx: ApplyContext, run: Run) -> None:
+    """Release a scheduled run or a retry."""
     if run.state is RunState.RETRYING:
         _retry(ctx, run)
     else:
-        judge(ctx, run)
+        apply_overlap_policy(ctx, run)
 
 
 def run_now(ctx: ApplyContext, command: RunNow) -> Reply:
-    """Make a manual run that is due now, and judge its overlap."""
+    """Create a manual run that is due now, and apply the overlap policy."""
     if _NONCE.fullmatch(command.nonce) is None:
-        return PlainReply(code="malformed", detail="a nonce is made of letters, digits, '_' and '-'")
+        return PlainReply(code="malformed", detail="nonce may contain only letters, digits, '_' and '-'")
     job = ctx.job(command.job_id)
     if job is None:
         return PlainReply(code="unknown_job")
-    entry = entry_of(ctx, job.team, command.idempotency_key)
+    entry = find_idempotency_entry(ctx, job.team, command.idempotency_key)
     if entry is not None:
         code = "existing" if entry.digest == command.body_digest else "idempotency_conflict"
         return RunReply(code=code, run_id=entry.run_id)
@@ -65,19 +64,19 @@ def run_now(ctx: ApplyContext, command: RunNow) -> Reply:
             return RunReply(code="clock_off")
         key = RunKey(command.now_ms, job.job_id, RunKind.MANUAL, command.nonce)
         ctx.transaction.put(row_key(key), b"", db=ctx.tables.job_runs)
-        judge(ctx, create(ctx, _manual_run(job, run_id, command)))
-        _remember(ctx, job, run_id, command)
+        apply_overlap_policy(ctx, create(ctx, _manual_run(job, run_id, command)))
+        _store_key(ctx, job, run_id, command)
     return RunReply(run_id=run_id)
 
 
-def _remember(ctx: ApplyContext, job: Job, run_id: str, command: RunNow) -> None:
-    made = IdempotencyEntry(digest=command.body_digest, job_id=job.job_id, created_ms=ctx.now_ms, run_id=run_id)
-    remember(ctx, job.team, command.idempotency_key, made)
+def _store_key(ctx: ApplyContext, job: Job, run_id: str, command: RunNow) -> None:
+    entry = IdempotencyEntry(digest=command.body_digest, job_id=job.job_id, created_ms=ctx.now_ms, run_id=run_id)
+    store_idempotency_entry(ctx, job.team, command.idempotency_key, entry)
 
 
 def _retry(ctx: ApplyContext, run: Run) -> None:
     fields = UNCLAIMED | {"attempt": run.attempt + 1, "finished_ms": None, "retry_at_ms": None}
-    change(ctx, run, Move.RELEASE, retries=run.retries + 1, **fields)
+    change(ctx, run, Transition.RELEASE, retries=run.retries + 1, **fields)
 
 
 def _manual_run(job: Job, run_id: str, command: RunNow) -> Run:

@@ -1,8 +1,7 @@
-"""What becomes of runs when their job's definition changes (I8), and of ticks that two definitions share (I1).
+"""Skip or re-arm runs when their job is changed or deleted.
 
-An update withdraws all runs but retries. The old definition may have made runs of ticks that the new one has too:
-such a run stays the tick's only one and is made anew, for the new definition, under the same token, so that tokens only
-rise.
+An update withdraws all unstarted runs except retries. If the new version has the same tick, the existing run is
+re-armed for it and keeps its fencing token, so each tick has one run and tokens never decrease.
 """
 
 from __future__ import annotations
@@ -12,20 +11,20 @@ from operator import attrgetter
 
 import msgspec
 
-from statemachine.model.concurrency import is_judged
+from statemachine.model.concurrency import has_concurrency_limit
 from statemachine.model.limits import RESERVED_SCAN_MAX
 from statemachine.model.records import Job, Run, RunKind, RunState, SkipReason
-from statemachine.model.transitions import Move
+from statemachine.model.transitions import Transition
 from statemachine.protocol.codec import decode_job
 from statemachine.runs.deadlines import start_by_ms
 from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import allows, attempt_policy, change, deactivate, skip
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import archive_key, row_prefix, row_run_id, tick_row_key, unpack_row
-from statemachine.store.schedule_cursor import is_range, rows_before, tell_owner
+from statemachine.store.schedule_cursor import is_range, rows_before, notify_bucket_owner
 
-_TAKEN_BACK = (SkipReason.SUPERSEDED, SkipReason.PAUSED, SkipReason.CALENDAR)
-"""Why a run may have been skipped that a later definition makes anew."""
+_REARMABLE_REASONS = (SkipReason.SUPERSEDED, SkipReason.PAUSED, SkipReason.CALENDAR)
+"""Skip reasons after which a later version may re-arm the run."""
 _tick_settings = attrgetter(
     "expressions",
     "run_at_ms",
@@ -44,8 +43,8 @@ _KEPT_ON_REARM = ("token", "attempt", "attempts", "losses", "redelivered", "budg
 def scheduled_run(
     ctx: ApplyContext, job: Job, run_id: str, due_ms: int, release_ms: int, *, catch_up: bool = False
 ) -> Run:
-    """A run of a tick, as it begins."""
-    must_wait = catch_up or is_judged(job)
+    """Return a new run for a tick."""
+    must_wait = catch_up or has_concurrency_limit(job)
     return Run(
         run_id=run_id,
         job_id=job.job_id,
@@ -66,23 +65,24 @@ def scheduled_run(
 
 
 def is_superseded(ctx: ApplyContext, run: Run) -> bool:
-    """Whether the job is gone, or has changed and the run is not a retry. A redelivery is not a retry."""
+    """Return whether the job is deleted, or has changed and the run is not a retry. A redelivery is not a retry."""
     job = ctx.job(run.job_id)
     return job is None or (job.version != run.job_version and not run.retries)
 
 
 def supersede(ctx: ApplyContext, run: Run) -> None:
-    """End a run of a definition that is gone, unless somebody still counts on it: the new one has come past this tick
-    already, or the run was asked for by hand. Then it is made anew. It waits among the timers, since this may happen in
-    the middle of a hand-out."""
+    """Skip a run of an old version, or re-arm it if the current version still needs it.
+
+    A re-armed run waits in `timers`, because this may be called during dispatch.
+    """
     job = ctx.job(run.job_id)
-    if job is None or not _is_counted_on(ctx, job, run):
+    if job is None or not _is_still_needed(ctx, job, run):
         skip(ctx, run, _reason(ctx, run).value)
         return
     release_ms = run.rearm_release_ms or run.release_ms
     fresh = scheduled_run(ctx, job, run.run_id, run.due_ms, release_ms, catch_up=run.catch_up)
     rearm(ctx, run, msgspec.structs.replace(fresh, kind=run.kind, args=run.args, overlap_policy=run.overlap_policy))
-    tell_owner(ctx, run.job_id, release_ms)
+    notify_bucket_owner(ctx, run.job_id, release_ms)
 
 
 def supersede_reserved(ctx: ApplyContext, job: Job) -> None:
@@ -104,29 +104,30 @@ def definition_at(ctx: ApplyContext, job_id: str, version: int) -> Job | None:
 
 
 def is_rearmed_by(run: Run, job: Job) -> bool:
-    """Whether the job, coming to the tick of a run that exists, makes it anew. Not if somebody holds it: it is for the
-    holder to withdraw it first."""
+    """Return whether firing the run's tick under `job` re-arms it. A held run must be withdrawn first."""
     if run.job_version == job.version or run.retries or is_range(run):
         return False
     if run.state is RunState.SKIPPED:
-        return run.reason in _TAKEN_BACK
+        return run.reason in _REARMABLE_REASONS
     return run.state in (RunState.SCHEDULED, RunState.QUEUED)
 
 
 def rearm(ctx: ApplyContext, before: Run, run: Run) -> Run:
-    """Let `run` take the place of the one before it, as scheduled."""
+    """Replace `before` with `run` in state `scheduled`, keeping its token and attempts."""
     deactivate(ctx, before)
     fields = msgspec.structs.asdict(run) | {name: getattr(before, name) for name in _KEPT_ON_REARM}
     fields["attempts_max"] += before.attempt - 1
     fields["commit_start"] |= bool(before.attempts)
     del fields["state"]
-    return change(ctx, before, Move.REARM, **fields)
+    return change(ctx, before, Transition.REARM, **fields)
 
 
-def _is_counted_on(ctx: ApplyContext, job: Job, run: Run) -> bool:
-    """What was asked for by hand belongs to the job, whatever its definition. A tick belongs to the definition that
-    came past it last, as its row says."""
-    if run.retries or run.job_version == job.version or not allows(run, Move.REARM):
+def _is_still_needed(ctx: ApplyContext, job: Job, run: Run) -> bool:
+    """Return whether the current version still needs a run of an older one.
+
+    Manual and backfill runs belong to the job. A tick belongs to the version that last fired it, as its row records.
+    """
+    if run.retries or run.job_version == job.version or not allows(run, Transition.REARM):
         return False
     if run.kind is not RunKind.SCHEDULED:
         return True
@@ -142,13 +143,13 @@ def _is_counted_on(ctx: ApplyContext, job: Job, run: Run) -> bool:
 
 
 def _is_ready_on_same_schedule(ctx: ApplyContext, job: Job, run: Run) -> bool:
-    """Whether no other run of the job holds this one back, and the update left the job's ticks unchanged."""
+    """Return whether the run is not parked and the update left the job's ticks unchanged."""
     before = None if run.parked else definition_at(ctx, job.job_id, run.job_version)
     return before is not None and _tick_settings(before) == _tick_settings(job)
 
 
 def _reason(ctx: ApplyContext, run: Run) -> SkipReason:
-    """The skip reason: the change that followed the run's definition, or the pause that prevents its redelivery."""
+    """Return the skip reason: the change that followed the run's version, or a pause that prevents redelivery."""
     job = ctx.job(run.job_id)
     if run.redelivered and job is not None and job.paused_ms is not None:
         return SkipReason.PAUSED

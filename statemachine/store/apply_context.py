@@ -1,7 +1,7 @@
-"""The working set of one apply: what it has read and what it means to write.
+"""The working set of one apply: cached reads, buffered writes and emitted events.
 
-Sessions, counters and buckets are touched by every run, so they are decoded once and written once an apply. Nothing
-here outlives the apply: a tick that is aborted leaves no trace in memory.
+Every run touches sessions, counters and buckets, so these are decoded and written once per apply. Nothing outlives the
+apply, so an aborted transaction leaves no state in memory.
 """
 
 from __future__ import annotations
@@ -34,29 +34,26 @@ from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, Tables
 from statemachine.store.usage import Usage
 
 EVERY_NODE = "*"
-"""The topic of events that concern every node; any other topic is a node id."""
+"""The topic of events for all nodes. An event for one node uses its id as the topic."""
 WATCHERS = "*runs"
-"""The topic of what becomes of runs; nobody needs it to do his work."""
-NOBODY = BucketOwner(node=None, epoch=0)
-
-
+"""The topic of run changes, which only observers need."""
+NO_OWNER = BucketOwner(node=None, epoch=0)
 NO_TIME = -1
-"""The clock of an apply that has not understood a command yet."""
-
+"""The time of an apply before its first valid command."""
 
 T = TypeVar("T")
 Step = Callable[["ApplyContext"], None]
 
 
 class Event(NamedTuple):
-    """A hint for the node processes of `topic`; `body` is codec.encode_event's."""
+    """An encoded event and its topic."""
 
     topic: str
     body: bytes
 
 
 class NodeState:
-    """A node's session with what changes at every run: the counts of what it holds, and what its clock said last."""
+    """A node's session, with mutable copies of the fields that change with every run."""
 
     __slots__ = ("held_ahead", "held_due", "kinds_ahead", "kinds_due", "session", "wall_ms")
 
@@ -91,7 +88,7 @@ class NodeState:
                 held[kind] = count
 
     def current(self) -> Session:
-        """The session as it is to be stored."""
+        """Return the session record to store."""
         session = self.session
         now = (self.held_due, self.held_ahead, self.wall_ms, self.kinds_due, self.kinds_ahead)
         if (session.held_due, session.held_ahead, session.wall_ms, session.kinds_due, session.kinds_ahead) == now:
@@ -107,7 +104,7 @@ class NodeState:
 
 
 class ApplyContext:
-    """Reads and writes of one apply, of a proposal of the node `proposer`."""
+    """The reads and writes of one apply. `proposer` is the node that proposed the entry."""
 
     def __init__(self, transaction: Any, tables: Tables, proposer: str) -> None:
         self.transaction = transaction
@@ -120,7 +117,7 @@ class ApplyContext:
         self.deferred: list[Step] | None = None
         """Set during recovery: maintenance is added here to run in its own steps, so it cannot fail a command."""
         self._has_quarantine = transaction.stat(tables.quarantine)["entries"] > 0
-        self._heard_ms = NO_TIME
+        self._proposer_ms = NO_TIME
         self._now_ms = NO_TIME
         self._clock_ms = self._stored_clock_ms = read_clock_ms(transaction, tables)
         self._clocks_changed = False
@@ -130,7 +127,7 @@ class ApplyContext:
         self.targets = Targets(transaction, tables)
         self._teams: dict[str, Team | None] = {}
         self.freed: set[str] = set()
-        """Jobs of which something ended or changed that may have held runs back (overlap.py)."""
+        """Jobs whose parked runs may have become unblocked (runs/overlap.py)."""
         self.redefined: set[str] = set()
         """Jobs that were changed or deleted; their waiting runs may be superseded."""
         self.history_reads: dict[str, int] = {}
@@ -138,17 +135,17 @@ class ApplyContext:
         self._stopping: dict[str, bool] = {}
         self._jobs: dict[str, Job | None] = {}
         self._runs: dict[bytes, Run] = {}
-        self._moved: dict[bytes, None] = {}
+        self._changed_runs: dict[bytes, None] = {}
         self._buckets: dict[int, BucketOwner] = {}
-        self._seats: dict[str, NodeState] | None = None
+        self._nodes: dict[str, NodeState] | None = None
         self._stored_sessions: dict[str, Session] = {}
         self._topology: Topology | None = None
-        self._endings: list[RollupEntry] = []
+        self._rollup_entries: list[RollupEntry] = []
         self._counts: dict[str, int] = {}
         self._ticks_skipped: dict[str, int] = {}
-        self._healed: dict[str, int] = {}
+        self._repairs: dict[str, int] = {}
 
-    # --- fault isolation
+    # Failure isolation
 
     def each(self, items: Iterable[T], subject_of: Callable[[T], str] = str) -> Iterator[T]:
         """Iterate over a batch, with `subject` set to the job id or run id of the current item."""
@@ -166,39 +163,41 @@ class ApplyContext:
         key = job_id_of(subject).encode()
         return bool(key) and self.transaction.get(key, db=self.tables.quarantine) is not None
 
-    # --- the time
+    # Time
 
-    def hear(self, wall_ms: int) -> None:
-        """A command says what time it is for its proposer. It may have waited long for its way into the log, so only a
-        renewal sets the reading back. Nor does it make a clock right that its renewal showed as off: a node that knows
-        of its wrong clock stamps everything else with the others' time."""
-        seat = self.seats.get(self.proposer)
-        if seat is not None and seat.session.live and not is_clock_skewed(seat.wall_ms, self._stored_clock_ms):
-            seat.wall_ms = max(seat.wall_ms, wall_ms)
-        if wall_ms > self._heard_ms:
-            self._heard_ms = wall_ms
+    def observe_clock(self, wall_ms: int) -> None:
+        """Take a reading of the proposer's clock from a command.
+
+        A command may have been delayed, so only a renewal moves the reading back. Nor does a command clear skew that a
+        renewal showed: a node that knows its clock is wrong stamps other commands with the cluster's time.
+        """
+        node_state = self.nodes.get(self.proposer)
+        if node_state is not None and node_state.session.live and not is_clock_skewed(node_state.wall_ms, self._stored_clock_ms):
+            node_state.wall_ms = max(node_state.wall_ms, wall_ms)
+        if wall_ms > self._proposer_ms:
+            self._proposer_ms = wall_ms
         self._clocks_changed = True
 
-    def reread_clocks(self) -> None:
-        """A session was opened, renewed, suspected or ended."""
+    def invalidate_clock(self) -> None:
+        """Recompute the cluster clock on next use, after a session changed."""
         self._clocks_changed = True
 
     @property
     def clock_ms(self) -> int | None:
-        """The cluster's clock; None before the first session."""
+        """The cluster clock, or None before the first session."""
         if self._clocks_changed:
             self._read_clocks()
         return self._clock_ms
 
     @property
     def now_ms(self) -> int:
-        """The time of this apply: the proposer's, unless that is behind the cluster's clock or off."""
+        """The time of this apply: the proposer's clock, or the cluster clock if the proposer is behind it or skewed."""
         if self._clocks_changed:
             self._read_clocks()
         return self._now_ms
 
     def is_clock_skewed(self, wall_ms: int) -> bool:
-        """Whether this wall clock is too far from the cluster's to decide anything."""
+        """Return whether a wall clock is too far from the cluster clock to be trusted."""
         return is_clock_skewed(wall_ms, self.clock_ms)
 
     def off_at_ms(self, wall_ms: int) -> int | None:
@@ -207,15 +206,15 @@ class ApplyContext:
 
     def _read_clocks(self) -> None:
         self._clocks_changed = False
-        clock_ms = cluster_clock_ms([seat.current() for seat in self.seats.values()], self._stored_clock_ms)
-        self._clock_ms, self._now_ms = clock_ms, self._heard_ms
-        if clock_ms is not None and (self._heard_ms < clock_ms or is_clock_skewed(self._heard_ms, clock_ms)):
+        clock_ms = cluster_clock_ms([node_state.current() for node_state in self.nodes.values()], self._stored_clock_ms)
+        self._clock_ms, self._now_ms = clock_ms, self._proposer_ms
+        if clock_ms is not None and (self._proposer_ms < clock_ms or is_clock_skewed(self._proposer_ms, clock_ms)):
             self._now_ms = clock_ms
 
-    # --- jobs, runs, buckets
+    # Jobs, runs and buckets
 
     def job(self, job_id: str) -> Job | None:
-        """The live job of this id."""
+        """Return a job, or None if it is unknown or deleted."""
         if job_id not in self._jobs:
             value = self.transaction.get(job_id.encode(), db=self.tables.jobs)
             self._jobs[job_id] = None if value is None else decode_job(value)
@@ -263,7 +262,7 @@ class ApplyContext:
         owner = self._buckets.get(bucket)
         if owner is None:
             value = self.transaction.get(U16.pack(bucket), db=self.tables.buckets)
-            owner = self._buckets[bucket] = NOBODY if value is None else decode_bucket(value)
+            owner = self._buckets[bucket] = NO_OWNER if value is None else decode_bucket(value)
         return owner
 
     def put_bucket(self, bucket: int, owner: BucketOwner) -> None:
@@ -271,59 +270,59 @@ class ApplyContext:
         self._buckets[bucket] = owner
 
     def owner(self, job_id: str) -> BucketOwner:
-        """Who owns the job's bucket, and since which assignment."""
+        """Return the owner and epoch of the job's bucket."""
         return self.bucket(bucket_of(job_id))
 
     def owner_of(self, job_id: str) -> str | None:
-        """The node that fires this job's ticks."""
+        """Return the node that fires the job's ticks."""
         return self.bucket(bucket_of(job_id)).node
 
-    # --- sessions
+    # Sessions
 
     @property
-    def seats(self) -> dict[str, NodeState]:
-        """Every node's last session, by node, in order of node id."""
-        if self._seats is None:
+    def nodes(self) -> dict[str, NodeState]:
+        """Each node's latest session, in order of node id."""
+        if self._nodes is None:
             cursor = self.transaction.cursor(db=self.tables.sessions)
             self._stored_sessions = {key.decode(): decode_session(value) for key, value in cursor}
-            self._seats = {node: NodeState(session) for node, session in self._stored_sessions.items()}
-        return self._seats
+            self._nodes = {node: NodeState(session) for node, session in self._stored_sessions.items()}
+        return self._nodes
 
     @property
     def topology(self) -> Topology:
         """The tags of all nodes, for resolving `run_on` selectors."""
         if self._topology is None:
-            self._topology = Topology({node: seat.session.tags for node, seat in self.seats.items()})
+            self._topology = Topology({node: node_state.session.tags for node, node_state in self.nodes.items()})
         return self._topology
 
-    def seat_of(self, run: Run) -> NodeState | None:
-        """The seat that holds the run's claim; None if a newer incarnation has taken the node's place."""
+    def holder_of(self, run: Run) -> NodeState | None:
+        """Return the session that holds the run's claim, or None if a newer incarnation replaced it."""
         assert run.node is not None
-        seat = self.seats.get(run.node)
-        return seat if seat is not None and seat.session.incarnation == run.session else None
+        node_state = self.nodes.get(run.node)
+        return node_state if node_state is not None and node_state.session.incarnation == run.session else None
 
-    def open_seat(self, session: Session) -> None:
-        self._seats = dict(sorted((self.seats | {session.node: NodeState(session)}).items()))
+    def add_session(self, session: Session) -> None:
+        self._nodes = dict(sorted((self.nodes | {session.node: NodeState(session)}).items()))
         self._topology = None
-        self.reread_clocks()
+        self.invalidate_clock()
 
-    # --- teams
+    # Teams
 
     def team_record(self, team: str) -> Team | None:
-        """The team's settings; None if it has none of its own."""
+        """Return the team's settings, or None if it uses the defaults."""
         if team not in self._teams:
             value = self.transaction.get(team.encode(), db=self.tables.teams)
             self._teams[team] = None if value is None else decode_team(value)
         return self._teams[team]
 
-    def forget_team(self, team: str) -> None:
-        """Its settings were changed."""
+    def invalidate_team(self, team: str) -> None:
+        """Drop the team's cached settings after a change."""
         self._teams.pop(team, None)
 
-    # --- effects
+    # Counters and events
 
     def count(self, name: str, change: int = 1) -> None:
-        """Raise one of the Counters."""
+        """Add `change` to a field of `Counters`."""
         self._counts[name] = self._counts.get(name, 0) + change
 
     def count_dead(self, team: str) -> None:
@@ -336,51 +335,51 @@ class ApplyContext:
         self.count("runs_skipped")
         self._ticks_skipped[reason] = self._ticks_skipped.get(reason, 0) + ticks
 
-    def count_healed(self, fault: str) -> None:
-        self._healed[fault] = self._healed.get(fault, 0) + 1
+    def count_repair(self, defect: str) -> None:
+        self._repairs[defect] = self._repairs.get(defect, 0) + 1
 
-    def note_ending(self, ending: RollupEntry) -> None:
-        """Something of a run is over: to be settled by a later apply."""
-        self._endings.append(ending)
+    def add_rollup_entry(self, entry: RollupEntry) -> None:
+        """Queue an entry for a later rollup."""
+        self._rollup_entries.append(entry)
 
-    def note_moved(self, run: Run) -> None:
-        """A run came to be or moved on: whoever watches runs is told, once an apply."""
-        self._moved[run.run_id.encode()] = None
+    def mark_changed(self, run: Run) -> None:
+        """Include a created or changed run in this apply's RunsChanged event."""
+        self._changed_runs[run.run_id.encode()] = None
 
     def emit(self, topic: str, event: AnyEvent) -> None:
         self.events.append(Event(topic, encode_event(event)))
 
-    # --- the end
+    # Flushing
 
     def flush(self) -> None:
-        """Write everything that was held back."""
+        """Write all buffered changes to the transaction."""
         put, tables = self.transaction.put, self.tables
         for key in self.each(sorted(self._runs), bytes.decode):
             put(key, encode(self._runs[key]), db=tables.runs)
-        self._tell_watchers()
-        for node, seat in (self._seats or {}).items():
-            session = seat.current()
+        self._notify_watchers()
+        for node, node_state in (self._nodes or {}).items():
+            session = node_state.current()
             if session is not self._stored_sessions.get(node):
                 put(node.encode(), encode(session), db=tables.sessions)
         self.waiting.flush()
-        self._flush_endings()
+        self._flush_rollup_entries()
         self.usage.flush()
         self.targets.flush()
         self._flush_counters()
         self._flush_clock()
 
-    def _tell_watchers(self) -> None:
-        runs = [self._runs[key] for key in self._moved if key in self._runs]
+    def _notify_watchers(self) -> None:
+        runs = [self._runs[key] for key in self._changed_runs if key in self._runs]
         if runs:
             self.emit(WATCHERS, RunsChanged(changes=tuple(map(change_of, self.each(runs, attrgetter("run_id"))))))
 
-    def _flush_endings(self) -> None:
-        if not self._endings:
+    def _flush_rollup_entries(self) -> None:
+        if not self._rollup_entries:
             return
         cursor = self.transaction.cursor(db=self.tables.ended)
         number = U64.unpack(cursor.key())[0] + 1 if cursor.last() else 0
-        for place, ending in enumerate(self._endings, number):
-            cursor.put(U64.pack(place), encode(ending), append=True)
+        for sequence, entry in enumerate(self._rollup_entries, number):
+            cursor.put(U64.pack(sequence), encode(entry), append=True)
 
     def _flush_clock(self) -> None:
         clock_ms = self.clock_ms
@@ -388,12 +387,12 @@ class ApplyContext:
             self.transaction.put(CLOCK_KEY, U64.pack(clock_ms), db=self.tables.meta)
 
     def _flush_counters(self) -> None:
-        if not (self._counts or self._healed):
+        if not (self._counts or self._repairs):
             return
         counters = read_counters(self.transaction, self.tables)
         sums: dict[str, Any] = {name: getattr(counters, name) + change for name, change in self._counts.items()}
         sums["ticks_skipped"] = _sum(counters.ticks_skipped, self._ticks_skipped)
-        sums["healed"] = _sum(counters.healed, self._healed)
+        sums["healed"] = _sum(counters.healed, self._repairs)
         counters = msgspec.structs.replace(counters, **sums)
         self.transaction.put(COUNTERS_KEY, encode(counters), db=self.tables.meta)
 
@@ -405,7 +404,7 @@ def _sum(counts: dict[str, int], changes: dict[str, int]) -> dict[str, int]:
 
 
 def read_clock_ms(transaction: Any, tables: Tables) -> int | None:
-    """The cluster's clock as of the last command; None before the first session."""
+    """Return the cluster clock as of the last command, or None before the first session."""
     value = transaction.get(CLOCK_KEY, db=tables.meta)
     return None if value is None else int(U64.unpack(value)[0])
 

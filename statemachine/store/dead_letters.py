@@ -1,4 +1,4 @@
-"""The list of dead runs: what is to be looked at by somebody, by team."""
+"""List dead runs from the per-team index."""
 
 from __future__ import annotations
 
@@ -11,14 +11,13 @@ from statemachine.store.keys import AFTER_SEPARATOR, SEPARATOR, team_prefix
 from statemachine.store.tables import Tables
 
 _AFTER_ALL = b"g"
-"""Sorts behind every run id: those begin with hex digits."""
+"""Sorts after every run id, because run ids start with hex digits."""
 
 
 def dead_run_ids(
     transaction: Any, tables: Tables, team: str | None, job_id: str | None, before: str | None
 ) -> Iterator[str]:
-    """Ids of a team's dead runs, or of all teams', the latest due first, from below the run id `before`; with `job_id`
-    only those of that job."""
+    """Yield dead run ids below `before`, newest first, optionally of one team or job."""
     if team is not None and len(team) > TEAM_LENGTH_MAX:
         return iter(())
     teams = _teams(transaction, tables) if team is None else [team]
@@ -28,7 +27,7 @@ def dead_run_ids(
 
 
 def _teams(transaction: Any, tables: Tables) -> list[str]:
-    """Those that have any, found one seek a team."""
+    """Return the teams that have dead runs, with one seek per team."""
     teams: list[str] = []
     cursor = transaction.cursor(db=tables.dead_runs)
     found = cursor.first()

@@ -1,7 +1,7 @@
-"""Applied once by operation id: a proposer's results are kept until it says that it has seen them.
+"""Deduplicate proposals by (node, incarnation, seq), so that each is applied once.
 
-(node, incarnation, seq) names a proposal for ever. A repeat gets the kept result again; one that was acknowledged, or
-that comes from an older incarnation, is refused.
+Replies are stored until the proposer acknowledges them, and a repeat gets the stored replies. An acknowledged proposal,
+or one from an older incarnation, is rejected.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _NODE = re.compile(rf"[0-9A-Za-z._-]{{1,{NODE_LENGTH_MAX}}}", re.ASCII)
 
 
 class Proposal(Protocol):
-    """What the log hands to the machine, by shape: raftlog has the class."""
+    """The fields of raftlog's `Proposal` that the state machine uses."""
 
     @property
     def node(self) -> str: ...
@@ -34,8 +34,8 @@ class Proposal(Protocol):
     def commands(self) -> Sequence[bytes]: ...
 
 
-def refusal_of(transaction: Any, tables: Tables, proposal: Proposal) -> str | None:
-    """The code that refuses every command of the proposal; None if it may be applied, or was."""
+def rejection_code(transaction: Any, tables: Tables, proposal: Proposal) -> str | None:
+    """Return the error code that rejects the whole proposal, or None if it is acceptable."""
     if not _is_wellformed(proposal):
         return "malformed"
     last = _proposer(transaction, tables, proposal.node)
@@ -47,41 +47,41 @@ def refusal_of(transaction: Any, tables: Tables, proposal: Proposal) -> str | No
 
 
 def last_incarnation(transaction: Any, tables: Tables, node: str) -> int:
-    """The newest incarnation of a proposer; 0: it has proposed nothing."""
+    """Return the node's latest incarnation that has proposed anything, or 0."""
     last = _proposer(transaction, tables, node)
     return 0 if last is None else last.incarnation
 
 
 def newest_incarnation(transaction: Any, tables: Tables) -> int:
-    """The newest of any proposer; 0: there is none."""
+    """Return the highest incarnation of any proposer, or 0."""
     proposers = (decode_proposer(value) for _, value in transaction.cursor(db=tables.proposers))
     return max((one.incarnation for one in proposers), default=0)
 
 
-def kept_result(transaction: Any, tables: Tables, proposal: Proposal) -> Sequence[bytes] | None:
-    """The replies that the proposal got when it was applied; None if it was not."""
+def stored_result(transaction: Any, tables: Tables, proposal: Proposal) -> Sequence[bytes] | None:
+    """Return the stored replies, or None if the proposal has not been applied."""
     value = transaction.get(_result_key(proposal, proposal.seq), db=tables.results)
     return None if value is None else decode_replies(value)
 
 
-def keep_result(transaction: Any, tables: Tables, proposal: Proposal, replies: Sequence[bytes]) -> None:
-    """Remember the replies, and forget those that the proposer will not ask for again."""
+def store_result(transaction: Any, tables: Tables, proposal: Proposal, replies: Sequence[bytes]) -> None:
+    """Store the replies, and delete those that the proposer has acknowledged."""
     last = _proposer(transaction, tables, proposal.node)
     now = Proposer(incarnation=proposal.incarnation, acknowledged=_floor(proposal, last))
     if now != last:
         transaction.put(proposal.node.encode(), encode(now), db=tables.proposers)
-        _forget(transaction, tables, proposal.node, _result_key(proposal, now.acknowledged))
+        _delete_results(transaction, tables, proposal.node, _result_key(proposal, now.acknowledged))
     transaction.put(_result_key(proposal, proposal.seq), encode(tuple(replies)), db=tables.results)
 
 
 def _floor(proposal: Proposal, last: Proposer | None) -> int:
-    """The sequence number up to which no result is kept."""
+    """Return the sequence number up to which results are deleted."""
     floor = max(0, min(proposal.acknowledged, proposal.seq - 1), proposal.seq - RESULTS_KEPT_MAX)
     return max(floor, last.acknowledged) if last is not None and last.incarnation == proposal.incarnation else floor
 
 
-def _forget(transaction: Any, tables: Tables, node: str, until: bytes) -> None:
-    """Drop the node's results up to this key: those of older incarnations sort below it too."""
+def _delete_results(transaction: Any, tables: Tables, node: str, until: bytes) -> None:
+    """Delete the node's results up to this key, including those of older incarnations."""
     cursor = transaction.cursor(db=tables.results)
     found = cursor.set_range(node.encode() + SEPARATOR)
     while found and cursor.key() <= until:

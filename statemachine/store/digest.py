@@ -1,4 +1,4 @@
-"""A fingerprint of the whole state: equal on replicas that stand at the same index (I6)."""
+"""A digest of the whole state, equal on all replicas at the same applied index."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _LENGTHS = Struct(">II")
 
 
 def digest_of(transaction: Any, tables: Tables) -> str:
-    """Hex digest over every key and value of every table, the applied index included. Reads the whole state."""
+    """Return a hex digest of every row of every table, including the applied index."""
     digest = blake2b(digest_size=16)
     for name in TABLE_NAMES:
         digest.update(name.encode() + b"\n")

@@ -1,4 +1,4 @@
-"""The idempotency keys of teams: what a key made is kept for seven days, and answers whoever sends it again."""
+"""Store idempotency keys, which are scoped to a team and expire after seven days."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import U64, pair_key
 
 
-def entry_of(ctx: ApplyContext, team: str, key: str | None) -> IdempotencyEntry | None:
-    """What the key made, unless that is too long ago; None without a key."""
+def find_idempotency_entry(ctx: ApplyContext, team: str, key: str | None) -> IdempotencyEntry | None:
+    """Return the key's record, or None if the key is None, unknown or expired."""
     if key is None:
         return None
     value = ctx.transaction.get(pair_key(team, key), db=ctx.tables.idempotency)
@@ -20,19 +20,19 @@ def entry_of(ctx: ApplyContext, team: str, key: str | None) -> IdempotencyEntry 
     return entry if entry.created_ms + IDEMPOTENCY_KEPT_MS > ctx.now_ms else None
 
 
-def remember(ctx: ApplyContext, team: str, key: str | None, entry: IdempotencyEntry) -> None:
-    """Keep the key for seven days; later ones remove what is older."""
+def store_idempotency_entry(ctx: ApplyContext, team: str, key: str | None, entry: IdempotencyEntry) -> None:
+    """Store a key, unless it is None, and delete a few expired ones."""
     if key is None:
         return
     _prune(ctx, entry.created_ms)
-    place = pair_key(team, key)
-    before = ctx.transaction.get(place, db=ctx.tables.idempotency)
+    entry_key = pair_key(team, key)
+    before = ctx.transaction.get(entry_key, db=ctx.tables.idempotency)
     if before is not None:
-        # Outdated, else it had answered. Its row of times must go, or pruning it would take the new entry along.
-        time_key = U64.pack(decode_idempotency(before).created_ms) + place
+        # The key has expired. Delete its time index row, or pruning that row would delete the new entry.
+        time_key = U64.pack(decode_idempotency(before).created_ms) + entry_key
         ctx.transaction.delete(time_key, db=ctx.tables.idempotency_times)
-    ctx.transaction.put(place, encode(entry), db=ctx.tables.idempotency)
-    ctx.transaction.put(U64.pack(entry.created_ms) + place, b"", db=ctx.tables.idempotency_times)
+    ctx.transaction.put(entry_key, encode(entry), db=ctx.tables.idempotency)
+    ctx.transaction.put(U64.pack(entry.created_ms) + entry_key, b"", db=ctx.tables.idempotency_times)
 
 
 def _prune(ctx: ApplyContext, now_ms: int) -> None:

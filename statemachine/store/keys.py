@@ -1,4 +1,4 @@
-"""The keys of the tables: big-endian numbers and text, so that LMDB's byte order is the order that we read in."""
+"""Key encodings. Numbers are big-endian, so LMDB's byte order is the order in which rows are read."""
 
 from __future__ import annotations
 
@@ -28,17 +28,18 @@ AFTER_SEPARATOR = b"\x01"
 KINDS: tuple[str, ...] = get_args(TargetType)
 """The kinds of targets, by their codes in a lane. A new one goes to the end; there may be sixteen."""
 KIND_MASK, LANE_SLOW, LANE_TAGGED, LANE_UNMATCHED = 0x0F, 0x10, 0x40, 0x80
-"""Bits of the first byte of a need: the kind of the target; the target is slow (targets.py); the digest of a set of
-nodes follows; the digest of a tag that no node had follows (placement.py)."""
+"""Bits of a need's first byte: the target kind; the target is slow (slow_targets.py); the digest of a node set follows;
+the digest of a tag that no node had follows (selectors.py).
+"""
 UNMATCHED_START = bytes((LANE_UNMATCHED,))
 """Keys of `waiting` from here on wait for a missing tag."""
 TAGS_BYTES = 8
 LANE_END = b"\xff"
-"""After a lane: beyond all of its runs. No team's name begins with this byte."""
+"""Appended to a prefix, sorts after all its keys: no team name starts with this byte."""
 
 
 class RunKey(NamedTuple):
-    """What a run id says."""
+    """The parts of a run id."""
 
     due_ms: int
     job_id: str
@@ -47,12 +48,12 @@ class RunKey(NamedTuple):
 
 
 def bucket_of(job_id: str) -> int:
-    """The bucket that decides who fires the job's ticks (crc32 of the id's bytes, modulo 1024)."""
+    """Return the job's bucket, whose owner fires its ticks."""
     return crc32(job_id.encode()) % BUCKETS
 
 
 def run_id_of(job_id: str, due_ms: int, kind: RunKind = RunKind.SCHEDULED, nonce: str = "") -> str:
-    """The run's id, which is its key: sorts by due time, and names a scheduled run by (job, due) alone."""
+    """Return a run id, which is also the run's key. Ids sort by due time, and a tick always gets the same id."""
     assert 0 <= due_ms <= TIME_MS_MAX
     if kind is RunKind.SCHEDULED:
         return f"{due_ms:012x}-{job_id}"
@@ -60,7 +61,7 @@ def run_id_of(job_id: str, due_ms: int, kind: RunKind = RunKind.SCHEDULED, nonce
 
 
 def parse_run_id(text: str) -> RunKey | None:
-    """The parts of a run id; None for a text that `run_id_of` cannot have made."""
+    """Return the parts of a run id, or None if it is invalid."""
     match = _RUN_ID.fullmatch(text)
     if match is None:
         return None
@@ -72,7 +73,7 @@ def parse_run_id(text: str) -> RunKey | None:
 
 
 def due_key(due_ms: int, bucket: int, job_id: str) -> bytes:
-    """Of `due`, and of `timers` with a run id in the job id's place."""
+    """Return a key of `due`, or of `timers` and `deadlines` if given a run id."""
     return _DUE.pack(due_ms, bucket) + job_id.encode()
 
 
@@ -82,27 +83,27 @@ def split_due_key(key: bytes) -> tuple[int, int, str]:
 
 
 def row_prefix(job_id: str, *, scheduled: bool) -> bytes:
-    """Of `job_runs`. Scheduled ticks and other runs are apart, so that the job's last tick is one seek away."""
+    """Return a job's prefix in `job_runs`. Scheduled runs have their own, so the last tick is one seek away."""
     return job_id.encode() + (b"\0s" if scheduled else b"\0x")
 
 
-def place_of(key: RunKey) -> bytes:
-    """Where a run stands among the runs of its job, whatever their kind: the end of its row's key."""
+def row_suffix(key: RunKey) -> bytes:
+    """Return the suffix of a `job_runs` key, which orders a job's runs of all kinds."""
     suffix = "" if key.kind is RunKind.SCHEDULED else key.kind.value[0] + key.nonce
     return U64.pack(key.due_ms) + suffix.encode()
 
 
 def row_key(key: RunKey) -> bytes:
-    return row_prefix(key.job_id, scheduled=key.kind is RunKind.SCHEDULED) + place_of(key)
+    return row_prefix(key.job_id, scheduled=key.kind is RunKind.SCHEDULED) + row_suffix(key)
 
 
 def tick_row_key(job_id: str, due_ms: int) -> bytes:
-    """row_key() of a scheduled run, without the detour: it is made once a tick."""
+    """Return `row_key` for a scheduled run, without building a RunKey on the hot path."""
     return job_id.encode() + b"\0s" + U64.pack(due_ms)
 
 
 def row_run_id(job_id: str, key: bytes) -> str:
-    """The run id that a row of `job_runs` stands for."""
+    """Return the run id for a key of `job_runs`."""
     start = len(job_id.encode()) + 2
     (due_ms,) = U64.unpack_from(key, start)
     suffix = key[start + 8 :].decode()
@@ -114,7 +115,7 @@ def row_due_ms(key: bytes, prefix: bytes) -> int:
 
 
 def pack_row(version: int, next_ms: int | None) -> bytes:
-    """The value of a scheduled row: the job version that made it, and the tick after it."""
+    """Encode the value of a scheduled run's row: the job version that fired it, and the next tick."""
     return _ROW.pack(version, _NEVER if next_ms is None else next_ms)
 
 
@@ -143,12 +144,12 @@ def queue_of(key: bytes) -> bytes:
 
 
 def outbox_key(next_ms: int, number: int) -> bytes:
-    """Of `outbox`: what is to be sent first comes first."""
+    """Return a key of `outbox`, which sorts by delivery time."""
     return _ROW.pack(next_ms, number)
 
 
 def split_waiting_key(key: bytes) -> tuple[bytes, str, int, str]:
-    """(lane, team, release_ms, run id)."""
+    """Return (lane, team, release_ms, run id)."""
     need = need_of(key)
     end = key.index(SEPARATOR, len(need))
     (release_ms,) = U64.unpack_from(key, end + 2)
@@ -156,7 +157,7 @@ def split_waiting_key(key: bytes) -> tuple[bytes, str, int, str]:
 
 
 def parked_prefix(job_id: str) -> bytes:
-    """Of `parked` and of `active_by_job` (a run id follows there)."""
+    """Return a job's prefix in `parked` and `active_by_job`."""
     return job_id.encode() + SEPARATOR
 
 
@@ -165,7 +166,7 @@ def parked_key(job_id: str, release_ms: int, run_id: str) -> bytes:
 
 
 def session_prefix(node: str, incarnation: int) -> bytes:
-    """Of `ended_sessions` (the whole key) and of `claims` (a run id follows)."""
+    """Return a session's key in `ended_sessions`, which is also its prefix in `claims`, `stops` and `results`."""
     return node.encode() + SEPARATOR + U64.pack(incarnation)
 
 
@@ -179,27 +180,27 @@ def archive_key(job_id: str, version: int) -> bytes:
 
 
 def job_backfill_key(job_id: str, backfill_id: str) -> bytes:
-    """Of `job_backfills`."""
+    """Return a key of `job_backfills`."""
     return job_id.encode() + SEPARATOR + backfill_id.encode()
 
 
 def pair_prefix(text: str) -> bytes:
-    """Two texts of any length in one short key: a digest each. Names may be longer than an LMDB key."""
+    """Return the digest of one part of a `pair_key`. The text itself may be too long for an LMDB key."""
     return blake2b(text.encode(), digest_size=16).digest()
 
 
 def pair_key(first: str, second: str) -> bytes:
-    """Of `job_names` (name, team) and `idempotency` (team, key)."""
+    """Return a key of `job_names` (name, team), `idempotency` (team, key) or `targets` (team, name)."""
     return pair_prefix(first) + pair_prefix(second)
 
 
 def dead_key(team: str, run_id: str) -> bytes:
-    """Of `dead_runs`: a team's in order of due time."""
+    """Return a key of `dead_runs`, which sorts by team and due time."""
     return team_prefix(team) + run_id.encode()
 
 
 def secret_key(team: str, name: str) -> bytes:
-    """Of `secrets`: a team's in order of name."""
+    """Return a key of `secrets`, which sorts by team and name."""
     return team_prefix(team) + name.encode()
 
 

@@ -1,7 +1,7 @@
-"""The queue of runs that wait for a session with room, as one apply sees it.
+"""The ready queue: runs that wait for a session with capacity.
 
-Most runs are queued and handed out within one apply. They stay in memory then, and only what is left at its end is
-written; `first_from` merges both, so that nobody else has to know.
+Most runs are queued and dispatched in the same apply, so new keys stay in memory and only the remainder is written to
+`waiting`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ PRIORITIES = 10
 
 
 class WaitingQueue:
-    """Keys of `waiting`, and how many there are by priority. Lives for one apply."""
+    """One apply's view of the `waiting` table and its depth per priority."""
 
     def __init__(self, transaction: Any, tables: Tables) -> None:
         self._transaction = transaction
@@ -34,38 +34,38 @@ class WaitingQueue:
 
     def new_queues(self) -> Iterator[bytes]:
         """Yield one key for each need and team that gained a run in this apply, unless it waits for a missing tag."""
-        place, end = 0, bisect_left(self._fresh, UNMATCHED_START)
-        while place < end:
-            yield self._fresh[place]
-            place = bisect_left(self._fresh, queue_of(self._fresh[place]) + LANE_END)
+        index, end = 0, bisect_left(self._fresh, UNMATCHED_START)
+        while index < end:
+            yield self._fresh[index]
+            index = bisect_left(self._fresh, queue_of(self._fresh[index]) + LANE_END)
 
     def add(self, key: bytes, priority: int) -> None:
         insort(self._fresh, key)
         self._depth[priority] += 1
 
     def holds(self, key: bytes) -> bool:
-        """Whether a run waits at exactly this key."""
-        place = bisect_left(self._fresh, key)
-        if place < len(self._fresh) and self._fresh[place] == key:
+        """Return whether the queue has this key."""
+        index = bisect_left(self._fresh, key)
+        if index < len(self._fresh) and self._fresh[index] == key:
             return True
         return self._transaction.get(key, db=self._tables.waiting) is not None
 
     def restore(self, key: bytes, priority: int) -> None:
-        """Put a row back that is missing. It is counted again, unless the counts show that they still have it."""
+        """Restore a missing row, and count it unless the depth still includes it."""
         if self._transaction.stat(self._tables.waiting)["entries"] >= self._stored:
             self._stored += 1
             self._depth[priority] += 1
         self._transaction.put(key, b"", db=self._tables.waiting)
 
     def remove(self, key: bytes, priority: int) -> None:
-        """Take a run out; it must be in."""
+        """Remove a key, which must be present."""
         self._depth[priority] -= 1
-        place = bisect_left(self._fresh, key)
-        if place < len(self._fresh) and self._fresh[place] == key:
-            del self._fresh[place]
+        index = bisect_left(self._fresh, key)
+        if index < len(self._fresh) and self._fresh[index] == key:
+            del self._fresh[index]
             return
         found = self._transaction.delete(key, db=self._tables.waiting)
-        assert found, "a queued run must wait"
+        assert found, "a queued run must be in the ready queue"
         self._stored -= 1
 
     def discard(self, key: bytes) -> None:
@@ -74,16 +74,16 @@ class WaitingQueue:
             self.remove(key, PRIORITIES - 1 - key[len(queue_of(key))])
 
     def first_from(self, key: bytes) -> bytes | None:
-        """The first waiting key at or after this one."""
-        place = bisect_left(self._fresh, key)
-        fresh = self._fresh[place] if place < len(self._fresh) else None
+        """Return the first key at or after `key`, in memory or stored."""
+        index = bisect_left(self._fresh, key)
+        fresh = self._fresh[index] if index < len(self._fresh) else None
         stored = self._first_stored(key) if self._stored else None
         if fresh is None or stored is None:
             return fresh or stored
         return min(fresh, stored)
 
     def flush(self) -> None:
-        """Write what was queued and not handed out, and the counts."""
+        """Write the undispatched keys and the depth."""
         for key in self._fresh:
             self._transaction.put(key, b"", db=self._tables.waiting)
         if self._depth != self._depth_before:
@@ -96,6 +96,6 @@ class WaitingQueue:
 
 
 def read_depth(transaction: Any, tables: Tables) -> list[int]:
-    """How many runs wait, by priority."""
+    """Return the number of waiting runs, indexed by priority."""
     value = transaction.get(DEPTH_KEY, db=tables.meta)
     return [0] * PRIORITIES if value is None else decode_depth(value)

@@ -1,7 +1,7 @@
-"""Where a job stands: its next tick, and the rows that say so.
+"""Track each job's position in its schedule.
 
-The next tick lives in the last row that a Fire wrote for the job, so a tick moves without a write by job. The `due`
-index has one entry a job, at that tick.
+The next tick is stored in the last `job_runs` row that Fire wrote, so firing does not rewrite the job. The `due` index
+has one row per job, at that tick.
 """
 
 from __future__ import annotations
@@ -27,21 +27,18 @@ from statemachine.store.keys import (
 from statemachine.store.tables import Tables
 
 RunOf = Callable[[str], Run | None]
-"""Finds a run by its id."""
+"""A function that looks up a run by id."""
 
 
 class TickRow(NamedTuple):
-    """The last tick that a job came past, and the one after it."""
+    """A job's last fired tick and its next one."""
 
     due_ms: int
     next_ms: int | None
 
 
 def next_tick(transaction: Any, tables: Tables, job: Job) -> int | None:
-    """The tick that the live job stands at; None if no tick is to come, or it is paused.
-
-    Rows of earlier versions may lie beyond the job's first tick (they were made ahead of their time), never many: they
-    are stepped over."""
+    """Return a live job's next tick, or None if it is paused or has no further ticks."""
     if job.paused_ms is not None:
         return None
     row = tick_row(transaction, tables, job)
@@ -49,7 +46,10 @@ def next_tick(transaction: Any, tables: Tables, job: Job) -> int | None:
 
 
 def tick_row(transaction: Any, tables: Tables, job: Job) -> TickRow | None:
-    """The row that says which tick a live job stands at; None: it has passed none yet."""
+    """Return the row of the current version's last fired tick, or None if it has fired none.
+
+    The scan skips the few rows that earlier versions fired ahead of time.
+    """
     if job.first_due_ms is None:
         return None
     prefix = row_prefix(job.job_id, scheduled=True)
@@ -64,7 +64,7 @@ def tick_row(transaction: Any, tables: Tables, job: Job) -> TickRow | None:
 
 
 def rows_before(transaction: Any, tables: Tables, prefix: bytes, before: bytes | None) -> Iterator[tuple[bytes, bytes]]:
-    """The rows of `job_runs` under a prefix, newest first, from below the key `before`."""
+    """Yield the `job_runs` rows under a prefix, newest first, below the key `before`."""
     cursor = transaction.cursor(db=tables.job_runs)
     end = prefix + b"\xff" if before is None else before
     found = cursor.prev() if cursor.set_range(end) else cursor.last()
@@ -74,19 +74,19 @@ def rows_before(transaction: Any, tables: Tables, prefix: bytes, before: bytes |
 
 
 def first_unrecorded(transaction: Any, tables: Tables, job: Job) -> int | None:
-    """The first tick of the live job that has neither a run nor a skip; None if no tick is to come."""
+    """Return a live job's first tick that has neither a run nor a skip record, or None."""
     return job.first_due_ms if job.paused_ms is not None else next_tick(transaction, tables, job)
 
 
 def is_range(run: Run) -> bool:
-    """Whether the record is a range of skipped ticks, which no later definition may visit again.
+    """Return whether the record is a range of skipped ticks, which no later version may revisit.
 
     A single tick excluded by a calendar is not: it is recorded ahead of its time, so an update can still reopen it."""
     return run.until_ms is not None and not (run.until_ms == run.due_ms and run.reason == SkipReason.CALENDAR)
 
 
-def settled_until(transaction: Any, tables: Tables, run_of: RunOf, job_id: str, from_ms: int) -> int | None:
-    """The end of the last range of skipped ticks, if that is not before `from_ms`."""
+def skipped_until(transaction: Any, tables: Tables, run_of: RunOf, job_id: str, from_ms: int) -> int | None:
+    """Return the end of the job's last skipped range, or None if it ends before `from_ms`."""
     newest_ms = 0
     prefix = row_prefix(job_id, scheduled=True)
     for key, _ in rows_before(transaction, tables, prefix, None):
@@ -103,37 +103,37 @@ def settled_until(transaction: Any, tables: Tables, run_of: RunOf, job_id: str, 
 
 
 def recorded_ticks(transaction: Any, tables: Tables, job_id: str, from_ms: int) -> frozenset[int]:
-    """Due times of the job's scheduled records from `from_ms` on, whichever definition created them."""
+    """Return the due times of the job's scheduled records from `from_ms` on, of any version."""
     prefix = row_prefix(job_id, scheduled=True)
     newest_first = (row_due_ms(key, prefix) for key, _ in rows_before(transaction, tables, prefix, None))
     return frozenset(takewhile(lambda due_ms: due_ms >= from_ms, newest_first))
 
 
 def last_version(transaction: Any, tables: Tables, job_id: str) -> Job | None:
-    """The newest archived definition: of a deleted job the last one, of a live one the version before."""
+    """Return the newest archived version: the last one of a deleted job, or the previous one of a live job."""
     prefix = job_id.encode() + SEPARATOR
     cursor = transaction.cursor(db=tables.job_archive)
     found = cursor.prev() if cursor.set_range(prefix + b"\xff") else cursor.last()
     return decode_job(cursor.value()) if found and cursor.key().startswith(prefix) else None
 
 
-def stand_at(ctx: ApplyContext, job: Job, due_ms: int) -> None:
-    """Enter the job's next tick into the index."""
+def set_next_due(ctx: ApplyContext, job: Job, due_ms: int) -> None:
+    """Add the job's next tick to the `due` index."""
     key = due_key(due_ms, bucket_of(job.job_id), job.job_id)
     ctx.transaction.put(key, encode(DueEntry(version=job.version, team=job.team)), db=ctx.tables.due)
 
 
-def leave_tick(ctx: ApplyContext, job: Job) -> None:
-    """Take the job's next tick out of the index (the job is changed or deleted)."""
+def clear_next_due(ctx: ApplyContext, job: Job) -> None:
+    """Remove the job's next tick from the `due` index."""
     due_ms = next_tick(ctx.transaction, ctx.tables, job)
     if due_ms is not None:
         key = due_key(due_ms, bucket_of(job.job_id), job.job_id)
         found = ctx.transaction.delete(key, db=ctx.tables.due)
-        assert found, "a job's next tick must stand in the index"
+        assert found, "a job's next tick must be in the due index"
 
 
-def tell_owner(ctx: ApplyContext, job_id: str, at_ms: int) -> None:
-    """A tick or timer appeared outside the usual course: the owner may have looked past it already."""
+def notify_bucket_owner(ctx: ApplyContext, job_id: str, at_ms: int) -> None:
+    """Notify the bucket owner of a new tick or timer, because its scan may already be past that time."""
     owner = ctx.owner_of(job_id)
     if owner is not None:
         ctx.emit(owner, DueChanged(at_ms=at_ms))

@@ -20,7 +20,7 @@ from statemachine.store.tables import Tables
 
 
 def target_name(target: Target) -> str | None:
-    """What a target's runs have in common that may be slow; None: they run in no time."""
+    """Return the name under which a target is scored, or None for a target that is never slow."""
     if isinstance(target, HttpTarget):
         return f"host {host_of(target.url)}"
     if isinstance(target, ContainerTarget):
@@ -37,7 +37,7 @@ def host_of(url: str) -> str:
 
 
 class Targets:
-    """The scores that one apply touches."""
+    """The target scores that one apply reads and writes."""
 
     def __init__(self, transaction: Any, tables: Tables) -> None:
         self._transaction = transaction
@@ -47,7 +47,7 @@ class Targets:
         self._has_any: bool | None = None
 
     def has_any(self) -> bool:
-        """Whether any target has a score."""
+        """Return whether any target has a score."""
         if self._has_any is None:
             self._has_any = self._transaction.stat(self._tables.targets)["entries"] > 0
         return self._has_any
@@ -58,7 +58,7 @@ class Targets:
         return name is not None and self._score(job.team, name).slow
 
     def add(self, team: str, name: str, points: int) -> None:
-        """Raise (or lower) a target's score."""
+        """Add `points`, which may be negative, to a target's score."""
         before = self._score(team, name)
         score = min(max(before.score + points, 0), TARGET_POINTS_MAX)
         slow = score >= SLOW_FROM or (before.slow and score > SLOW_UNTIL)

@@ -1,8 +1,7 @@
-"""A copy of the whole state on its way from one node to another: read in chunks here, written from chunks there.
+"""Read and write snapshots of the whole state in chunks.
 
-A chunk is msgpack [[table, [key, value, key, value, ...]], ...]: tables in the order of their names, keys in theirs.
-Reading costs the writer nothing but pages: it goes on changing the state, and the reader's transaction keeps what it
-has not read.
+A chunk is msgpack `[[table, [key, value, key, value, ...]], ...]`, ordered by table name and key. A snapshot is a read
+transaction, so it does not block the writer.
 """
 
 from __future__ import annotations
@@ -14,9 +13,9 @@ import msgspec
 from statemachine.store.tables import TABLE_NAMES, State, Tables, read_applied_index
 
 CLEARED_PAGES_MAX = 32_768
-"""Of 4 KiB: tables that one `clear_tables` empties at once; giving their pages back takes a few milliseconds."""
+"""4 KiB pages freed per `clear_tables` call: a few milliseconds."""
 CLEARED_ENTRIES_MAX = 10_000
-"""What it takes from a table that is larger: the same time."""
+"""Rows deleted per call from a table too large to drop at once: a similar time."""
 KEY_BYTES_MAX = 511
 """LMDB's own limit."""
 
@@ -26,58 +25,58 @@ _DECODER = msgspec.msgpack.Decoder(_Chunk)
 
 
 class ChunkRead(NamedTuple):
-    """A chunk, and the position behind it; None: that was the last one."""
+    """A chunk and the position after it, which is None for the last chunk."""
 
     data: bytes
     position: bytes | None
 
 
 class StateCopy:
-    """The state as of the moment of making. It pins the pages that it reads, and all that is changed meanwhile: close
-    it as soon as possible."""
+    """A point-in-time view of the whole state. It stops LMDB from reusing pages, so close it promptly."""
 
     def __init__(self, environment: Any, state: State) -> None:
         self._transaction = environment.begin()
         self._tables = state.tables(self._transaction)
         self.index = read_applied_index(self._transaction, self._tables)
-        """The index that the state stands at."""
+        """The applied index of the snapshot."""
 
     def read(self, position: bytes, bytes_max: int) -> ChunkRead:
-        """The keys and values from a position on (b"": the beginning), until together they reach `bytes_max`, passed by
-        one entry at most. The same position and size give the same chunk."""
+        """Return the chunk at `position` (b"" for the start), exceeding `bytes_max` by at most one row.
+
+        The same arguments always return the same chunk.
+        """
         number, after = (position[0], position[1:]) if position else (0, b"")
         chunk: _Chunk = []
         for name in TABLE_NAMES[number:]:
-            pairs, room = self._read_table(name, after, bytes_max)
+            pairs, bytes_left = self._read_table(name, after, bytes_max)
             if pairs:
                 chunk.append((name, pairs))
-            if room <= 0:
+            if bytes_left <= 0:
                 return ChunkRead(_ENCODER.encode(chunk), bytes([number]) + pairs[-2])
-            number, after, bytes_max = number + 1, b"", room
+            number, after, bytes_max = number + 1, b"", bytes_left
         return ChunkRead(_ENCODER.encode(chunk), None)
 
-    def _read_table(self, name: str, after: bytes, room: int) -> tuple[list[bytes], int]:
-        """(keys and values behind `after`, what is left of the room)."""
+    def _read_table(self, name: str, after: bytes, bytes_left: int) -> tuple[list[bytes], int]:
+        """Return the keys and values after `after`, and the remaining byte budget."""
         pairs: list[bytes] = []
         with self._transaction.cursor(db=getattr(self._tables, name)) as cursor:
             found = cursor.set_range(after) if after else cursor.first()
             if found and cursor.key() == after:
                 found = cursor.next()
-            while found and room > 0:
+            while found and bytes_left > 0:
                 key, value = cursor.item()
                 pairs += (key, value)
-                room -= len(key) + len(value)
+                bytes_left -= len(key) + len(value)
                 found = cursor.next()
-        return pairs, room
+        return pairs, bytes_left
 
     def close(self) -> None:
-        """Safe to repeat."""
+        """End the read transaction. Idempotent."""
         self._transaction.abort()
 
 
 def write_chunk(transaction: Any, tables: Tables, data: bytes) -> bool:
-    """Append a chunk to the tables. False if it is no chunk, or does not follow what is there: what was written of it
-    is of no use then."""
+    """Append a chunk to the tables. Return False if it is invalid or out of order; the tables must then be cleared."""
     try:
         chunk = _DECODER.decode(data)
     except msgspec.DecodeError:
@@ -89,7 +88,7 @@ def write_chunk(transaction: Any, tables: Tables, data: bytes) -> bool:
 
 
 def _append(transaction: Any, table: Any, pairs: list[bytes]) -> bool:
-    """Sorted keys behind the last one: LMDB fills the pages, and refuses any other order."""
+    """Append rows. LMDB fills pages completely in this mode, and rejects keys that are out of order."""
     keys, values = pairs[::2], pairs[1::2]
     if not all(0 < len(key) <= KEY_BYTES_MAX for key in keys):
         return False
@@ -97,7 +96,7 @@ def _append(transaction: Any, table: Any, pairs: list[bytes]) -> bool:
 
 
 def clear_tables(transaction: Any, tables: Tables) -> bool:
-    """Take away as much of the tables as one step of the log may; whether nothing is left."""
+    """Delete a bounded amount of data from the tables. Return whether they are now empty."""
     pages = 0
     for name in TABLE_NAMES:
         table = getattr(tables, name)

@@ -1,9 +1,8 @@
-"""The named databases of the state, and how to open them: the one place that knows the layout inside LMDB.
+"""The layout of the state in LMDB, and how to open it.
 
-The tables live under a generation: `state/meta` says which one counts. There are two slots for them, the even one and
-the odd one, and both always exist: the generation that counts is in one; in the other a copy of another node's state is
-received, which becomes the state by one write (`flip`). So the handles of a reader in another process stay good through
-any number of copies.
+There are two complete sets of tables, and the parity of the generation in `state/meta` selects the active one. A
+snapshot is received into the standby set and activated by a single write (`State.flip`). Both sets always exist, so the
+handles of readers in other processes stay valid.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from statemachine.store.keys import U64
 MAP_SIZE_BYTES = 64 * 1024**3
 """The same in every process that opens the environment; the file is sparse and grows as it is used."""
 DATABASES_MAX = 128
-"""Both slots of the state, the log's tables, and room for more."""
+"""Both sets of state tables, the Raft log's tables, and spare capacity."""
 READERS_MAX = 512
 
 FIRST_GENERATION = 1
@@ -39,7 +38,7 @@ TOKENS_REQUIRED_KEY = b"tokens_required"
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Tables:
-    """LMDB handles of one generation's tables; the comment at each is key → value."""
+    """LMDB handles of one set of tables. Each comment gives key → value."""
 
     meta: Any  # applied_index, counters, queue_depth, clock, turn, late
     jobs: Any  # job_id → Job (live ones only)
@@ -50,32 +49,32 @@ class Tables:
     failed_entries: Any  # log index → Counters.commands_failed before that entry
     teams: Any  # team → Team
     targets: Any  # digests of team, target name → TargetScore, if it is not 0
-    team_use: Any  # team → TeamUse: what it has and holds, counted where it changes
+    team_use: Any  # team → TeamUse
     backfills: Any  # backfill_id → Backfill
     job_backfills: Any  # job_id \0 backfill_id → nothing
-    active_backfills: Any  # backfill_id → team: those that are running
-    backfill_runs: Any  # backfill_id \0 run_id → nothing: runs that are not over
+    active_backfills: Any  # backfill_id → team: running backfills
+    backfill_runs: Any  # backfill_id \0 run_id → nothing: unfinished runs
     calendars: Any  # name → Calendar
-    calendar_jobs: Any  # calendar \0 job_id → nothing: live jobs that name it
+    calendar_jobs: Any  # calendar \0 job_id → nothing: live jobs that use the calendar
     due: Any  # due_ms, bucket, job_id → DueEntry
     timers: Any  # at_ms, bucket, run_id → TimerEntry
-    deadlines: Any  # at_ms, bucket, run_id → nothing: runs that are ended then
+    deadlines: Any  # at_ms, bucket, run_id → nothing
     runs: Any  # run_id → Run
     job_runs: Any  # job_id \0 class due_ms suffix → (job version, next tick) for ticks
     waiting: Any  # need, team \0 class release_ms run_id → nothing
     claims: Any  # node \0 incarnation run_id → token
-    stops: Any  # as claims, of those that are to be ended
-    run_counts: Any  # job_id → its max_runs budget (run_limits.py)
-    ended: Any  # number, in order → Ending: what is to be settled
+    stops: Any  # like claims: the claims that must be stopped
+    run_counts: Any  # job_id → max_runs budget (runs/max_runs.py)
+    ended: Any  # sequence number → RollupEntry
     job_stats: Any  # job_id → JobStats
     dead_runs: Any  # team \0 run_id → nothing
-    dead_counts: Any  # team → how many of its runs ever ended dead
-    active_by_job: Any  # job_id \0 run_id → c for catch-up: released runs that an overlap policy looks at
-    parked: Any  # job_id \0 release_ms run_id → c for catch-up: released runs that others of the job hold back
+    dead_counts: Any  # team → total number of runs that ended dead
+    active_by_job: Any  # job_id \0 run_id → "c" if catch-up: runs that count against a concurrency limit
+    parked: Any  # job_id \0 release_ms run_id → "c" if catch-up: runs blocked by that limit
     outbox: Any  # next_ms, number → Notification
-    outbox_counts: Any  # team \0 → how many of the outbox are its
+    outbox_counts: Any  # team \0 → number of its pending notifications
     sessions: Any  # node → Session
-    ended_sessions: Any  # node \0 incarnation → nothing: claims may still have to be given back
+    ended_sessions: Any  # node \0 incarnation → nothing: sessions with claims left to revoke
     buckets: Any  # bucket → BucketOwner
     idempotency: Any  # digests of team, key → IdempotencyEntry
     idempotency_times: Any  # created_ms, key → nothing
@@ -85,7 +84,7 @@ class Tables:
     token_names: Any  # digest of name → token_id
     token_counts: Any  # team \0 → number of its tokens
     secrets: Any  # team \0 name → Secret
-    audit: Any  # number, in order → AuditEntry
+    audit: Any  # sequence number → AuditEntry
     audit_by_team: Any  # caller's team \0 number → nothing
     audit_counts: Any  # caller's team \0 → number of its audit entries
     rotation: Any  # need → the key of `waiting` at which its scan resumes (queue_scan.py)
@@ -95,7 +94,7 @@ TABLE_NAMES = tuple(sorted(field.name for field in fields(Tables)))
 
 
 def open_environment(path: Any, *, readonly: bool = False) -> Any:
-    """Open the directory as the log process does (one writer), or read-only beside it. Raises lmdb.Error."""
+    """Open the LMDB directory as its only writer, or read-only. Raise `lmdb.Error` on failure."""
     return lmdb.open(
         path,
         map_size=MAP_SIZE_BYTES,
@@ -108,32 +107,31 @@ def open_environment(path: Any, *, readonly: bool = False) -> Any:
 
 
 class State(NamedTuple):
-    """The handles of everything; which tables count depends on the transaction that reads them."""
+    """Handles of both sets of tables. Each transaction determines which set is active."""
 
     meta: Any
     slots: tuple[Tables, Tables]
-    """By the parity of the generation."""
+    """Indexed by the parity of the generation."""
 
     def generation(self, transaction: Any) -> int:
-        """The generation that counts, as of this transaction."""
+        """Return the active generation as of this transaction."""
         return int(U64.unpack(transaction.get(_GENERATION, db=self.meta))[0])
 
     def tables(self, transaction: Any) -> Tables:
-        """The tables that count, as of this transaction: one that began before a flip must not see those of after
-        it."""
+        """Return the active tables as of this transaction."""
         return self.slots[self.generation(transaction) % 2]
 
-    def beside(self, transaction: Any) -> Tables:
-        """The tables of the other slot: those of the next generation, or what is left of the last one."""
+    def standby(self, transaction: Any) -> Tables:
+        """Return the standby tables, which hold an incoming snapshot or the remains of the previous generation."""
         return self.slots[(self.generation(transaction) + 1) % 2]
 
     def flip(self, transaction: Any) -> None:
-        """Make the tables of the other slot the state."""
+        """Make the standby tables active."""
         transaction.put(_GENERATION, U64.pack(self.generation(transaction) + 1), db=self.meta)
 
 
 def create_state(environment: Any) -> State:
-    """Open or create everything. Not inside a write transaction: it makes its own."""
+    """Open or create all tables. Must not be called inside a write transaction."""
     with environment.begin(write=True) as transaction:
         meta = environment.open_db(_META, txn=transaction)
         if transaction.get(_GENERATION, db=meta) is None:
@@ -149,13 +147,13 @@ def create_state(environment: Any) -> State:
 
 
 def open_state(environment: Any) -> State:
-    """Everything as its writer has made it; raises lmdb.NotFoundError before the writer's first start."""
+    """Open the existing tables. Raise `lmdb.NotFoundError` if the writer has never started."""
     meta = environment.open_db(_META, create=False)
     return State(meta, _open_slots(environment, None, create=False))
 
 
 def read_applied_index(transaction: Any, tables: Tables) -> int:
-    """The index that the state stands at; 0 for an empty one."""
+    """Return the index of the last applied entry, or 0 for an empty store."""
     value = transaction.get(APPLIED_KEY, db=tables.meta)
     return 0 if value is None else int(U64.unpack(value)[0])
 

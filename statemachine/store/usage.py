@@ -1,7 +1,6 @@
-"""What each team has and holds, counted where it changes, so that no quota needs a recount.
+"""Per-team counts of jobs and claims, maintained incrementally for quotas and fair sharing.
 
-Every team is counted, with settings or without: a quota may be set while it holds thousands of claims. In one apply the
-counts are read once and written once.
+Every team is counted, because a quota may be set while the team holds thousands of claims.
 """
 
 from __future__ import annotations
@@ -37,12 +36,12 @@ class TeamUse(msgspec.Struct, array_like=True):
     """Claims made in the current turn."""
 
     def claims_on(self, node: str, ahead: bool) -> Sequence[int]:
-        """Return the team's claims in one room of a node, indexed like KINDS."""
+        """Return the team's claims in one pool of a node, indexed like KINDS."""
         counts = self.claims.get(node)
         return _NO_CLAIMS if counts is None else counts[ahead]
 
     def hold_claim(self, run: Run, change: int) -> None:
-        """Count a session's claim that began (+1) or ended (-1)."""
+        """Count a session's claim that started (+1) or ended (-1)."""
         assert run.node is not None
         self.hold(run, change)
         flags = run.lane[1]
@@ -53,7 +52,7 @@ class TeamUse(msgspec.Struct, array_like=True):
         self.claims[run.node][run.ahead][flags & KIND_MASK] += change
 
     def hold(self, run: Run, change: int) -> None:
-        """Count a claim or a detached run that began (+1) or ended (-1) against the quota."""
+        """Count a claim or a detached run that started (+1) or ended (-1) against the quota."""
         self.held += change
         if run.ahead:
             self.held_ahead += change
@@ -64,7 +63,7 @@ _decode_use = decoder_of(TeamUse)
 
 
 class Usage(dict[str, TeamUse]):
-    """The counts of the teams that one apply touches, read when they are first asked for."""
+    """The counts of the teams that one apply touches, loaded on first use."""
 
     def __init__(self, transaction: Any, tables: Tables) -> None:
         super().__init__()
@@ -86,11 +85,11 @@ class Usage(dict[str, TeamUse]):
             use.turn, use.turn_claims = self._turn, 0
 
     def flush(self) -> None:
-        """Write what changed; a team that has nothing needs no row."""
+        """Write the changed counts. A team without jobs or claims has no row."""
         transaction, table = self._transaction, self._tables.team_use
         for team, use in sorted(self.items()):
             if use.claims:
-                use.claims = {node: rooms for node, rooms in sorted(use.claims.items()) if any(map(any, rooms))}
+                use.claims = {node: pools for node, pools in sorted(use.claims.items()) if any(map(any, pools))}
             if not (use.jobs or use.held):
                 transaction.delete(team.encode(), db=table)
             elif (value := encode(use)) != transaction.get(team.encode(), db=table):

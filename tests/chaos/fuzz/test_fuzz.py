@@ -58,7 +58,7 @@ def subtract_every_record(ticks: Ticks, skip: FireSkip, recorded_ms: Set[int]) -
         ("statemachine.runs.skips.create", lambda *_: None, "tables"),
         ("statemachine.jobs.pause.record_skip", lambda *_: 1 / 0, "error-log"),
         ("statemachine.jobs.fire.is_rearmed_by", lambda *_: False, "unjustified-skipped-paused"),
-        ("statemachine.runs.overlap._may_go", lambda *_: False, "unjustified-skipped-overlap"),
+        ("statemachine.runs.overlap._may_start", lambda *_: False, "unjustified-skipped-overlap"),
         ("chaos.fuzz.target._InstantTarget.run_instantly", lambda *_: SUCCEEDED, "unjustified-succeeded"),
     ],
 )
@@ -70,7 +70,7 @@ def test_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str, bug: A
 
 
 def test_a_pause_excuses_only_the_redeliveries_after_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("statemachine.runs.supersede._is_counted_on", lambda *_: False)
+    monkeypatch.setattr("statemachine.runs.supersede._is_still_needed", lambda *_: False)
     monkeypatch.setattr("statemachine.runs.supersede._reason", lambda *_: SkipReason.PAUSED)
     create, update, _pause, kill = parse_scenario((SCENARIOS / "node_lost_while_paused.txt").read_text())
     findings = run_scenario([create, update, kill])

@@ -22,12 +22,12 @@ pytestmark = pytest.mark.plants_bug
 SITECUSTOMIZE = f"""
 from statemachine.jobs import fire
 SECRET = {SECRET!r}
-original = fire.stand_at
-def broken(work, job, due_ms):
+original = fire.set_next_due
+def broken(ctx, job, due_ms):
     if job.name == "broken":
         raise KeyError(SECRET)
-    original(work, job, due_ms)
-fire.stand_at = broken
+    original(ctx, job, due_ms)
+fire.set_next_due = broken
 """
 
 

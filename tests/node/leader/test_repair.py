@@ -112,7 +112,7 @@ def test_what_is_overdue_is_found_at_the_front_while_the_way_through_the_table_i
     view.keys["timers"].insert(0, late)
     view.ill.add(late)
     heal = healer.step(now_s + STEP_EVERY_S, NOW_MS, view)
-    assert heal == Repair(now_ms=NOW_MS, items=(RepairItem(place="timers", key=late),))
+    assert heal == Repair(now_ms=NOW_MS, items=(RepairItem(table="timers", key=late),))
 
 
 def test_a_suggestion_takes_so_many_and_the_next_waits_for_its_answer() -> None:

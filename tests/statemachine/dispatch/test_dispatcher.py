@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from statemachine.model.limits import HANDOUT_MAX
+from statemachine.model.limits import DISPATCH_MAX
 from statemachine.model.records import AttemptOutcome, RunKind, RunState
 from statemachine.protocol.commands import (
     AssignBuckets,
@@ -210,11 +210,11 @@ def test_a_draining_session_gets_nothing_back(owned: Driver) -> None:
 def test_one_apply_hands_out_a_bounded_number(driver: Driver) -> None:
     """Heartbeats wait for an apply: what is left goes out with the next ones."""
     driver.put("A")
-    total = HANDOUT_MAX + 10
+    total = DISPATCH_MAX + 10
     for first in range(0, total, 500):
         driver.apply(*(run_now("A", f"x{count}") for count in range(first, min(first + 500, total))))
     outcome = driver.open_more("n1", slots=10_000)
-    assert len(claims(outcome)) == HANDOUT_MAX
+    assert len(claims(outcome)) == DISPATCH_MAX
     renewal = RenewSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=1)
     assert len(claims(driver.apply(renewal))) == 10
 
@@ -222,7 +222,7 @@ def test_one_apply_hands_out_a_bounded_number(driver: Driver) -> None:
 @pytest.mark.slow
 def test_so_it_is_with_runs_of_a_deleted_job(driver: Driver) -> None:
     driver.put("A")
-    total = HANDOUT_MAX + 10
+    total = DISPATCH_MAX + 10
     for first in range(0, total, 500):
         driver.apply(*(run_now("A", f"x{count}") for count in range(first, min(first + 500, total))))
     driver.apply(DeleteJob(now_ms=NOW_MS, job_id="A"))

@@ -178,7 +178,7 @@ def test_the_scan_resumes_at_the_next_need(driver: Driver, monkeypatch: pytest.M
 def test_runs_of_a_deleted_job_do_not_use_up_the_budget_of_others(
     driver: Driver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(dispatcher, "HANDOUT_MAX", 10)
+    monkeypatch.setattr(dispatcher, "DISPATCH_MAX", 10)
     flood(driver, "a", 100)
     flood(driver, "b", 3)
     driver.apply(DeleteJob(now_ms=NOW_MS, job_id="a"))

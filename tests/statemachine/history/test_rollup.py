@@ -35,7 +35,7 @@ def stats(driver: Driver, job_id: str = "A") -> JobStats:
 
 
 def test_a_renewal_settles_a_bounded_number_oldest_first(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sessions, "SETTLED_MAX", 3)
+    monkeypatch.setattr(sessions, "ROLLUP_MAX", 3)
     for job_id in "CAB":
         owned.put(job_id)
         owned.apply(fire(tick(DUE_MS, None, job_id=job_id)))

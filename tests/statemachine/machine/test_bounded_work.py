@@ -40,7 +40,7 @@ def test_promotion_reads_the_active_runs_once_per_command(roomy: Driver, monkeyp
     roomy.put("A", overlap_policy="queue_all", max_concurrent=RUNS)
     running = start(roomy, "A")
     start(roomy, "A", now_ms=NOW_MS + 1)
-    reads = spy(monkeypatch, "statemachine.runs.overlap._standing_of")
+    reads = spy(monkeypatch, "statemachine.runs.overlap._blockers_of")
     roomy.apply(*map(finish, running))
     assert roomy.table("parked") == {}
     assert reads.call_count <= RUNS

@@ -202,5 +202,5 @@ def test_replies_never_hold_the_words_of_a_library() -> None:
     with scratch_driver() as driver:
         outcome = driver.propose(Proposal(seq=1, commands=[VERSION + b"\xff", b""]))
         details = {reply.detail for reply in outcome.replies}
-    assert details == {c.REFUSALS["malformed"]}
+    assert details == {c.ERROR_CODES["malformed"]}
     assert decode_reply(VERSION + b"\x91\xa5plain").code == "ok"

@@ -6,7 +6,7 @@ import msgspec
 
 from statemachine.model.records import RunState
 from statemachine.protocol.commands import RunNow
-from statemachine.protocol.events import REASON_LENGTH_TOLD, change_of
+from statemachine.protocol.events import EVENT_REASON_LENGTH_MAX, change_of
 from tests.support.statemachine.driver import NOW_MS, Driver, put_job
 
 
@@ -33,4 +33,4 @@ def test_a_long_reason_is_cut(driver: Driver) -> None:
     run = driver.run(change.run_id)
     assert change.reason is None
     told = change_of(msgspec.structs.replace(run, reason="x" * 1000)).reason
-    assert told is not None and len(told) == REASON_LENGTH_TOLD
+    assert told is not None and len(told) == EVENT_REASON_LENGTH_MAX

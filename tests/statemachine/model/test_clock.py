@@ -227,5 +227,5 @@ def test_a_clock_that_is_a_little_wrong_is_not_believed_while_the_others_restart
             return snapshot.clock_ms()
 
     assert agreed_ms() == NOW_MS
-    monkeypatch.setattr(clock, "ALONE_OFF_MS", clock.CLOCK_SKEW_MAX_MS)
+    monkeypatch.setattr(clock, "ALONE_SKEW_MAX_MS", clock.CLOCK_SKEW_MAX_MS)
     assert agreed_ms() == NOW_MS + by_ms

@@ -9,7 +9,7 @@ import pytest
 
 from statemachine.model import transitions
 from statemachine.model.records import FINAL_STATES, Run, RunKind, RunState
-from statemachine.model.transitions import BIRTHS, TRANSITIONS, Move, diagram
+from statemachine.model.transitions import INITIAL_STATES, TRANSITIONS, Transition, diagram
 from statemachine.runs.lifecycle import allows, change, create
 from statemachine.store.apply_context import ApplyContext
 from tests.support.statemachine.driver import Driver
@@ -47,7 +47,7 @@ def test_every_state_is_explained() -> None:
 
 
 def test_every_state_can_be_reached_and_every_state_that_is_not_final_can_end() -> None:
-    reached = set(BIRTHS)
+    reached = set(INITIAL_STATES)
     while grown := {end for (state, _), end in TRANSITIONS.items() if state in reached} - reached:
         reached |= grown
     assert reached == set(RunState)
@@ -59,7 +59,7 @@ def test_every_state_can_be_reached_and_every_state_that_is_not_final_can_end() 
 
 def test_a_final_state_is_left_only_by_a_new_definition_or_by_somebodys_wish() -> None:
     left = {(state, move) for state, move in TRANSITIONS if state in FINAL_STATES}
-    assert left == {(RunState.SKIPPED, Move.REARM), (RunState.DEAD, Move.REDRIVE)}
+    assert left == {(RunState.SKIPPED, Transition.REARM), (RunState.DEAD, Transition.REDRIVE)}
 
 
 def test_what_running_can_end_in_claimed_can_too() -> None:
@@ -69,12 +69,12 @@ def test_what_running_can_end_in_claimed_can_too() -> None:
         if state in ends and end is not RunState.RUNNING:
             ends[state][move] = end
     assert ends[RunState.RUNNING].items() <= ends[RunState.CLAIMED].items()
-    assert set(ends[RunState.CLAIMED]) - set(ends[RunState.RUNNING]) == {Move.WITHDRAW, Move.SKIP, Move.REARM}
+    assert set(ends[RunState.CLAIMED]) - set(ends[RunState.RUNNING]) == {Transition.WITHDRAW, Transition.SKIP, Transition.REARM}
 
 
 @pytest.mark.parametrize("state", RunState)
-@pytest.mark.parametrize("move", Move)
-def test_a_missing_key_is_the_refusal(driver: Driver, state: RunState, move: Move) -> None:
+@pytest.mark.parametrize("move", Transition)
+def test_a_missing_key_is_the_refusal(driver: Driver, state: RunState, move: Transition) -> None:
     run = a_run(state)
     assert allows(run, move) == ((state, move) in TRANSITIONS)
     if not allows(run, move):
@@ -82,7 +82,7 @@ def test_a_missing_key_is_the_refusal(driver: Driver, state: RunState, move: Mov
             change(ApplyContext(transaction, driver.machine.tables(transaction), "n1"), run, move)
 
 
-@pytest.mark.parametrize("state", sorted(set(RunState) - set(BIRTHS)))
+@pytest.mark.parametrize("state", sorted(set(RunState) - set(INITIAL_STATES)))
 def test_a_run_begins_in_few_states(driver: Driver, state: RunState) -> None:
     with driver.environment.begin() as transaction, pytest.raises(AssertionError):
         create(ApplyContext(transaction, driver.machine.tables(transaction), "n1"), a_run(state))

@@ -69,7 +69,7 @@ def release_and_check(machine: Driver) -> None:
 def test_a_failed_fire_is_rolled_back_and_repeated_after_release(
     machine: Driver, plant: Plant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    plant("ticks.stand_at")  # the last step, after the run and its index row were written
+    plant("store.schedule_cursor.set_next_due")  # the last step, after the run and its index row were written
     outcome = machine.apply(FIRE_ALL)
     assert outcome.reply.codes == ("ok", "quarantined", "ok")
     assert [event.job_id for _, event in outcome.sent(ev.RunClaimed)] == ["A", "Z"]
@@ -82,7 +82,7 @@ def test_a_failed_fire_is_rolled_back_and_repeated_after_release(
 
 
 def test_replicas_agree_after_a_failure(tmp_path: Path, plant: Plant) -> None:
-    plant("lifecycle.create")
+    plant("runs.lifecycle.create")
     results = []
     for name in "ab":
         replica = Driver(tmp_path / name)
@@ -97,7 +97,7 @@ def test_replicas_agree_after_a_failure(tmp_path: Path, plant: Plant) -> None:
 
 def test_a_result_that_cannot_be_recorded_frees_its_slot(machine: Driver, plant: Plant) -> None:
     machine.apply(FIRE_ALL)
-    plant("attempts.end_attempt")
+    plant("runs.attempts.end_attempt")
     assert [reply.code for reply in machine.apply(*map(finish, JOBS)).replies] == ["ok", "internal_error", "ok"]
     assert states(machine) == ["succeeded", "dead", "succeeded"]
     with machine.read_view() as snapshot:
@@ -112,7 +112,7 @@ def test_a_result_that_cannot_be_recorded_frees_its_slot(machine: Driver, plant:
 def test_a_retry_that_cannot_be_released_loses_its_timer(machine: Driver, plant: Plant) -> None:
     machine.apply(FIRE_ALL)
     machine.apply(finish("BAD", AttemptOutcome.FAILED))
-    plant("release.begin")
+    plant("runs.release.release_run")
     machine.apply(c.Release(now_ms=NOW_MS, run_id=BAD_RUN, token=1))
     assert machine.table("timers") == {}
     release_and_check(machine)
@@ -120,7 +120,7 @@ def test_a_retry_that_cannot_be_released_loses_its_timer(machine: Driver, plant:
 
 def test_session_expiry_requeues_the_other_claims(machine: Driver, plant: Plant) -> None:
     machine.apply(FIRE_ALL)
-    plant("losses.lose")
+    plant("runs.losses.revoke_claim")
     assert machine.apply(c.ExpireSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=0)).reply.code == "ok"
     assert states(machine) == ["queued", "dead", "queued"]
     release_and_check(machine)
@@ -134,7 +134,7 @@ def test_a_claim_without_a_run_is_dropped(machine: Driver) -> None:
     assert (quarantined(machine), machine.table("claims")) == (["BAD"], {})
 
 
-@pytest.mark.parametrize(("function", "counted"), [("aftermath.follow", 1), ("stats.with_rollup_entry", 0)])
+@pytest.mark.parametrize(("function", "counted"), [("aftermath.follow", 1), ("model.stats.with_rollup_entry", 0)])
 def test_failed_maintenance_does_not_fail_the_renewal(
     machine: Driver, plant: Plant, function: str, counted: int
 ) -> None:
@@ -152,7 +152,7 @@ def test_a_quarantined_job_rejects_changes_and_can_be_deleted(owned: Driver, pla
     owned.put("BAD", overlap_policy="queue_all")
     owned.apply(c.StartBackfill(now_ms=NOW_MS, job_id="BAD", backfill_id="b", from_ms=0, to_ms=10))
     runs = [owned.apply(c.RunNow(now_ms=NOW_MS, job_id="BAD", nonce=nonce)).reply.run_id for nonce in "ab"]
-    plant("ticks.next_tick")
+    plant("store.schedule_cursor.next_tick")
     step = {"backfill_id": "b", "job_version": 1, "expected_ms": 0, "due_ms": (), "next_ms": None}
     outcome = owned.apply(
         c.PauseJob(now_ms=NOW_MS, job_id="BAD"),
@@ -173,14 +173,14 @@ def test_a_quarantined_job_rejects_changes_and_can_be_deleted(owned: Driver, pla
 def test_runs_of_a_deleted_job_are_contained(machine: Driver, plant: Plant) -> None:
     machine.apply(FIRE_ALL)
     machine.apply(c.DeleteJob(now_ms=NOW_MS, job_id="BAD"))
-    plant("attempts.end_attempt")
+    plant("runs.attempts.end_attempt")
     machine.apply(finish("BAD"))
     assert (machine.run(BAD_RUN).reason, quarantined(machine)) == ("quarantined", [])
 
 
 def test_release_keeps_a_pause_and_is_idempotent(machine: Driver, plant: Plant) -> None:
     machine.apply(c.PauseJob(now_ms=NOW_MS, job_id="BAD"))
-    plant("lifecycle.create")
+    plant("runs.lifecycle.create")
     machine.apply(c.RunNow(now_ms=NOW_MS, job_id="BAD", nonce="a"))
     release_and_check(machine)
     assert machine.apply(RELEASE).reply.code == "ok"
@@ -188,7 +188,7 @@ def test_release_keeps_a_pause_and_is_idempotent(machine: Driver, plant: Plant) 
 
 
 def test_a_failed_create_leaves_only_an_audit_entry(owned: Driver, plant: Plant) -> None:
-    plant("ticks.stand_at")
+    plant("store.schedule_cursor.set_next_due")
     command = c.Audited(now_ms=NOW_MS, caller_id="1", caller="ann", address="", command=encode_command(put_job("BAD")))
     assert owned.apply(command).reply.code == "internal_error"
     assert owned.table("jobs") == owned.table("quarantine") == {}
@@ -200,11 +200,11 @@ def test_the_healer_quarantines_a_job_that_it_cannot_check(machine: Driver, plan
         with machine.read_view() as snapshot:
             return snapshot.find_stuck("jobs", None, rows_max=10, keys_max=10).keys
 
-    plant("resting.tick_key")
+    plant("cluster.stuck.tick_key")
     assert suspects() == [b"BAD"]
     machine.apply(c.Repair(now_ms=NOW_MS, items=(c.RepairItem(place="jobs", key=b"BAD"),)))
     assert (quarantined(machine), suspects()) == (["BAD"], [])
-    plant("resting.tick_key", "Z", error=MemoryError)
+    plant("cluster.stuck.tick_key", "Z", error=MemoryError)
     with pytest.raises(MemoryError):
         suspects()
 
@@ -212,7 +212,7 @@ def test_the_healer_quarantines_a_job_that_it_cannot_check(machine: Driver, plan
 def test_recovery_work_per_entry_is_bounded_and_makes_progress(owned: Driver, plant: Plant) -> None:
     job_ids = [*(f"BAD{number}" for number in range(150)), "Z"]
     owned.apply(*(put_job(job_id, first_due_ms=NOW_MS) for job_id in job_ids))
-    plant("lifecycle.create")
+    plant("runs.lifecycle.create")
     command = fire(*(tick(NOW_MS, job_id=job_id) for job_id in job_ids))
     assert owned.apply(command).reply.code == "internal_error"
     assert 0 < len(quarantined(owned)) < min(150, RECOVERY_ITEMS_MAX // RECOVERY_STEP_ITEMS)
@@ -221,7 +221,7 @@ def test_recovery_work_per_entry_is_bounded_and_makes_progress(owned: Driver, pl
 
 @pytest.mark.parametrize("error", [MemoryError, OSError, lmdb.CorruptedError, lmdb.MapFullError])
 def test_a_local_fault_propagates_and_changes_nothing(machine: Driver, plant: Plant, error: Any) -> None:
-    plant("lifecycle.create", error=error)
+    plant("runs.lifecycle.create", error=error)
     before = machine.digest()
     with pytest.raises(error):
         machine.apply(FIRE_ALL)
@@ -230,9 +230,9 @@ def test_a_local_fault_propagates_and_changes_nothing(machine: Driver, plant: Pl
 
 def test_a_local_fault_propagates_for_a_quarantined_job(machine: Driver, plant: Plant) -> None:
     machine.apply(FIRE_ALL)
-    plant("attempts.end_attempt", error=lmdb.BadValsizeError)  # a bad key is a bug, not a local fault
+    plant("runs.attempts.end_attempt", error=lmdb.BadValsizeError)  # a bad key is a bug, not a local fault
     machine.apply(finish("BAD"))
-    plant("stats.with_rollup_entry", error=MemoryError)
+    plant("model.stats.with_rollup_entry", error=MemoryError)
     with pytest.raises(MemoryError):
         machine.renew(renewal=1)
 
@@ -256,7 +256,7 @@ def test_past_failure_counts_are_kept_up_to_a_limit(
 def test_a_run_aborted_in_dispatch_does_not_count_for_max_runs(owned: Driver, plant: Plant) -> None:
     for job_id in JOBS:
         owned.put(job_id, first_due_ms=NOW_MS, max_runs=1)
-    plant("handout.claim")
+    plant("dispatch.dispatcher.claim")
     owned.apply(FIRE_ALL)
     assert states(owned) == ["claimed", "dead", "claimed"]
     release_and_check(owned)
@@ -270,7 +270,7 @@ def test_a_failed_entry_is_compacted_once_every_member_reports_it(machine: Drive
             return machine.machine.unreplayable_index(transaction, after)
 
     machine.open("n2")
-    plant("lifecycle.create")
+    plant("runs.lifecycle.create")
     machine.apply(FIRE_ALL)
     failed = machine.index
     for node in ("n1", "n2"):

@@ -93,7 +93,7 @@ MUTANTS: dict[str, Mutant] = {
         "in (AttemptOutcome.SUCCEEDED, AttemptOutcome.TIMED_OUT)",
     ),
     "async-attempt-never-times-out": Mutant(
-        "statemachine.runs.async_completion:lapse", "clock_ms < lease.until_ms", "True"
+        "statemachine.runs.async_completion:expire_lease", "clock_ms < lease.until_ms", "True"
     ),
     # Changes and cancellation
     "redelivery-ignores-pause": Mutant(
@@ -102,19 +102,19 @@ MUTANTS: dict[str, Mutant] = {
     "change-effective-too-early": Mutant(
         "node.service.jobs:_is_unstarted", "run.state is RunState.CLAIMED", "False", LEASES
     ),
-    "cancel-lost-on-finish": Mutant("statemachine.runs.cancel:stop", "msgspec.structs.replace(run, stop=why))", "run)"),
+    "cancel-lost-on-finish": Mutant("statemachine.runs.cancel:stop", "msgspec.structs.replace(run, stop=reason))", "run)"),
     "backfill-cancel-ignored": Mutant(
         "statemachine.jobs.backfills:cancel_backfill", 'backfill.state == "running"', "False"
     ),
     # Scheduling policies
     "max-runs-counts-skips": Mutant("statemachine.runs.lifecycle:change", "refund(ctx, new)", "pass"),
-    "max-runs-ignored": Mutant("statemachine.jobs.fire:_move_on", "job.max_runs is not None", "False"),
-    "misfire-not-recorded": Mutant("statemachine.jobs.fire:_move_on", "record_skip(ctx, job, ticks, row)", "pass"),
+    "max-runs-ignored": Mutant("statemachine.jobs.fire:_advance", "job.max_runs is not None", "False"),
+    "misfire-not-recorded": Mutant("statemachine.jobs.fire:_advance", "record_skip(ctx, job, ticks, row)", "pass"),
     "calendar-ignored": Mutant("node.policy.plans:excluded_days_of", "not job.exclude_calendars", "True"),
-    "overlap-off-by-one": Mutant("statemachine.runs.overlap:_may_go", "< limit", "<= limit"),
-    "catch-up-runs-in-parallel": Mutant("statemachine.runs.overlap:_may_go", "not standing.active", "True"),
-    "pause-on-failure-ignored": Mutant("statemachine.jobs.post_run:follow", "job.pause_on_failure is None", "True"),
-    "backfill-drops-args": Mutant("statemachine.jobs.backfills:_begin", "args=command.args", "args=None"),
+    "overlap-off-by-one": Mutant("statemachine.runs.overlap:_may_start", "< limit", "<= limit"),
+    "catch-up-runs-in-parallel": Mutant("statemachine.runs.overlap:_may_start", "not blockers.active", "True"),
+    "pause-on-failure-ignored": Mutant("statemachine.jobs.post_run:run_post_run_actions", "job.pause_on_failure is None", "True"),
+    "backfill-drops-args": Mutant("statemachine.jobs.backfills:_create", "args=command.args", "args=None"),
     "dead-run-not-notified": Mutant(
         "statemachine.model.notification_rules:_end_events", "consecutive_failures >=", "consecutive_failures >"
     ),
@@ -122,7 +122,7 @@ MUTANTS: dict[str, Mutant] = {
     "quota-off-by-one": Mutant(
         "statemachine.dispatch.dispatcher:_Team.is_full", "held >= self.quota or", "held > self.quota or"
     ),
-    "run-on-ignored": Mutant("statemachine.dispatch.dispatcher:_Dispatcher._rooms_for", "len(need) > 1", "False"),
+    "run-on-ignored": Mutant("statemachine.dispatch.dispatcher:_Dispatcher._capacity_for", "len(need) > 1", "False"),
     "no-headroom": Mutant("statemachine.model.headroom:admits", "headroom(capacity)", "0", HOSTILE),
     # Requests and replication
     "max-retries-zero-means-default": Mutant(
