@@ -29,8 +29,9 @@ from statemachine.jobs.pause import pause_job, resume_job
 from statemachine.model.limits import JOB_ID_LENGTH_MAX
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import Undecodable, decode_command, encode_reply
-from statemachine.recovery.quarantine import QUARANTINED, release_quarantine
+from statemachine.recovery.quarantine import release_quarantine
 from statemachine.recovery.rollback import ApplyFailure, Entry, Recovery, StepFailed, last_confirmed_failure
+from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.async_completion import complete, detach, heartbeat
 from statemachine.runs.attempts import finish, start, withdraw
 from statemachine.runs.cancel import cancel_run
@@ -41,11 +42,11 @@ from statemachine.runs.release import release, run_now
 from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step
 from statemachine.store.dedupe import (
     Proposal,
-    store_result,
-    stored_result,
     last_incarnation,
     newest_incarnation,
     rejection_code,
+    store_result,
+    stored_result,
 )
 from statemachine.store.keys import U64
 from statemachine.store.snapshot import StateCopy, clear_tables, write_chunk

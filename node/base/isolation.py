@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Literal, get_args
 
-from statemachine.recovery.errors import is_local_error
+from statemachine.store.errors import is_local_error
 
 Component = Literal["apply", "schedule", "backfill", "attempt", "notification", "retention", "run_logs", "reaper"]
 

@@ -1,0 +1,1 @@
+"""Teams, tokens, secrets, target grants and the audit log."""

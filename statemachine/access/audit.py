@@ -195,8 +195,7 @@ def _prune(ctx: ApplyContext, team: str | None) -> None:
 
 
 def _next_to_prune(ctx: ApplyContext, team: str | None) -> AuditEntry | None:
-    """Return the entry to remove, if any. A team over its share loses its own, so it cannot erase other teams' history.
-    """
+    """Return the entry to remove, if any. A team over its share loses its own and cannot erase others' history."""
     cursor = ctx.transaction.cursor(db=ctx.tables.audit)
     cursor.first()
     oldest = decode_audit_entry(cursor.value())

@@ -1,0 +1,1 @@
+"""Node sessions, bucket ownership and the repair of stuck records."""

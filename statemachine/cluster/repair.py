@@ -16,13 +16,13 @@ from statemachine.protocol.events import BucketsMoved, StopRequested
 from statemachine.runs.async_completion import expire_lease
 from statemachine.runs.deadlines import enforce
 from statemachine.runs.indexes import RUN_ID_AT, rows_of
-from statemachine.runs.lifecycle import hold, is_held, count_detached
+from statemachine.runs.lifecycle import count_detached, hold, is_held
 from statemachine.runs.losses import revoke_claim
 from statemachine.runs.overlap import promote_freed
 from statemachine.runs.release import release_run
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import session_prefix, split_due_key, split_session_key
-from statemachine.store.schedule_cursor import next_tick, set_next_due, notify_bucket_owner
+from statemachine.store.schedule_cursor import next_tick, notify_bucket_owner, set_next_due
 
 
 def repair(ctx: ApplyContext, command: Repair) -> RepairReply:
@@ -107,7 +107,9 @@ def _reassign_bucket(ctx: ApplyContext, item: RepairItem) -> bool:
     """Give the bucket to the next eligible node. If that is the owner, the new epoch makes it reload the bucket."""
     _, bucket, _ = split_due_key(item.key)
     owner = ctx.bucket(bucket)
-    eligible = [node for node, node_state in ctx.nodes.items() if node_state.takes_claims and node_state.session.takes_buckets]
+    eligible = [
+        node for node, node_state in ctx.nodes.items() if node_state.takes_claims and node_state.session.takes_buckets
+    ]
     if not eligible:
         return False
     node = next((node for node in eligible if node > (owner.node or "")), eligible[0])

@@ -27,7 +27,7 @@ from statemachine.protocol.commands import (
     SuspectSession,
 )
 from statemachine.protocol.events import SessionEnded, SessionRenewed
-from statemachine.recovery.quarantine import abort_run
+from statemachine.runs.abort import abort_run
 from statemachine.runs.losses import revoke_claim
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext, NodeState
 from statemachine.store.keys import session_prefix
@@ -38,7 +38,9 @@ def open_session(ctx: ApplyContext, command: OpenSession) -> Reply:
     node_state = ctx.nodes.get(command.node)
     if node_state is not None:
         if command.incarnation <= node_state.session.incarnation:
-            return PlainReply(code="stale_incarnation", detail=f"latest incarnation is {node_state.session.incarnation}")
+            return PlainReply(
+                code="stale_incarnation", detail=f"latest incarnation is {node_state.session.incarnation}"
+            )
         if node_state.session.live:
             _end(ctx, node_state)
     if command.requires_tokens:

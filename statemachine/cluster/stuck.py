@@ -12,10 +12,10 @@ from enum import StrEnum
 from typing import Any
 
 from statemachine.model.limits import (
+    REPAIR_AFTER_MS,
     REPAIR_HELD_AFTER_MS,
     REPAIR_STOPPED_AFTER_MS,
     REPAIR_UNFIRED_AFTER_MS,
-    REPAIR_AFTER_MS,
 )
 from statemachine.model.records import BucketOwner, Job, Run, Session
 from statemachine.protocol.codec import decode_job
@@ -181,7 +181,9 @@ def _check_tick(inspector: Inspector, key: bytes) -> Defect | None:
         return Defect.STRAY
     is_served = inspector.is_live(inspector.owner(bucket).node)
     threshold_ms = REPAIR_UNFIRED_AFTER_MS if is_served else REPAIR_AFTER_MS
-    if not inspector.is_past(due_ms, threshold_ms) or not inspector.is_past(_last_progress_ms(inspector, job), threshold_ms):
+    if not inspector.is_past(due_ms, threshold_ms) or not inspector.is_past(
+        _last_progress_ms(inspector, job), threshold_ms
+    ):
         return None
     # Catch-up waits for the job's parked runs.
     return None if _has_parked(inspector, job_id) else Defect.BUCKET

@@ -1,0 +1,1 @@
+"""Assignment of queued runs to sessions."""

@@ -57,9 +57,13 @@ class Capacity:
         last = run.attempts[-1].node if run.attempts else None
         if owner != last and owner in self._nodes:
             node_state = self._nodes[owner]
-            if (not self._code or spare_fraction(node_state, self._kind) > 0) and self._admits(node_state, use, weight, ahead):
+            if (not self._code or spare_fraction(node_state, self._kind) > 0) and self._admits(
+                node_state, use, weight, ahead
+            ):
                 return owner
-        ranked = sorted([(node == last, -self._spare(node_state, ahead), node) for node, node_state in self._nodes.items()])
+        ranked = sorted(
+            [(node == last, -self._spare(node_state, ahead), node) for node, node_state in self._nodes.items()]
+        )
         for _, _, node in ranked:
             if self._admits(self._nodes[node], use, weight, ahead):
                 return node

@@ -2,7 +2,7 @@
 
 Teams come first: the next claim goes to the team that holds the fewest of the contested slots relative to its weight.
 Within a team, due runs precede future ones, then priority decides, then release time. A run that no session admits
-(capacity.py) blocks only its own team's runs with the same need. See "Dispatch" in DESIGN.md for the bounds on the work.
+(capacity.py) blocks only its own team's runs with the same need. See "Dispatch" in DESIGN.md for the bounds.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from statemachine.model.limits import AGED_AFTER_MS, DISPATCH_MAX, REDEFINED_ROW
 from statemachine.model.records import Run, RunState, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.protocol.events import RunClaimed
-from statemachine.recovery.quarantine import abort_run
+from statemachine.runs.abort import abort_run
 from statemachine.runs.deadlines import end_by_fields, missed_start_deadline
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.lifecycle import change, move_lane, skip
@@ -88,7 +88,7 @@ class _Dispatcher:
     """The dispatch of one apply, over the sessions that accept claims."""
 
     def __init__(self, ctx: ApplyContext, nodes: dict[str, NodeState]) -> None:
-        self._work = ctx
+        self._ctx = ctx
         self._nodes = nodes
         self._now_ms = ctx.now_ms
         self._slow_limit = max(1, sum(node_state.session.slots for node_state in nodes.values()) // SLOW_SHARE)
@@ -107,7 +107,7 @@ class _Dispatcher:
                 batches = scans[need_of(key)] = self._scan.teams(need_of(key))
                 self._add_queues(next(batches))
         # Runs queued by this apply do not wait until the scan reaches their team.
-        self._add_queues(self._work.waiting.new_queues())
+        self._add_queues(self._ctx.waiting.new_queues())
         self._serve()
         for need, batches in scans.items():
             while self._can_continue(need) and (batch := next(batches, None)):
@@ -120,7 +120,7 @@ class _Dispatcher:
 
     def _supersede_redefined(self) -> None:
         """Supersede the newest waiting runs of jobs changed in this apply: the scan may never reach their lanes."""
-        ctx = self._work
+        ctx = self._ctx
         job_ids = (job_id for job_id in sorted(ctx.redefined) if not ctx.is_quarantined(job_id))
         run_ids = chain.from_iterable(newest_run_ids(ctx, job_id, REDEFINED_ROWS_MAX) for job_id in job_ids)
         for run_id in ctx.each(list(islice(run_ids, DISPATCH_MAX // 2))):
@@ -136,7 +136,7 @@ class _Dispatcher:
         need = need_of(key)
         if need in self._capacities:
             return self._capacities[need]
-        ctx, nodes, is_stale = self._work, list(self._nodes.values()), False
+        ctx, nodes, is_stale = self._ctx, list(self._nodes.values()), False
         if len(need) > 1:
             # All runs of a need resolve to the same nodes, so any one of them will do.
             run_id = split_waiting_key(key)[3]
@@ -156,13 +156,13 @@ class _Dispatcher:
                 continue
             self._queues.add(queue)
             name = queue[len(need) : -1].decode()
-            team = self._teams.get(name) or self._teams.setdefault(name, _Team(self._work, name))
+            team = self._teams.get(name) or self._teams.setdefault(name, _Team(self._ctx, name))
             if not team.is_full(ahead=False):
                 self._add_lanes(team, queue, need)
 
     def _add_lanes(self, team: _Team, queue: bytes, need: bytes) -> None:
         start = queue
-        while (key := self._work.waiting.first_from(start)) is not None and key.startswith(queue):
+        while (key := self._ctx.waiting.first_from(start)) is not None and key.startswith(queue):
             prefix = key[: len(queue) + 1]
             self._scan.budget -= 1
             heappush(team.heads, self._head(key, prefix, need, self._capacity_for(key)))
@@ -213,7 +213,7 @@ class _Dispatcher:
 
     def _serve_lane(self, team: _Team, *, alone: bool) -> None:
         """Serve the head of the team's first lane. In a burst without competition, continue down the lane."""
-        ctx = self._work
+        ctx = self._ctx
         _, _, position, prefix, need, capacity = heappop(team.heads)
         is_burst = alone and capacity is not None and team.quota is None and not need[0] & LANE_SLOW
         may_move = capacity is None or bool(need[0] & LANE_SLOW) or ctx.targets.has_any()
@@ -233,7 +233,7 @@ class _Dispatcher:
 
     def _serve_run(self, team: _Team, key: bytes, run_id: str, capacity: Capacity | None, *, may_move: bool) -> bool:
         """Claim, end or move a run. Return False if it stays because no session admits it."""
-        ctx = self._work
+        ctx = self._ctx
         if ctx.is_quarantined(run_id):
             ctx.waiting.discard(key)
             abort_run(ctx, run_id)
@@ -261,16 +261,16 @@ class _Dispatcher:
 
     def _move(self, team: _Team, run: Run, lane: bytes) -> None:
         """Move a run, and read the head of its new lane again: the run may be the oldest there."""
-        move_lane(self._work, run, lane)
+        move_lane(self._ctx, run, lane)
         need, prefix = lane[1:], queue_of(waiting_key(lane, run.team, 0, "")) + lane[:1]
-        key = self._work.waiting.first_from(prefix)
+        key = self._ctx.waiting.first_from(prefix)
         assert key is not None
         team.heads = [head for head in team.heads if head.prefix != prefix]
         team.heads.append(self._head(key, prefix, need, self._capacity_for(key)))
         heapify(team.heads)
 
     def _load(self, run_id: str) -> Run:
-        run = self._work.run(run_id)
+        run = self._ctx.run(run_id)
         assert run is not None, "a listed run must exist"
         return run
 

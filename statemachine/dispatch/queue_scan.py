@@ -21,7 +21,7 @@ class QueueScan:
     """One apply's scan of `waiting`. Callers subtract their own seeks from `budget`."""
 
     def __init__(self, ctx: ApplyContext) -> None:
-        self._work = ctx
+        self._ctx = ctx
         self.budget = SCAN_SEEKS_MAX
 
     def needs(self) -> Iterator[bytes]:
@@ -49,7 +49,7 @@ class QueueScan:
         yield batch
 
     def _needs(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bool]]:
-        while start < end and (key := self._work.waiting.first_from(start)) is not None and key < end:
+        while start < end and (key := self._ctx.waiting.first_from(start)) is not None and key < end:
             need = need_of(key)
             candidate = self._next_matched(need) if need[0] & LANE_UNMATCHED else need
             yield key, candidate == need
@@ -57,17 +57,17 @@ class QueueScan:
 
     def _next_matched(self, need: bytes) -> bytes:
         """Skip to the next tag that a node has: one seek passes any number of tags that no node has."""
-        digests = self._work.topology.tag_digests
+        digests = self._ctx.topology.tag_digests
         index = bisect_left(digests, need[1:])
         return need[:1] + digests[index] if index < len(digests) else bytes((need[0] + 1,))
 
     def _teams(self, start: bytes, end: bytes) -> Iterator[bytes]:
-        while start < end and (key := self._work.waiting.first_from(start)) is not None and key < end:
+        while start < end and (key := self._ctx.waiting.first_from(start)) is not None and key < end:
             yield key
             start = queue_of(key)[:-1] + AFTER_SEPARATOR
 
     def _position(self, name: bytes) -> bytes:
-        return self._work.transaction.get(name, db=self._work.tables.rotation) or b""
+        return self._ctx.transaction.get(name, db=self._ctx.tables.rotation) or b""
 
     def _save(self, name: bytes, position: bytes) -> None:
-        self._work.transaction.put(name, position, db=self._work.tables.rotation)
+        self._ctx.transaction.put(name, position, db=self._ctx.tables.rotation)

@@ -1,0 +1,1 @@
+"""Statistics, notifications and retention of finished runs."""

@@ -11,9 +11,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from statemachine.history.rollup import notify_of
-from statemachine.model.limits import LATE_THRESHOLD_MS, LATE_ROWS_MAX
+from statemachine.model.limits import LATE_ROWS_MAX, LATE_THRESHOLD_MS
 from statemachine.model.records import Run
-from statemachine.recovery.quarantine import abort_run
+from statemachine.runs.abort import abort_run
 from statemachine.runs.finished_queue import record_late_wait
 from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import move_lane
@@ -56,7 +56,10 @@ def _scan(ctx: ApplyContext, position: bytes, end: bytes) -> bytes:
 
 
 def _has_live_node(ctx: ApplyContext, run: Run) -> bool:
-    return any(node_state.session.live and run.run_on.items() <= node_state.session.tags.items() for node_state in ctx.nodes.values())
+    return any(
+        node_state.session.live and run.run_on.items() <= node_state.session.tags.items()
+        for node_state in ctx.nodes.values()
+    )
 
 
 def _check(ctx: ApplyContext, key: bytes, run_id: str, late_ms: int) -> None:

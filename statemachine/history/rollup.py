@@ -20,8 +20,8 @@ from statemachine.model.notification_rules import events_of, with_notified
 from statemachine.model.records import Job, JobStats, Notification, Notify, NotifyEvent, RollupEntry, RunState
 from statemachine.model.stats import with_rollup_entry
 from statemachine.protocol.codec import decode_rollup_entry, decode_stats, encode
-from statemachine.recovery.errors import best_effort
 from statemachine.store.apply_context import ApplyContext
+from statemachine.store.errors import best_effort
 from statemachine.store.keys import job_id_of
 from statemachine.store.schedule_cursor import last_version
 from statemachine.store.tables import Tables

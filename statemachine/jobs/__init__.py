@@ -1,0 +1,1 @@
+"""Job definitions, schedules, backfills and calendars."""

@@ -19,7 +19,7 @@ from statemachine.model.records import Backfill, BackfillState, IdempotencyEntry
 from statemachine.model.shared_limits import within_share
 from statemachine.protocol.codec import decode_backfill, encode
 from statemachine.protocol.commands import BackfillReply, CancelBackfill, StartBackfill, StepBackfill
-from statemachine.recovery.quarantine import QUARANTINED
+from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.cancel import CANCELLED, stop
 from statemachine.runs.lifecycle import attempt_policy, create
 from statemachine.runs.overlap import apply_overlap_policy

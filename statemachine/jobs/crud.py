@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 
 from statemachine.access.grants import missing_grant
-from statemachine.jobs.calendars import remove_calendar_refs, add_calendar_refs, unknown_calendar
-from statemachine.jobs.versions import archive, store_idempotency_key, replay_idempotent
+from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs, unknown_calendar
+from statemachine.jobs.versions import archive, replay_idempotent, store_idempotency_key
 from statemachine.model.concurrency import has_concurrency_limit
 from statemachine.model.records import Job
 from statemachine.model.validation import flaw_of
@@ -16,11 +16,17 @@ from statemachine.recovery.quarantine import clear_quarantine
 from statemachine.runs.finished_queue import maybe_request_completion_check
 from statemachine.runs.max_runs import delete_budget
 from statemachine.runs.overlap import mark_active_runs
-from statemachine.runs.skips import collides, revisits_skipped_range, is_skip_from, record_skip
+from statemachine.runs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.runs.supersede import supersede_reserved
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import pack_row, pair_key, team_prefix
-from statemachine.store.schedule_cursor import first_unrecorded, last_version, clear_next_due, set_next_due, notify_bucket_owner
+from statemachine.store.schedule_cursor import (
+    clear_next_due,
+    first_unrecorded,
+    last_version,
+    notify_bucket_owner,
+    set_next_due,
+)
 
 
 def put_job(ctx: ApplyContext, command: PutJob) -> JobReply:

@@ -22,7 +22,7 @@ from statemachine.model.limits import (
 from statemachine.model.records import Job, RunState, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import FIRE_RUNS_MAX, Fire, FireItem, FireReply, FireRun
-from statemachine.recovery.quarantine import QUARANTINED
+from statemachine.runs.abort import QUARANTINED
 from statemachine.runs.lifecycle import change, create, is_held, reason_code
 from statemachine.runs.max_runs import fire_within_limit
 from statemachine.runs.overlap import parked_ids

@@ -9,15 +9,15 @@ from __future__ import annotations
 import msgspec
 
 from statemachine.access.grants import missing_grant
-from statemachine.jobs.versions import archive, store_idempotency_key, replay_idempotent
+from statemachine.jobs.versions import archive, replay_idempotent, store_idempotency_key
 from statemachine.model.records import Job
 from statemachine.protocol.commands import JobReply, PauseJob, ResumeJob
 from statemachine.protocol.events import JobUpdated
 from statemachine.runs.finished_queue import maybe_request_completion_check
-from statemachine.runs.skips import collides, revisits_skipped_range, is_skip_from, record_skip
+from statemachine.runs.skips import collides, is_skip_from, record_skip, revisits_skipped_range
 from statemachine.store.apply_context import EVERY_NODE, ApplyContext
 from statemachine.store.keys import pack_row
-from statemachine.store.schedule_cursor import clear_next_due, next_tick, set_next_due, notify_bucket_owner
+from statemachine.store.schedule_cursor import clear_next_due, next_tick, notify_bucket_owner, set_next_due
 
 
 def pause_job(ctx: ApplyContext, command: PauseJob) -> JobReply:

@@ -1,0 +1,1 @@
+"""Records, limits and pure rules. Nothing here accesses LMDB."""

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from statemachine.model.limits import (
-    ALONE_SKEW_MAX_MS,
     ALONE_RENEWALS,
+    ALONE_SKEW_MAX_MS,
     CLOCK_SKEW_MAX_MS,
     LEFT_ALONE_RENEWALS,
     READING_FRESH_MS,

@@ -12,7 +12,9 @@ from msgspec.structs import replace
 
 from statemachine.model.records import JobStats, Notify, NotifyEvent, RollupEntry, RunState, SkipReason
 
-NOTIFIED_SKIP_REASONS = frozenset(reason.value for reason in (SkipReason.OVERLAP, SkipReason.MISFIRE, SkipReason.DEADLINE))
+NOTIFIED_SKIP_REASONS = frozenset(
+    reason.value for reason in (SkipReason.OVERLAP, SkipReason.MISFIRE, SkipReason.DEADLINE)
+)
 """Skip reasons that trigger a notification. Pauses, updates and calendars skip ticks on purpose."""
 
 

@@ -18,7 +18,6 @@ from statemachine.model.limits import (
     CALENDAR_NAME_LENGTH_MAX,
     DETAIL_LENGTH_MAX,
     DIGEST_BYTES_MAX,
-    REPAIR_KEY_BYTES_MAX,
     IDEMPOTENCY_KEY_LENGTH_MAX,
     INT_MAX,
     JOB_ID_LENGTH_MAX,
@@ -31,6 +30,7 @@ from statemachine.model.limits import (
     PRUNED_BACKFILLS_MAX,
     PRUNED_RUNS_MAX,
     REPAIR_ITEMS_MAX,
+    REPAIR_KEY_BYTES_MAX,
     RUN_ID_LENGTH_MAX,
     SECRET_NAME_LENGTH_MAX,
     SLOTS_MAX,
@@ -54,16 +54,27 @@ from statemachine.protocol.events import (
     StopRequested,
 )
 
+FIRE_ITEMS_MAX = 512
+FIRE_RUNS_MAX = 64
+"""Runs that one item of a Fire may create."""
+REAP_SLICE_MAX = 1000
+"""Claims revoked per ExpireSession. The reply says whether more remain."""
+
 TimeMs = Annotated[int, Meta(ge=0, le=TIME_MS_MAX)]
 Count = Annotated[int, Meta(ge=0, le=INT_MAX)]
 Slots = Annotated[int, Meta(ge=0, le=SLOTS_MAX)]
 JobId = Annotated[str, Meta(min_length=1, max_length=JOB_ID_LENGTH_MAX)]
 RunId = Annotated[str, Meta(min_length=1, max_length=RUN_ID_LENGTH_MAX)]
+BackfillId = Annotated[str, Meta(min_length=1, max_length=NONCE_LENGTH_MAX)]
 NodeId = Annotated[str, Meta(min_length=1, max_length=NODE_LENGTH_MAX, pattern=r"\A[0-9A-Za-z._-]+\Z")]
 Address = Annotated[str, Meta(max_length=ADDRESS_LENGTH_MAX)]
 Tag = Annotated[str, Meta(max_length=LABEL_LENGTH_MAX)]
 Word = Annotated[str, Meta(max_length=WORD_LENGTH_MAX)]
 Reason = Annotated[str, Meta(max_length=DETAIL_LENGTH_MAX)]
+IdempotencyKey = Annotated[str, Meta(min_length=1, max_length=IDEMPOTENCY_KEY_LENGTH_MAX)]
+Digest = Annotated[bytes, Meta(max_length=DIGEST_BYTES_MAX)]
+Down = Annotated[tuple[Word, ...], Meta(max_length=KIND_SLOTS_MAX)]
+"""Target kinds that the node currently cannot run, regardless of its slots."""
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag=True, forbid_unknown_fields=True):
@@ -82,8 +93,20 @@ class Reply(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag=True
     detail: str | None = None
 
 
-IdempotencyKey = Annotated[str, Meta(min_length=1, max_length=IDEMPOTENCY_KEY_LENGTH_MAX)]
-Digest = Annotated[bytes, Meta(max_length=DIGEST_BYTES_MAX)]
+class PlainReply(Reply, frozen=True, kw_only=True, tag="plain"):
+    """A reply with only a code and a detail."""
+
+
+# Firing ticks
+
+
+class FireRun(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+    """A tick to create a run for. `release_ms` is its due time plus jitter."""
+
+    due_ms: int
+    release_ms: int
+    catch_up: bool = False
+    """True for a missed tick that must run in order (runs/overlap.py)."""
 
 
 class FireSkip(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
@@ -98,6 +121,40 @@ class FireSkip(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbi
     state machine does not evaluate schedules, and other records in the range may belong to another schedule."""
     offset_ms: int = 0
     """Distance from `from_ms` to the first tick without a record. The range is stored under that tick."""
+
+
+class FireItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+    """One job's advance from the tick `expected_ms` to `next_ms` (None: no further ticks).
+
+    The runs and skips must not overlap, must start at `expected_ms` and must end before `next_ms`. An item with neither
+    is `malformed`.
+    """
+
+    job_id: str
+    expected_ms: int
+    version: int
+    epoch: int
+    runs: tuple[FireRun, ...] = ()
+    skips: tuple[FireSkip, ...] = ()
+    next_ms: int | None
+
+
+class Fire(Command, frozen=True, kw_only=True, tag="fire"):
+    """Create runs for due ticks and advance their jobs' schedules, atomically."""
+
+    node: str
+    items: Annotated[tuple[FireItem, ...], Meta(max_length=FIRE_ITEMS_MAX)]
+
+
+class FireReply(Reply, frozen=True, kw_only=True, tag="fire"):
+    """One code per item: ok | not_due (compare-and-set failed) | stale_epoch | stale_version | clock_off | backlog (too
+    many catch-up runs) | malformed.
+    """
+
+    codes: tuple[str, ...] = ()
+
+
+# Jobs
 
 
 class PutJob(Command, frozen=True, kw_only=True, tag="put_job"):
@@ -158,7 +215,16 @@ class ReleaseQuarantine(Command, frozen=True, kw_only=True, tag="release_quarant
     job_id: JobId
 
 
-BackfillId = Annotated[str, Meta(min_length=1, max_length=NONCE_LENGTH_MAX)]
+class JobReply(Reply, frozen=True, kw_only=True, tag="job"):
+    """code: ok | existing | idempotency_conflict | name_taken | version_conflict | unknown_job | jobs_limit |
+    clock_off."""
+
+    job_id: str | None = None
+    version: int | None = None
+    next_ms: int | None = None
+
+
+# Backfills and calendars
 
 
 class StartBackfill(Command, frozen=True, kw_only=True, tag="start_backfill"):
@@ -230,6 +296,9 @@ class CalendarReply(Reply, frozen=True, kw_only=True, tag="calendar"):
     version: int | None = None
 
 
+# Runs
+
+
 class RunNow(Command, frozen=True, kw_only=True, tag="run_now"):
     """Create a manual run that is due now. The same job, `now_ms` and `nonce` return the same run.
 
@@ -241,8 +310,8 @@ class RunNow(Command, frozen=True, kw_only=True, tag="run_now"):
     job_id: JobId
     nonce: str
     args: Annotated[bytes, Meta(max_length=ARGS_BYTES_MAX)] | None = None
-    idempotency_key: Annotated[str, Meta(min_length=1, max_length=IDEMPOTENCY_KEY_LENGTH_MAX)] | None = None
-    body_digest: Annotated[bytes, Meta(max_length=DIGEST_BYTES_MAX)] = b""
+    idempotency_key: IdempotencyKey | None = None
+    body_digest: Digest = b""
     overlap_policy: OverlapPolicy | None = None
 
 
@@ -282,6 +351,53 @@ class CancelRun(Command, frozen=True, kw_only=True, tag="cancel_run"):
     """
 
     run_id: RunId
+    reason: Reason | None = None
+
+
+class RunReply(Reply, frozen=True, kw_only=True, tag="run"):
+    """code: ok | existing | idempotency_conflict | clock_off."""
+
+    run_id: str | None = None
+
+
+# Attempts
+
+
+class Start(Command, frozen=True, kw_only=True, tag="start"):
+    """Report that an attempt has started or, with `intent`, ask for permission to start it.
+
+    An intent leaves the run `claimed`. It is rejected if the job has changed (`stale_version`), the run is stopping
+    (`illegal_state`) or the holder's session has ended (`unknown_session`); the holder then withdraws the claim."""
+
+    run_id: RunId
+    token: Count
+    started_ms: TimeMs
+    intent: bool = False
+
+
+class Finish(Command, frozen=True, kw_only=True, tag="finish"):
+    """Report an attempt's result.
+
+    `retry_at_ms` is the time of the retry, if retries remain. If the proposer's clock is skewed, only its distance from
+    `now_ms` is used.
+    """
+
+    run_id: RunId
+    token: Count
+    outcome: AttemptOutcome
+    status: Annotated[int, Meta(ge=-INT_MAX, le=INT_MAX)] | None = None
+    detail: str | None = None
+    started_ms: TimeMs
+    finished_ms: TimeMs
+    retry_at_ms: TimeMs | None = None
+    log_bytes: Count | None = None
+
+
+class Withdraw(Command, frozen=True, kw_only=True, tag="withdraw"):
+    """Return an unstarted claim. The run is queued again if `reason` is None, and otherwise skipped."""
+
+    run_id: RunId
+    token: Count
     reason: Reason | None = None
 
 
@@ -325,230 +441,13 @@ class Complete(Command, frozen=True, kw_only=True, tag="complete"):
     log_bytes: Count | None = None
 
 
-class Audited(Command, frozen=True, kw_only=True, tag="audited"):
-    """Apply an encoded command and record it in the audit log, atomically. The reply is the inner command's.
+class LeaseReply(Reply, frozen=True, kw_only=True, tag="lease"):
+    """The lease expiry, or None if the attempt has not been detached yet."""
 
-    A nested Audited command is `malformed`.
-    """
+    until_ms: int | None = None
 
-    caller_id: Word
-    caller: Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
-    address: Word
-    command: bytes
-    caller_team: Word | None = None
 
-
-class NoteAction(Command, frozen=True, kw_only=True, tag="note_action"):
-    """A no-op that, wrapped in Audited, records an action performed outside the Raft log."""
-
-    verb: Word
-    about: Word = ""
-
-
-class PutSecret(Command, frozen=True, kw_only=True, tag="put_secret"):
-    """Create or replace a secret. `expected_version` is 0 for a new one.
-
-    This is always a compare-and-set, because the value is encrypted for one specific version.
-    """
-
-    secret: Secret
-    expected_version: Count
-
-
-class DeleteSecret(Command, frozen=True, kw_only=True, tag="delete_secret"):
-    """Delete a secret. `expected_version` None matches any version."""
-
-    team: Annotated[str, Meta(min_length=1, max_length=TEAM_LENGTH_MAX)]
-    name: Annotated[str, Meta(min_length=1, max_length=SECRET_NAME_LENGTH_MAX)]
-    expected_version: Count | None = None
-
-
-class SecretReply(Reply, frozen=True, kw_only=True, tag="secret"):
-    """code: ok | version_conflict | unknown_secret | secrets_limit (detail: the limit that was reached)."""
-
-    version: int | None = None
-
-
-class PutTeam(Command, frozen=True, kw_only=True, tag="put_team"):
-    """Create or replace a team's settings. The state machine sets their version and timestamp.
-
-    `expected_version` None matches any version, and 0 requires that the team has no settings.
-    """
-
-    team: Team
-    expected_version: Count | None = None
-
-
-class DeleteTeam(Command, frozen=True, kw_only=True, tag="delete_team"):
-    """Reset a team to the default settings. Its jobs are kept."""
-
-    team: Annotated[str, Meta(min_length=1, max_length=TEAM_LENGTH_MAX)]
-    expected_version: Count | None = None
-
-
-class CreateToken(Command, frozen=True, kw_only=True, tag="create_token"):
-    """Store an API token. The proposer generates the secret and sends only its digest."""
-
-    token: Token
-
-
-class RevokeToken(Command, frozen=True, kw_only=True, tag="revoke_token"):
-    """Revoke an API token. If `team` is set, a token of another team is reported as `unknown_token`."""
-
-    token_id: Annotated[str, Meta(min_length=1, max_length=TOKEN_ID_LENGTH_MAX)]
-    team: str | None = None
-
-
-class TokenReply(Reply, frozen=True, kw_only=True, tag="token"):
-    """code: ok | unknown_token | token_name_taken | tokens_limit."""
-
-
-HEALTHY = "healthy"
-
-RepairTable = Literal[
-    "timers",
-    "deadlines",
-    "stops",
-    "claims",
-    "parked",
-    "active_by_job",
-    "backfill_runs",
-    "ended_sessions",
-    "due",
-    "jobs",
-    "runs",
-]
-"""The tables that are scanned for stuck records."""
-
-
-class RepairItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
-    """A row that appears stuck or inconsistent: its table and its key."""
-
-    table: RepairTable
-    key: Annotated[bytes, Meta(min_length=1, max_length=REPAIR_KEY_BYTES_MAX)]
-
-
-class Repair(Command, frozen=True, kw_only=True, tag="heal"):
-    """Check rows again, and repair those that are stuck or inconsistent."""
-
-    items: Annotated[tuple[RepairItem, ...], Meta(max_length=REPAIR_ITEMS_MAX)]
-
-
-class RepairReply(Reply, frozen=True, kw_only=True, tag="heal"):
-    """One code per item: the `Defect` that was repaired, or `healthy` if nothing changed."""
-
-    codes: tuple[str, ...] = ()
-
-
-class ReportNotification(Command, frozen=True, kw_only=True, tag="report_notification"):
-    """Report a delivery attempt for the notification with this outbox key. `error` is None on success.
-
-    A failed notification is retried with backoff until its attempts run out. A repeat gets `unknown_notification`.
-    """
-
-    at_ms: TimeMs
-    number: Count
-    error: Reason | None = None
-
-
-class PruneItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
-    """The expired records of one job. Ignored unless `version` is the job's latest version."""
-
-    job_id: JobId
-    version: Count
-    run_ids: Annotated[tuple[RunId, ...], Meta(max_length=PRUNED_RUNS_MAX)] = ()
-    versions: bool = False
-    """Delete archived versions that have no runs left."""
-    job: bool = False
-    """Delete the tombstone of a deleted job that has no runs or backfills left."""
-    backfills: Annotated[tuple[BackfillId, ...], Meta(max_length=PRUNED_BACKFILLS_MAX)] = ()
-    """Finished backfills to delete."""
-
-
-class PruneRuns(Command, frozen=True, kw_only=True, tag="prune_runs"):
-    """Delete expired records, including at most PRUNED_RUNS_MAX runs. Records that are still needed are kept."""
-
-    items: Annotated[tuple[PruneItem, ...], Meta(max_length=PRUNED_RUNS_MAX)]
-
-
-FIRE_ITEMS_MAX = 512
-FIRE_RUNS_MAX = 64
-"""Runs that one item of a Fire may create."""
-REAP_SLICE_MAX = 1000
-"""Claims revoked per ExpireSession. The reply says whether more remain."""
-
-
-class FireRun(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
-    """A tick to create a run for. `release_ms` is its due time plus jitter."""
-    due_ms: int
-    release_ms: int
-    catch_up: bool = False
-    """True for a missed tick that must run in order (runs/overlap.py)."""
-
-
-class FireItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
-    """One job's advance from the tick `expected_ms` to `next_ms` (None: no further ticks).
-
-    The runs and skips must not overlap, must start at `expected_ms` and must end before `next_ms`. An item with neither
-    is `malformed`.
-    """
-
-    job_id: str
-    expected_ms: int
-    version: int
-    epoch: int
-    runs: tuple[FireRun, ...] = ()
-    skips: tuple[FireSkip, ...] = ()
-    next_ms: int | None
-
-
-class Fire(Command, frozen=True, kw_only=True, tag="fire"):
-    """Create runs for due ticks and advance their jobs' schedules, atomically."""
-
-    node: str
-    items: Annotated[tuple[FireItem, ...], Meta(max_length=FIRE_ITEMS_MAX)]
-
-
-class Start(Command, frozen=True, kw_only=True, tag="start"):
-    """Report that an attempt has started or, with `intent`, ask for permission to start it.
-
-    An intent leaves the run `claimed`. It is rejected if the job has changed (`stale_version`), the run is being stopped
-    (`illegal_state`) or the holder's session has ended (`unknown_session`); the holder then withdraws the claim."""
-
-    run_id: RunId
-    token: Count
-    started_ms: TimeMs
-    intent: bool = False
-
-
-class Finish(Command, frozen=True, kw_only=True, tag="finish"):
-    """Report an attempt's result.
-
-    `retry_at_ms` is the time of the retry, if retries remain. If the proposer's clock is skewed, only its distance from
-    `now_ms` is used.
-    """
-
-    run_id: RunId
-    token: Count
-    outcome: AttemptOutcome
-    status: Annotated[int, Meta(ge=-INT_MAX, le=INT_MAX)] | None = None
-    detail: str | None = None
-    started_ms: TimeMs
-    finished_ms: TimeMs
-    retry_at_ms: TimeMs | None = None
-    log_bytes: Count | None = None
-
-
-class Withdraw(Command, frozen=True, kw_only=True, tag="withdraw"):
-    """Return an unstarted claim. The run is queued again if `reason` is None, and otherwise skipped."""
-
-    run_id: RunId
-    token: Count
-    reason: Reason | None = None
-
-
-Down = Annotated[tuple[Word, ...], Meta(max_length=KIND_SLOTS_MAX)]
-"""Target kinds that the node currently cannot run, regardless of its slots."""
+# Sessions and buckets
 
 
 class OpenSession(Command, frozen=True, kw_only=True, tag="open_session"):
@@ -606,8 +505,15 @@ class ExpireSession(Command, frozen=True, kw_only=True, tag="expire_session"):
     renewal: Count
 
 
+class SessionReply(Reply, frozen=True, kw_only=True, tag="session"):
+    """`remaining` is True if an ended session has more claims to revoke."""
+
+    remaining: bool = False
+
+
 class BucketMove(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
     """A new owner for a bucket, or None to leave it unowned."""
+
     bucket: int
     expected_epoch: int
     node: str | None
@@ -617,6 +523,169 @@ class AssignBuckets(Command, frozen=True, kw_only=True, tag="assign_buckets"):
     """Reassign buckets. Each move is a compare-and-set that increments the bucket's epoch."""
 
     moves: Annotated[tuple[BucketMove, ...], Meta(max_length=MOVES_MAX)]
+
+
+class AssignReply(Reply, frozen=True, kw_only=True, tag="assign"):
+    """One code per move: ok | stale_epoch | unknown_session | draining | takes_no_buckets | malformed."""
+
+    codes: tuple[str, ...] = ()
+
+
+# Teams, tokens, secrets and audit
+
+
+class PutTeam(Command, frozen=True, kw_only=True, tag="put_team"):
+    """Create or replace a team's settings. The state machine sets their version and timestamp.
+
+    `expected_version` None matches any version, and 0 requires that the team has no settings.
+    """
+
+    team: Team
+    expected_version: Count | None = None
+
+
+class DeleteTeam(Command, frozen=True, kw_only=True, tag="delete_team"):
+    """Reset a team to the default settings. Its jobs are kept."""
+
+    team: Annotated[str, Meta(min_length=1, max_length=TEAM_LENGTH_MAX)]
+    expected_version: Count | None = None
+
+
+class TeamReply(Reply, frozen=True, kw_only=True, tag="team"):
+    """code: ok | version_conflict | unknown_team | teams_limit. `version` is the team's current version."""
+
+    version: int | None = None
+
+
+class CreateToken(Command, frozen=True, kw_only=True, tag="create_token"):
+    """Store an API token. The proposer generates the secret and sends only its digest."""
+
+    token: Token
+
+
+class RevokeToken(Command, frozen=True, kw_only=True, tag="revoke_token"):
+    """Revoke an API token. If `team` is set, a token of another team is reported as `unknown_token`."""
+
+    token_id: Annotated[str, Meta(min_length=1, max_length=TOKEN_ID_LENGTH_MAX)]
+    team: str | None = None
+
+
+class TokenReply(Reply, frozen=True, kw_only=True, tag="token"):
+    """code: ok | unknown_token | token_name_taken | tokens_limit."""
+
+
+class PutSecret(Command, frozen=True, kw_only=True, tag="put_secret"):
+    """Create or replace a secret. `expected_version` is 0 for a new one.
+
+    This is always a compare-and-set, because the value is encrypted for one specific version.
+    """
+
+    secret: Secret
+    expected_version: Count
+
+
+class DeleteSecret(Command, frozen=True, kw_only=True, tag="delete_secret"):
+    """Delete a secret. `expected_version` None matches any version."""
+
+    team: Annotated[str, Meta(min_length=1, max_length=TEAM_LENGTH_MAX)]
+    name: Annotated[str, Meta(min_length=1, max_length=SECRET_NAME_LENGTH_MAX)]
+    expected_version: Count | None = None
+
+
+class SecretReply(Reply, frozen=True, kw_only=True, tag="secret"):
+    """code: ok | version_conflict | unknown_secret | secrets_limit (detail: the limit that was reached)."""
+
+    version: int | None = None
+
+
+class Audited(Command, frozen=True, kw_only=True, tag="audited"):
+    """Apply an encoded command and record it in the audit log, atomically. The reply is the inner command's.
+
+    A nested Audited command is `malformed`.
+    """
+
+    caller_id: Word
+    caller: Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
+    address: Word
+    command: bytes
+    caller_team: Word | None = None
+
+
+class NoteAction(Command, frozen=True, kw_only=True, tag="note_action"):
+    """A no-op that, wrapped in Audited, records an action performed outside the Raft log."""
+
+    verb: Word
+    about: Word = ""
+
+
+# Maintenance
+
+
+class ReportNotification(Command, frozen=True, kw_only=True, tag="report_notification"):
+    """Report a delivery attempt for the notification with this outbox key. `error` is None on success.
+
+    A failed notification is retried with backoff until its attempts run out. A repeat gets `unknown_notification`.
+    """
+
+    at_ms: TimeMs
+    number: Count
+    error: Reason | None = None
+
+
+class PruneItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+    """The expired records of one job. Ignored unless `version` is the job's latest version."""
+
+    job_id: JobId
+    version: Count
+    run_ids: Annotated[tuple[RunId, ...], Meta(max_length=PRUNED_RUNS_MAX)] = ()
+    versions: bool = False
+    """Delete archived versions that have no runs left."""
+    job: bool = False
+    """Delete the tombstone of a deleted job that has no runs or backfills left."""
+    backfills: Annotated[tuple[BackfillId, ...], Meta(max_length=PRUNED_BACKFILLS_MAX)] = ()
+    """Finished backfills to delete."""
+
+
+class PruneRuns(Command, frozen=True, kw_only=True, tag="prune_runs"):
+    """Delete expired records, including at most PRUNED_RUNS_MAX runs. Records that are still needed are kept."""
+
+    items: Annotated[tuple[PruneItem, ...], Meta(max_length=PRUNED_RUNS_MAX)]
+
+
+HEALTHY = "healthy"
+RepairTable = Literal[
+    "timers",
+    "deadlines",
+    "stops",
+    "claims",
+    "parked",
+    "active_by_job",
+    "backfill_runs",
+    "ended_sessions",
+    "due",
+    "jobs",
+    "runs",
+]
+"""The tables that are scanned for stuck records."""
+
+
+class RepairItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+    """A row that appears stuck or inconsistent: its table and its key."""
+
+    table: RepairTable
+    key: Annotated[bytes, Meta(min_length=1, max_length=REPAIR_KEY_BYTES_MAX)]
+
+
+class Repair(Command, frozen=True, kw_only=True, tag="heal"):
+    """Check rows again, and repair those that are stuck or inconsistent."""
+
+    items: Annotated[tuple[RepairItem, ...], Meta(max_length=REPAIR_ITEMS_MAX)]
+
+
+class RepairReply(Reply, frozen=True, kw_only=True, tag="heal"):
+    """One code per item: the `Defect` that was repaired, or `healthy` if nothing changed."""
+
+    codes: tuple[str, ...] = ()
 
 
 AnyCommand = (
@@ -660,56 +729,6 @@ AnyCommand = (
     | NoteAction
 )
 
-
-class PlainReply(Reply, frozen=True, kw_only=True, tag="plain"):
-    """A reply with only a code and a detail."""
-
-
-class JobReply(Reply, frozen=True, kw_only=True, tag="job"):
-    """code: ok | existing | idempotency_conflict | name_taken | version_conflict | unknown_job | jobs_limit |
-    clock_off."""
-
-    job_id: str | None = None
-    version: int | None = None
-    next_ms: int | None = None
-
-
-class TeamReply(Reply, frozen=True, kw_only=True, tag="team"):
-    """code: ok | version_conflict | unknown_team | teams_limit. `version` is the team's current version."""
-
-    version: int | None = None
-
-
-class RunReply(Reply, frozen=True, kw_only=True, tag="run"):
-    """code: ok | existing | idempotency_conflict | clock_off."""
-
-    run_id: str | None = None
-
-
-class LeaseReply(Reply, frozen=True, kw_only=True, tag="lease"):
-    """The lease expiry, or None if the attempt has not been detached yet."""
-
-    until_ms: int | None = None
-
-
-class FireReply(Reply, frozen=True, kw_only=True, tag="fire"):
-    """One code per item: ok | not_due (compare-and-set failed) | stale_epoch | stale_version | clock_off | backlog (too
-    many catch-up runs) | malformed.
-    """
-
-    codes: tuple[str, ...] = ()
-
-
-class SessionReply(Reply, frozen=True, kw_only=True, tag="session"):
-    """`remaining` is True if an ended session has more claims to revoke."""
-    remaining: bool = False
-
-
-class AssignReply(Reply, frozen=True, kw_only=True, tag="assign"):
-    """One code per move: ok | stale_epoch | unknown_session | draining | takes_no_buckets | malformed."""
-    codes: tuple[str, ...] = ()
-
-
 AnyReply = (
     PlainReply
     | JobReply
@@ -724,6 +743,19 @@ AnyReply = (
     | RepairReply
     | TokenReply
     | SecretReply
+)
+
+AnyEvent = (
+    RunClaimed
+    | StopRequested
+    | JobDeleted
+    | JobUpdated
+    | SessionEnded
+    | SessionRenewed
+    | BucketsMoved
+    | DueChanged
+    | RunsPruned
+    | RunsChanged
 )
 
 ERROR_CODES = {
@@ -767,17 +799,3 @@ ERROR_CODES = {
     "leased": "the target's lease has not expired",
     "illegal_state": "the run's state does not allow this transition",
 }
-
-
-AnyEvent = (
-    RunClaimed
-    | StopRequested
-    | JobDeleted
-    | JobUpdated
-    | SessionEnded
-    | SessionRenewed
-    | BucketsMoved
-    | DueChanged
-    | RunsPruned
-    | RunsChanged
-)

@@ -7,18 +7,29 @@ from heapq import merge
 from itertools import islice
 from typing import Any, NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
+from statemachine.access.grants import missing_grant, requires_tokens
+from statemachine.history.outbox import read_outbox
+from statemachine.history.retention import ExpiredRecords, RetentionRule, deleted_jobs, find_expired
+from statemachine.history.rollup import read_stats
 from statemachine.model.limits import (
     CALENDAR_NAME_LENGTH_MAX,
+    INT_MAX,
     JOB_ID_LENGTH_MAX,
     NODE_LENGTH_MAX,
     NONCE_LENGTH_MAX,
+    PRUNED_RUNS_MAX,
     RUNS_SCAN_MAX,
+    SECRET_NAME_LENGTH_MAX,
+    TEAM_LENGTH_MAX,
     TIME_MS_MAX,
+    TOKEN_ID_LENGTH_MAX,
 )
 from statemachine.model.records import (
     BUCKETS,
+    AuditEntry,
     Backfill,
     BucketOwner,
     Calendar,
@@ -26,46 +37,63 @@ from statemachine.model.records import (
     DueEntry,
     IdempotencyEntry,
     Job,
+    JobStats,
+    Notification,
     Run,
     RunState,
+    Secret,
     Session,
+    Team,
     TimerEntry,
+    Token,
 )
 from statemachine.protocol.codec import (
+    decode_audit_entry,
     decode_backfill,
     decode_bucket,
     decode_calendar,
     decode_due,
     decode_idempotency,
     decode_job,
+    decode_notification,
     decode_run,
+    decode_secret,
     decode_session,
+    decode_target_score,
+    decode_team,
     decode_timer,
+    decode_token,
+    decoder_of,
 )
-from statemachine.queries.access import AccessQueries
-from statemachine.queries.history import HistoryQueries
-from statemachine.queries.jobs import JobQueries
-from statemachine.queries.repair import HealingQueries
+from statemachine.protocol.commands import RepairTable
+from statemachine.queries.repair import RepairScan, find_stuck
 from statemachine.queries.upcoming import upcoming_ms
 from statemachine.recovery.rollback import commands_failed_at
 from statemachine.store.apply_context import NO_OWNER, read_clock_ms, read_counters
 from statemachine.store.dead_letters import dead_run_ids
-from statemachine.store.digest import digest_of
 from statemachine.store.keys import (
+    LANE_END,
     SEPARATOR,
     U16,
     U64,
+    UNMATCHED_START,
     archive_key,
     due_key,
     job_backfill_key,
+    need_of,
+    outbox_key,
     pair_key,
+    pair_prefix,
     parse_run_id,
-    row_suffix,
     row_prefix,
     row_run_id,
+    row_suffix,
+    secret_key,
     session_prefix,
     split_due_key,
     split_session_key,
+    split_waiting_key,
+    team_prefix,
 )
 from statemachine.store.ready_queue import read_depth
 from statemachine.store.schedule_cursor import (
@@ -76,7 +104,9 @@ from statemachine.store.schedule_cursor import (
     rows_before,
     skipped_until,
 )
-from statemachine.store.tables import read_applied_index
+from statemachine.store.snapshot import digest_of
+from statemachine.store.tables import Tables, read_applied_index
+from statemachine.store.usage import TeamUse, read_use
 
 DuePlace = tuple[int, int, str]
 """The key of a row in `due`, `timers` or `deadlines`: (at_ms, bucket, job id or run id)."""
@@ -89,8 +119,23 @@ class RunsPage(NamedTuple):
     next_key: str | None
 
 
-class ReadView(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
+class NamedJob(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
+    """The leading fields of a Job: enough for sorting, at a tenth of the decoding cost."""
+
+    job_id: str
+    name: str
+    team: str
+
+
+_decode_named = decoder_of(NamedJob)
+
+
+class ReadView:
     """A consistent view of the state, valid until its transaction ends. Malformed ids are treated as not found."""
+
+    def __init__(self, transaction: Any, tables: Tables) -> None:
+        self._transaction = transaction
+        self._tables = tables
 
     def applied_index(self) -> int:
         return read_applied_index(self._transaction, self._tables)
@@ -109,6 +154,38 @@ class ReadView(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
         if value is not None:
             return decode_job(value)
         return last_version(self._transaction, self._tables, job_id)
+
+    def jobs(
+        self, team: str | None = None, name: str | None = None, after_id: str | None = None, limit: int | None = 50
+    ) -> list[Job]:
+        """Return live jobs in order of id, starting after `after_id`, optionally filtered by team and exact name."""
+        return list(islice(self.jobs_after(team, name, after_id), limit))
+
+    def jobs_after(
+        self, team: str | None = None, name: str | None = None, after_id: str | None = None
+    ) -> Iterator[Job]:
+        """Yield the same jobs as `jobs`, without a limit."""
+        if team is not None and len(team) > TEAM_LENGTH_MAX:
+            return
+        after = (after_id or "")[:JOB_ID_LENGTH_MAX]
+        job_ids = self._job_ids(team, after) if name is None else self._named_ids(team, name, after)
+        for job_id in job_ids:
+            yield decode_job(self._job_bytes(job_id))
+
+    def quarantined_jobs(self, after_id: str | None = None) -> Iterator[Job]:
+        """Yield the live quarantined jobs in order of id, starting after `after_id`."""
+        start = (after_id or "")[:JOB_ID_LENGTH_MAX].encode() + SEPARATOR
+        for key, _ in self._scan_prefix(self._tables.quarantine, b"", start):
+            value = self._transaction.get(key, db=self._tables.jobs)
+            if value is not None:
+                yield decode_job(value)
+
+    def named_jobs(self, team: str | None = None) -> Iterator[NamedJob]:
+        """Yield the id and name of each live job, optionally of one team, in order of id."""
+        if team is not None and len(team) > TEAM_LENGTH_MAX:
+            return
+        for job_id in self._job_ids(team, ""):
+            yield _decode_named(self._job_bytes(job_id))
 
     def job_version(self, job_id: str, version: int) -> Job | None:
         """Return a version of a job, or None if it is no longer kept."""
@@ -143,6 +220,8 @@ class ReadView(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
     def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
         """Return the due times of the job's scheduled records from `from_ms` on."""
         return recorded_ticks(self._transaction, self._tables, job_id, from_ms)
+
+    # Backfills, calendars and idempotency keys
 
     def backfill(self, backfill_id: str) -> Backfill | None:
         if not 1 <= len(backfill_id) <= NONCE_LENGTH_MAX:
@@ -273,6 +352,37 @@ class ReadView(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
             is_jobs = run_id[12:].startswith(middle) and run_id[12 + len(middle) :][:1] in (b"", b"-")
             yield run_id.decode() if is_jobs else None
 
+    # The ready queue
+
+    def waiting_run_ids(self) -> Iterator[str]:
+        """Yield the ids of the runs in the ready queue, in key order."""
+        for key, _ in self._scan_prefix(self._tables.waiting, b""):
+            yield split_waiting_key(key)[3]
+
+    def needs_waiting(self) -> Iterator[tuple[bytes, Run]]:
+        """Yield each need that has waiting runs, with one of them. Runs that wait for a missing tag are left out."""
+        cursor = self._transaction.cursor(db=self._tables.waiting)
+        found = cursor.first()
+        while found and (key := cursor.key()) < UNMATCHED_START:
+            value = self._get(self._tables.runs, split_waiting_key(key)[3].encode())
+            assert value is not None, "a waiting run must exist"
+            yield need_of(key), decode_run(value)
+            found = cursor.set_range(need_of(key) + LANE_END)
+
+    def need_depth(self, need: bytes, limit: int) -> int:
+        """Count the runs that wait with this need, up to the limit."""
+        return sum(1 for _ in islice(self._scan_prefix(self._tables.waiting, need), limit))
+
+    def unmatched_depth(self, limit: int) -> int:
+        """Count the runs that wait for a tag that no node has, up to the limit."""
+        return sum(1 for _ in islice(self._scan_prefix(self._tables.waiting, b"", UNMATCHED_START), limit))
+
+    def slow_targets(self) -> list[str]:
+        """Return the names of slow targets, once per team, among the first RUNS_SCAN_MAX scores."""
+        rows = islice(self._scan_prefix(self._tables.targets, b""), RUNS_SCAN_MAX)
+        scores = [decode_target_score(value) for _, value in rows]
+        return sorted(score.target for score in scores if score.slow)
+
     def queue_depth(self) -> list[int]:
         """Return the number of runs in the ready queue, indexed by priority (0-9)."""
         return read_depth(self._transaction, self._tables)
@@ -315,7 +425,140 @@ class ReadView(JobQueries, HistoryQueries, HealingQueries, AccessQueries):
         """Return `Counters.commands_failed` as of a past log index, or None if it is no longer known."""
         return commands_failed_at(self._transaction, self._tables, index)
 
+    # Teams and access
+
+    def team(self, team: str) -> Team | None:
+        """Return the team's settings, or None if it uses the defaults."""
+        if not 1 <= len(team) <= TEAM_LENGTH_MAX:
+            return None
+        value = self._get(self._tables.teams, team.encode())
+        return None if value is None else decode_team(value)
+
+    def team_use(self, team: str) -> TeamUse:
+        return read_use(self._transaction, self._tables, team[:TEAM_LENGTH_MAX] or " ")
+
+    def team_names(self, after: str | None = None) -> Iterator[str]:
+        """Yield, in order and starting after `after`, the teams that have settings, jobs or claims."""
+        start = b"" if after is None else team_prefix(after[:TEAM_LENGTH_MAX])
+        tables = (self._tables.teams, self._tables.team_use)
+        last = None
+        for key, _ in merge(*(self._scan_prefix(table, b"", start) for table in tables)):
+            if key != last:
+                yield key.decode()
+            last = key
+
+    def requires_tokens(self) -> bool:
+        """Return whether every node must authenticate its callers."""
+        return requires_tokens(self._transaction, self._tables)
+
+    def missing_grant(self, job: Job) -> str | None:
+        """Return an error message if the job's team may not use its target type, else None."""
+        return missing_grant(self._transaction, self._tables, job)
+
+    def token(self, token_id: str) -> Token | None:
+        """Return a token, even if it has expired. None if it is unknown or revoked."""
+        if not 1 <= len(token_id) <= TOKEN_ID_LENGTH_MAX:
+            return None
+        value = self._get(self._tables.tokens, token_id.encode())
+        return None if value is None else decode_token(value)
+
+    def tokens(self, after: str | None = None) -> Iterator[Token]:
+        """Yield tokens in order of id, starting after `after`."""
+        start = b"" if after is None else after[:TOKEN_ID_LENGTH_MAX].encode() + SEPARATOR
+        for _, value in self._scan_prefix(self._tables.tokens, b"", start):
+            yield decode_token(value)
+
+    def secret(self, team: str, name: str) -> Secret | None:
+        """Return a team's secret, still encrypted."""
+        if not (1 <= len(team) <= TEAM_LENGTH_MAX and 1 <= len(name) <= SECRET_NAME_LENGTH_MAX):
+            return None
+        value = self._get(self._tables.secrets, secret_key(team, name))
+        return None if value is None else decode_secret(value)
+
+    def secrets(self, team: str | None = None, after: tuple[str, str] | None = None) -> Iterator[Secret]:
+        """Yield the secrets of one team or of all, in order of (team, name), starting after `after`."""
+        prefix = b"" if team is None else team_prefix(team[:TEAM_LENGTH_MAX])
+        start = b""
+        if after is not None:
+            start = secret_key(after[0][:TEAM_LENGTH_MAX], after[1][:SECRET_NAME_LENGTH_MAX]) + SEPARATOR
+        for _, value in self._scan_prefix(self._tables.secrets, prefix, start):
+            yield decode_secret(value)
+
+    def audit_entries(self, before: int = INT_MAX) -> Iterator[AuditEntry]:
+        """Yield audit entries numbered below `before`, newest first."""
+        cursor = self._transaction.cursor(db=self._tables.audit)
+        found = cursor.prev() if cursor.set_range(U64.pack(before)) else cursor.last()
+        while found:
+            yield decode_audit_entry(cursor.value())
+            found = cursor.prev()
+
+    # History, retention and repair
+
+    def job_stats(self, job_id: str) -> JobStats:
+        """Return the job's statistics, which lag its runs by a second or two."""
+        return read_stats(self._transaction, self._tables, job_id)
+
+    def notifications_until(self, horizon_ms: int) -> Iterator[Notification]:
+        """Yield the pending notifications due by `horizon_ms`, earliest first."""
+        end = outbox_key(horizon_ms + 1, 0)
+        for key, value in self._transaction.cursor(db=self._tables.outbox):
+            if key >= end:
+                return
+            yield decode_notification(value)
+
+    def notifications_pending(self) -> int:
+        """Return the number of pending notifications."""
+        return read_outbox(self._transaction, self._tables)[1]
+
+    def deleted_jobs(self, after_id: str | None = None, limit: int = 50) -> list[Job]:
+        """Return the last versions of deleted jobs in order of id, starting after `after_id`."""
+        return list(islice(deleted_jobs(self._transaction, self._tables, after_id), limit))
+
+    def find_expired(
+        self, job: Job, keep: RetentionRule, now_ms: int, runs_max: int = PRUNED_RUNS_MAX
+    ) -> ExpiredRecords:
+        """Return the job's records that have expired under `keep`. `now_ms` is the cluster clock."""
+        return find_expired(self._transaction, self._tables, job, keep, now_ms, runs_max)
+
+    def find_stuck(
+        self, table: RepairTable, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
+    ) -> RepairScan:
+        """Scan up to `rows_max` rows after `after_key`, and return at most `keys_max` keys that need repair.
+
+        In a table ordered by time, the scan ends at `until_ms`.
+        """
+        return find_stuck(self._transaction, self._tables, table, after_key, rows_max, keys_max, until_ms)
+
     # Helpers
+
+    def _get(self, table: Any, key: bytes) -> bytes | None:
+        value: bytes | None = self._transaction.get(key, db=table)
+        return value
+
+    def _scan_prefix(self, table: Any, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        """Yield the rows whose keys start with `prefix`, in order, from the key `start`."""
+        cursor = self._transaction.cursor(db=table)
+        if cursor.set_range(max(prefix, start)):
+            for entry in cursor:
+                if not entry[0].startswith(prefix):
+                    return
+                yield entry
+
+    def _job_bytes(self, job_id: str) -> bytes:
+        value: bytes | None = self._transaction.get(job_id.encode(), db=self._tables.jobs)
+        assert value is not None, "a listed job must exist"
+        return value
+
+    def _job_ids(self, team: str | None, after_id: str) -> Iterator[str]:
+        table = self._tables.jobs if team is None else self._tables.team_jobs
+        prefix = b"" if team is None else team_prefix(team)
+        for key, _ in self._scan_prefix(table, prefix, prefix + after_id.encode() + SEPARATOR):
+            yield key[len(prefix) :].decode()
+
+    def _named_ids(self, team: str | None, name: str, after_id: str) -> list[str]:
+        prefix = pair_prefix(name) if team is None else pair_key(name, team)
+        found = [value.decode() for _, value in self._scan_prefix(self._tables.job_names, prefix)]
+        return sorted(job_id for job_id in found if job_id > after_id)
 
     def _until(
         self, table: Any, horizon_ms: int, limit: int | None, after: DuePlace | None

@@ -1,0 +1,1 @@
+"""Rollback and quarantine after an unexpected exception."""

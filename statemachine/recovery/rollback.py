@@ -14,10 +14,11 @@ from typing import Any, NamedTuple, TypeVar
 
 from statemachine.model.limits import FAILED_ENTRIES_KEPT_MAX, RECOVERY_ITEMS_MAX, RECOVERY_STEP_ITEMS
 from statemachine.protocol.codec import decode_session
-from statemachine.recovery.errors import is_local_error
-from statemachine.recovery.quarantine import abort_run, quarantine_job, unschedule
+from statemachine.recovery.quarantine import quarantine_job, unschedule
+from statemachine.runs.abort import abort_run
 from statemachine.runs.overlap import abort_parked
 from statemachine.store.apply_context import NO_TIME, ApplyContext, Event, Step, read_counters
+from statemachine.store.errors import is_local_error
 from statemachine.store.keys import U64, job_id_of
 from statemachine.store.tables import Tables
 

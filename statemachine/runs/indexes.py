@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from statemachine.model.records import FINAL_STATES, Run, RunKind, RunState
 from statemachine.runs.lifecycle import (
     active_key,
+    catch_up_value,
     claim_key,
     deadline_ms,
     has_timer,
@@ -14,7 +15,6 @@ from statemachine.runs.lifecycle import (
     outstanding_key,
     timer_key,
     timer_value,
-    catch_up_value,
 )
 from statemachine.store.keys import SEPARATOR, U64, bucket_of, due_key, parked_key, split_due_key, waiting_key
 

@@ -14,7 +14,7 @@ from statemachine.model.limits import ATTEMPTS_KEPT_MAX
 from statemachine.model.records import FINAL_STATES, Attempt, Job, Run, RunKind, RunState, TimerEntry
 from statemachine.model.transitions import INITIAL_STATES, TRANSITIONS, Transition
 from statemachine.protocol.codec import encode
-from statemachine.runs.finished_queue import record_creation, record_change
+from statemachine.runs.finished_queue import record_change, record_creation
 from statemachine.runs.lanes import waiting_fields
 from statemachine.runs.max_runs import refund
 from statemachine.store.apply_context import ApplyContext

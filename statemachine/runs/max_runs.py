@@ -17,7 +17,7 @@ from statemachine.model.records import FINAL_STATES, Job, Run
 from statemachine.protocol.commands import FireItem, FireRun
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import run_id_of
-from statemachine.store.schedule_cursor import set_next_due, notify_bucket_owner
+from statemachine.store.schedule_cursor import notify_bucket_owner, set_next_due
 
 _BUDGET = Struct(">QQQQ")
 

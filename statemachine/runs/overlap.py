@@ -11,11 +11,11 @@ from collections.abc import Iterator
 from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
-from statemachine.model.concurrency import has_concurrency_limit, concurrency_limit
+from statemachine.model.concurrency import concurrency_limit, has_concurrency_limit
 from statemachine.model.limits import OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN, PARKED_MAX
 from statemachine.model.records import FINAL_STATES, Job, OverlapPolicy, Run, RunState, SkipReason
 from statemachine.model.transitions import Transition
-from statemachine.recovery.quarantine import abort_run
+from statemachine.runs.abort import abort_run
 from statemachine.runs.cancel import stop
 from statemachine.runs.deadlines import missed_start_deadline
 from statemachine.runs.lifecycle import CATCHING_UP, activate, active_key, change, skip

@@ -11,7 +11,7 @@ from statemachine.model.records import Job, Run, RunState
 from statemachine.model.transitions import Transition
 from statemachine.protocol.commands import PlainReply, Redrive, Reply
 from statemachine.runs.lifecycle import UNCLAIMED, attempt_policy, change
-from statemachine.runs.overlap import is_backlog_full, apply_overlap_policy
+from statemachine.runs.overlap import apply_overlap_policy, is_backlog_full
 from statemachine.store.apply_context import ApplyContext
 
 

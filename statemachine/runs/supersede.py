@@ -21,7 +21,7 @@ from statemachine.runs.lanes import lane_of
 from statemachine.runs.lifecycle import allows, attempt_policy, change, deactivate, skip
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import archive_key, row_prefix, row_run_id, tick_row_key, unpack_row
-from statemachine.store.schedule_cursor import is_range, rows_before, notify_bucket_owner
+from statemachine.store.schedule_cursor import is_range, notify_bucket_owner, rows_before
 
 _REARMABLE_REASONS = (SkipReason.SUPERSEDED, SkipReason.PAUSED, SkipReason.CALENDAR)
 """Skip reasons after which a later version may re-arm the run."""

@@ -1,0 +1,1 @@
+"""LMDB tables, keys and the working set of one apply."""

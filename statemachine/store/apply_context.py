@@ -12,7 +12,6 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from statemachine.dispatch.selectors import Topology
 from statemachine.model.clock import cluster_clock_ms, is_clock_skewed
 from statemachine.model.records import BucketOwner, Counters, Job, RollupEntry, Run, Session, Team
 from statemachine.protocol.codec import (
@@ -29,6 +28,7 @@ from statemachine.protocol.commands import AnyEvent
 from statemachine.protocol.events import RunsChanged, change_of
 from statemachine.store.keys import U16, U64, bucket_of, job_id_of, kind_of_lane
 from statemachine.store.ready_queue import WaitingQueue
+from statemachine.store.selectors import Topology
 from statemachine.store.slow_targets import Targets
 from statemachine.store.tables import CLOCK_KEY, COUNTERS_KEY, Tables
 from statemachine.store.usage import Usage
@@ -172,7 +172,11 @@ class ApplyContext:
         renewal showed: a node that knows its clock is wrong stamps other commands with the cluster's time.
         """
         node_state = self.nodes.get(self.proposer)
-        if node_state is not None and node_state.session.live and not is_clock_skewed(node_state.wall_ms, self._stored_clock_ms):
+        if (
+            node_state is not None
+            and node_state.session.live
+            and not is_clock_skewed(node_state.wall_ms, self._stored_clock_ms)
+        ):
             node_state.wall_ms = max(node_state.wall_ms, wall_ms)
         if wall_ms > self._proposer_ms:
             self._proposer_ms = wall_ms

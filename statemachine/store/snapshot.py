@@ -1,4 +1,4 @@
-"""Read and write snapshots of the whole state in chunks.
+"""Read and write snapshots of the whole state in chunks, and compute its digest.
 
 A chunk is msgpack `[[table, [key, value, key, value, ...]], ...]`, ordered by table name and key. A snapshot is a read
 transaction, so it does not block the writer.
@@ -6,6 +6,8 @@ transaction, so it does not block the writer.
 
 from __future__ import annotations
 
+from hashlib import blake2b
+from struct import Struct
 from typing import Any, NamedTuple
 
 import msgspec
@@ -19,6 +21,7 @@ CLEARED_ENTRIES_MAX = 10_000
 KEY_BYTES_MAX = 511
 """LMDB's own limit."""
 
+_LENGTHS = Struct(">II")
 _Chunk = list[tuple[str, list[bytes]]]
 _ENCODER = msgspec.msgpack.Encoder()
 _DECODER = msgspec.msgpack.Decoder(_Chunk)
@@ -120,3 +123,13 @@ def _clear_entries(transaction: Any, table: Any) -> None:
         for _ in range(CLEARED_ENTRIES_MAX):
             if not cursor.delete():
                 return
+
+
+def digest_of(transaction: Any, tables: Tables) -> str:
+    """Return a hex digest of every row of every table. Replicas at the same applied index have the same digest."""
+    digest = blake2b(digest_size=16)
+    for name in TABLE_NAMES:
+        digest.update(name.encode() + b"\n")
+        for key, value in transaction.cursor(db=getattr(tables, name)):
+            digest.update(_LENGTHS.pack(len(key), len(value)) + key + value)
+    return digest.hexdigest()

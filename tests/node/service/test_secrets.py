@@ -82,7 +82,7 @@ async def test_an_expected_version_is_not_guessed_again(node: LiveNode) -> None:
 async def test_limits_are_named(node: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.access.secrets.SECRETS_TEAM_MAX", 1)
     await node.service.put_secret("a", SecretRequest(value=VALUE))
-    with pytest.raises(Conflict, match="team default has 1 secrets"):
+    with pytest.raises(Conflict, match="limit of 1 secrets"):
         await node.service.put_secret("b", SecretRequest(value=VALUE))
 
 

@@ -20,8 +20,8 @@ def asked(driver: Driver, command: c.Command, *, now_ms: int = NOW_MS) -> Any:
 
 
 def entries(driver: Driver) -> list[AuditEntry]:
-    with driver.read_view() as snapshot:
-        return list(snapshot.audit_entries())
+    with driver.read_view() as view:
+        return list(view.audit_entries())
 
 
 def last(driver: Driver) -> AuditEntry:
@@ -37,8 +37,8 @@ def test_a_change_and_its_record_are_one(driver: Driver) -> None:
     entry = last(driver)
     assert told(entry) == ("put_job", "A", "report", "red", None, 1, "ok")
     assert (entry.caller_id, entry.caller, entry.address, entry.at_ms) == ("T1", "ci", "10.0.0.9", NOW_MS)
-    with driver.read_view() as snapshot:
-        assert snapshot.job("A") is not None
+    with driver.read_view() as view:
+        assert view.job("A") is not None
 
 
 def test_what_the_node_does_by_itself_is_not_recorded(driver: Driver) -> None:
@@ -147,9 +147,9 @@ def test_the_oldest_go_when_they_are_too_old(driver: Driver) -> None:
 def test_entries_are_read_newest_first_from_a_place(driver: Driver) -> None:
     for number in range(4):
         asked(driver, c.NoteAction(now_ms=NOW_MS, verb=f"v{number}"))
-    with driver.read_view() as snapshot:
-        assert [entry.number for entry in snapshot.audit_entries(before=3)] == [2, 1]
-        assert list(snapshot.audit_entries(before=1)) == []
+    with driver.read_view() as view:
+        assert [entry.number for entry in view.audit_entries(before=3)] == [2, 1]
+        assert list(view.audit_entries(before=1)) == []
 
 
 def test_no_secret_of_a_change_is_in_its_record(driver: Driver) -> None:

@@ -37,15 +37,15 @@ def grant(driver: Driver, *types: TargetType) -> None:
 
 
 def allowed(driver: Driver, team: str = "t") -> set[str]:
-    with driver.read_view() as snapshot:
-        return {name for name, target in TARGETS.items() if not snapshot.missing_grant(a_job(team=team, target=target))}
+    with driver.read_view() as view:
+        return {name for name, target in TARGETS.items() if not view.missing_grant(a_job(team=team, target=target))}
 
 
 def test_a_restart_without_the_flag_keeps_authentication_on(driver: Driver) -> None:
     require_tokens(driver)
     driver.open("n2", 2)
-    with driver.read_view() as snapshot:
-        assert snapshot.requires_tokens()
+    with driver.read_view() as view:
+        assert view.requires_tokens()
 
 
 def test_an_anonymous_write_from_a_lagging_node_is_rejected(owned: Driver) -> None:

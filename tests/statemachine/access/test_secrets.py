@@ -26,8 +26,8 @@ def test_a_secret_is_kept_with_the_machines_own_version_and_times(driver: Driver
     assert (put(driver, version=7, created_ms=3).code, put(driver, expected=1, sealed=b"new").version) == ("ok", 2)
     later_ms = NOW_MS + 5
     assert put(driver, expected=2, sealed=b"newer", now_ms=later_ms).version == 3
-    with driver.read_view() as snapshot:
-        assert snapshot.secret("red", "key") == Secret(
+    with driver.read_view() as view:
+        assert view.secret("red", "key") == Secret(
             team="red", name="key", sealed=b"newer", version=3, created_ms=NOW_MS, updated_ms=later_ms
         )
 
@@ -38,8 +38,8 @@ def test_it_is_set_from_the_version_that_it_has_or_not_at_all(driver: Driver) ->
         reply = put(driver, expected=expected, sealed=b"x")
         assert (reply.code, reply.version) == ("version_conflict", 1)
     assert put(driver, "another", expected=1).code == "version_conflict"
-    with driver.read_view() as snapshot:
-        kept = snapshot.secret("red", "key")
+    with driver.read_view() as view:
+        kept = view.secret("red", "key")
         assert kept is not None and kept.sealed == b"sealed"
 
 
@@ -49,8 +49,8 @@ def test_a_deleted_secret_is_gone(driver: Driver) -> None:
     assert (delete(driver, expected=1).code, delete(driver).code) == ("ok", "unknown_secret")
     put(driver)
     assert delete(driver).code == "ok"
-    with driver.read_view() as snapshot:
-        assert snapshot.secret("red", "key") is None
+    with driver.read_view() as view:
+        assert view.secret("red", "key") is None
 
 
 def test_another_teams_secret_of_the_same_name_is_another_one(driver: Driver) -> None:
@@ -58,17 +58,17 @@ def test_another_teams_secret_of_the_same_name_is_another_one(driver: Driver) ->
     assert put(driver, team="blue", sealed=b"blue").version == 1
     assert delete(driver, team="green").code == "unknown_secret"
     delete(driver, team="blue")
-    with driver.read_view() as snapshot:
-        assert snapshot.secret("blue", "key") is None and snapshot.secret("red", "key") is not None
+    with driver.read_view() as view:
+        assert view.secret("blue", "key") is None and view.secret("red", "key") is not None
 
 
 def test_secrets_are_listed_by_team_and_name_after_one(driver: Driver) -> None:
     for team, name in (("red", "b"), ("red", "a"), ("redder", "a"), ("blue", "z")):
         put(driver, name, team=team)
-    with driver.read_view() as snapshot:
+    with driver.read_view() as view:
 
         def listed(*place: Any) -> list[tuple[str, str]]:
-            return [(secret.team, secret.name) for secret in snapshot.secrets(*place)]
+            return [(secret.team, secret.name) for secret in view.secrets(*place)]
 
         assert listed() == [("blue", "z"), ("red", "a"), ("red", "b"), ("redder", "a")]
         assert listed(None, ("red", "a")) == [("red", "b"), ("redder", "a")]
@@ -78,9 +78,9 @@ def test_secrets_are_listed_by_team_and_name_after_one(driver: Driver) -> None:
 
 
 def test_what_cannot_be_is_not_found(driver: Driver) -> None:
-    with driver.read_view() as snapshot:
+    with driver.read_view() as view:
         for team, name in (("", "key"), ("red", ""), ("x" * 600, "key"), ("red", "x" * 600)):
-            assert snapshot.secret(team, name) is None
+            assert view.secret(team, name) is None
 
 
 @pytest.mark.parametrize(
@@ -98,22 +98,22 @@ def test_what_cannot_be_is_not_found(driver: Driver) -> None:
 )
 def test_each_limit_is_refused_by_name(driver: Driver, field: str, value: Any) -> None:
     reply = put(driver, **{field: value})
-    assert (reply.code, reply.detail) == ("malformed", f"secret.{field} is out of its limits")
+    assert (reply.code, reply.detail) == ("malformed", f"secret.{field} is out of range")
 
 
 def test_the_longest_names_fit_a_key(driver: Driver) -> None:
     team, name = "\U0001f511" * limits.TEAM_LENGTH_MAX, "\U0001f511" * limits.SECRET_NAME_LENGTH_MAX
     assert put(driver, name, team=team).code == "ok"
-    with driver.read_view() as snapshot:
-        assert snapshot.secret(team, name) is not None
-        assert list(snapshot.secrets(team, (team, name))) == []
+    with driver.read_view() as view:
+        assert view.secret(team, name) is not None
+        assert list(view.secrets(team, (team, name))) == []
 
 
 def test_a_team_has_so_many_secrets_and_no_more(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(secrets, "SECRETS_TEAM_MAX", 2)
     assert [put(driver, name).code for name in ("b", "a")] == ["ok", "ok"]
     refused = put(driver, "c")
-    assert (refused.code, refused.detail) == ("secrets_limit", "team red has 2 secrets")
+    assert (refused.code, refused.detail) == ("secrets_limit", "team red has reached its limit of 2 secrets")
     assert put(driver, "a", expected=1).code == "ok"
     assert put(driver, "c", team="blue").code == put(driver, "c", team="white").code == "ok"
     delete(driver, "a")

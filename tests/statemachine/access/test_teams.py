@@ -33,15 +33,15 @@ def put_team(driver: Driver, name: str = "red", *, expected_version: int | None 
 )
 def test_each_limit_is_refused_by_name(driver: Driver, field: str, value: Any) -> None:
     reply = put_team(driver, **({"name": "red"} | {("name" if field == "team" else field): value}))
-    assert (reply.code, reply.detail) == ("malformed", f"team.{field} is out of its limits")
+    assert (reply.code, reply.detail) == ("malformed", f"team.{field} is out of range")
 
 
 def test_the_machine_itself_counts_the_versions_and_stamps_them(driver: Driver) -> None:
     """Whatever the proposer wrote there: without an expected version nobody can know the next one."""
     put_team(driver, version=7, updated_ms=3)
     assert put_team(driver, weight=5).version == 2
-    with driver.read_view() as snapshot:
-        assert snapshot.team("red") == Team(team="red", weight=5, version=2, updated_ms=NOW_MS)
+    with driver.read_view() as view:
+        assert view.team("red") == Team(team="red", weight=5, version=2, updated_ms=NOW_MS)
 
 
 def test_there_is_a_limit_on_teams_with_settings(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -57,11 +57,11 @@ def test_teams_are_listed_once_each_whether_they_have_settings_or_jobs(driver: D
         put_team(driver, name)
     for job_id, team in (("A", "a"), ("B", "b"), ("C", "c")):
         driver.put(job_id, team=team)
-    with driver.read_view() as snapshot:
-        assert list(snapshot.team_names()) == ["a", "b", "c", "d"]
-        assert list(snapshot.team_names(after="b")) == ["c", "d"]
-        assert (snapshot.team("a"), snapshot.team(""), snapshot.team("x" * 600)) == (None, None, None)
-        assert (snapshot.team_use("a").jobs, snapshot.team_use("").jobs, snapshot.team_use("x" * 600).jobs) == (1, 0, 0)
+    with driver.read_view() as view:
+        assert list(view.team_names()) == ["a", "b", "c", "d"]
+        assert list(view.team_names(after="b")) == ["c", "d"]
+        assert (view.team("a"), view.team(""), view.team("x" * 600)) == (None, None, None)
+        assert (view.team_use("a").jobs, view.team_use("").jobs, view.team_use("x" * 600).jobs) == (1, 0, 0)
 
 
 def test_a_team_without_anything_leaves_no_row(driver: Driver) -> None:

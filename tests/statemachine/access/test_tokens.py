@@ -26,8 +26,8 @@ def revoke(driver: Driver, token_id: str = "T1", team: str | None = None) -> str
 
 def test_a_token_is_kept_with_the_machines_own_time(driver: Driver) -> None:
     assert create(driver, role="editor", team="red", expires_ms=NOW_MS + 5, created_ms=3).code == "ok"
-    with driver.read_view() as snapshot:
-        assert snapshot.token("T1") == Token(
+    with driver.read_view() as view:
+        assert view.token("T1") == Token(
             token_id="T1",
             name="token T1",
             role="editor",
@@ -43,8 +43,8 @@ def test_a_revoked_token_is_gone_and_its_name_is_free(driver: Driver) -> None:
     assert create(driver, "T2", name="ci").code == "token_name_taken"
     assert revoke(driver) == "ok"
     assert revoke(driver) == "unknown_token"
-    with driver.read_view() as snapshot:
-        assert snapshot.token("T1") is None
+    with driver.read_view() as view:
+        assert view.token("T1") is None
     assert create(driver, "T2", name="ci").code == "ok"
 
 
@@ -63,15 +63,15 @@ def test_whoever_speaks_for_a_team_revokes_only_tokens_of_it(driver: Driver) -> 
 def test_tokens_are_listed_in_order_of_id_after_one(driver: Driver) -> None:
     for token_id in ("T2", "T1", "T3"):
         create(driver, token_id)
-    with driver.read_view() as snapshot:
-        assert [token.token_id for token in snapshot.tokens()] == ["T1", "T2", "T3"]
-        assert [token.token_id for token in snapshot.tokens("T1")] == ["T2", "T3"]
+    with driver.read_view() as view:
+        assert [token.token_id for token in view.tokens()] == ["T1", "T2", "T3"]
+        assert [token.token_id for token in view.tokens("T1")] == ["T2", "T3"]
 
 
 def test_an_id_that_cannot_be_is_not_found(driver: Driver) -> None:
-    with driver.read_view() as snapshot:
-        assert snapshot.token("") is None
-        assert snapshot.token("x" * 600) is None
+    with driver.read_view() as view:
+        assert view.token("") is None
+        assert view.token("x" * 600) is None
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ def test_an_id_that_cannot_be_is_not_found(driver: Driver) -> None:
 )
 def test_each_limit_is_refused_by_name(driver: Driver, field: str, value: Any) -> None:
     reply = create(driver, **{field: value})
-    assert (reply.code, reply.detail) == ("malformed", f"token.{field} is out of its limits")
+    assert (reply.code, reply.detail) == ("malformed", f"token.{field} is out of range")
 
 
 def test_there_is_a_limit_on_tokens(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:

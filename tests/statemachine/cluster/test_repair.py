@@ -51,12 +51,12 @@ def verdicts(driver: Driver, now_ms: int) -> list[tuple[RepairItem, str]]:
 
 def is_overdue(driver: Driver, item: RepairItem, clock_ms: int) -> bool:
     """Whether ten minutes have passed since the time that the key says; told from the keys and sessions alone."""
-    if item.place in ("timers", "deadlines", "due"):
+    if item.table in ("timers", "deadlines", "due"):
         return U64.unpack_from(item.key)[0] + REPAIR_AFTER_MS < clock_ms
-    if item.place == "ended_sessions":
+    if item.table == "ended_sessions":
         node, incarnation = split_session_key(item.key)
-        with driver.read_view() as snapshot:
-            session = snapshot.session(node)
+        with driver.read_view() as view:
+            session = view.session(node)
         assert session is not None
         ended_ms = session.wall_ms if session.incarnation == incarnation else session.opened_ms
         return ended_ms + REPAIR_AFTER_MS < clock_ms
@@ -82,15 +82,15 @@ def touches_nothing_in_order(driver: Driver, now_ms: int) -> None:
     sent = heal_everything(driver, now_ms)
     before = tables_after(driver, [replace(heal, items=()) for heal in sent])
     after = tables_after(driver, sent)
-    with driver.read_view() as snapshot:
-        clock_ms = snapshot.clock_ms() or 0
+    with driver.read_view() as view:
+        clock_ms = view.clock_ms() or 0
     if not any(is_overdue(driver, item, max(clock_ms, now_ms)) for heal in sent for item in heal.items):
         assert before == after
 
 
 def heals_what_hours_have_left(driver: Driver, now_ms: int) -> None:
-    with driver.read_view() as snapshot:
-        live = [session for session in snapshot.sessions() if session.live]
+    with driver.read_view() as view:
+        live = [session for session in view.sessions() if session.live]
     for hours in range(1, 4):
         at_ms = now_ms + hours * HOUR_MS
         for number in range(25):  # one that is alone is not believed at once
@@ -101,11 +101,11 @@ def heals_what_hours_have_left(driver: Driver, now_ms: int) -> None:
                 for one in live
             ]
             driver.apply(*renewals)
-        with driver.read_view() as snapshot:
-            clock_ms = snapshot.clock_ms() or 0
-        due = {(item.place, item.key): is_overdue(driver, item, clock_ms) for item in items_of(driver, at_ms)}
+        with driver.read_view() as view:
+            clock_ms = view.clock_ms() or 0
+        due = {(item.table, item.key): is_overdue(driver, item, clock_ms) for item in items_of(driver, at_ms)}
         for item, code in verdicts(driver, at_ms):
-            assert code == HEALTHY or due[item.place, item.key], (code, item)
+            assert code == HEALTHY or due[item.table, item.key], (code, item)
             assert code not in (Defect.STRAY, Defect.MISSING, Defect.PARKED)
         invariants.check(driver)
     rests = {place for place in PLACES if any(place == other for other, _ in found(driver))}
@@ -117,8 +117,8 @@ def items_of(driver: Driver, now_ms: int) -> list[RepairItem]:
 
 
 def found(driver: Driver) -> list[tuple[str, str]]:
-    with driver.read_view() as snapshot:
-        return list(find_stuck(snapshot))
+    with driver.read_view() as view:
+        return list(find_stuck(view))
 
 
 @pytest.mark.slow
@@ -147,7 +147,7 @@ def test_before_the_first_session_nothing_is_late(driver: Driver) -> None:
 
 
 def test_a_row_that_is_not_there_is_healthy_and_too_many_are_malformed(owned: Driver) -> None:
-    item = RepairItem(place="claims", key=b"n9\0")
+    item = RepairItem(table="claims", key=b"n9\0")
     assert owned.apply(c.Repair(now_ms=NOW_MS, items=(item,))).reply.codes == (HEALTHY,)
     assert owned.apply(c.Repair(now_ms=NOW_MS, items=(item,) * (REPAIR_ITEMS_MAX + 1))).reply.code == "malformed"
 
@@ -155,10 +155,10 @@ def test_a_row_that_is_not_there_is_healthy_and_too_many_are_malformed(owned: Dr
 def test_a_look_goes_on_from_where_the_last_one_ended(owned: Driver) -> None:
     for number in range(7):
         put(owned, "active_by_job", b"A\0%d" % number, b"")
-    with owned.read_view() as snapshot:
-        first = snapshot.find_stuck("active_by_job", None, rows_max=3, keys_max=10)
-        second = snapshot.find_stuck("active_by_job", first.last_key, rows_max=10, keys_max=2)
-        third = snapshot.find_stuck("active_by_job", second.last_key, rows_max=10, keys_max=10)
+    with owned.read_view() as view:
+        first = view.find_stuck("active_by_job", None, rows_max=3, keys_max=10)
+        second = view.find_stuck("active_by_job", first.last_key, rows_max=10, keys_max=2)
+        third = view.find_stuck("active_by_job", second.last_key, rows_max=10, keys_max=10)
     assert [len(first.keys), len(second.keys), len(third.keys)] == [3, 2, 2]
     assert third.last_key is None
 
@@ -166,8 +166,8 @@ def test_a_look_goes_on_from_where_the_last_one_ended(owned: Driver) -> None:
 def test_of_a_table_in_order_of_time_only_the_oldest_may_be_looked_at(owned: Driver) -> None:
     for at_ms in (5, 6, 7):
         put(owned, "timers", U64.pack(at_ms) + b"\0\0r", b"")
-    with owned.read_view() as snapshot:
-        looked = snapshot.find_stuck("timers", None, rows_max=10, keys_max=10, until_ms=6)
+    with owned.read_view() as view:
+        looked = view.find_stuck("timers", None, rows_max=10, keys_max=10, until_ms=6)
     assert (len(looked.keys), looked.last_key) == (2, None)
 
 
@@ -189,8 +189,8 @@ def test_a_claim_that_was_never_counted_is_counted_when_it_is_put_back(owned: Dr
     owned.apply(fire(tick(NOW_MS)))
     run = run_of(owned, RunState.CLAIMED)
     drop(owned, "claims", run.run_id)
-    with owned.read_view() as snapshot:
-        session = snapshot.session("n1")
+    with owned.read_view() as view:
+        session = view.session("n1")
     assert session is not None
     put(owned, "sessions", b"n1", encode(replace(session, held_due=0)))
     drop(owned, "team_use", "t")
@@ -216,8 +216,8 @@ def test_so_is_one_whose_session_is_gone(owned: Driver, is_counted: bool) -> Non
     assert heal_all(owned) == {HEALTHY, Defect.MISSING}
     assert heal_all(owned) == {HEALTHY, Defect.CLAIM}
     assert owned.run(run.run_id).state is RunState.QUEUED
-    with owned.read_view() as snapshot:
-        assert snapshot.team_use("t").held == 0
+    with owned.read_view() as view:
+        assert view.team_use("t").held == 0
 
 
 def test_a_waiting_run_that_was_never_counted_is_counted_when_it_is_put_back(driver: Driver) -> None:
@@ -279,6 +279,6 @@ def test_what_is_held_back_by_a_run_that_is_healed_is_let_go_by_that(owned: Driv
     assert owned.run(second).parked
     for renewal in range(1, 25):
         owned.renew(renewal=renewal, now_ms=NOW_MS + HOUR_MS)
-    found_at = {item.place: code for item, code in verdicts(owned, NOW_MS + HOUR_MS)}
+    found_at = {item.table: code for item, code in verdicts(owned, NOW_MS + HOUR_MS)}
     assert (found_at["timers"], found_at["parked"]) == (Defect.TIMER, HEALTHY)
     assert owned.run(second).state is RunState.CLAIMED

@@ -42,13 +42,13 @@ def holding(driver: Driver, count: int) -> None:
 
 
 def held(driver: Driver, incarnation: int = 1) -> int:
-    with driver.read_view() as snapshot:
-        return len(list(snapshot.claims_of("n1", incarnation)))
+    with driver.read_view() as view:
+        return len(list(view.claims_of("n1", incarnation)))
 
 
-def counted(snapshot: ReadView) -> dict[str, int]:
+def counted(view: ReadView) -> dict[str, int]:
     """How many claims each node's last session has, by its own counts."""
-    return {session.node: session.held_due + session.held_ahead for session in snapshot.sessions()}
+    return {session.node: session.held_due + session.held_ahead for session in view.sessions()}
 
 
 @pytest.mark.slow
@@ -58,19 +58,19 @@ def test_claims_come_back_in_slices_until_none_remain(driver: Driver) -> None:
     assert first.reply.remaining
     assert first.sent(SessionEnded) == [("*", SessionEnded(node="n1", incarnation=1))]
     assert held(driver) == REAP_SLICE_MAX + 1
-    with driver.read_view() as snapshot:
-        assert snapshot.ended_sessions() == [("n1", 1)]
-        assert counted(snapshot) == {"n1": REAP_SLICE_MAX + 1}
+    with driver.read_view() as view:
+        assert view.ended_sessions() == [("n1", 1)]
+        assert counted(view) == {"n1": REAP_SLICE_MAX + 1}
     second = driver.apply(expire())
     assert second.reply.remaining
     assert second.sent(SessionEnded) == []
     third = driver.apply(expire())
     assert not third.reply.remaining
     assert held(driver) == 0
-    with driver.read_view() as snapshot:
-        assert snapshot.ended_sessions() == []
-        assert snapshot.counters().sessions_expired == 1
-        assert snapshot.queue_depth()[5] == 2 * REAP_SLICE_MAX + 1
+    with driver.read_view() as view:
+        assert view.ended_sessions() == []
+        assert view.counters().sessions_expired == 1
+        assert view.queue_depth()[5] == 2 * REAP_SLICE_MAX + 1
 
 
 @pytest.mark.slow
@@ -87,15 +87,15 @@ def test_neighbours_keep_their_claims(driver: Driver) -> None:
         driver.open(node, slots=1)
         driver.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce=node))
     driver.apply(expire("n1"))
-    with driver.read_view() as snapshot:
-        assert counted(snapshot) == {"n": 1, "n1": 0, "n10": 1}
+    with driver.read_view() as view:
+        assert counted(view) == {"n": 1, "n1": 0, "n10": 1}
 
 
 def test_a_session_without_claims_leaves_nothing_to_do(driver: Driver) -> None:
     driver.open("n1")
     assert not driver.apply(expire()).reply.remaining
-    with driver.read_view() as snapshot:
-        assert snapshot.ended_sessions() == []
+    with driver.read_view() as view:
+        assert view.ended_sessions() == []
 
 
 def test_the_claims_of_an_older_incarnation_come_back_too(driver: Driver) -> None:
@@ -133,8 +133,8 @@ def test_a_result_that_comes_before_its_claim_is_taken_back_counts(driver: Drive
     assert driver.apply(result).reply.code == "ok"
     assert not driver.apply(expire(incarnation=1)).reply.remaining
     assert driver.run(run_id).state is RunState.SUCCEEDED
-    with driver.read_view() as snapshot:
-        assert snapshot.ended_sessions() == []
+    with driver.read_view() as view:
+        assert view.ended_sessions() == []
 
 
 def test_a_claim_that_is_a_moment_ahead_of_its_time_uses_no_attempt(owned: Driver) -> None:
@@ -148,8 +148,8 @@ def test_a_claim_that_is_a_moment_ahead_of_its_time_uses_no_attempt(owned: Drive
 def test_renewals_keep_the_wall_clock_of_the_node(driver: Driver) -> None:
     driver.open("n1")
     driver.apply(RenewSession(now_ms=NOW_MS + 77, node="n1", incarnation=1, renewal=3))
-    with driver.read_view() as snapshot:
-        session = snapshot.session("n1")
+    with driver.read_view() as view:
+        session = view.session("n1")
     assert session is not None
     assert (session.renewal, session.wall_ms, session.opened_ms, session.live) == (3, NOW_MS + 77, NOW_MS, True)
     assert (session.http, session.raft, session.tzdata) == ("n1:8101", "n1:7101", "2026a")

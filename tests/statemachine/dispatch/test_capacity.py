@@ -73,8 +73,8 @@ def test_a_kind_is_counted_until_the_claim_ends(driver: Driver) -> None:
     driver.apply(run_now("A", "a"), run_now("A", "b"))
     given_back = Withdraw(now_ms=NOW_MS, run_id=manual("A", "a"), token=1)
     assert claims(driver.apply(given_back)) == [("n1", manual("A", "a"))]
-    with driver.read_view() as snapshot:
-        session = snapshot.session("n1")
+    with driver.read_view() as view:
+        session = view.session("n1")
         assert session is not None
         assert (session.kinds_due, session.kinds_ahead, session.held_due) == ({"http": 1}, {}, 1)
 
@@ -155,6 +155,6 @@ def test_what_waits_is_seen_lane_by_lane(driver: Driver) -> None:
     driver.put("B", team="u")
     driver.put("C", target=HTTP, run_on={"zone": "eu"}, priority=9)
     driver.apply(*(run_now(job_id, nonce) for job_id in "ABC" for nonce in "xyz"))
-    with driver.read_view() as snapshot:
-        [(need, run)] = snapshot.needs_waiting()
-        assert (run.job_id, snapshot.need_depth(need, 5), snapshot.unmatched_depth(5)) == ("A", 5, 3)
+    with driver.read_view() as view:
+        [(need, run)] = view.needs_waiting()
+        assert (run.job_id, view.need_depth(need, 5), view.unmatched_depth(5)) == ("A", 5, 3)

@@ -163,8 +163,8 @@ def test_a_claim_handed_out_ahead_counts_as_ahead_until_it_ends(owned: Driver) -
     late = finish(run_id_of("A", NOW_MS + SECOND))
 
     def held() -> tuple[int, int]:
-        with owned.read_view() as snapshot:
-            session = snapshot.session("n1")
+        with owned.read_view() as view:
+            session = view.session("n1")
             assert session is not None
             return session.held_due, session.held_ahead
 
@@ -231,6 +231,6 @@ def test_so_it_is_with_runs_of_a_deleted_job(driver: Driver) -> None:
     assert claims(driver.open_more("n1")) == []
     renewal = RenewSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=1)
     assert claims(driver.apply(renewal)) == [("n1", manual("B", "y"))]
-    with driver.read_view() as snapshot:
-        assert snapshot.counters().runs_skipped == total
-        assert sum(snapshot.queue_depth()) == 0
+    with driver.read_view() as view:
+        assert view.counters().runs_skipped == total
+        assert sum(view.queue_depth()) == 0

@@ -46,8 +46,8 @@ def test_a_claim_frees_the_quota_once_however_it_ends(owned: Driver, ending: str
     owned.open_more("n2")
     outcome = owned.apply(*endings[ending])
     assert len(claims(outcome)) == 1
-    with owned.read_view() as snapshot:
-        assert snapshot.team_use("t").held == 1
+    with owned.read_view() as view:
+        assert view.team_use("t").held == 1
 
 
 def test_a_quota_that_is_lowered_drains_and_one_that_is_raised_hands_out_at_once(owned: Driver) -> None:

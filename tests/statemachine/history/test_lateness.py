@@ -39,8 +39,8 @@ def renew(driver: Driver, renewal: int, now_ms: int = MINUTE_LATER_MS) -> None:
 
 
 def told(driver: Driver) -> list[Notification]:
-    with driver.read_view() as snapshot:
-        return list(snapshot.notifications_until(2**47 - 1))
+    with driver.read_view() as view:
+        return list(view.notifications_until(2**47 - 1))
 
 
 def test_it_is_told_while_the_run_waits_and_not_again_when_it_starts(full: Driver) -> None:

@@ -34,8 +34,8 @@ def die(driver: Driver, job_id: str, *, due_ms: int = DUE_MS, team: str = "t", n
 
 
 def owed(driver: Driver) -> list[Notification]:
-    with driver.read_view() as snapshot:
-        return list(snapshot.notifications_until(2**47 - 1))
+    with driver.read_view() as view:
+        return list(view.notifications_until(2**47 - 1))
 
 
 def report(driver: Driver, notification: Notification, error: str | None = None) -> str:
@@ -56,16 +56,16 @@ def test_tries_go_on_for_hours_ever_more_rarely_and_then_it_is_given_up(owned: D
         [notification] = owed(owned)
         waits_ms.append(notification.next_ms - before_ms)
         before_ms = notification.next_ms
-        with owned.read_view() as snapshot:
-            assert list(snapshot.notifications_until(notification.next_ms - 1)) == []
+        with owned.read_view() as view:
+            assert list(view.notifications_until(notification.next_ms - 1)) == []
         assert report(owned, notification, "connection refused") == "ok"
     assert waits_ms == sorted(waits_ms)
     assert (waits_ms[0], waits_ms[1], waits_ms[-1]) == (0, 5_000, HOUR_MS)
     assert 5 * HOUR_MS < sum(waits_ms) < 8 * HOUR_MS
     assert owed(owned) == []
-    with owned.read_view() as snapshot:
-        assert snapshot.counters().notifications_failed == 1
-        assert snapshot.notifications_pending() == 0
+    with owned.read_view() as view:
+        assert view.counters().notifications_failed == 1
+        assert view.notifications_pending() == 0
     assert report(owned, notification) == "unknown_notification"
 
 
@@ -76,10 +76,10 @@ def test_a_team_with_a_dead_receiver_fills_its_own_share_only(owned: Driver, mon
     die(owned, "D", team="u")
     renew(owned, 1)
     assert [one.job_id for one in owed(owned)] == ["A", "B", "D"]
-    with owned.read_view() as snapshot:
-        assert snapshot.counters().notifications_failed == 1
+    with owned.read_view() as view:
+        assert view.counters().notifications_failed == 1
         # What found no room is not taken for told.
-        assert [snapshot.job_stats(job_id).told_failing for job_id in "ABCD"] == [True, True, False, True]
+        assert [view.job_stats(job_id).told_failing for job_id in "ABCD"] == [True, True, False, True]
     for notification in owed(owned):
         report(owned, notification)
     assert owned.table("outbox_counts") == {}

@@ -46,10 +46,10 @@ def wait(driver: Driver, now_ms: int = LATER_MS) -> None:
 
 
 def found(driver: Driver, keep: RetentionRule, job_id: str = "A", now_ms: int = LATER_MS) -> c.PruneItem | None:
-    with driver.read_view() as snapshot:
-        job = snapshot.job(job_id)
+    with driver.read_view() as view:
+        job = view.job(job_id)
         assert job is not None
-        return snapshot.find_expired(job, keep, now_ms).item
+        return view.find_expired(job, keep, now_ms).item
 
 
 def prune(driver: Driver, *items: c.PruneItem | None, now_ms: int = LATER_MS) -> Outcome:
@@ -59,8 +59,8 @@ def prune(driver: Driver, *items: c.PruneItem | None, now_ms: int = LATER_MS) ->
 
 
 def kept(driver: Driver, job_id: str = "A") -> list[int]:
-    with driver.read_view() as snapshot:
-        return [run.due_ms for run in reversed(snapshot.runs_of_job(job_id).items)]
+    with driver.read_view() as view:
+        return [run.due_ms for run in reversed(view.runs_of_job(job_id).items)]
 
 
 EVERYTHING = RetentionRule(after_ms=LATER_MS, runs=None)
@@ -92,8 +92,8 @@ def test_the_row_that_says_where_a_job_stands_stays(owned: Driver) -> None:
     every = c.PruneItem(job_id="A", version=1, run_ids=tuple(map(run_id, DUES)))
     prune(owned, every)
     assert kept(owned) == DUES[-1:]
-    with owned.read_view() as snapshot:
-        assert snapshot.next_run_ms("A") == DUES[-1] + SECOND
+    with owned.read_view() as view:
+        assert view.next_run_ms("A") == DUES[-1] + SECOND
     assert found(owned, EVERYTHING) is None
 
 
@@ -104,8 +104,8 @@ def test_so_does_that_of_a_job_whose_schedule_has_ended(owned: Driver) -> None:
     wait(owned)
     prune(owned, found(owned, EVERYTHING))
     assert kept(owned) == [DUES[1]]
-    with owned.read_view() as snapshot:
-        assert snapshot.next_run_ms("A") is None
+    with owned.read_view() as view:
+        assert view.next_run_ms("A") is None
 
 
 def test_runs_of_ticks_that_a_changed_job_may_come_to_again_stay(owned: Driver) -> None:
@@ -160,18 +160,18 @@ def test_the_history_of_a_deleted_job_goes_and_then_the_job(owned: Driver) -> No
         owned.put(job_id, version=2)
     owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="foo"))
     wait(owned)
-    with owned.read_view() as snapshot:
-        assert [job.job_id for job in snapshot.deleted_jobs()] == ["foo"]
-        assert snapshot.deleted_jobs(after_id="foo") == []
+    with owned.read_view() as view:
+        assert [job.job_id for job in view.deleted_jobs()] == ["foo"]
+        assert view.deleted_jobs(after_id="foo") == []
     prune(owned, found(owned, EVERYTHING, "foo"))
     assert kept(owned, "foo") == []
     item = found(owned, EVERYTHING, "foo")
     assert item == c.PruneItem(job_id="foo", version=2, versions=True, job=True)
     prune(owned, item)
-    with owned.read_view() as snapshot:
-        assert snapshot.job("foo") is None
-        assert snapshot.deleted_jobs() == []
-        assert snapshot.job_stats("foo_bar").succeeded == len(DUES)
+    with owned.read_view() as view:
+        assert view.job("foo") is None
+        assert view.deleted_jobs() == []
+        assert view.job_stats("foo_bar").succeeded == len(DUES)
     assert kept(owned, "foo_bar") == DUES
     assert b"foo" not in owned.table("job_stats")
 
@@ -182,8 +182,8 @@ def test_a_job_that_was_just_deleted_is_not_forgotten(owned: Driver) -> None:
     owned.apply(c.DeleteJob(now_ms=LATER_MS, job_id="A"))
     assert found(owned, EVERYTHING, now_ms=LATER_MS) is None
     prune(owned, c.PruneItem(job_id="A", version=1, job=True))
-    with owned.read_view() as snapshot:
-        assert snapshot.job("A") is not None
+    with owned.read_view() as view:
+        assert view.job("A") is not None
 
 
 def test_an_old_definition_stays_while_a_run_of_it_may(owned: Driver) -> None:
@@ -217,10 +217,10 @@ def test_an_old_definition_of_a_job_without_runs_goes(owned: Driver) -> None:
 def test_a_command_and_a_look_are_bounded(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     grow(owned)
     wait(owned)
-    with owned.read_view() as snapshot:
-        job = snapshot.job("A")
+    with owned.read_view() as view:
+        job = view.job("A")
         assert job is not None
-        item = snapshot.find_expired(job, EVERYTHING, LATER_MS, runs_max=2).item
+        item = view.find_expired(job, EVERYTHING, LATER_MS, runs_max=2).item
     assert item is not None and len(item.run_ids) == 2
     monkeypatch.setattr(retention, "PRUNED_RUNS_MAX", 2)
     assert prune(owned, item, item).reply.code == "malformed"
@@ -260,8 +260,8 @@ def backfilled(driver: Driver, *backfill_ids: str, job_id: str = "A") -> None:
 
 
 def backfills(driver: Driver, job_id: str = "A") -> list[str]:
-    with driver.read_view() as snapshot:
-        return [one.backfill_id for one in snapshot.backfills_of(job_id)]
+    with driver.read_view() as view:
+        return [one.backfill_id for one in view.backfills_of(job_id)]
 
 
 def wait_long(driver: Driver) -> None:

@@ -30,8 +30,8 @@ def noted(driver: Driver) -> list[RollupEntry]:
 
 
 def stats(driver: Driver, job_id: str = "A") -> JobStats:
-    with driver.read_view() as snapshot:
-        return snapshot.job_stats(job_id)
+    with driver.read_view() as view:
+        return view.job_stats(job_id)
 
 
 def test_a_renewal_settles_a_bounded_number_oldest_first(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:

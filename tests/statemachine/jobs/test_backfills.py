@@ -31,9 +31,9 @@ def test_so_many_runs_of_a_backfill_are_not_over_at_once(owned: Driver) -> None:
     assert step(owned, BACKFILL_OUTSTANDING_MAX - 1, 2) == "backlog"
     assert step(owned, BACKFILL_OUTSTANDING_MAX - 1, 1) == "ok"
     assert step(owned, BACKFILL_OUTSTANDING_MAX, 1) == "backlog"
-    with owned.read_view() as snapshot:
-        assert snapshot.backfill_outstanding("b") == BACKFILL_OUTSTANDING_MAX
-        (active,) = snapshot.active_backfills()
+    with owned.read_view() as view:
+        assert view.backfill_outstanding("b") == BACKFILL_OUTSTANDING_MAX
+        (active,) = view.active_backfills()
         assert (active.made, active.next_ms) == (BACKFILL_OUTSTANDING_MAX, BACKFILL_OUTSTANDING_MAX * SECOND)
 
 
@@ -41,10 +41,10 @@ def test_so_many_backfills_run_at_once(owned: Driver, monkeypatch: pytest.Monkey
     monkeypatch.setattr("statemachine.jobs.backfills.BACKFILLS_ACTIVE_MAX", 4)
     owned.put("A")
     assert [start(owned, backfill_id) for backfill_id in ("b", "c", "d", "b")] == ["ok", "ok", "backfills_limit", "ok"]
-    with owned.read_view() as snapshot:
-        assert [one.backfill_id for one in snapshot.backfills_of("A")] == ["b", "c"]
-        assert [one.backfill_id for one in snapshot.backfills_of("A", "b")] == ["c"]
-        assert snapshot.backfill("") is None and snapshot.backfill("z") is None
+    with owned.read_view() as view:
+        assert [one.backfill_id for one in view.backfills_of("A")] == ["b", "c"]
+        assert [one.backfill_id for one in view.backfills_of("A", "b")] == ["c"]
+        assert view.backfill("") is None and view.backfill("z") is None
 
 
 def test_one_team_cannot_take_all_backfills(owned: Driver) -> None:

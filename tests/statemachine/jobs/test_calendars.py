@@ -38,9 +38,9 @@ def test_each_limit_is_refused(driver: Driver, fields: dict[str, object]) -> Non
 def test_calendars_are_read_by_name_and_in_order(driver: Driver) -> None:
     for name in ("b", "a", "c"):
         put(driver, name, spans=((7, 8),))
-    with driver.read_view() as snapshot:
-        found = snapshot.calendar("b")
+    with driver.read_view() as view:
+        found = view.calendar("b")
         assert found is not None and (found.spans, found.version) == (((7, 8),), 1)
-        assert snapshot.calendar("z") is None and snapshot.calendar("") is None
-        assert [calendar.name for calendar in snapshot.calendars()] == ["a", "b", "c"]
-        assert [calendar.name for calendar in snapshot.calendars("a")] == ["b", "c"]
+        assert view.calendar("z") is None and view.calendar("") is None
+        assert [calendar.name for calendar in view.calendars()] == ["a", "b", "c"]
+        assert [calendar.name for calendar in view.calendars("a")] == ["b", "c"]

@@ -112,8 +112,8 @@ def command(**fields: Any) -> CommandTarget:
 def test_each_limit_is_refused_by_name(driver: Driver, field: str, value: Any) -> None:
     reply = driver.put(**({"job_id": "A"} | {field: value}))
     assert (reply.code, reply.detail) == ("malformed", f"job.{field} is out of its limits")
-    with driver.read_view() as snapshot:
-        assert snapshot.jobs() == []
+    with driver.read_view() as view:
+        assert view.jobs() == []
 
 
 def test_the_limits_themselves_are_allowed() -> None:
@@ -235,8 +235,8 @@ def test_a_tick_that_an_earlier_version_fired_ahead_keeps_its_run(owned: Driver)
     assert outcome.reply.codes == ("ok",)
     run = owned.run(run_id_of("A", NOW_MS + SECOND))
     assert (run.job_version, run.token, run.state) == (1, 1, RunState.CLAIMED)
-    with owned.read_view() as snapshot:
-        assert snapshot.next_run_ms("A") == NOW_MS + 3 * SECOND
+    with owned.read_view() as view:
+        assert view.next_run_ms("A") == NOW_MS + 3 * SECOND
 
 
 def test_an_overlap_policy_sees_the_runs_from_before_it(owned: Driver) -> None:
@@ -326,9 +326,9 @@ def test_a_range_leaves_alone_what_somebody_holds(owned: Driver) -> None:
     assert owned.apply(fire(item)).reply.codes == ("ok",)
     assert owned.run(run_id_of("A", NOW_MS + SECOND)).state is RunState.CLAIMED
     assert len(owned.table("runs")) == len(owned.table("job_runs")) == 1
-    with owned.read_view() as snapshot:
-        assert snapshot.next_run_ms("A") == NOW_MS + 2 * SECOND
-        assert snapshot.recorded_ticks("A", NOW_MS) == {NOW_MS + SECOND}
+    with owned.read_view() as view:
+        assert view.next_run_ms("A") == NOW_MS + 2 * SECOND
+        assert view.recorded_ticks("A", NOW_MS) == {NOW_MS + SECOND}
 
 
 def test_a_range_begins_behind_what_has_a_record_already(owned: Driver) -> None:
@@ -345,9 +345,9 @@ def test_a_range_begins_behind_what_has_a_record_already(owned: Driver) -> None:
     first, rest = owned.run(run_id_of("A", NOW_MS + SECOND)), owned.run(run_id_of("A", NOW_MS + 2 * SECOND))
     assert (first.job_version, first.until_ms) == (1, None)
     assert (rest.state, rest.until_ms, rest.count) == (RunState.SKIPPED, NOW_MS + 50 * SECOND, 49)
-    with owned.read_view() as snapshot:
-        assert snapshot.next_run_ms("A") == NOW_MS + 51 * SECOND
-        assert [run.run_id for run in snapshot.runs_of_job("A").items] == [rest.run_id, first.run_id]
+    with owned.read_view() as view:
+        assert view.next_run_ms("A") == NOW_MS + 51 * SECOND
+        assert [run.run_id for run in view.runs_of_job("A").items] == [rest.run_id, first.run_id]
 
 
 def test_a_scheduled_run_of_an_older_version_is_superseded_at_its_time(owned: Driver) -> None:
@@ -366,9 +366,9 @@ def test_a_deleted_jobs_id_and_history_stay(owned: Driver) -> None:
     owned.put("A")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
     owned.apply(DeleteJob(now_ms=NOW_MS + 5, job_id="A"))
-    with owned.read_view() as snapshot:
-        assert len(snapshot.runs_of_job("A").items) == 1
-        job = snapshot.job("A")
+    with owned.read_view() as view:
+        assert len(view.runs_of_job("A").items) == 1
+        job = view.job("A")
         assert job is not None and (job.deleted_ms, job.version) == (NOW_MS + 5, 1)
     assert owned.table("due") == {}
     assert owned.put("A").code == "version_conflict"

@@ -75,15 +75,15 @@ def test_the_next_tick_is_that_of_the_last_step_in_time(owned: Driver) -> None:
     last = FireRun(due_ms=DUE_MS + 9, release_ms=DUE_MS + 9)
     steps = item(runs=(*runs(1), last), skips=(skipped(DUE_MS + 3, DUE_MS + 5, 2),))
     owned.apply(fire(steps, now_ms=DUE_MS + 10))
-    with owned.read_view() as snapshot:
-        assert snapshot.next_run_ms("A") == DUE_MS + 10_000
-        assert [run.due_ms - DUE_MS for run in snapshot.runs_of_job("A").items] == [9, 3, 0]
+    with owned.read_view() as view:
+        assert view.next_run_ms("A") == DUE_MS + 10_000
+        assert [run.due_ms - DUE_MS for run in view.runs_of_job("A").items] == [9, 3, 0]
 
 
 def test_a_job_without_a_first_tick_never_stands_anywhere(owned: Driver) -> None:
     owned.put("A", first_due_ms=None)
-    with owned.read_view() as snapshot:
-        assert snapshot.next_run_ms("A") is None
+    with owned.read_view() as view:
+        assert view.next_run_ms("A") is None
     assert owned.table("due") == {}
 
 
@@ -91,12 +91,12 @@ def test_rows_of_an_older_version_beyond_the_new_first_tick_are_stepped_over(own
     owned.put("A")
     owned.apply(fire(item(runs=runs(5))))
     owned.put("A", version=2, first_due_ms=DUE_MS + 2)
-    with owned.read_view() as snapshot:
-        assert snapshot.next_run_ms("A") == DUE_MS + 2
+    with owned.read_view() as view:
+        assert view.next_run_ms("A") == DUE_MS + 2
     second = tick(DUE_MS + 2, DUE_MS + 3, version=2)
     assert owned.apply(fire(second)).reply.codes == ("ok",)
-    with owned.read_view() as snapshot:
-        assert snapshot.next_run_ms("A") == DUE_MS + 3
+    with owned.read_view() as view:
+        assert view.next_run_ms("A") == DUE_MS + 3
 
 
 def test_missed_ticks_are_made_good_slice_by_slice(owned: Driver) -> None:

@@ -79,10 +79,8 @@ def test_a_tick_that_a_resume_may_return_to_is_not_pruned(owned: Driver) -> None
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
     owned.apply(CancelRun(now_ms=NOW_MS, run_id=run_id_of("A", NOW_MS + SECOND)))
     pause(owned)
-    with owned.read_view() as snapshot:
-        assert (
-            snapshot.find_expired(snapshot.job("A"), RetentionRule(NOW_MS + YEAR_MS, 0), NOW_MS + YEAR_MS).item is None
-        )
+    with owned.read_view() as view:
+        assert view.find_expired(view.job("A"), RetentionRule(NOW_MS + YEAR_MS, 0), NOW_MS + YEAR_MS).item is None
 
 
 def test_a_year_of_seconds_is_one_record_however_it_is_resumed(owned: Driver) -> None:
@@ -119,14 +117,14 @@ def test_the_last_ticks_of_a_schedule_may_all_fall_into_a_pause(owned: Driver) -
 def test_where_a_jobs_records_end_is_known_while_it_is_paused_too(owned: Driver) -> None:
     owned.put("A")
     for version in (1, 2):
-        with owned.read_view() as snapshot:
-            assert snapshot.first_unrecorded_ms("A") == NOW_MS + SECOND
-            assert snapshot.next_run_ms("A") == (NOW_MS + SECOND if version == 1 else None)
+        with owned.read_view() as view:
+            assert view.first_unrecorded_ms("A") == NOW_MS + SECOND
+            assert view.next_run_ms("A") == (NOW_MS + SECOND if version == 1 else None)
         pause(owned)
     owned.apply(DeleteJob(now_ms=NOW_MS, job_id="A"))
-    with owned.read_view() as snapshot:
-        assert snapshot.first_unrecorded_ms("A") is None
-        assert snapshot.first_unrecorded_ms("B") is None
+    with owned.read_view() as view:
+        assert view.first_unrecorded_ms("A") is None
+        assert view.first_unrecorded_ms("B") is None
 
 
 def test_the_claims_of_a_job_are_told_from_those_of_its_likes(owned: Driver) -> None:
@@ -135,8 +133,8 @@ def test_the_claims_of_a_job_are_told_from_those_of_its_likes(owned: Driver) -> 
         owned.put(job_id)
     owned.apply(*(RunNow(now_ms=NOW_MS, job_id=job_id, nonce="foo") for job_id in ("o", "foo", "foo_bar")))
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND, job_id="foo")))
-    with owned.read_view() as snapshot:
-        found = list(snapshot.claims_of_job("foo"))
+    with owned.read_view() as view:
+        found = list(view.claims_of_job("foo"))
     assert len(found) == 4
     mine = {run_id_of("foo", NOW_MS, RunKind.MANUAL, "foo"), run_id_of("foo", NOW_MS + SECOND)}
     assert {run_id for run_id in found if run_id is not None} == mine

@@ -64,8 +64,8 @@ def test_a_restarted_machine_goes_on_where_the_state_stands(driver: Driver) -> N
     driver.put("A")
     driver.machine = Machine(driver.environment)
     assert driver.put("B").code == "ok"
-    with driver.read_view() as snapshot:
-        assert [job.job_id for job in snapshot.jobs()] == ["A", "B"]
+    with driver.read_view() as view:
+        assert [job.job_id for job in view.jobs()] == ["A", "B"]
 
 
 def test_the_digest_sees_every_table(driver: Driver) -> None:

@@ -55,9 +55,9 @@ class Promises:
     def within_quota(self, driver: Driver, team: str) -> None:
         """I7: where a claim was accepted, the team is within its quota; counted from the claims, and from the runs that
         nobody holds because their targets complete them."""
-        with driver.read_view() as snapshot:
-            settings = snapshot.team(team)
-            held = [run_id for node in NODES for number in range(40) for run_id, _ in snapshot.claims_of(node, number)]
+        with driver.read_view() as view:
+            settings = view.team(team)
+            held = [run_id for node in NODES for number in range(40) for run_id, _ in view.claims_of(node, number)]
         detached = [key.decode() for key, value in driver.table("runs").items() if decode_run(value).lease is not None]
         ours = [run_id for run_id in [*held, *detached] if driver.run(run_id).team == team]
         if settings is not None and settings.max_concurrent is not None:
@@ -78,9 +78,9 @@ class Promises:
 
     def is_over(self, driver: Driver, item: c.FireItem, due_ms: int) -> bool:
         """Whether `max_runs` stopped the job before this tick. After a refund, the job continues where it stopped."""
-        with driver.read_view() as snapshot:
-            job = snapshot.job_version(item.job_id, item.version)
-            next_ms = snapshot.next_run_ms(item.job_id)
+        with driver.read_view() as view:
+            job = view.job_version(item.job_id, item.version)
+            next_ms = view.next_run_ms(item.job_id)
         if job is None or job.max_runs is None:
             return False
         stop_ms = job.first_due_ms
@@ -108,17 +108,17 @@ def compare(driver: Driver, model: Model, promises: Promises, sent: list[c.Comma
 
 
 def state_of(driver: Driver) -> dict[str, Any]:
-    with driver.read_view() as snapshot:
-        counters = snapshot.counters()
+    with driver.read_view() as view:
+        counters = view.counters()
         return {
             "runs": {key.decode(): without_lane(decode_run(value)) for key, value in driver.table("runs").items()},
-            "sessions": {session.node: session for session in snapshot.sessions()},
-            "ended": set(snapshot.ended_sessions()),
-            "due": {job_id: due_ms for due_ms, _, job_id, _ in snapshot.due_until(2**47 - 1)},
-            "jobs": {job.job_id: job for job in snapshot.jobs(limit=100)},
-            "teams": {name: team for name in snapshot.team_names() if (team := snapshot.team(name))},
+            "sessions": {session.node: session for session in view.sessions()},
+            "ended": set(view.ended_sessions()),
+            "due": {job_id: due_ms for due_ms, _, job_id, _ in view.due_until(2**47 - 1)},
+            "jobs": {job.job_id: job for job in view.jobs(limit=100)},
+            "teams": {name: team for name in view.team_names() if (team := view.team(name))},
             "buckets": {
-                bucket: (owner.node, owner.epoch) for bucket, owner in enumerate(snapshot.buckets()) if owner.epoch
+                bucket: (owner.node, owner.epoch) for bucket, owner in enumerate(view.buckets()) if owner.epoch
             },
             "counts": {
                 name: count
@@ -126,13 +126,13 @@ def state_of(driver: Driver) -> dict[str, Any]:
                 if isinstance(count := getattr(counters, name), int) and count
             },
             "backfills": {key.decode(): decode_backfill(value) for key, value in driver.table("backfills").items()},
-            "calendars": {calendar.name: calendar for calendar in snapshot.calendars()},
+            "calendars": {calendar.name: calendar for calendar in view.calendars()},
             "ticks": counters.ticks_skipped,
             "made": {key.decode(): U64.unpack_from(value)[0] for key, value in driver.table("run_counts").items()},
-            "clock": snapshot.clock_ms(),
+            "clock": view.clock_ms(),
             "outbox": [
                 (told.number, told.next_ms, told.tries, told.event, told.run_id, told.job_id)
-                for told in snapshot.notifications_until(2**47 - 1)
+                for told in view.notifications_until(2**47 - 1)
             ],
             "stats": {
                 key.decode(): stats

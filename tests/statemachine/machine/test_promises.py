@@ -54,8 +54,8 @@ def test_I1_two_nodes_that_believe_they_own_a_job_cannot_make_two_runs(owned: Dr
     new_owner = fire(tick(DUE_MS, DUE_MS + SECOND, epoch=2), node="n2")
     codes = [owned.apply(command).reply.codes for command in (new_owner, late, new_owner)]
     assert codes == [("ok",), ("stale_epoch",), ("not_due",)]
-    with owned.read_view() as snapshot:
-        assert [run.run_id for run in snapshot.runs_of_job("A").items] == [RUN_ID]
+    with owned.read_view() as view:
+        assert [run.run_id for run in view.runs_of_job("A").items] == [RUN_ID]
 
 
 # I2: No tick is silently skipped. Creating the run(s) and moving next_run_at past the tick is ONE log command; a tick
@@ -65,9 +65,9 @@ def test_I1_two_nodes_that_believe_they_own_a_job_cannot_make_two_runs(owned: Dr
 def test_I2_creating_the_run_and_moving_past_the_tick_is_one_command(owned: Driver) -> None:
     owned.put("A")
     owned.apply(fire(tick(DUE_MS, DUE_MS + SECOND)))
-    with owned.read_view() as snapshot:
-        assert snapshot.next_run_ms("A") == DUE_MS + SECOND
-        assert snapshot.run(RUN_ID) is not None
+    with owned.read_view() as view:
+        assert view.next_run_ms("A") == DUE_MS + SECOND
+        assert view.run(RUN_ID) is not None
 
 
 def test_I2_a_tick_that_is_not_run_leaves_a_record_with_its_reason(owned: Driver) -> None:
@@ -81,8 +81,8 @@ def test_I2_a_tick_that_is_not_run_leaves_a_record_with_its_reason(owned: Driver
 def test_I2_a_command_that_moves_past_a_tick_without_a_word_is_refused(owned: Driver) -> None:
     owned.put("A")
     assert owned.apply(fire(tick(DUE_MS, DUE_MS + SECOND, runs=()))).reply.codes == ("malformed",)
-    with owned.read_view() as snapshot:
-        assert snapshot.next_run_ms("A") == DUE_MS
+    with owned.read_view() as view:
+        assert view.next_run_ms("A") == DUE_MS
 
 
 # I3: A result counts only with the run's current fencing token; the token rises with every claim. A zombie's write is
@@ -99,8 +99,8 @@ def test_I3_the_token_rises_with_every_claim_and_a_zombies_write_is_refused(owne
     assert owned.apply(finish(1)).reply.code == "fenced"
     assert owned.run(RUN_ID).state is RunState.CLAIMED
     assert owned.apply(finish(2)).reply.code == "ok"
-    with owned.read_view() as snapshot:
-        assert snapshot.counters().fenced_writes == 1
+    with owned.read_view() as view:
+        assert view.counters().fenced_writes == 1
 
 
 # I4: At least once: a run that is not cancelled or skipped is attempted until it succeeds or its retries are used up.
@@ -129,17 +129,17 @@ def test_I4_whoever_must_move_a_run_on_finds_it(owned: Driver) -> None:
     each run stands in exactly one of these places is checked after every apply of the model's tests.) (quartz#145)"""
     owned.put("A", overlap_policy="skip")
     owned.apply(fire(tick(DUE_MS)))
-    with owned.read_view() as snapshot:
-        assert [run_id for _, _, run_id, _ in snapshot.timers_until(DUE_MS)] == [RUN_ID]
+    with owned.read_view() as view:
+        assert [run_id for _, _, run_id, _ in view.timers_until(DUE_MS)] == [RUN_ID]
     owned.apply(Release(now_ms=DUE_MS, run_id=RUN_ID, token=0))
-    with owned.read_view() as snapshot:
-        assert list(snapshot.claims_of("n1", 1)) == [(RUN_ID, 1)]
+    with owned.read_view() as view:
+        assert list(view.claims_of("n1", 1)) == [(RUN_ID, 1)]
     owned.apply(finish(1, AttemptOutcome.FAILED, now_ms=DUE_MS + 5))
-    with owned.read_view() as snapshot:
-        assert [run_id for _, _, run_id, _ in snapshot.timers_until(DUE_MS + 5)] == [RUN_ID]
+    with owned.read_view() as view:
+        assert [run_id for _, _, run_id, _ in view.timers_until(DUE_MS + 5)] == [RUN_ID]
     owned.apply(expire(), Release(now_ms=DUE_MS, run_id=RUN_ID, token=1))
-    with owned.read_view() as snapshot:
-        assert snapshot.queue_depth()[5] == 1
+    with owned.read_view() as view:
+        assert view.queue_depth()[5] == 1
 
 
 # I5, in part: a crash loses nothing acknowledged. The applied index is in the transaction of what it speaks of.
@@ -147,8 +147,8 @@ def test_I4_whoever_must_move_a_run_on_finds_it(owned: Driver) -> None:
 
 def test_I5_the_applied_index_is_exactly_as_old_as_the_state_beside_it(owned: Driver) -> None:
     owned.put("A")
-    with owned.read_view() as snapshot:
-        before = snapshot.applied_index()
+    with owned.read_view() as view:
+        before = view.applied_index()
     transaction = owned.environment.begin(write=True)
     owned.machine.apply(transaction, index=before + 1, proposal=None)
     transaction.abort()
@@ -201,8 +201,8 @@ def test_I8_an_attempt_that_ended_cancelled_is_not_retried(owned: Driver) -> Non
     owned.apply(fire(tick(DUE_MS)))
     owned.apply(finish(1, AttemptOutcome.CANCELLED))
     assert owned.run(RUN_ID).state is RunState.CANCELLED
-    with owned.read_view() as snapshot:
-        assert list(snapshot.timers_until(2**47 - 1)) == []
+    with owned.read_view() as view:
+        assert list(view.timers_until(2**47 - 1)) == []
 
 
 # I10: Reads are linearizable by default (the log's barrier); a read says at which index it stands.
@@ -210,13 +210,13 @@ def test_I8_an_attempt_that_ended_cancelled_is_not_retried(owned: Driver) -> Non
 
 def test_I10_a_snapshot_says_the_index_that_it_stands_at(owned: Driver) -> None:
     owned.put("A")
-    with owned.read_view() as snapshot:
-        index = snapshot.applied_index()
+    with owned.read_view() as view:
+        index = view.applied_index()
         owned.put("B")
-        assert (snapshot.applied_index(), snapshot.job("B")) == (index, None)
-    with owned.read_view() as snapshot:
-        assert snapshot.applied_index() == index + 1
-        assert snapshot.job("B") is not None
+        assert (view.applied_index(), view.job("B")) == (index, None)
+    with owned.read_view() as view:
+        assert view.applied_index() == index + 1
+        assert view.job("B") is not None
 
 
 @pytest.mark.parametrize("end", ["finish", "retry", "detach", "complete", "withdraw", "expire"])
@@ -227,8 +227,8 @@ def test_a_cancel_is_never_lost_and_nothing_follows_it(owned: Driver, end: str) 
     run_id = run_id_of("A", NOW_MS, RunKind.MANUAL, "x")
     outcome = owned.apply(CancelRun(now_ms=NOW_MS, run_id=run_id))
     assert outcome.sent(StopRequested) == [("n1", StopRequested(run_id=run_id, token=1))]
-    with owned.read_view() as snapshot:
-        assert list(snapshot.stops_of("n1", 1)) == [(run_id, 1)], "where the holder finds it if the event is lost"
+    with owned.read_view() as view:
+        assert list(view.stops_of("n1", 1)) == [(run_id, 1)], "where the holder finds it if the event is lost"
     times: dict[str, int] = {"now_ms": NOW_MS, "started_ms": NOW_MS, "finished_ms": NOW_MS}
     ends: dict[str, Command] = {
         "finish": Finish(run_id=run_id, token=1, outcome=AttemptOutcome.SUCCEEDED, **times),

@@ -40,19 +40,19 @@ def test_another_process_reads_what_was_committed(driver: Driver, tmp_path: Path
 
 def test_a_snapshot_stands_still(driver: Driver) -> None:
     driver.put("A")
-    with driver.read_view() as snapshot:
+    with driver.read_view() as view:
         driver.put("B")
-        assert snapshot.applied_index() == 1
-        assert [job.job_id for job in snapshot.jobs()] == ["A"]
-    with driver.read_view() as snapshot:
-        assert snapshot.applied_index() == 2
+        assert view.applied_index() == 1
+        assert [job.job_id for job in view.jobs()] == ["A"]
+    with driver.read_view() as view:
+        assert view.applied_index() == 2
 
 
 def test_what_is_not_committed_is_not_seen(driver: Driver) -> None:
     with driver.environment.begin(write=True) as transaction:
         driver.machine.apply(transaction, index=1, proposal=None)
-        with driver.read_view() as snapshot:
-            assert snapshot.applied_index() == 0
+        with driver.read_view() as view:
+            assert view.applied_index() == 0
 
 
 def test_a_reader_opens_a_path_itself_and_closes_it(tmp_path: Path) -> None:
@@ -60,8 +60,8 @@ def test_a_reader_opens_a_path_itself_and_closes_it(tmp_path: Path) -> None:
     Machine(environment)
     environment.close()
     reader = StateReader(str(tmp_path))
-    with reader.read_view() as snapshot:
-        assert snapshot.applied_index() == 0
+    with reader.read_view() as view:
+        assert view.applied_index() == 0
     reader.close()
     open_environment(str(tmp_path)).close()
 
@@ -89,9 +89,9 @@ def test_a_reader_that_began_before_a_copy_was_installed_sees_the_old_state(driv
             assert driver.machine.install(transaction, index=0), "nothing was received, so it stands at 0"
         assert before.applied_index() == 1
         assert [job.job_id for job in before.jobs()] == ["A"]
-    with driver.read_view() as snapshot:
-        assert snapshot.applied_index() == 0
-        assert snapshot.jobs() == []
+    with driver.read_view() as view:
+        assert view.applied_index() == 0
+        assert view.jobs() == []
 
 
 def test_a_reader_says_how_full_the_environment_is(driver: Driver) -> None:
@@ -123,6 +123,6 @@ def test_a_reader_copies_the_whole_state(driver: Driver, tmp_path: Path) -> None
         assert machine.install(transaction, index=copy.index)
         assert machine.newest_incarnation(transaction) == 1
     copy.close()
-    with StateReader(environment).read_view() as snapshot:
-        assert [job.job_id for job in snapshot.jobs()] == ["A"]
+    with StateReader(environment).read_view() as view:
+        assert [job.job_id for job in view.jobs()] == ["A"]
     environment.close()

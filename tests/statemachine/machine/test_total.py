@@ -163,7 +163,7 @@ EDGY: st.SearchStrategy[c.Command] = st.one_of(
         now_ms=TIMES,
         items=st.lists(
             st.builds(
-                c.RepairItem, place=st.sampled_from(RepairTable.__args__), key=st.one_of(st.binary(max_size=600), KEYS)
+                c.RepairItem, table=st.sampled_from(RepairTable.__args__), key=st.one_of(st.binary(max_size=600), KEYS)
             ),
             max_size=3,
         ).map(tuple),

@@ -85,73 +85,73 @@ def proposed(driver: Driver, commands: list, node: str) -> Iterator[str]:
 
 def asked(driver: Driver, question: str) -> Iterator[str]:
     name, *words = question.split()
-    with driver.read_view() as snapshot:
-        yield from (f"  {line}" for line in QUESTIONS[name](snapshot, *words))
+    with driver.read_view() as view:
+        yield from (f"  {line}" for line in QUESTIONS[name](view, *words))
 
 
-def show_run(snapshot: ReadView, short: str) -> Iterator[str]:
-    run = snapshot.run(long_run_id(short))
+def show_run(view: ReadView, short: str) -> Iterator[str]:
+    run = view.run(long_run_id(short))
     yield "unknown" if run is None else format_record(run, *RUN_FIELDS)
 
 
-def show_runs(snapshot: ReadView, job_id: str, *states: str) -> Iterator[str]:
-    for run in snapshot.runs_of_job(job_id, [RunState(state) for state in states]).items:
+def show_runs(view: ReadView, job_id: str, *states: str) -> Iterator[str]:
+    for run in view.runs_of_job(job_id, [RunState(state) for state in states]).items:
         yield f"{format_value(run.run_id)} {format_record(run, *RUN_FIELDS)}"
 
 
-def show_sessions(snapshot: ReadView) -> Iterator[str]:
-    for session in snapshot.sessions():
+def show_sessions(view: ReadView) -> Iterator[str]:
+    for session in view.sessions():
         fields = ("node", "incarnation", "live", "held_due", "held_ahead", "renewal", "draining", "suspect")
         yield format_record(session, *fields)
-    for node, incarnation in snapshot.ended_sessions():
+    for node, incarnation in view.ended_sessions():
         yield f"to be given back: {node} {incarnation}"
 
 
-def show_queue(snapshot: ReadView) -> Iterator[str]:
-    depth = {priority: count for priority, count in enumerate(snapshot.queue_depth()) if count}
+def show_queue(view: ReadView) -> Iterator[str]:
+    depth = {priority: count for priority, count in enumerate(view.queue_depth()) if count}
     yield " ".join(f"{count} of priority {priority}" for priority, count in depth.items()) or "empty"
 
 
-def show_claims(snapshot: ReadView, node: str, incarnation: str) -> Iterator[str]:
-    yield " ".join(f"{format_value(run_id)}#{token}" for run_id, token in snapshot.claims_of(node, int(incarnation)))
+def show_claims(view: ReadView, node: str, incarnation: str) -> Iterator[str]:
+    yield " ".join(f"{format_value(run_id)}#{token}" for run_id, token in view.claims_of(node, int(incarnation)))
 
 
-def show_outbox(snapshot: ReadView) -> Iterator[str]:
-    owed = list(snapshot.notifications_until(2**47 - 1))
-    assert len(owed) == snapshot.notifications_pending()
+def show_outbox(view: ReadView) -> Iterator[str]:
+    owed = list(view.notifications_until(2**47 - 1))
+    assert len(owed) == view.notifications_pending()
     yield from (format_record(one) for one in owed) if owed else ["empty"]
 
 
-def show_timers(snapshot: ReadView) -> Iterator[str]:
-    for at_ms, _, run_id, entry in snapshot.timers_until(2**47 - 1):
+def show_timers(view: ReadView) -> Iterator[str]:
+    for at_ms, _, run_id, entry in view.timers_until(2**47 - 1):
         yield f"{at_ms} {format_value(run_id)} {format_record(entry)}"
 
 
-def show_teams(snapshot: ReadView) -> Iterator[str]:
-    for name in snapshot.team_names():
-        use = snapshot.team_use(name)
-        team = snapshot.team(name)
+def show_teams(view: ReadView) -> Iterator[str]:
+    for name in view.team_names():
+        use = view.team_use(name)
+        team = view.team(name)
         settings = "the defaults" if team is None else format_record(team)
         yield f"{name}: {use.jobs} jobs, holds {use.held} ({use.held_ahead} ahead); {settings}"
 
 
-def show_deadlines(snapshot: ReadView) -> Iterator[str]:
-    for at_ms, _, run_id in snapshot.deadlines_until(2**47 - 1):
+def show_deadlines(view: ReadView) -> Iterator[str]:
+    for at_ms, _, run_id in view.deadlines_until(2**47 - 1):
         yield f"{at_ms} {format_value(run_id)}"
 
 
-def show_dead(snapshot: ReadView) -> Iterator[str]:
-    yield " ".join(format_value(run.run_id) for run in snapshot.dead_runs().items) or "none"
+def show_dead(view: ReadView) -> Iterator[str]:
+    yield " ".join(format_value(run.run_id) for run in view.dead_runs().items) or "none"
 
 
-def show_resting(snapshot: ReadView) -> Iterator[str]:
-    found = list(find_stuck(snapshot))
+def show_resting(view: ReadView) -> Iterator[str]:
+    found = list(find_stuck(view))
     yield from (f"{place}: {format_value(name)}" for place, name in found) if found else ["nothing"]
 
 
-def show_parked(snapshot: ReadView, job_id: str) -> Iterator[str]:
+def show_parked(view: ReadView, job_id: str) -> Iterator[str]:
     """The one that goes next first."""
-    parked = sorted((run for run in snapshot.runs_of_job(job_id).items if run.parked), key=lambda run: run.release_ms)
+    parked = sorted((run for run in view.runs_of_job(job_id).items if run.parked), key=lambda run: run.release_ms)
     yield " ".join(format_value(run.run_id) for run in parked) or "none"
 
 
@@ -168,11 +168,11 @@ QUESTIONS: dict[str, Callable[..., Iterator[str]]] = {
     "deadlines": show_deadlines,
     "teams": show_teams,
     "outbox": show_outbox,
-    "next": lambda snapshot, job_id: iter([format_value(snapshot.next_run_ms(job_id))]),
-    "calendars": lambda snapshot: iter([format_record(calendar) for calendar in snapshot.calendars()]),
-    "backfills": lambda snapshot, job_id: iter([format_record(one) for one in snapshot.backfills_of(job_id)]),
-    "clock": lambda snapshot: iter([format_value(snapshot.clock_ms())]),
-    "stats": lambda snapshot, job_id: iter([format_record(snapshot.job_stats(job_id)) or "nothing"]),
-    "counters": lambda snapshot: iter([format_record(snapshot.counters())]),
-    "job": lambda snapshot, job_id: iter([format_value(snapshot.job(job_id))]),
+    "next": lambda view, job_id: iter([format_value(view.next_run_ms(job_id))]),
+    "calendars": lambda view: iter([format_record(calendar) for calendar in view.calendars()]),
+    "backfills": lambda view, job_id: iter([format_record(one) for one in view.backfills_of(job_id)]),
+    "clock": lambda view: iter([format_value(view.clock_ms())]),
+    "stats": lambda view, job_id: iter([format_record(view.job_stats(job_id)) or "nothing"]),
+    "counters": lambda view: iter([format_record(view.counters())]),
+    "job": lambda view, job_id: iter([format_value(view.job(job_id))]),
 }

@@ -52,8 +52,8 @@ def gets_a_run(driver: Driver) -> bool:
     jump(driver)
     asked = [RunNow(now_ms=NOW_MS, job_id="A", nonce=f"r{number}") for number in range(9)]
     driver.apply(*asked)
-    with driver.read_view() as snapshot:
-        return any(True for _ in snapshot.claims_of("n3", 1))
+    with driver.read_view() as view:
+        return any(True for _ in view.claims_of("n3", 1))
 
 
 @pytest.mark.parametrize(
@@ -120,8 +120,8 @@ def test_a_jump_needs_fresh_readings_from_a_majority(three: Driver, by_ms: int) 
 
     def renew(node: str, renewal: int) -> int | None:
         three.apply(RenewSession(now_ms=NOW_MS + by_ms, node=node, incarnation=1, renewal=renewal), node=node)
-        with three.read_view() as snapshot:
-            return snapshot.clock_ms()
+        with three.read_view() as view:
+            return view.clock_ms()
 
     assert renew("n2", 1) == NOW_MS
     three.apply(SuspectSession(now_ms=NOW_MS, node="n2", incarnation=1, renewal=1))
@@ -223,8 +223,8 @@ def test_a_clock_that_is_a_little_wrong_is_not_believed_while_the_others_restart
 
     def agreed_ms() -> int | None:
         three.apply(RenewSession(now_ms=NOW_MS + by_ms, node="n3", incarnation=1, renewal=2), node="n3")
-        with three.read_view() as snapshot:
-            return snapshot.clock_ms()
+        with three.read_view() as view:
+            return view.clock_ms()
 
     assert agreed_ms() == NOW_MS
     monkeypatch.setattr(clock, "ALONE_SKEW_MAX_MS", clock.CLOCK_SKEW_MAX_MS)

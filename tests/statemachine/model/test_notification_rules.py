@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from statemachine.model.notification_rules import events_of, with_told
+from statemachine.model.notification_rules import events_of, with_notified
 from statemachine.model.records import JobStats, Notify, RollupEntry, RunState, SkipReason
 from statemachine.model.stats import with_rollup_entry
 
@@ -35,7 +35,7 @@ class Listener:
         self.stats = with_rollup_entry(self.stats, ending)
         events = list(events_of(self.notify, self.stats, ending, self.now_ms))
         for event in events:
-            self.stats = with_told(self.stats, event, self.now_ms)
+            self.stats = with_notified(self.stats, event, self.now_ms)
             self.told.append((self.now_ms, event))
         if state is SUCCEEDED:
             self.stats = replace(self.stats, told_failing=False)

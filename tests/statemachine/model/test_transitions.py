@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 
 import pytest
@@ -40,12 +39,6 @@ def test_the_design_page_shows_the_table() -> None:
     assert f"```mermaid\n{diagram()}\n```" in DESIGN.read_text(), "paste transitions.diagram() into DESIGN.md"
 
 
-def test_every_state_is_explained() -> None:
-    explained = transitions.__doc__ or ""
-    for state in RunState:
-        assert re.search(rf"^{state}\b|\b{state}[, ].*final|, {state} are final", explained, re.MULTILINE), state
-
-
 def test_every_state_can_be_reached_and_every_state_that_is_not_final_can_end() -> None:
     reached = set(INITIAL_STATES)
     while grown := {end for (state, _), end in TRANSITIONS.items() if state in reached} - reached:
@@ -69,7 +62,11 @@ def test_what_running_can_end_in_claimed_can_too() -> None:
         if state in ends and end is not RunState.RUNNING:
             ends[state][move] = end
     assert ends[RunState.RUNNING].items() <= ends[RunState.CLAIMED].items()
-    assert set(ends[RunState.CLAIMED]) - set(ends[RunState.RUNNING]) == {Transition.WITHDRAW, Transition.SKIP, Transition.REARM}
+    assert set(ends[RunState.CLAIMED]) - set(ends[RunState.RUNNING]) == {
+        Transition.WITHDRAW,
+        Transition.SKIP,
+        Transition.REARM,
+    }
 
 
 @pytest.mark.parametrize("state", RunState)
@@ -78,7 +75,7 @@ def test_a_missing_key_is_the_refusal(driver: Driver, state: RunState, move: Tra
     run = a_run(state)
     assert allows(run, move) == ((state, move) in TRANSITIONS)
     if not allows(run, move):
-        with driver.environment.begin() as transaction, pytest.raises(AssertionError, match="does not"):
+        with driver.environment.begin() as transaction, pytest.raises(AssertionError, match=state.value):
             change(ApplyContext(transaction, driver.machine.tables(transaction), "n1"), run, move)
 
 

@@ -64,7 +64,7 @@ COMMANDS: list[c.Command] = [
     c.SuspectSession(now_ms=1, node="n1", incarnation=1, renewal=2),
     c.ExpireSession(now_ms=1, node="n1", incarnation=1, renewal=2),
     c.PruneRuns(now_ms=1, items=(c.PruneItem(job_id="A", version=1, run_ids=("r",), job=True),)),
-    c.Repair(now_ms=1, items=(c.RepairItem(place="timers", key=b"k"),)),
+    c.Repair(now_ms=1, items=(c.RepairItem(table="timers", key=b"k"),)),
     c.ReportNotification(now_ms=1, at_ms=2, number=3, error="no"),
     c.AssignBuckets(now_ms=1, moves=(c.BucketMove(bucket=1, expected_epoch=0, node=None),)),
     c.PutTeam(now_ms=1, team=Team(team="t", max_concurrent=2, max_jobs=3), expected_version=0),

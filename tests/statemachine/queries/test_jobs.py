@@ -8,34 +8,34 @@ from tests.support.statemachine.driver import NOW_MS, Driver
 def test_jobs_are_listed_by_id_by_team_and_by_name(driver: Driver) -> None:
     for job_id, team in (("A", "red"), ("B", "blue"), ("C", "red")):
         driver.put(job_id, team=team, name=f"name {job_id}")
-    with driver.read_view() as snapshot:
-        assert [job.job_id for job in snapshot.jobs_after()] == ["A", "B", "C"]
-        assert [job.job_id for job in snapshot.jobs_after(after_id="A")] == ["B", "C"]
-        assert [job.job_id for job in snapshot.jobs_after("red")] == ["A", "C"]
-        assert [job.job_id for job in snapshot.jobs_after(name="name B")] == ["B"]
-        assert [job.job_id for job in snapshot.jobs(limit=None)] == ["A", "B", "C"]
+    with driver.read_view() as view:
+        assert [job.job_id for job in view.jobs_after()] == ["A", "B", "C"]
+        assert [job.job_id for job in view.jobs_after(after_id="A")] == ["B", "C"]
+        assert [job.job_id for job in view.jobs_after("red")] == ["A", "C"]
+        assert [job.job_id for job in view.jobs_after(name="name B")] == ["B"]
+        assert [job.job_id for job in view.jobs(limit=None)] == ["A", "B", "C"]
 
 
 def test_names_are_read_without_the_rest(driver: Driver) -> None:
     for job_id, team in (("A", "red"), ("B", "blue")):
         driver.put(job_id, team=team, name=f"name {job_id}")
-    with driver.read_view() as snapshot:
-        assert [(one.job_id, one.name, one.team) for one in snapshot.named_jobs()] == [
+    with driver.read_view() as view:
+        assert [(one.job_id, one.name, one.team) for one in view.named_jobs()] == [
             ("A", "name A", "red"),
             ("B", "name B", "blue"),
         ]
-        assert [one.job_id for one in snapshot.named_jobs("blue")] == ["B"]
+        assert [one.job_id for one in view.named_jobs("blue")] == ["B"]
 
 
 def test_a_team_that_cannot_be_has_no_jobs(driver: Driver) -> None:
     driver.put("A")
-    with driver.read_view() as snapshot:
-        assert list(snapshot.named_jobs("x" * (TEAM_LENGTH_MAX + 1))) == []
-        assert list(snapshot.jobs_after("x" * (TEAM_LENGTH_MAX + 1))) == []
+    with driver.read_view() as view:
+        assert list(view.named_jobs("x" * (TEAM_LENGTH_MAX + 1))) == []
+        assert list(view.jobs_after("x" * (TEAM_LENGTH_MAX + 1))) == []
 
 
 def test_runs_that_wait_for_room_are_listed(driver: Driver) -> None:
     driver.put("A")
     [change] = driver.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="N")).changes
-    with driver.read_view() as snapshot:
-        assert list(snapshot.waiting_run_ids()) == [change.run_id]
+    with driver.read_view() as view:
+        assert list(view.waiting_run_ids()) == [change.run_id]

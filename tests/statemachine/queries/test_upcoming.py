@@ -9,16 +9,16 @@ from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tic
 
 
 def job_of(driver: Driver) -> Job:
-    with driver.read_view() as snapshot:
-        job = snapshot.job("A")
+    with driver.read_view() as view:
+        job = view.job("A")
     assert job is not None
     return job
 
 
 def shown(driver: Driver) -> int | None:
     job = job_of(driver)
-    with driver.read_view() as snapshot:
-        return snapshot.upcoming_ms(job)
+    with driver.read_view() as view:
+        return view.upcoming_ms(job)
 
 
 def second(number: int) -> int:

@@ -44,9 +44,9 @@ def machine(owned: Driver) -> Driver:
 
 
 def quarantined(machine: Driver) -> list[str]:
-    with machine.read_view() as snapshot:
-        job_ids = [job.job_id for job in snapshot.quarantined_jobs()]
-        assert snapshot.counters().jobs_quarantined == len(job_ids)
+    with machine.read_view() as view:
+        job_ids = [job.job_id for job in view.quarantined_jobs()]
+        assert view.counters().jobs_quarantined == len(job_ids)
     return job_ids
 
 
@@ -74,8 +74,8 @@ def test_a_failed_fire_is_rolled_back_and_repeated_after_release(
     assert outcome.reply.codes == ("ok", "quarantined", "ok")
     assert [event.job_id for _, event in outcome.sent(ev.RunClaimed)] == ["A", "Z"]
     assert not [key for name in ("runs", "job_runs", "due") for key in machine.table(name) if b"BAD" in key]
-    with machine.read_view() as snapshot:
-        assert snapshot.job("BAD").quarantine.reason == f"RuntimeError in fire at log index {machine.index}"
+    with machine.read_view() as view:
+        assert view.job("BAD").quarantine.reason == f"RuntimeError in fire at log index {machine.index}"
     monkeypatch.undo()
     release_and_check(machine)
     assert machine.apply(FIRE_ALL).reply.codes == ("not_due", "ok", "not_due")
@@ -100,10 +100,11 @@ def test_a_result_that_cannot_be_recorded_frees_its_slot(machine: Driver, plant:
     plant("runs.attempts.end_attempt")
     assert [reply.code for reply in machine.apply(*map(finish, JOBS)).replies] == ["ok", "internal_error", "ok"]
     assert states(machine) == ["succeeded", "dead", "succeeded"]
-    with machine.read_view() as snapshot:
-        assert snapshot.find_expired(
-            snapshot.job("BAD"), RetentionRule(after_ms=2 * NOW_MS, runs=0), 2 * NOW_MS, 9
-        ) == (None, 0)
+    with machine.read_view() as view:
+        assert view.find_expired(view.job("BAD"), RetentionRule(after_ms=2 * NOW_MS, runs=0), 2 * NOW_MS, 9) == (
+            None,
+            0,
+        )
     release_and_check(machine)
     machine.apply(c.Redrive(now_ms=NOW_MS, run_id=BAD_RUN))
     assert machine.run(BAD_RUN).token == 2
@@ -142,9 +143,9 @@ def test_failed_maintenance_does_not_fail_the_renewal(
     machine.apply(*map(finish, JOBS))
     plant(function)
     machine.renew(renewal=1)
-    with machine.read_view() as snapshot:
-        assert snapshot.session("n1").renewal == 1
-        assert [snapshot.job_stats(job_id).succeeded for job_id in JOBS] == [1, counted, 1]
+    with machine.read_view() as view:
+        assert view.session("n1").renewal == 1
+        assert [view.job_stats(job_id).succeeded for job_id in JOBS] == [1, counted, 1]
     assert quarantined(machine) == ["BAD"]
 
 
@@ -197,12 +198,12 @@ def test_a_failed_create_leaves_only_an_audit_entry(owned: Driver, plant: Plant)
 
 def test_the_healer_quarantines_a_job_that_it_cannot_check(machine: Driver, plant: Plant) -> None:
     def suspects() -> list[bytes]:
-        with machine.read_view() as snapshot:
-            return snapshot.find_stuck("jobs", None, rows_max=10, keys_max=10).keys
+        with machine.read_view() as view:
+            return view.find_stuck("jobs", None, rows_max=10, keys_max=10).keys
 
     plant("cluster.stuck.tick_key")
     assert suspects() == [b"BAD"]
-    machine.apply(c.Repair(now_ms=NOW_MS, items=(c.RepairItem(place="jobs", key=b"BAD"),)))
+    machine.apply(c.Repair(now_ms=NOW_MS, items=(c.RepairItem(table="jobs", key=b"BAD"),)))
     assert (quarantined(machine), suspects()) == (["BAD"], [])
     plant("cluster.stuck.tick_key", "Z", error=MemoryError)
     with pytest.raises(MemoryError):
@@ -241,8 +242,8 @@ def test_past_failure_counts_are_kept_up_to_a_limit(
     owned: Driver, plant: Plant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def counts() -> list[int | None]:
-        with owned.read_view() as snapshot:
-            return [snapshot.commands_failed_at(index) for index in range(first, owned.index + 1)]
+        with owned.read_view() as view:
+            return [view.commands_failed_at(index) for index in range(first, owned.index + 1)]
 
     monkeypatch.setattr(rollback, "FAILED_ENTRIES_KEPT_MAX", 2)
     plant("machine._apply_commands", "")  # fails only when the entry is applied as a whole
@@ -260,8 +261,8 @@ def test_a_run_aborted_in_dispatch_does_not_count_for_max_runs(owned: Driver, pl
     owned.apply(FIRE_ALL)
     assert states(owned) == ["claimed", "dead", "claimed"]
     release_and_check(owned)
-    with owned.read_view() as snapshot:
-        assert [snapshot.next_run_ms(job_id) for job_id in JOBS] == [None, NEXT_MS, None]
+    with owned.read_view() as view:
+        assert [view.next_run_ms(job_id) for job_id in JOBS] == [None, NEXT_MS, None]
 
 
 def test_a_failed_entry_is_compacted_once_every_member_reports_it(machine: Driver, plant: Plant) -> None:

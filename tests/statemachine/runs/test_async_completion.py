@@ -40,8 +40,8 @@ def lapse(driver: Driver, now_ms: int, renewal: int) -> Any:
 
 
 def held_due(driver: Driver) -> int:
-    with driver.read_view() as snapshot:
-        session = snapshot.session("n1")
+    with driver.read_view() as view:
+        session = view.session("n1")
     assert session is not None
     return session.held_due
 

@@ -66,15 +66,15 @@ def test_a_repeated_result_is_told_from_a_fenced_one(claimed: Driver) -> None:
     claimed.apply(finish(outcome=AttemptOutcome.SUCCEEDED))
     assert claimed.apply(finish(outcome=AttemptOutcome.SUCCEEDED)).reply.code == "illegal_state"
     assert claimed.apply(finish(2, AttemptOutcome.SUCCEEDED)).reply.code == "fenced"
-    with claimed.read_view() as snapshot:
-        assert snapshot.counters().fenced_writes == 1
+    with claimed.read_view() as view:
+        assert view.counters().fenced_writes == 1
 
 
 @pytest.mark.parametrize("report", [finish(), Start(now_ms=1, run_id="x", token=1, started_ms=1)])
 def test_reports_of_unknown_runs_are_not_counted_as_fenced(driver: Driver, report: Finish | Start) -> None:
     assert driver.apply(report).reply.code == "unknown_run"
-    with driver.read_view() as snapshot:
-        assert snapshot.counters().fenced_writes == 0
+    with driver.read_view() as view:
+        assert view.counters().fenced_writes == 0
 
 
 def test_a_claim_given_back_is_no_longer_the_holders(claimed: Driver) -> None:
@@ -93,8 +93,8 @@ def test_a_withdrawn_run_keeps_its_reason(claimed: Driver) -> None:
     claimed.apply(Withdraw(now_ms=NOW_MS, run_id=RUN_ID, token=1, reason="paused: by the owner"))
     run = claimed.run(RUN_ID)
     assert (run.state, run.reason, run.finished_ms) == (RunState.SKIPPED, "paused: by the owner", NOW_MS)
-    with claimed.read_view() as snapshot:
-        assert snapshot.counters().ticks_skipped == {"paused": 1}
+    with claimed.read_view() as view:
+        assert view.counters().ticks_skipped == {"paused": 1}
 
 
 def test_a_retry_without_a_proposed_time_is_due_at_once(claimed: Driver) -> None:

@@ -20,8 +20,8 @@ def reserve_two(driver: Driver, **fields: Any) -> None:
 
 def position(driver: Driver) -> int | None:
     invariants.check(driver)
-    with driver.read_view() as snapshot:
-        return snapshot.first_unrecorded_ms("A")
+    with driver.read_view() as view:
+        return view.first_unrecorded_ms("A")
 
 
 def cancel(driver: Driver, due_ms: int) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 
-from statemachine.model.concurrency import limit_of
+from statemachine.model.concurrency import concurrency_limit
 from statemachine.model.records import FINAL_STATES, AttemptOutcome, Run, RunKind, RunState
 from statemachine.protocol import commands as c
 from statemachine.store.keys import run_id_of
@@ -201,7 +201,7 @@ def limits_hold(model: Model, before: dict[str, int]) -> None:
         judged = [run for run in active if (run.overlap_policy or job.overlap_policy) != "allow"]
         if job.max_concurrent is not None:
             assert len(active) <= max(job.max_concurrent, before.get(job_id, 0))
-        elif limit_of(job, job.overlap_policy) is not None:
+        elif concurrency_limit(job, job.overlap_policy) is not None:
             assert len(judged) <= max(1, before.get(job_id, 0))
 
 

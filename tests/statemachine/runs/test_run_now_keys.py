@@ -19,8 +19,8 @@ def test_a_repeat_answers_the_first_run_and_makes_none(owned: Driver) -> None:
     first = owned.apply(run_now("x", body_digest=b"1")).reply
     again = owned.apply(run_now("y", body_digest=b"1", now_ms=NOW_MS + 5000)).reply
     assert again == RunReply(code="existing", run_id=first.run_id)
-    with owned.reader.read_view() as snapshot:
-        assert [run.run_id for run in snapshot.runs_of_job("A").items] == [first.run_id]
+    with owned.reader.read_view() as view:
+        assert [run.run_id for run in view.runs_of_job("A").items] == [first.run_id]
 
 
 def test_two_in_one_proposal_make_one_run(owned: Driver) -> None:
@@ -40,8 +40,8 @@ def test_keys_belong_to_a_team_and_are_shared_with_its_creates(owned: Driver) ->
     owned.put("B", team="other")
     owned.apply(run_now("x", body_digest=b"1"))
     assert owned.apply(run_now("y", job_id="B", body_digest=b"1")).reply.code == "ok"
-    with owned.reader.read_view() as snapshot:
-        job = snapshot.job("A")
+    with owned.reader.read_view() as view:
+        job = view.job("A")
     assert job is not None
     other = Job(job_id="C", name="c", team=job.team, target=NoopTarget(), created_ms=NOW_MS, updated_ms=NOW_MS)
     create = PutJob(now_ms=NOW_MS, job=other, idempotency_key="k", body_digest=b"3")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from statemachine.protocol.commands import FireRun, PauseJob, RenewSession, ResumeJob
 from statemachine.runs.supersede import is_rearmed_by
 from statemachine.store.keys import run_id_of
-from statemachine.store.schedule_cursor import settled_until
+from statemachine.store.schedule_cursor import skipped_until
 from tests.support.statemachine.driver import NOW_MS, Driver, a_job, fire, skipped, tick
 
 SECOND = 1000
@@ -26,9 +26,9 @@ def test_no_definition_comes_to_a_range_of_skipped_ticks_once_more(owned: Driver
     assert owned.apply(fire(item, now_ms=late_ms)).reply.codes == ("ok",)
     assert owned.put("A", now_ms=late_ms, version=2, first_due_ms=NOW_MS + SECOND).code == "not_due"
     assert owned.put("A", now_ms=late_ms, version=2, first_due_ms=NOW_MS + 50 * SECOND).code == "not_due"
-    with owned.read_view() as snapshot:
-        assert snapshot.skipped_until_ms("A", NOW_MS + SECOND) == NOW_MS + 50 * SECOND
-        assert snapshot.skipped_until_ms("A", NOW_MS + 51 * SECOND) is None
+    with owned.read_view() as view:
+        assert view.skipped_until_ms("A", NOW_MS + SECOND) == NOW_MS + 50 * SECOND
+        assert view.skipped_until_ms("A", NOW_MS + 51 * SECOND) is None
     assert owned.put("A", now_ms=late_ms, version=2, first_due_ms=NOW_MS + 51 * SECOND).code == "ok"
 
 
@@ -62,7 +62,7 @@ def test_the_search_for_a_range_does_not_read_old_history(owned: Driver) -> None
     owned.apply(fire(tick(at(-300).due_ms, at(1).due_ms, runs=(at(-300), at(-200), at(-100)))))
     read: list[str] = []
     with owned.environment.begin() as transaction:
-        assert settled_until(transaction, owned.machine.tables(transaction), read.append, "A", NOW_MS) is None
+        assert skipped_until(transaction, owned.machine.tables(transaction), read.append, "A", NOW_MS) is None
     assert len(read) == 2
 
 

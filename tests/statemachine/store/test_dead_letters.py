@@ -28,8 +28,8 @@ def dead(owned: Driver) -> list[str]:
 
 
 def listed(driver: Driver, **which: str | int | None) -> tuple[list[str], str | None]:
-    with driver.read_view() as snapshot:
-        page = snapshot.dead_runs(**which)  # type: ignore[arg-type]
+    with driver.read_view() as view:
+        page = view.dead_runs(**which)  # type: ignore[arg-type]
     return [run.run_id for run in page.items], page.next_key
 
 

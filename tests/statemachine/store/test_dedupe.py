@@ -32,8 +32,8 @@ def test_a_repeat_gets_the_same_replies_and_changes_nothing(driver: Driver) -> N
 def test_a_repeat_is_known_by_its_name_alone(driver: Driver) -> None:
     driver.propose(creates("A", seq=1))
     assert codes(driver, creates("Z", seq=1)) == ["ok"]
-    with driver.read_view() as snapshot:
-        assert snapshot.job("Z") is None
+    with driver.read_view() as view:
+        assert view.job("Z") is None
 
 
 def test_proposals_may_overtake_one_another(driver: Driver) -> None:
@@ -41,8 +41,8 @@ def test_proposals_may_overtake_one_another(driver: Driver) -> None:
     assert codes(driver, creates("A", seq=1)) == ["ok"]
     assert codes(driver, creates("B", seq=2)) == ["ok"]
     assert driver.propose(None).replies == []
-    with driver.read_view() as snapshot:
-        assert [job.job_id for job in snapshot.jobs()] == ["A", "B"]
+    with driver.read_view() as view:
+        assert [job.job_id for job in view.jobs()] == ["A", "B"]
 
 
 def test_what_was_acknowledged_is_dropped_and_refused(driver: Driver) -> None:

@@ -67,8 +67,8 @@ def test_a_slow_target_holds_a_quarter_of_the_slots_and_others_the_rest(driver: 
     make_slow(driver)
     outcome = driver.apply(*(run_now("A", f"a{number}") for number in range(9)))
     assert len(claims(outcome)) == 2
-    with driver.read_view() as snapshot:
-        assert snapshot.slow_targets() == ["host slow.example"]
+    with driver.read_view() as view:
+        assert view.slow_targets() == ["host slow.example"]
     outcome = driver.apply(*(run_now("B", f"b{number}") for number in range(9)))
     assert len(claims(outcome)) == 4
     outcome = driver.apply(ended("a0", AttemptOutcome.TIMED_OUT))
@@ -80,14 +80,14 @@ def test_before_it_is_slow_it_may_hold_all_but_the_headroom_and_what_waited_is_h
     driver.apply(*(run_now("A", f"a{number:02}") for number in range(20)))
     for number in range(3):
         driver.apply(ended(f"a{number:02}", AttemptOutcome.TIMED_OUT))
-    with driver.read_view() as snapshot:
-        [session] = snapshot.sessions()
+    with driver.read_view() as view:
+        [session] = view.sessions()
     assert session.held_due == 6
     driver.apply(*(ended(f"a{number:02}", AttemptOutcome.TIMED_OUT) for number in range(3, 8)))
     driver.apply(run_now("B", "x"))
     assert driver.run(manual("B", "x")).node == "n1"
-    with driver.read_view() as snapshot:
-        [session] = snapshot.sessions()
+    with driver.read_view() as view:
+        [session] = view.sessions()
     assert session.held_due == 2 + 1
 
 

@@ -102,7 +102,9 @@ MUTANTS: dict[str, Mutant] = {
     "change-effective-too-early": Mutant(
         "node.service.jobs:_is_unstarted", "run.state is RunState.CLAIMED", "False", LEASES
     ),
-    "cancel-lost-on-finish": Mutant("statemachine.runs.cancel:stop", "msgspec.structs.replace(run, stop=reason))", "run)"),
+    "cancel-lost-on-finish": Mutant(
+        "statemachine.runs.cancel:stop", "msgspec.structs.replace(run, stop=reason))", "run)"
+    ),
     "backfill-cancel-ignored": Mutant(
         "statemachine.jobs.backfills:cancel_backfill", 'backfill.state == "running"', "False"
     ),
@@ -113,7 +115,9 @@ MUTANTS: dict[str, Mutant] = {
     "calendar-ignored": Mutant("node.policy.plans:excluded_days_of", "not job.exclude_calendars", "True"),
     "overlap-off-by-one": Mutant("statemachine.runs.overlap:_may_start", "< limit", "<= limit"),
     "catch-up-runs-in-parallel": Mutant("statemachine.runs.overlap:_may_start", "not blockers.active", "True"),
-    "pause-on-failure-ignored": Mutant("statemachine.jobs.post_run:run_post_run_actions", "job.pause_on_failure is None", "True"),
+    "pause-on-failure-ignored": Mutant(
+        "statemachine.jobs.post_run:run_post_run_actions", "job.pause_on_failure is None", "True"
+    ),
     "backfill-drops-args": Mutant("statemachine.jobs.backfills:_create", "args=command.args", "args=None"),
     "dead-run-not-notified": Mutant(
         "statemachine.model.notification_rules:_end_events", "consecutive_failures >=", "consecutive_failures >"

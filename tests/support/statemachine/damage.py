@@ -19,15 +19,15 @@ PLACES: tuple[RepairTable, ...] = RepairTable.__args__
 
 def heal_everything(driver: Driver, now_ms: int) -> list[Repair]:
     """What a proposer would send that suspects every row of every table."""
-    rows = [RepairItem(place=place, key=key) for place in PLACES for key in sorted(driver.table(place))]
+    rows = [RepairItem(table=place, key=key) for place in PLACES for key in sorted(driver.table(place))]
     starts = range(0, len(rows), REPAIR_ITEMS_MAX)
     return [Repair(now_ms=now_ms, items=tuple(rows[start : start + REPAIR_ITEMS_MAX])) for start in starts]
 
 
-def find_stuck(snapshot: ReadView) -> Iterator[tuple[RepairTable, str]]:
+def find_stuck(view: ReadView) -> Iterator[tuple[RepairTable, str]]:
     """What a proposer that looks finds: the table, and the run, job or session."""
     for place in PLACES:
-        for key in snapshot.find_stuck(place, None, rows_max=10_000, keys_max=10_000).keys:
+        for key in view.find_stuck(place, None, rows_max=10_000, keys_max=10_000).keys:
             yield place, subject_of(place, key)
 
 

@@ -104,18 +104,18 @@ class Driver:
 
     @contextmanager
     def read_view(self) -> Iterator[ReadView]:
-        with self.reader.read_view() as snapshot:
-            yield snapshot
+        with self.reader.read_view() as view:
+            yield view
 
     def run(self, run_id: str) -> Run:
-        with self.read_view() as snapshot:
-            run = snapshot.run(run_id)
+        with self.read_view() as view:
+            run = view.run(run_id)
         assert run is not None
         return run
 
     def digest(self) -> str:
-        with self.read_view() as snapshot:
-            return snapshot.digest()
+        with self.read_view() as view:
+            return view.digest()
 
     def table(self, name: str) -> dict[bytes, bytes]:
         """A whole table, as bytes."""

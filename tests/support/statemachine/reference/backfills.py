@@ -31,7 +31,7 @@ class ModelBackfills(ModelState):
         if job is None:
             return c.BackfillReply(code="unknown_job")
         if command.to_ms > self.now_ms:
-            return c.BackfillReply(code="clock_off", detail="what is to come is the schedule's")
+            return c.BackfillReply(code="clock_off", detail="a backfill range must be in the past")
         if command.backfill_id not in self.backfills:
             fields: dict[str, Any] = {"job_id": job.job_id, "team": job.team, "args": command.args}
             self.backfills[command.backfill_id] = Backfill(

@@ -14,7 +14,7 @@ from tests.support.statemachine.reference.state import HELD, SECOND, ModelState,
 class ModelHandOut(ModelState):
     """The least loaded team first; within a team by priority and time; as far as quotas and headroom allow."""
 
-    def hand_out(self) -> None:
+    def dispatch(self) -> None:
         if not any(self.takes_claims(session) for session in self.sessions.values()):
             return
         newest_first = sorted(self.waiting(), key=lambda run: run.run_id, reverse=True)

@@ -37,7 +37,7 @@ class ModelJobs(ModelCalendars):
             return c.JobReply(code="name_taken")
         most = self.teams[job.team].max_jobs if job.team in self.teams else None
         if before is None and most is not None and len(self.jobs_of(job.team)) >= most:
-            return c.JobReply(code="jobs_limit", detail=f"team {job.team} may have {most} jobs")
+            return c.JobReply(code="jobs_limit", detail=f"team {job.team} has reached its limit of {most} jobs")
         if before is not None and (
             not self.tells_what_it_passes(before, command) or self.comes_to_a_range(job.job_id, job.first_due_ms)
         ):
@@ -96,7 +96,7 @@ class ModelJobs(ModelCalendars):
                 self.supersede(run)
         self.events.append(("*", ev.JobUpdated(job_id=job.job_id, version=job.version)))
         self.history.job_changed(job)
-        if self.is_judged(job) and not self.is_judged(before):
+        if self.has_concurrency_limit(job) and not self.has_concurrency_limit(before):
             self.mark_active(job)
 
     def set_job(self, job: Job) -> None:
@@ -139,7 +139,7 @@ class ModelJobs(ModelCalendars):
         else:
             told = job.first_due_ms is None or (job.first_due_ms > until_ms and command.first_due_ms is not None)
         if not told and job.max_runs is None:
-            return c.JobReply(code="malformed", detail="the ticks of the pause must be accounted for")
+            return c.JobReply(code="malformed", detail="a resume must skip or schedule every paused tick")
         if (
             not told
             or self.comes_to_a_range(job.job_id, command.first_due_ms)

@@ -47,7 +47,7 @@ class Model(
             replies.append(handler(command))
             self.redefined |= {job_id for job_id, job in before.items() if self.jobs.get(job_id) is not job}
             self.promote()
-        self.hand_out()
+        self.dispatch()
         self.promote()
         self.forget_idle_teams()
         return replies, self.events
@@ -124,7 +124,7 @@ class Model(
                 self.runs[run_id] = replace(before, rearm_release_ms=tick.release_ms)
             return
         self.make_anew(before, job, tick.release_ms, catch_up=tick.catch_up)
-        if not self.is_judged(job) and not tick.catch_up:
+        if not self.has_concurrency_limit(job) and not tick.catch_up:
             self.set(self.runs[run_id], state=RunState.QUEUED)
 
     def run_now(self, command: c.RunNow) -> c.Reply:
@@ -323,7 +323,7 @@ class Model(
     def open_session(self, command: c.OpenSession) -> c.Reply:
         before = self.sessions.get(command.node)
         if before is not None and command.incarnation <= before.incarnation:
-            detail = f"incarnation {before.incarnation} was opened"
+            detail = f"latest incarnation is {before.incarnation}"
             return c.PlainReply(code="stale_incarnation", detail=detail)
         if before is not None and before.live:
             self.end(before)

@@ -8,7 +8,7 @@ from tests.support.statemachine.reference.history import FINAL
 
 
 class OverlapModel(StoppingModel):
-    def is_judged(self, job: Job) -> bool:
+    def has_concurrency_limit(self, job: Job) -> bool:
         return job.overlap_policy != "allow" or job.max_concurrent is not None or job.misfire_policy == "catch_up"
 
     def judge(self, run: Run) -> None:
@@ -20,10 +20,10 @@ class OverlapModel(StoppingModel):
             self.skip(run, "deadline")
             return
         policy = run.overlap_policy or job.overlap_policy
-        if not self.is_judged(job) and policy == "allow" and not run.catch_up:
+        if not self.has_concurrency_limit(job) and policy == "allow" and not run.catch_up:
             self.set(run, state=RunState.QUEUED)
             return
-        if not self.is_judged(job):
+        if not self.has_concurrency_limit(job):
             self.mark_active(job, until_ms=self.now_ms)
         active, parked = self.active(job), self.parked(job)
         before = active + parked if job.misfire_policy == "catch_up" else active

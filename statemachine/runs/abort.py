@@ -1,0 +1,65 @@
+"""Abort the runs of quarantined jobs.
+
+This bypasses the normal lifecycle code and tolerates missing index rows: either may have caused the quarantine.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from statemachine.model.records import FINAL_STATES, RollupEntry, Run, RunState
+from statemachine.protocol.events import RunsChanged, StopRequested, change_of
+from statemachine.runs.indexes import rows_of
+from statemachine.runs.lifecycle import count_detached, hold, is_held
+from statemachine.runs.max_runs import refund
+from statemachine.store.apply_context import WATCHERS, ApplyContext
+from statemachine.store.errors import best_effort
+from statemachine.store.keys import dead_key
+
+QUARANTINED = "quarantined"
+"""Reply code of a rejected command, and the reason of an aborted run."""
+
+
+def abort_run(ctx: ApplyContext, run_id: str) -> None:
+    """End a run of a quarantined job as `dead` and free its slot. Missing and finished runs are ignored."""
+    run = ctx.run(run_id)
+    if run is None or run.state in FINAL_STATES:
+        return
+    with best_effort():  # Repair removes any remaining rows after the quarantine is released.
+        _remove_index_rows(ctx, run)
+    if run.budget_id is not None and not run.attempts and not is_held(run) and run.lease is None:
+        with best_effort():
+            refund(ctx, run)
+        run = replace(run, budget_id=None)
+    dead = replace(
+        run,
+        state=RunState.DEAD,
+        reason=QUARANTINED,
+        finished_ms=ctx.now_ms,
+        retry_at_ms=None,
+        lease=None,
+        stop=None,
+        parked=False,
+    )
+    ctx.put_run(dead)
+    with best_effort():
+        ctx.emit(WATCHERS, RunsChanged(changes=(change_of(dead),)))
+    ctx.add_rollup_entry(
+        RollupEntry(run_id=run_id, kind="ended", state=dead.state, at_ms=ctx.now_ms, reason=QUARANTINED)
+    )
+    ctx.transaction.put(dead_key(run.team, run_id), b"", db=ctx.tables.dead_runs)
+    ctx.count("runs_dead")
+    ctx.count_dead(run.team)
+
+
+def _remove_index_rows(ctx: ApplyContext, run: Run) -> None:
+    for table, key, _ in rows_of(run):
+        if table == "waiting":
+            ctx.waiting.discard(key)
+        else:
+            ctx.transaction.delete(key, db=getattr(ctx.tables, table))
+        if table == "claims" and run.node is not None:
+            ctx.emit(run.node, StopRequested(run_id=run.run_id, token=run.token))
+            hold(ctx, run, -1)
+        elif table == "timers":
+            count_detached(ctx, run, -1)
