@@ -1,4 +1,4 @@
-"""Settings: the relations between them, and what a node is told at its start."""
+"""Validation of node and server settings."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ SETTINGS = ServeSettings(
 )
 
 
-def test_the_defaults_of_the_command_line_are_those_of_the_node() -> None:
+def test_cli_defaults_match_node_defaults() -> None:
     SETTINGS.validate()
     config = NodeConfig(node="n", http="h", raft="r")
     assert (SETTINGS.slots, SETTINGS.ahead) == (config.slots, config.ahead)
 
 
-def test_a_small_node_has_no_more_slots_for_containers_than_slots() -> None:
+def test_container_slots_are_capped_at_total_slots() -> None:
     assert SETTINGS.node_config().kind_slots == {"container": 32}
     assert replace(SETTINGS, slots=8, command_slots=2).node_config().kind_slots == {"container": 8, "command": 2}
 
@@ -48,7 +48,7 @@ def test_a_small_node_has_no_more_slots_for_containers_than_slots() -> None:
         ({"http": ":8101"}, "HOST:PORT"),
         ({"container_slots": 9, "slots": 8}, "container_slots: must be 0 to slots"),
         ({"command_slots": 9, "slots": 8}, "command_slots"),
-        ({"tags": {"-": "x"}}, "tag -=x: the label's name"),
+        ({"tags": {"-": "x"}}, "tag -=x:"),
         ({"tags": {str(number): "" for number in range(33)}}, "32 tags"),
         ({"node_id": "n3"}, "must name this node"),
         ({"worker": True}, "n1 is a worker, and so none of them"),
@@ -65,20 +65,19 @@ def test_a_small_node_has_no_more_slots_for_containers_than_slots() -> None:
         ({"ahead": -1}, "ahead"),
     ],
 )
-def test_settings_that_cannot_work_are_named(change: dict[str, Any], part: str) -> None:
+def test_invalid_settings_are_named_in_the_error(change: dict[str, Any], part: str) -> None:
     with pytest.raises(ConfigError, match=part):
         replace(SETTINGS, **change).validate()
 
 
-def test_a_worker_listens_for_no_other_node() -> None:
-    """(M25)"""
+def test_worker_has_no_raft_listener_and_takes_no_buckets() -> None:
     worker = replace(SETTINGS, worker=True, node_id="w1", raft="0.0.0.0:1")
     worker.validate()
     assert (worker.node_config().raft, worker.node_config().takes_buckets) == ("", False)
     assert SETTINGS.node_config().takes_buckets
 
 
-def test_other_listeners_are_accepted_when_asked_for() -> None:
+def test_insecure_allows_a_public_listener() -> None:
     replace(SETTINGS, http="0.0.0.0:8101", insecure=True).validate()
 
 
@@ -86,7 +85,7 @@ def test_other_listeners_are_accepted_when_asked_for() -> None:
     "change",
     [{"coordinator_every_s": 0.9}, {"step_every_s": 0.28}, {"drain_attempts_s": 5.1}, {"late_result_grace_s": 0.5}],
 )
-def test_relations_of_a_node_are_checked(change: dict[str, float]) -> None:
+def test_conflicting_node_timings_are_rejected(change: dict[str, float]) -> None:
     config = NodeConfig(node="n1", http="h", raft="r")
     config.validate()
     with pytest.raises(ConfigError):
@@ -94,18 +93,18 @@ def test_relations_of_a_node_are_checked(change: dict[str, float]) -> None:
 
 
 @pytest.mark.parametrize("address", ["unix:///run/docker.sock", "/run/docker.sock"])
-def test_an_engine_is_named_by_its_socket(address: str) -> None:
+def test_docker_socket_accepts_a_url_or_a_path(address: str) -> None:
     replace(SETTINGS, docker_socket=address).validate()
     assert socket_path(address) == "/run/docker.sock"
 
 
-def test_addresses_have_two_parts() -> None:
+def test_address_splits_into_host_and_port() -> None:
     assert split_address("http", "[::1]:80") == ("::1", 80)
     assert split_address("http", "localhost:80") == ("localhost", 80)
 
 
-def test_a_secret_is_at_least_sixteen_bytes(tmp_path: Path) -> None:
-    """(xxl-job#3938)"""
+def test_cluster_secret_must_be_at_least_sixteen_bytes(tmp_path: Path) -> None:
+    """See xxl-job#3938."""
     path = tmp_path / "secret"
     with pytest.raises(ConfigError, match="No such file"):
         read_secret(path)

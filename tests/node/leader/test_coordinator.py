@@ -1,5 +1,4 @@
-"""The leader's duties: the dead are expired on this leader's own clock, their buckets move before that, and a leader
-that was away suspects nobody."""
+"""The coordinator: session expiry, suspicion and bucket assignment."""
 
 from __future__ import annotations
 
@@ -38,20 +37,20 @@ def session(node: str, *, renewal: int = 0, incarnation: int = 1, draining: bool
 
 @dataclass
 class Cluster:
-    """The state that the duties look at; `renew` is what a live node does."""
+    """A fake CoordinatorView. `renew` simulates the renewals of live nodes."""
 
     nodes: dict[str, Session] = field(default_factory=dict)
     owners: list[BucketOwner] = field(default_factory=list)
     ended: list[tuple[str, int]] = field(default_factory=list)
     clock: int | None = 0
-    looks: int = 0
-    """How often all buckets were read."""
+    bucket_reads: int = 0
+    """Number of times that all buckets were read."""
 
     def sessions(self) -> list[Session]:
         return list(self.nodes.values())
 
     def bucket_owners(self) -> list[BucketOwner]:
-        self.looks += 1
+        self.bucket_reads += 1
         return self.owners
 
     def clock_ms(self) -> int | None:
@@ -74,39 +73,39 @@ def cluster() -> Cluster:
 
 
 def watch(
-    duties: Coordinator, cluster: Cluster, *, from_s: float, until_s: float, renewing: tuple[str, ...]
+    coordinator: Coordinator, cluster: Cluster, *, from_s: float, until_s: float, renewing: tuple[str, ...]
 ) -> list[tuple[float, Action]]:
-    """Step through a span of time in which these nodes renew."""
+    """Step through a period in which the `renewing` nodes renew, and return the proposed actions."""
     proposed: list[tuple[float, Action]] = []
     steps = round((until_s - from_s) / STEP_S)
     for number in range(steps + 1):
         now_s = from_s + number * STEP_S
         if number % 6 == 0:
             cluster.renew(*renewing)
-        proposed += [(now_s, duty) for duty in duties.step(now_s, round(now_s * 1000), cluster)]
+        proposed += [(now_s, action) for action in coordinator.step(now_s, round(now_s * 1000), cluster)]
     return proposed
 
 
-def test_a_healthy_balanced_cluster_needs_nothing(cluster: Cluster) -> None:
+def test_healthy_balanced_cluster_needs_no_action(cluster: Cluster) -> None:
     assert watch(Coordinator(CLUSTER), cluster, from_s=0, until_s=30, renewing=("n1", "n2", "n3")) == []
-    assert cluster.looks <= 1 + 30 / BALANCE_CHECK_EVERY_S, "all buckets are read when they moved, or now and then"
+    assert cluster.bucket_reads <= 1 + 30 / BALANCE_CHECK_EVERY_S, "buckets are read only after a move, or periodically"
 
 
-@pytest.mark.parametrize("told", [True, False])
-def test_buckets_that_others_moved_are_given_back(cluster: Cluster, told: bool) -> None:
-    """By a deposed leader's last order, say: at once if the word of it came, and soon if it was lost."""
-    duties = Coordinator(CLUSTER)
-    everybody = ("n1", "n2", "n3")
-    watch(duties, cluster, from_s=0, until_s=0, renewing=everybody)
+@pytest.mark.parametrize("notified", [True, False])
+def test_buckets_moved_by_another_node_are_rebalanced(cluster: Cluster, notified: bool) -> None:
+    """A deposed leader may move buckets. They are rebalanced at once, or soon if the event was lost."""
+    coordinator = Coordinator(CLUSTER)
+    all_nodes = ("n1", "n2", "n3")
+    watch(coordinator, cluster, from_s=0, until_s=0, renewing=all_nodes)
     cluster.owners[1] = BucketOwner(node="n1", epoch=2)
-    if told:
-        duties.buckets_moved()
-    moved_s, move = watch(duties, cluster, from_s=STEP_S, until_s=3, renewing=everybody)[0]
+    if notified:
+        coordinator.buckets_moved()
+    moved_s, move = watch(coordinator, cluster, from_s=STEP_S, until_s=3, renewing=all_nodes)[0]
     assert isinstance(move.command, AssignBuckets)
-    assert moved_s == (STEP_S if told else BALANCE_CHECK_EVERY_S)
+    assert moved_s == (STEP_S if notified else BALANCE_CHECK_EVERY_S)
 
 
-def test_a_silent_node_loses_its_buckets_when_suspect_and_its_claims_after_the_ttl(cluster: Cluster) -> None:
+def test_silent_node_loses_its_buckets_when_suspect_and_its_session_after_the_ttl(cluster: Cluster) -> None:
     proposed = watch(Coordinator(CLUSTER), cluster, from_s=0, until_s=6.25, renewing=("n1", "n2"))
     (suspected_s, suspicion), (moved_s, move) = proposed[:2]
     assert suspicion.command == SuspectSession(now_ms=2000, node="n3", incarnation=1, renewal=0)
@@ -114,92 +113,91 @@ def test_a_silent_node_loses_its_buckets_when_suspect_and_its_claims_after_the_t
     assert isinstance(move.command, AssignBuckets)
     assert {m.bucket for m in move.command.moves} == {2, 5}
     assert moved_s == CLUSTER.suspect_after_s
-    ((expired_s, expiry),) = [(at_s, duty) for at_s, duty in proposed if isinstance(duty.command, ExpireSession)]
+    ((expired_s, expiry),) = [(at_s, action) for at_s, action in proposed if isinstance(action.command, ExpireSession)]
     assert expiry.command == ExpireSession(now_ms=6000, node="n3", incarnation=1, renewal=0)
     assert expired_s == CLUSTER.session_ttl_s
 
 
-def test_a_new_leader_grants_everybody_a_full_ttl(cluster: Cluster) -> None:
-    duties = Coordinator(CLUSTER)
-    watch(duties, cluster, from_s=0, until_s=1, renewing=("n1", "n2"))
-    duties.step_down()
-    proposed = watch(duties, cluster, from_s=5, until_s=5 + CLUSTER.session_ttl_s - STEP_S, renewing=("n1", "n2"))
-    assert not [duty for _, duty in proposed if isinstance(duty.command, ExpireSession)]
+def test_new_leader_grants_every_session_a_full_ttl(cluster: Cluster) -> None:
+    coordinator = Coordinator(CLUSTER)
+    watch(coordinator, cluster, from_s=0, until_s=1, renewing=("n1", "n2"))
+    coordinator.step_down()
+    proposed = watch(coordinator, cluster, from_s=5, until_s=5 + CLUSTER.session_ttl_s - STEP_S, renewing=("n1", "n2"))
+    assert not [action for _, action in proposed if isinstance(action.command, ExpireSession)]
     assert proposed[0][0] == 5 + CLUSTER.suspect_after_s
 
 
-def test_a_leader_that_stalled_grants_it_too(cluster: Cluster) -> None:
-    duties = Coordinator(CLUSTER)
-    watch(duties, cluster, from_s=0, until_s=5.75, renewing=("n1", "n2"))
-    assert duties.step(40.0, 40_000, cluster) == []
-    assert duties.silent_s(40.0, "n3") == 0
+def test_stalled_leader_grants_every_session_a_full_ttl(cluster: Cluster) -> None:
+    coordinator = Coordinator(CLUSTER)
+    watch(coordinator, cluster, from_s=0, until_s=5.75, renewing=("n1", "n2"))
+    assert coordinator.step(40.0, 40_000, cluster) == []
+    assert coordinator.silent_s(40.0, "n3") == 0
 
 
-def test_a_renewal_in_time_clears_the_suspicion(cluster: Cluster) -> None:
-    duties = Coordinator(CLUSTER)
-    watch(duties, cluster, from_s=0, until_s=1.75, renewing=("n1", "n2"))
-    assert watch(duties, cluster, from_s=2, until_s=3, renewing=("n1", "n2", "n3")) == []
+def test_timely_renewal_prevents_suspicion(cluster: Cluster) -> None:
+    coordinator = Coordinator(CLUSTER)
+    watch(coordinator, cluster, from_s=0, until_s=1.75, renewing=("n1", "n2"))
+    assert watch(coordinator, cluster, from_s=2, until_s=3, renewing=("n1", "n2", "n3")) == []
 
 
-def test_a_new_incarnation_is_a_sign_of_life(cluster: Cluster) -> None:
-    duties = Coordinator(CLUSTER)
-    watch(duties, cluster, from_s=0, until_s=1.75, renewing=("n1", "n2"))
+def test_new_incarnation_counts_as_a_renewal(cluster: Cluster) -> None:
+    coordinator = Coordinator(CLUSTER)
+    watch(coordinator, cluster, from_s=0, until_s=1.75, renewing=("n1", "n2"))
     cluster.nodes["n3"] = session("n3", incarnation=2)
-    assert duties.step(2.0, 2000, cluster) == []
+    assert coordinator.step(2.0, 2000, cluster) == []
 
 
-def test_a_draining_node_hands_over_its_buckets(cluster: Cluster) -> None:
+def test_draining_node_loses_its_buckets(cluster: Cluster) -> None:
     cluster.nodes["n1"] = session("n1", draining=True)
-    (duty,) = Coordinator(CLUSTER).step(0.0, 0, cluster)
-    assert isinstance(duty.command, AssignBuckets)
-    assert {move.node for move in duty.command.moves} == {"n2", "n3"}
+    (action,) = Coordinator(CLUSTER).step(0.0, 0, cluster)
+    assert isinstance(action.command, AssignBuckets)
+    assert {move.node for move in action.command.moves} == {"n2", "n3"}
 
 
-def test_a_node_that_takes_no_buckets_gets_none(cluster: Cluster) -> None:
-    """A worker-only node runs what others fired (M25)."""
+def test_worker_gets_no_buckets(cluster: Cluster) -> None:
     cluster.nodes["w1"] = msgspec.structs.replace(session("w1"), takes_buckets=False)
     assert Coordinator(CLUSTER).step(0.0, 0, cluster) == []
     cluster.nodes["n1"] = session("n1", draining=True)
-    (duty,) = Coordinator(CLUSTER).step(0.0, 0, cluster)
-    assert isinstance(duty.command, AssignBuckets)
-    assert {move.node for move in duty.command.moves} == {"n2", "n3"}
+    (action,) = Coordinator(CLUSTER).step(0.0, 0, cluster)
+    assert isinstance(action.command, AssignBuckets)
+    assert {move.node for move in action.command.moves} == {"n2", "n3"}
 
 
-def test_ended_sessions_are_reaped_until_nothing_remains(cluster: Cluster) -> None:
+def test_ended_session_is_expired_until_it_holds_no_claims(cluster: Cluster) -> None:
     cluster.ended = [("n3", 1)]
     cluster.nodes["n3"] = session("n3", incarnation=2)
-    duties = Coordinator(CLUSTER)
-    (duty,) = duties.step(0.0, 0, cluster)
-    assert duty.command == ExpireSession(now_ms=0, node="n3", incarnation=1, renewal=0)
-    assert duties.step(0.25, 250, cluster, [ActionDone(duty=duty.name)]) == [
-        replace(duty, command=ExpireSession(now_ms=250, node="n3", incarnation=1, renewal=0))
+    coordinator = Coordinator(CLUSTER)
+    (action,) = coordinator.step(0.0, 0, cluster)
+    assert action.command == ExpireSession(now_ms=0, node="n3", incarnation=1, renewal=0)
+    assert coordinator.step(0.25, 250, cluster, [ActionDone(key=action.key)]) == [
+        replace(action, command=ExpireSession(now_ms=250, node="n3", incarnation=1, renewal=0))
     ]
 
 
-def test_a_duty_is_proposed_once_until_its_result_or_for_a_while(cluster: Cluster) -> None:
+def test_action_is_repeated_only_after_a_result_or_a_timeout(cluster: Cluster) -> None:
     cluster.nodes["n1"] = session("n1", live=False)
-    duties = Coordinator(CLUSTER)
-    (duty,) = duties.step(0.0, 0, cluster)
-    assert duties.step(0.25, 250, cluster) == []
-    assert duties.step(0.5, 500, cluster, [ActionDone(duty=duty.name)]) != []
-    proposed = watch(duties, cluster, from_s=0.75, until_s=5, renewing=("n2", "n3"))
+    coordinator = Coordinator(CLUSTER)
+    (action,) = coordinator.step(0.0, 0, cluster)
+    assert coordinator.step(0.25, 250, cluster) == []
+    assert coordinator.step(0.5, 500, cluster, [ActionDone(key=action.key)]) != []
+    proposed = watch(coordinator, cluster, from_s=0.75, until_s=5, renewing=("n2", "n3"))
     assert proposed[0][0] == 0.5 + ACTION_RETRY_S
 
 
-def test_a_suspicion_is_said_until_it_is_applied(cluster: Cluster) -> None:
-    duties = Coordinator(CLUSTER)
-    everybody_else = ("n1", "n2")
+def test_suspicion_is_proposed_until_it_is_applied(cluster: Cluster) -> None:
+    coordinator = Coordinator(CLUSTER)
+    others = ("n1", "n2")
 
     def suspicions(from_s: float, until_s: float) -> int:
-        proposed = watch(duties, cluster, from_s=from_s, until_s=until_s, renewing=everybody_else)
-        return sum(isinstance(duty.command, SuspectSession) for _, duty in proposed)
+        proposed = watch(coordinator, cluster, from_s=from_s, until_s=until_s, renewing=others)
+        return sum(isinstance(action.command, SuspectSession) for _, action in proposed)
 
     assert suspicions(0.0, 2.0 + ACTION_RETRY_S) == 2
     cluster.nodes["n3"] = msgspec.structs.replace(cluster.nodes["n3"], suspect=True)
     assert suspicions(4.25, 5.75) == 0
 
 
-# --- wrong clocks
+# Clock skew
 
 
 def set_clock(cluster: Cluster, node: str, by_ms: int) -> None:
@@ -207,36 +205,36 @@ def set_clock(cluster: Cluster, node: str, by_ms: int) -> None:
 
 
 @pytest.mark.parametrize("by_ms", [-CLOCK_SKEW_MAX_MS - 1, CLOCK_SKEW_MAX_MS + 1])
-def test_a_node_whose_clock_is_off_loses_its_buckets_and_keeps_its_session(cluster: Cluster, by_ms: int) -> None:
-    duties, everybody = Coordinator(CLUSTER), ("n1", "n2", "n3")
-    watch(duties, cluster, from_s=0, until_s=1, renewing=everybody)
+def test_node_with_skewed_clock_loses_its_buckets_but_keeps_its_session(cluster: Cluster, by_ms: int) -> None:
+    coordinator, all_nodes = Coordinator(CLUSTER), ("n1", "n2", "n3")
+    watch(coordinator, cluster, from_s=0, until_s=1, renewing=all_nodes)
     set_clock(cluster, "n3", by_ms)
-    proposed = watch(duties, cluster, from_s=1.25, until_s=12, renewing=everybody)
+    proposed = watch(coordinator, cluster, from_s=1.25, until_s=12, renewing=all_nodes)
     moved_s, move = proposed[0]
     assert moved_s == 1.25 + CLUSTER.suspect_after_s
     assert isinstance(move.command, AssignBuckets)
     assert {(m.bucket, m.node != "n3") for m in move.command.moves} == {(2, True), (5, True)}
-    assert all(isinstance(duty.command, AssignBuckets) for _, duty in proposed)
+    assert all(isinstance(action.command, AssignBuckets) for _, action in proposed)
 
 
-def test_its_buckets_come_back_when_it_is_right_again(cluster: Cluster) -> None:
-    duties, everybody = Coordinator(CLUSTER), ("n1", "n2", "n3")
+def test_node_regains_buckets_when_its_clock_is_fixed(cluster: Cluster) -> None:
+    coordinator, all_nodes = Coordinator(CLUSTER), ("n1", "n2", "n3")
     cluster.owners = [BucketOwner(node="n1", epoch=1)] * 3 + [BucketOwner(node="n2", epoch=1)] * 3
     set_clock(cluster, "n3", CLOCK_SKEW_MAX_MS + 1)
-    watch(duties, cluster, from_s=0, until_s=1.75, renewing=everybody)
-    assert watch(duties, cluster, from_s=2, until_s=4, renewing=everybody) == []
+    watch(coordinator, cluster, from_s=0, until_s=1.75, renewing=all_nodes)
+    assert watch(coordinator, cluster, from_s=2, until_s=4, renewing=all_nodes) == []
     set_clock(cluster, "n3", CLOCK_SKEW_MAX_MS)
-    duties.buckets_moved()
-    ((_, move),) = watch(duties, cluster, from_s=4.25, until_s=4.25, renewing=everybody)
+    coordinator.buckets_moved()
+    ((_, move),) = watch(coordinator, cluster, from_s=4.25, until_s=4.25, renewing=all_nodes)
     assert isinstance(move.command, AssignBuckets) and {m.node for m in move.command.moves} == {"n3"}
 
 
-def test_the_first_to_renew_after_an_outage_does_not_look_like_a_wrong_clock(cluster: Cluster) -> None:
-    """The cluster's clock is still of before."""
-    duties, everybody = Coordinator(CLUSTER), ("n1", "n2", "n3")
-    watch(duties, cluster, from_s=0, until_s=1, renewing=everybody)
+def test_first_renewal_after_an_outage_is_not_treated_as_skew(cluster: Cluster) -> None:
+    """The cluster clock still shows the time before the outage."""
+    coordinator, all_nodes = Coordinator(CLUSTER), ("n1", "n2", "n3")
+    watch(coordinator, cluster, from_s=0, until_s=1, renewing=all_nodes)
     set_clock(cluster, "n1", 3_600_000)
-    assert watch(duties, cluster, from_s=1.25, until_s=2.5, renewing=everybody) == []
+    assert watch(coordinator, cluster, from_s=1.25, until_s=2.5, renewing=all_nodes) == []
     cluster.clock = 3_600_000
     set_clock(cluster, "n2", 3_600_000)
-    assert watch(duties, cluster, from_s=2.75, until_s=4, renewing=everybody) == []
+    assert watch(coordinator, cluster, from_s=2.75, until_s=4, renewing=all_nodes) == []

@@ -1,4 +1,4 @@
-"""Delivery of what the outbox owes: at least once, by the leader's node, each receiver in its own places (M18)."""
+"""The notifier: at-least-once delivery, signing, secrets and concurrency limits."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 
 
 class Receiver:
-    """Takes messages, or answers them with `error`; holds them while it is `closed`."""
+    """A fake sender that records messages and returns `error`. It blocks while `open` is clear."""
 
     def __init__(self) -> None:
         self.messages: list[tuple[str, dict[str, object], Mapping[str, str]]] = []
@@ -59,8 +59,8 @@ async def run_step(loop: Notifier) -> None:
     await loop.wait_idle()
 
 
-def die(idle: LiveNode, *job_ids: str, url: str = URL, secret: str | None = None, team: str = "t") -> None:
-    """Jobs whose one run dies, and a renewal that settles it."""
+def create_dead_runs(idle: LiveNode, *job_ids: str, url: str = URL, secret: str | None = None, team: str = "t") -> None:
+    """Create jobs whose only run fails permanently, then renew the session so that the runs are rolled up."""
     with idle.read_view() as snapshot:
         session = snapshot.session("n1")
     now_ms, renewal = idle.clock.wall_ms(), 0 if session is None else session.renewal
@@ -92,11 +92,11 @@ def die(idle: LiveNode, *job_ids: str, url: str = URL, secret: str | None = None
     idle.log.apply([encode_command(c.RenewSession(now_ms=now_ms, node="n1", incarnation=1, renewal=renewal + 1))])
 
 
-async def test_what_is_told_is_signed_when_there_is_a_secret(idle: LiveNode) -> None:
-    """As Standard Webhooks say (test_http_signature.py has its own reading of that), at every try anew."""
+async def test_notification_is_signed_on_every_try(idle: LiveNode) -> None:
+    """The signature follows the Standard Webhooks specification."""
     receiver = Receiver()
     loop = loop_of(idle, receiver)
-    die(idle, "A", secret=SECRET)
+    create_dead_runs(idle, "A", secret=SECRET)
     receiver.error = "not now"
     await run_step(loop)
     idle.clock.ahead_s += 60
@@ -108,25 +108,25 @@ async def test_what_is_told_is_signed_when_there_is_a_secret(idle: LiveNode) -> 
         assert headers["webhook-signature"] == f"v1,{expected}"
     assert first["webhook-timestamp"] != second["webhook-timestamp"]
     assert first["webhook-id"] == second["webhook-id"]
-    assert SECRET not in repr(owed(idle))
+    assert SECRET not in repr(outbox(idle))
 
 
-async def test_without_a_secret_nothing_is_signed(idle: LiveNode) -> None:
+async def test_notification_is_unsigned_without_a_signing_secret(idle: LiveNode) -> None:
     receiver = Receiver()
-    die(idle, "A")
+    create_dead_runs(idle, "A")
     await run_step(loop_of(idle, receiver))
     assert "webhook-signature" not in receiver.messages[0][2]
 
 
-def owed(idle: LiveNode) -> list[Notification]:
+def outbox(idle: LiveNode) -> list[Notification]:
     with idle.read_view() as snapshot:
         return list(snapshot.notifications_until(2**47 - 1))
 
 
-async def test_a_dead_run_is_told_once_and_leaves_the_outbox(idle: LiveNode) -> None:
+async def test_dead_run_is_notified_once_and_leaves_the_outbox(idle: LiveNode) -> None:
     receiver = Receiver()
     loop = loop_of(idle, receiver)
-    die(idle, "A")
+    create_dead_runs(idle, "A")
     await run_step(loop)
     await run_step(loop)
     [(url, body, headers)] = receiver.messages
@@ -137,54 +137,54 @@ async def test_a_dead_run_is_told_once_and_leaves_the_outbox(idle: LiveNode) -> 
     assert (data["job_name"], data["team"], data["reason"], data["consecutive_failures"]) == ("job A", "t", "failed", 1)
     assert headers["webhook-id"].startswith(str(data["run_id"]))
     assert abs(int(headers["webhook-timestamp"]) - idle.clock.wall_ms() / 1000) < 60
-    assert owed(idle) == []
+    assert outbox(idle) == []
 
 
-async def test_what_was_refused_is_sent_again_later_under_the_same_id(idle: LiveNode) -> None:
+async def test_failed_delivery_is_retried_with_the_same_id(idle: LiveNode) -> None:
     receiver = Receiver()
     receiver.error = "HTTP 503"
     loop = loop_of(idle, receiver)
-    die(idle, "A")
+    create_dead_runs(idle, "A")
     await run_step(loop)
     await run_step(loop)
     assert len(receiver.messages) == 1
-    [notification] = owed(idle)
+    [notification] = outbox(idle)
     assert (notification.tries, notification.error) == (1, "HTTP 503")
     idle.clock.ahead_s = 6.0
     receiver.error = None
     await run_step(loop)
     assert len(receiver.messages) == 2 and len(set(receiver.ids())) == 1
-    assert owed(idle) == []
+    assert outbox(idle) == []
 
 
-async def test_a_delivery_whose_end_is_not_recorded_is_made_again(idle: LiveNode) -> None:
-    """At least once: so it is when the leader dies between the two."""
+async def test_delivery_is_repeated_if_its_result_is_not_committed(idle: LiveNode) -> None:
+    """The same happens if the leader dies between sending and committing."""
     receiver = Receiver()
     loop = loop_of(idle, receiver)
-    die(idle, "A")
+    create_dead_runs(idle, "A")
     idle.log.cut = NoQuorum()
     await run_step(loop)
-    assert len(owed(idle)) == 1
+    assert len(outbox(idle)) == 1
     idle.log.cut = None
     await run_step(loop_of(idle, receiver))
     assert len(receiver.messages) == 2 and len(set(receiver.ids())) == 1
-    assert owed(idle) == []
+    assert outbox(idle) == []
 
 
-async def test_only_beside_the_leader_is_anything_sent(idle: LiveNode) -> None:
+async def test_follower_sends_no_notifications(idle: LiveNode) -> None:
     receiver = Receiver()
     loop = loop_of(idle, receiver)
-    die(idle, "A")
+    create_dead_runs(idle, "A")
     idle.log.role = Role.FOLLOWER
     await run_step(loop)
     assert receiver.messages == []
 
 
-async def test_a_receiver_that_hangs_holds_only_its_own_places(idle: LiveNode) -> None:
+async def test_hanging_receiver_does_not_block_others(idle: LiveNode) -> None:
     receiver = Receiver()
     loop = loop_of(idle, receiver)
-    die(idle, *(f"S{number}" for number in range(RECEIVER_MAX + 3)), url="http://slow.example/")
-    die(idle, "Q")
+    create_dead_runs(idle, *(f"S{number}" for number in range(RECEIVER_MAX + 3)), url="http://slow.example/")
+    create_dead_runs(idle, "Q")
     receiver.open.clear()
     loop.step()
     loop.step()
@@ -195,59 +195,59 @@ async def test_a_receiver_that_hangs_holds_only_its_own_places(idle: LiveNode) -
     await loop.wait_idle()
     await run_step(loop)
     assert len(receiver.messages) == RECEIVER_MAX + 4
-    assert owed(idle) == []
+    assert outbox(idle) == []
 
 
-async def test_the_places_are_bounded(idle: LiveNode) -> None:
+async def test_concurrent_deliveries_are_bounded(idle: LiveNode) -> None:
     receiver = Receiver()
     receiver.open.clear()
     loop = loop_of(idle, receiver)
     for number in range(DELIVERIES_MAX + 2):
-        die(idle, f"J{number}", url=f"http://{number}.example/", team=f"t{number}")
+        create_dead_runs(idle, f"J{number}", url=f"http://{number}.example/", team=f"t{number}")
     loop.step()
     await asyncio.sleep(0)
     assert len(receiver.messages) == DELIVERIES_MAX
     receiver.open.set()
     await loop.wait_idle()
     await run_step(loop)
-    assert owed(idle) == []
+    assert outbox(idle) == []
 
 
-async def test_a_node_that_stops_drops_what_is_under_way_and_owes_it_still(idle: LiveNode) -> None:
+async def test_delivery_interrupted_by_shutdown_stays_in_the_outbox(idle: LiveNode) -> None:
     receiver = Receiver()
     receiver.open.clear()
     loop = loop_of(idle, receiver)
-    die(idle, "A")
+    create_dead_runs(idle, "A")
     work = asyncio.create_task(loop.run())
     await receiver.came.wait()
     work.cancel()
     await asyncio.wait([work])
     await loop.wait_idle()
-    assert len(owed(idle)) == 1
+    assert len(outbox(idle)) == 1
 
 
 @pytest.mark.parametrize("seed", range(5))
-async def test_nothing_that_is_owed_is_lost_over_crashes_and_lost_answers(idle: LiveNode, seed: int) -> None:
-    """Whatever breaks in between: in the end each was taken at least once, under one id, and nothing is owed."""
-    dice, receiver = Random(seed), Receiver()
+async def test_no_notification_is_lost_across_crashes_and_lost_responses(idle: LiveNode, seed: int) -> None:
+    """Each notification is delivered at least once, always with the same id, and the outbox ends up empty."""
+    rng, receiver = Random(seed), Receiver()
     names = [f"J{number}" for number in range(12)]
-    die(idle, *names)
+    create_dead_runs(idle, *names)
     loop = loop_of(idle, receiver)
     taken: set[str] = set()
     for _ in range(40):
         seen = len(receiver.messages)
-        receiver.error = dice.choice((None, "HTTP 503"))
-        idle.log.cut = dice.choice((None, None, NoQuorum()))
-        idle.log.lose_answers = dice.choice((None, OutcomeUnknown()))
-        idle.clock.ahead_s += dice.choice((0.0, 1.0, 3600.0))
+        receiver.error = rng.choice((None, "HTTP 503"))
+        idle.log.cut = rng.choice((None, None, NoQuorum()))
+        idle.log.lose_answers = rng.choice((None, OutcomeUnknown()))
+        idle.clock.ahead_s += rng.choice((0.0, 1.0, 3600.0))
         await run_step(loop)
         if receiver.error is None:
             taken.update(receiver.ids()[seen:])
-        if dice.random() < 0.3:
-            loop = loop_of(idle, receiver)  # the leader has died, and another one goes on
+        if rng.random() < 0.3:
+            loop = loop_of(idle, receiver)  # A new leader takes over.
     idle.log.cut = idle.log.lose_answers = receiver.error = None
     idle.clock.ahead_s += 7200.0
-    while owed(idle):
+    while outbox(idle):
         seen = len(receiver.messages)
         await run_step(loop_of(idle, receiver))
         taken.update(receiver.ids()[seen:])
@@ -255,26 +255,24 @@ async def test_nothing_that_is_owed_is_lost_over_crashes_and_lost_answers(idle: 
     assert len(taken) == len(names)
 
 
-async def test_one_teams_hanging_receivers_leave_room_for_others(idle: LiveNode) -> None:
+async def test_hanging_receivers_of_one_team_leave_capacity_for_others(idle: LiveNode) -> None:
     receiver = Receiver()
     for number in range(DELIVERIES_MAX):
-        die(idle, f"A{number}", url=f"http://hang{number}.example/")
-    die(idle, "B", team="other")
+        create_dead_runs(idle, f"A{number}", url=f"http://hang{number}.example/")
+    create_dead_runs(idle, "B", team="other")
     await run_step(loop_of(idle, receiver))
     assert (len(receiver.messages), receiver.messages[-1][0]) == (DELIVERIES_MAX // 2 + 1, URL)
 
 
-async def test_an_error_in_one_notification_costs_only_that_one(
-    idle: LiveNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_internal_error_affects_only_one_notification(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     class Buggy(Receiver):
         async def send(self, url: str, body: bytes, headers: Mapping[str, str]) -> str | None:
             assert url == URL
             return None
 
     monkeypatch.setitem(error_counts, "notification", 0)
-    die(idle, "A", url="http://u:p[@[::1]:9/")
-    die(idle, "B")
+    create_dead_runs(idle, "A", url="http://u:p[@[::1]:9/")
+    create_dead_runs(idle, "B")
     await run_step(loop_of(idle, Buggy()))
-    assert [(one.job_id, one.tries) for one in owed(idle)] == [("A", 1)]
+    assert [(one.job_id, one.tries) for one in outbox(idle)] == [("A", 1)]
     assert error_counts["notification"] == 1

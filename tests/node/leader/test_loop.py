@@ -1,7 +1,8 @@
-"""The loop around the leader's duties, on the real state machine."""
+"""The leader loop, on the real state machine."""
 
 from __future__ import annotations
 
+import logging
 from collections import Counter
 
 import pytest
@@ -41,14 +42,14 @@ async def run_step(loop: LeaderLoop) -> None:
     await loop.wait_idle()
 
 
-async def test_the_leader_gives_every_bucket_an_owner(idle: LiveNode) -> None:
+async def test_leader_assigns_every_bucket(idle: LiveNode) -> None:
     idle.log.apply([open_session("n1"), open_session("n2")])
     await run_step(loop_of(idle))
     with idle.read_view() as snapshot:
         assert Counter(owner.node for owner in snapshot.buckets()) == {"n1": 512, "n2": 512}
 
 
-async def test_a_node_that_does_not_lead_does_nothing(idle: LiveNode) -> None:
+async def test_follower_proposes_nothing(idle: LiveNode) -> None:
     idle.log.role = Role.FOLLOWER
     idle.log.apply([open_session("n1")])
     index = idle.log.index
@@ -57,7 +58,7 @@ async def test_a_node_that_does_not_lead_does_nothing(idle: LiveNode) -> None:
 
 
 @pytest.mark.slow
-async def test_however_many_claims_a_dead_session_held_they_come_back_in_one_go(idle: LiveNode) -> None:
+async def test_all_claims_of_an_ended_session_are_requeued_in_one_step(idle: LiveNode) -> None:
     job = Job(job_id="A", name="a", team="t", target=NoopTarget(), created_ms=1, updated_ms=1)
     count = 2 * REAP_SLICE_MAX + 1
     runs = [encode_command(RunNow(now_ms=1000, job_id="A", nonce=str(number))) for number in range(count)]
@@ -71,7 +72,7 @@ async def test_however_many_claims_a_dead_session_held_they_come_back_in_one_go(
         assert snapshot.queue_depth()[5] == count
 
 
-async def test_a_duty_without_an_answer_is_taken_up_again(idle: LiveNode) -> None:
+async def test_action_without_a_response_is_retried(idle: LiveNode) -> None:
     idle.log.apply([open_session("n1")])
     loop = loop_of(idle)
     idle.log.cut = OutcomeUnknown("cut")
@@ -82,8 +83,20 @@ async def test_a_duty_without_an_answer_is_taken_up_again(idle: LiveNode) -> Non
         assert {owner.node for owner in snapshot.buckets()} == {"n1"}
 
 
-async def test_a_node_that_is_not_heard_gets_no_further_runs_until_it_is(idle: LiveNode) -> None:
-    """Long before its session ends: what it was handed meanwhile would be lost with it."""
+async def test_actions_are_logged_with_the_affected_nodes(idle: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO, logger="node.leader.loop")
+    idle.clock.stop()
+    idle.log.apply([open_session("n7", now_ms=idle.clock.wall_ms())])
+    loop = loop_of(idle)
+    for _ in range(14):
+        await run_step(loop)
+        idle.clock.ahead_s += 0.5
+    assert [message.split()[0] for message in caplog.messages] == ["reassigned", "marked", "expired"]
+    assert all("n7" in message for message in caplog.messages)
+
+
+async def test_suspect_node_gets_no_runs_until_it_renews(idle: LiveNode) -> None:
+    """Dispatch stops long before the session expires, because new claims would be lost with the node."""
 
     def renew(node: str, renewal: int) -> None:
         command = RenewSession(now_ms=idle.clock.wall_ms(), node=node, incarnation=1, renewal=renewal)

@@ -1,4 +1,4 @@
-"""The plan of bucket moves: balanced, minimal, and naming the epoch that it saw."""
+"""Bucket rebalancing is balanced, minimal and guarded by epochs."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def after(owners: list[BucketOwner], nodes: frozenset[str]) -> list[str | None]:
 
 
 @given(owners_of_any_kind, st.frozensets(st.sampled_from(NODES), min_size=1))
-def test_every_bucket_is_owned_and_no_two_nodes_differ_by_more_than_one(
+def test_every_bucket_is_owned_and_shares_differ_by_at_most_one(
     owners: list[BucketOwner], nodes: frozenset[str]
 ) -> None:
     counts = Counter(after(owners, nodes))
@@ -41,7 +41,7 @@ def test_every_bucket_is_owned_and_no_two_nodes_differ_by_more_than_one(
 
 
 @given(owners_of_any_kind, st.frozensets(st.sampled_from(NODES), min_size=1))
-def test_no_plan_moves_fewer_buckets(owners: list[BucketOwner], nodes: frozenset[str]) -> None:
+def test_plan_moves_the_fewest_buckets(owners: list[BucketOwner], nodes: frozenset[str]) -> None:
     held = Counter(owner.node for owner in owners if owner.node in nodes)
     share, left_over = divmod(len(owners), len(nodes))
     # The buckets that can stay: each node keeps at most its share, and `left_over` nodes one more.
@@ -51,9 +51,7 @@ def test_no_plan_moves_fewer_buckets(owners: list[BucketOwner], nodes: frozenset
 
 
 @given(owners_of_any_kind, st.frozensets(st.sampled_from(NODES), min_size=1))
-def test_each_move_names_the_epoch_and_a_second_plan_has_nothing_to_do(
-    owners: list[BucketOwner], nodes: frozenset[str]
-) -> None:
+def test_moves_carry_the_epoch_and_a_second_plan_is_empty(owners: list[BucketOwner], nodes: frozenset[str]) -> None:
     moves = plan_moves(owners, nodes)
     assert all(move.expected_epoch == owners[move.bucket].epoch for move in moves)
     assert len({move.bucket for move in moves}) == len(moves)
@@ -63,11 +61,11 @@ def test_each_move_names_the_epoch_and_a_second_plan_has_nothing_to_do(
     assert plan_moves(settled, nodes) == ()
 
 
-def test_without_nodes_nothing_moves() -> None:
+def test_nothing_moves_without_nodes() -> None:
     assert plan_moves([BucketOwner(node="n1", epoch=3)], ()) == ()
 
 
-def test_a_node_that_joins_takes_its_share_and_nothing_else_moves() -> None:
+def test_joining_node_takes_only_its_share() -> None:
     owners = [BucketOwner(node=("n1", "n2")[bucket % 2], epoch=1) for bucket in range(1024)]
     moves = plan_moves(owners, ("n1", "n2", "n3"))
     assert {move.node for move in moves} == {"n3"}

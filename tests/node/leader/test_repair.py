@@ -1,4 +1,4 @@
-"""The healer: a bounded slice of every table a step, all of it in the end; what it heals on a real state machine."""
+"""The repair scan, on fake tables and on the real state machine."""
 
 from __future__ import annotations
 
@@ -40,34 +40,34 @@ from statemachine.store.keys import U64
 from tests.node.leader.test_loop import loop_of, open_session, run_step
 from tests.support.node.fixtures import LiveNode
 
-PLACES: tuple[RepairTable, ...] = RepairTable.__args__
+TABLES: tuple[RepairTable, ...] = RepairTable.__args__
 NOW_MS = 10**9
 
 
 @dataclass
 class Tables:
-    """Implements RepairView over keys in memory."""
+    """A fake RepairView over keys in memory."""
 
     keys: dict[str, list[bytes]] = field(default_factory=dict)
-    ill: set[bytes] = field(default_factory=set)
+    stuck: set[bytes] = field(default_factory=set)
     clock: int | None = NOW_MS
-    looked_at: list[tuple[str, bytes]] = field(default_factory=list)
+    scanned: list[tuple[str, bytes]] = field(default_factory=list)
 
     def clock_ms(self) -> int | None:
         return self.clock
 
     def find_stuck(
-        self, place: RepairTable, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
+        self, table: RepairTable, after_key: bytes | None, *, rows_max: int, keys_max: int, until_ms: int | None = None
     ) -> RepairScan:
-        rows = [key for key in self.keys.get(place, []) if after_key is None or key > after_key]
+        rows = [key for key in self.keys.get(table, []) if after_key is None or key > after_key]
         if until_ms is not None:
             rows = [key for key in rows if U64.unpack_from(key)[0] <= until_ms]
         found: list[bytes] = []
         for number, key in enumerate(rows):
             if number == rows_max or len(found) == keys_max:
                 return RepairScan(found, rows[number - 1])
-            self.looked_at.append((place, key))
-            found += [key] if key in self.ill else []
+            self.scanned.append((table, key))
+            found += [key] if key in self.stuck else []
         return RepairScan(found, None)
 
 
@@ -75,97 +75,97 @@ def key_of(number: int, at_ms: int = 0) -> bytes:
     return U64.pack(at_ms) + b"%06d" % number
 
 
-def led(healer: Repairer, view: Tables, now_s: float = 0.0) -> float:
-    """Let the healer lead until it looks; the time at which it will."""
+def pass_start_delay(repairer: Repairer, view: Tables, now_s: float = 0.0) -> float:
+    """Step through the start delay, and return the time at which scanning starts."""
     for second in range(0, round(START_DELAY_S), 30):
-        assert healer.step(now_s + second, NOW_MS, view) is None
+        assert repairer.step(now_s + second, NOW_MS, view) is None
     return now_s + START_DELAY_S
 
 
-def test_every_row_of_every_table_is_come_by_in_a_bounded_number_of_steps() -> None:
-    view, healer = (
-        Tables({place: [key_of(number, 2 * NOW_MS) for number in range(1050)] for place in PLACES}),
+def test_every_row_is_scanned_in_a_bounded_number_of_steps() -> None:
+    view, repairer = (
+        Tables({table: [key_of(number, 2 * NOW_MS) for number in range(1050)] for table in TABLES}),
         Repairer(),
     )
-    now_s = led(healer, view)
-    assert view.looked_at == []
+    now_s = pass_start_delay(repairer, view)
+    assert view.scanned == []
     for step in range(11):
-        before = len(view.looked_at)
-        assert healer.step(now_s + step * STEP_EVERY_S, NOW_MS, view) is None
-        assert len(view.looked_at) - before <= (len(PLACES) - 1) * ROWS_MAX + RUNS_MAX
-    assert set(view.looked_at) == {(place, key) for place, keys in view.keys.items() for key in keys}
+        before = len(view.scanned)
+        assert repairer.step(now_s + step * STEP_EVERY_S, NOW_MS, view) is None
+        assert len(view.scanned) - before <= (len(TABLES) - 1) * ROWS_MAX + RUNS_MAX
+    assert set(view.scanned) == {(table, key) for table, keys in view.keys.items() for key in keys}
 
 
-def test_a_small_table_comes_round_again_and_again_beside_a_large_one() -> None:
-    view, healer = Tables({"claims": [key_of(1)], "jobs": [key_of(number) for number in range(10_000)]}), Repairer()
-    now_s = led(healer, view)
+def test_large_table_does_not_delay_a_small_one() -> None:
+    view, repairer = Tables({"claims": [key_of(1)], "jobs": [key_of(number) for number in range(10_000)]}), Repairer()
+    now_s = pass_start_delay(repairer, view)
     for step in range(10):
-        healer.step(now_s + step * STEP_EVERY_S, NOW_MS, view)
-    assert view.looked_at.count(("claims", key_of(1))) == 10
+        repairer.step(now_s + step * STEP_EVERY_S, NOW_MS, view)
+    assert view.scanned.count(("claims", key_of(1))) == 10
 
 
-def test_what_is_overdue_is_found_at_the_front_while_the_way_through_the_table_is_long() -> None:
-    view, healer = Tables({"timers": [key_of(number, 2 * NOW_MS) for number in range(10_000)]}), Repairer()
-    now_s = led(healer, view)
-    assert healer.step(now_s, NOW_MS, view) is None
+def test_overdue_row_is_found_without_waiting_for_a_full_scan() -> None:
+    view, repairer = Tables({"timers": [key_of(number, 2 * NOW_MS) for number in range(10_000)]}), Repairer()
+    now_s = pass_start_delay(repairer, view)
+    assert repairer.step(now_s, NOW_MS, view) is None
     late = key_of(0, NOW_MS - REPAIR_AFTER_MS)
     view.keys["timers"].insert(0, late)
-    view.ill.add(late)
-    heal = healer.step(now_s + STEP_EVERY_S, NOW_MS, view)
-    assert heal == Repair(now_ms=NOW_MS, items=(RepairItem(table="timers", key=late),))
+    view.stuck.add(late)
+    repair = repairer.step(now_s + STEP_EVERY_S, NOW_MS, view)
+    assert repair == Repair(now_ms=NOW_MS, items=(RepairItem(table="timers", key=late),))
 
 
-def test_a_suggestion_takes_so_many_and_the_next_waits_for_its_answer() -> None:
-    view, healer = Tables({"parked": [key_of(number) for number in range(100)]}), Repairer()
-    view.ill = set(view.keys["parked"])
-    now_s = led(healer, view)
-    first = healer.step(now_s, NOW_MS, view)
+def test_repairs_are_batched_with_one_command_in_flight() -> None:
+    view, repairer = Tables({"parked": [key_of(number) for number in range(100)]}), Repairer()
+    view.stuck = set(view.keys["parked"])
+    now_s = pass_start_delay(repairer, view)
+    first = repairer.step(now_s, NOW_MS, view)
     assert first is not None and len(first.items) == REPAIR_ITEMS_MAX
-    assert healer.step(now_s + 1, NOW_MS, view) is None
-    second = healer.step(now_s + 2, NOW_MS, view, [RepairFinished()])
-    assert second is not None and {item.key for item in (*first.items, *second.items)} == view.ill
+    assert repairer.step(now_s + 1, NOW_MS, view) is None
+    second = repairer.step(now_s + 2, NOW_MS, view, [RepairFinished()])
+    assert second is not None and {item.key for item in (*first.items, *second.items)} == view.stuck
 
 
-def test_what_was_suggested_is_left_alone_for_a_while() -> None:
-    view, healer = Tables({"claims": [key_of(1)]}, ill={key_of(1)}), Repairer()
-    now_s = led(healer, view)
-    assert healer.step(now_s, NOW_MS, view) is not None
-    looks = [now_s + second for second in range(1, round(REPEAT_AFTER_S) + 1)]
-    found = [at_s for at_s in looks if healer.step(at_s, NOW_MS, view, [RepairFinished()]) is not None]
+def test_item_is_not_proposed_again_immediately() -> None:
+    view, repairer = Tables({"claims": [key_of(1)]}, stuck={key_of(1)}), Repairer()
+    now_s = pass_start_delay(repairer, view)
+    assert repairer.step(now_s, NOW_MS, view) is not None
+    times = [now_s + second for second in range(1, round(REPEAT_AFTER_S) + 1)]
+    found = [at_s for at_s in times if repairer.step(at_s, NOW_MS, view, [RepairFinished()]) is not None]
     assert found == [now_s + REPEAT_AFTER_S]
 
 
-def test_no_more_is_suggested_than_can_be_remembered() -> None:
-    view, healer = Tables({"parked": [key_of(number) for number in range(6_000)]}), Repairer()
-    view.ill = set(view.keys["parked"])
-    now_s = led(healer, view)
-    suggested = 0
+def test_proposed_items_are_bounded() -> None:
+    view, repairer = Tables({"parked": [key_of(number) for number in range(6_000)]}), Repairer()
+    view.stuck = set(view.keys["parked"])
+    now_s = pass_start_delay(repairer, view)
+    proposed = 0
     for second in range(200):
-        heal = healer.step(now_s + second, NOW_MS, view, [RepairFinished()])
-        suggested += 0 if heal is None else len(heal.items)
-    assert suggested == PROPOSED_MAX
+        repair = repairer.step(now_s + second, NOW_MS, view, [RepairFinished()])
+        proposed += 0 if repair is None else len(repair.items)
+    assert proposed == PROPOSED_MAX
 
 
-@pytest.mark.parametrize("is_deposed", [True, False], ids=["another led", "it stalled"])
-def test_a_leader_that_was_away_gives_everybody_time_again(is_deposed: bool) -> None:
-    view, healer = Tables({"claims": [key_of(1)]}, ill={key_of(1)}), Repairer()
-    now_s = led(healer, view)
+@pytest.mark.parametrize("is_deposed", [True, False], ids=["deposed", "stalled"])
+def test_start_delay_restarts_after_losing_leadership_or_stalling(is_deposed: bool) -> None:
+    view, repairer = Tables({"claims": [key_of(1)]}, stuck={key_of(1)}), Repairer()
+    now_s = pass_start_delay(repairer, view)
     if is_deposed:
-        healer.step_down()
-    again_s = led(healer, view, now_s + (0 if is_deposed else STALLED_S + 1))
-    assert healer.step(again_s, NOW_MS, view) is not None
+        repairer.step_down()
+    again_s = pass_start_delay(repairer, view, now_s + (0 if is_deposed else STALLED_S + 1))
+    assert repairer.step(again_s, NOW_MS, view) is not None
 
 
-def test_before_the_cluster_has_a_clock_there_is_nothing_to_look_at() -> None:
-    view, healer = Tables({"claims": [key_of(1)]}, ill={key_of(1)}, clock=None), Repairer()
-    assert healer.step(led(healer, view), NOW_MS, view) is None
+def test_nothing_is_scanned_without_a_cluster_clock() -> None:
+    view, repairer = Tables({"claims": [key_of(1)]}, stuck={key_of(1)}, clock=None), Repairer()
+    assert repairer.step(pass_start_delay(repairer, view), NOW_MS, view) is None
 
 
-# --- on a real state machine, behind a log in memory
+# On the real state machine
 
 
 async def lead_for(loop: LeaderLoop, idle: LiveNode, seconds: float, *, draining: bool = False) -> None:
-    """Let the node lead, and its session be renewed, for so long."""
+    """Run the leader loop for `seconds`, renewing the session."""
     for _ in range(round(seconds / 5)):
         idle.clock.ahead_s += 5.0
         renew(idle, draining=draining)
@@ -199,7 +199,7 @@ def state_of(idle: LiveNode, run_id: str) -> RunState:
 
 
 async def failed_run(idle: LiveNode) -> str:
-    """A run that failed and is to be tried again in a second, in a bucket whose owner does nothing at all."""
+    """Return a run that is due for a retry in one second. No ticker runs, so nothing releases it."""
     idle.clock.stop()
     now_ms = idle.clock.wall_ms()
     job = Job(job_id="A", name="a", team="t", target=NoopTarget(), created_ms=now_ms, updated_ms=now_ms)
@@ -233,10 +233,9 @@ async def failed_run(idle: LiveNode) -> str:
     return run_id
 
 
-async def test_a_retry_that_its_owner_drops_is_released_and_said_aloud(
+async def test_unreleased_retry_is_repaired_logged_and_counted(
     idle: LiveNode, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The ablation: the owner's ticker does not run at all, only the leader's duties do."""
     run_id = await failed_run(idle)
     loop = loop_of(idle)
     await run_step(loop)
@@ -245,13 +244,13 @@ async def test_a_retry_that_its_owner_drops_is_released_and_said_aloud(
     with caplog.at_level(logging.WARNING):
         await lead_for(loop, idle, 30)
     assert state_of(idle, run_id) is RunState.CLAIMED
-    assert f"healed (timer): {run_id} in timers" in caplog.messages
+    assert [(record.levelname, vars(record).get("run_id")) for record in caplog.records] == [("WARNING", run_id)]
     text = idle.service.metrics_text()[0].decode()
     assert 'horae_runs_healed_total{what="timer"} 1.0' in text and 'horae_runs_healed_total{what="claim"} 0.0' in text
 
 
-async def test_a_deadline_that_its_owner_drops_ends_the_run(idle: LiveNode) -> None:
-    """It must begin within half a minute, and its only node takes nothing, since it is leaving."""
+async def test_unenforced_deadline_is_repaired(idle: LiveNode) -> None:
+    """The run has a 30 s start deadline, and the only node is draining."""
     idle.clock.stop()
     now_ms = idle.clock.wall_ms()
     job = Job(
@@ -276,7 +275,7 @@ async def test_a_deadline_that_its_owner_drops_ends_the_run(idle: LiveNode) -> N
     assert state_of(idle, run_id) is RunState.SKIPPED
 
 
-async def test_a_suggestion_without_an_answer_is_made_again_later(idle: LiveNode) -> None:
+async def test_repair_without_a_response_is_retried(idle: LiveNode) -> None:
     run_id = await failed_run(idle)
     loop = loop_of(idle)
     await run_step(loop)
@@ -291,15 +290,14 @@ async def test_a_suggestion_without_an_answer_is_made_again_later(idle: LiveNode
     assert state_of(idle, run_id) is not RunState.RETRYING
 
 
-async def test_a_node_that_does_not_lead_heals_nothing(idle: LiveNode) -> None:
+async def test_follower_repairs_nothing(idle: LiveNode) -> None:
     run_id = await failed_run(idle)
     idle.log.role = Role.FOLLOWER
     await lead_for(loop_of(idle), idle, START_DELAY_S + 60)
     assert state_of(idle, run_id) is RunState.RETRYING
 
 
-async def test_a_cluster_at_work_gives_the_healer_nothing_to_do(idle: LiveNode) -> None:
-    """The usual state after a long time: nothing is proposed."""
+async def test_healthy_cluster_needs_no_repair(idle: LiveNode) -> None:
     now_ms = idle.clock.wall_ms()
     idle.log.apply([open_session("n1", now_ms=now_ms)])
     loop = loop_of(idle)

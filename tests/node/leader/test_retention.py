@@ -1,12 +1,11 @@
-"""Retention beside the leader: job after job, a part at a time, by the job's word, its team's, the cluster's (M11)."""
+"""The retention scan and its loop."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 
 from node.interface import NoopTarget
-from node.leader import retention as scan
-from node.leader.retention import RetentionLoop, RetentionScan
+from node.leader.retention import JOB_COST, STEP_COST_MAX, RetentionLoop, RetentionScan
 from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import Role
@@ -14,7 +13,7 @@ from statemachine.history.retention import ExpiredRecords, RetentionRule
 from statemachine.model.records import Job, Team
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import DeleteJob, PruneItem, RenewSession
-from tests.node.leader.test_delivery import die
+from tests.node.leader.test_delivery import create_dead_runs
 from tests.support.node.fixtures import CONFIG, LiveNode
 
 DAY_MS = 24 * 3_600_000
@@ -27,8 +26,8 @@ def job(job_id: str, **fields: object) -> Job:
 
 
 @dataclass
-class Listed:
-    """A state with these jobs, each with so many runs that may go; what was asked is kept."""
+class FakeView:
+    """A fake RetentionView. `runs` counts each job's expired runs, and `asked` records the queries."""
 
     live: list[Job]
     deleted: list[Job] = field(default_factory=list)
@@ -58,35 +57,35 @@ class Listed:
         return ExpiredRecords(PruneItem(job_id=job.job_id, version=1, run_ids=("r",) * count), count)
 
 
-def steps_of(scan: RetentionScan, view: Listed) -> list[dict[str, int]]:
-    """How many runs of which jobs each step asks for."""
+def steps_of(scan: RetentionScan, view: FakeView) -> list[dict[str, int]]:
+    """Return the number of runs per job that each step prunes."""
     steps = []
     while not scan.is_finished:
         steps.append({item.job_id: len(item.run_ids) for item in scan.step(view)})
     return steps
 
 
-def test_every_job_is_come_by_once_deleted_ones_too() -> None:
-    view = Listed([job(f"J{number:03d}") for number in range(130)], deleted=[job("D1"), job("D2")])
+def test_scan_visits_every_live_and_deleted_job_once() -> None:
+    view = FakeView([job(f"J{number:03d}") for number in range(130)], deleted=[job("D1"), job("D2")])
     steps_of(RetentionScan(keep_days=90), view)
     assert [job_id for job_id, _ in view.asked] == [*(f"J{number:03d}" for number in range(130)), "D1", "D2"]
 
 
-def test_a_long_history_takes_several_commands_and_the_next_job_waits_for_its_turn() -> None:
-    view = Listed([job("A"), job("B")], runs={"A": 1200, "B": 5})
+def test_long_history_is_pruned_in_several_commands() -> None:
+    view = FakeView([job("A"), job("B")], runs={"A": 1200, "B": 5})
     steps = steps_of(RetentionScan(keep_days=90), view)
     assert [step for step in steps if step] == [{"A": 512}, {"A": 512}, {"A": 176, "B": 5}]
 
 
-def test_a_step_is_bounded_however_little_it_finds() -> None:
-    view = Listed([job(f"J{number:03d}") for number in range(130)])
+def test_step_is_bounded_even_if_nothing_has_expired() -> None:
+    view = FakeView([job(f"J{number:03d}") for number in range(130)])
     RetentionScan(keep_days=90).step(view)
-    assert len(view.asked) == scan.STEP_COST_MAX // scan.JOB_COST
+    assert len(view.asked) == STEP_COST_MAX // JOB_COST
 
 
-def test_the_jobs_own_word_counts_else_its_teams_else_the_clusters() -> None:
+def test_retention_falls_back_from_job_to_team_to_cluster() -> None:
     jobs = [job("A"), job("B", team="u"), job("C", team="u", keep_days=2.5, keep_runs=7), job("D", keep_runs=9)]
-    view = Listed(jobs, teams={"u": Team(team="u", keep_days=30, keep_runs=100), "t": Team(team="t")})
+    view = FakeView(jobs, teams={"u": Team(team="u", keep_days=30, keep_runs=100), "t": Team(team="t")})
     steps_of(RetentionScan(keep_days=90), view)
     assert [keep for _, keep in view.asked] == [
         RetentionRule(after_ms=NOW_MS - 90 * DAY_MS, runs=None),
@@ -96,8 +95,8 @@ def test_the_jobs_own_word_counts_else_its_teams_else_the_clusters() -> None:
     ]
 
 
-def test_while_nobody_knows_the_time_nothing_is_asked_for() -> None:
-    view = Listed([job("A")], runs={"A": 1}, now_ms=None)
+def test_nothing_is_pruned_without_a_cluster_clock() -> None:
+    view = FakeView([job("A")], runs={"A": 1}, now_ms=None)
     assert RetentionScan(keep_days=90).step(view) == []
     assert view.asked == []
 
@@ -107,13 +106,13 @@ def loop_of(idle: LiveNode) -> RetentionLoop:
     return RetentionLoop(config=config, log=idle.log, source=ReaderSource(idle.reader), clock=idle.clock)
 
 
-async def sweep_all(loop: RetentionLoop) -> None:
+async def scan_all(loop: RetentionLoop) -> None:
     while await loop.step():
         pass
 
 
 def delete_and_wait(idle: LiveNode, job_id: str) -> None:
-    """And let two minutes go by, by the cluster's clock."""
+    """Delete a job and advance the cluster clock by two minutes."""
     idle.log.apply([encode_command(DeleteJob(now_ms=idle.clock.wall_ms(), job_id=job_id))])
     idle.clock.ahead_s += 120.0
     for renewal in (8, 9):
@@ -121,24 +120,24 @@ def delete_and_wait(idle: LiveNode, job_id: str) -> None:
         idle.log.apply([encode_command(renew)])
 
 
-async def test_a_deleted_jobs_history_goes_and_then_its_last_definition(idle: LiveNode) -> None:
-    """dkron#1566: history does not bloat the state."""
+async def test_deleted_job_loses_its_history_and_then_its_definition(idle: LiveNode) -> None:
+    """History must not bloat the state (dkron#1566)."""
     loop = loop_of(idle)
-    die(idle, "A")
+    create_dead_runs(idle, "A")
     delete_and_wait(idle, "A")
-    await sweep_all(loop)
+    await scan_all(loop)
     with idle.read_view() as snapshot:
         assert snapshot.runs_of_job("A").items == []
         assert snapshot.job("A") is not None
-    await sweep_all(loop)
+    await scan_all(loop)
     with idle.read_view() as snapshot:
         assert snapshot.job("A") is None
         assert snapshot.counters().runs_pruned == 1
 
 
-async def test_only_beside_the_leader_is_anything_asked_for(idle: LiveNode) -> None:
+async def test_follower_prunes_nothing(idle: LiveNode) -> None:
     loop = loop_of(idle)
-    die(idle, "A")
+    create_dead_runs(idle, "A")
     delete_and_wait(idle, "A")
     idle.log.role = Role.FOLLOWER
     assert await loop.step() is False
@@ -146,13 +145,13 @@ async def test_only_beside_the_leader_is_anything_asked_for(idle: LiveNode) -> N
         assert len(snapshot.runs_of_job("A").items) == 1
 
 
-async def test_what_could_not_be_asked_for_is_asked_for_the_next_time(idle: LiveNode) -> None:
+async def test_failed_prune_is_retried_by_the_next_scan(idle: LiveNode) -> None:
     loop = loop_of(idle)
-    die(idle, "A")
+    create_dead_runs(idle, "A")
     delete_and_wait(idle, "A")
     idle.log.cut = NoQuorum()
-    await sweep_all(loop)
+    await scan_all(loop)
     idle.log.cut = None
-    await sweep_all(loop)
+    await scan_all(loop)
     with idle.read_view() as snapshot:
         assert snapshot.runs_of_job("A").items == []

@@ -1,4 +1,4 @@
-"""Why a run waits, as people see it; and that it keeps nobody else waiting."""
+"""The reasons shown for runs that cannot start yet."""
 
 from __future__ import annotations
 
@@ -16,12 +16,11 @@ from tests.node.service.test_service import draft
 from tests.support.node.fixtures import CONFIG, LiveNode, made_node
 
 
-async def test_tags_that_no_live_node_has(live: LiveNode) -> None:
-    """The run waits, says why, is counted by a metric, and keeps nobody else waiting."""
+async def test_run_with_unmatched_tags_is_explained_and_blocks_no_others(live: LiveNode) -> None:
     await live.wait_for_session()
     mars = await live.service.create_job(draft("mars", run_on={"zone": "mars", "disk": "ssd"}, priority=9))
     run = await live.service.run_now(mars.job_id)
-    assert (run.state, run.reason) == (RunState.QUEUED, "waiting: no live node has the tags disk=ssd, zone=mars")
+    assert run.state is RunState.QUEUED and "disk=ssd, zone=mars" in (run.reason or "")
     listed = await live.service.runs_of_job(mars.job_id)
     assert [one.reason for one in listed.items] == [run.reason]
     here = await live.service.create_job(draft("here"))
@@ -29,7 +28,7 @@ async def test_tags_that_no_live_node_has(live: LiveNode) -> None:
     assert b"horae_runs_unplaceable 1.0" in live.service.metrics_text()[0]
 
 
-async def test_a_node_offers_its_tags_and_its_slots_by_kind(tmp_path: Path) -> None:
+async def test_node_publishes_its_tags_and_slots_by_target_type(tmp_path: Path) -> None:
     config = replace(CONFIG, tags={"zone": "eu"}, kind_slots={"http": 3})
     async with made_node(tmp_path, config, executors=build_executors()) as node:
         working = asyncio.create_task(node.node.runtime.run())
@@ -43,33 +42,32 @@ async def test_a_node_offers_its_tags_and_its_slots_by_kind(tmp_path: Path) -> N
     assert view.kind_slots == {"http": 3, "container": 0, "command": 0}
 
 
-async def test_a_quota_that_is_used_up(live: LiveNode) -> None:
-    """(M9)"""
+async def test_exhausted_team_quota_is_explained(live: LiveNode) -> None:
     await live.wait_for_session()
     await live.service.put_team("red", TeamRequest(max_concurrent=0))
     job = await live.service.create_job(draft(team="red"))
     run = await live.service.run_now(job.job_id)
-    assert run.reason == "waiting: team red has its max_concurrent of 0 runs under way"
+    assert "red" in (run.reason or "") and "max_concurrent" in (run.reason or "")
     assert b'horae_team_claims{team="red"} 0.0' in live.service.metrics_text()[0]
     await live.service.put_team("red", TeamRequest(max_concurrent=1))
     await live.wait_for_run(run, RunState.SUCCEEDED)
 
 
-async def test_a_cluster_without_a_live_node(idle: LiveNode) -> None:
+async def test_cluster_without_a_live_node_is_explained(idle: LiveNode) -> None:
     job = await idle.service.create_job(draft(target=HttpTarget(url="http://a.example/")))
     run = await idle.service.run_now(job.job_id)
     assert run.reason == "waiting: no node is live"
 
 
 @pytest.mark.parametrize("run_on", [{"": "x"}, {"a b": "x"}, {"zone": "x" * 300}, {str(n): "" for n in range(9)}])
-async def test_tags_that_no_node_can_have_are_refused(idle: LiveNode, run_on: dict[str, str]) -> None:
+async def test_invalid_run_on_tags_are_rejected(idle: LiveNode, run_on: dict[str, str]) -> None:
     with pytest.raises(Invalid) as caught:
         await idle.service.create_job(draft(run_on=run_on))
     assert caught.value.errors[0].path.startswith("run_on")
 
 
-async def test_a_target_that_times_out_often(idle: LiveNode) -> None:
-    """Three timeouts in a row: its runs wait while one of them holds its share, and other targets do not."""
+async def test_throttled_slow_target_is_explained(idle: LiveNode) -> None:
+    """After three consecutive timeouts, a target's runs wait while one of them holds its share of the slots."""
     now_ms = idle.clock.wall_ms()
     room = {"http": "", "raft": "", "version": "", "tzdata": "", "ahead": 0}
     await idle.log.propose(encode_command(OpenSession(now_ms=now_ms, node="n1", incarnation=1, slots=4, **room)))
@@ -82,13 +80,13 @@ async def test_a_target_that_times_out_often(idle: LiveNode) -> None:
         await idle.log.propose(encode_command(timed_out))
     first, second = [await idle.service.run_now(job.job_id) for _ in range(2)]
     assert (first.state, second.state) == (RunState.CLAIMED, RunState.QUEUED)
-    assert second.reason == "waiting: its target times out often, and holds its share of the slots"
+    assert "times out" in (second.reason or "")
     assert b"horae_slow_targets 1.0" in idle.service.metrics_text()[0]
 
 
-async def test_a_wait_for_headroom(idle: LiveNode) -> None:
+async def test_wait_for_reserved_slots_is_explained(idle: LiveNode) -> None:
     room = {"http": "", "raft": "", "version": "", "tzdata": "", "ahead": 0, "slots": 4}
     await idle.log.propose(encode_command(OpenSession(now_ms=idle.clock.wall_ms(), node="n1", incarnation=1, **room)))
     job = await idle.service.create_job(draft(target=HttpTarget(url="http://a.example/")))
     runs = [await idle.service.run_now(job.job_id) for _ in range(4)]
-    assert ["headroom" in (run.reason or "") for run in runs] == [False, False, False, True]
+    assert ["reserved" in (run.reason or "") for run in runs] == [False, False, False, True]

@@ -1,4 +1,4 @@
-"""Which errors that nobody caught end a node."""
+"""Uncaught errors that do and do not stop a node."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from horae.server.serve import _on_unhandled_exception
         {"message": "Unclosed connection"},
     ],
 )
-async def test_what_clients_and_the_machine_do_does_not(context: dict[str, object]) -> None:
+async def test_client_and_os_errors_do_not_stop_the_node(context: dict[str, object]) -> None:
     work = asyncio.create_task(asyncio.sleep(0))
     _on_unhandled_exception(work, context)
     await work
     assert not work.cancelled()
 
 
-async def test_a_broken_invariant_does() -> None:
+async def test_broken_invariant_stops_the_node() -> None:
     work = asyncio.create_task(asyncio.sleep(0))
     _on_unhandled_exception(
         work, {"message": "Exception in callback", "exception": AssertionError("a waiting run must exist")}

@@ -1,5 +1,4 @@
-"""Ticker, timers, worker, duties and state machine together, through any sequence of pauses, resumes and kills: what
-each overlap and misfire policy promises holds, as targets saw it and as the state records it. (I1, I2, I4, I7, I8)"""
+"""Overlap and misfire policies on whole nodes, through any sequence of pauses, resumes and crashes."""
 
 from __future__ import annotations
 
@@ -20,18 +19,18 @@ from node.interface import FINAL_STATES, HttpTarget, JobRequest, ResumeFrom, Run
 from tests.support.node.memory_cluster import NAMES, Attempt, MemoryCluster
 
 UP_S = 3.0
-"""From the start of the nodes until they work."""
-HEALED_S = 12.0
-"""After which all nodes are back, and what dead ones held has been handed out again."""
-OVER_S = 90.0
-"""Within which every run is over once its job is paused."""
+"""Time for the nodes to start."""
+RECOVERY_S = 12.0
+"""Time for all nodes to restart and for their lost claims to be dispatched again."""
+FINISH_S = 90.0
+"""Time within which every run finishes once its job is paused."""
 GRACE_S = 2.0
-"""A tick that is older is missed."""
+"""Misfire grace of the jobs."""
 
 
 @dataclass(frozen=True, kw_only=True)
-class Kind:
-    """Of a job."""
+class JobSettings:
+    """The settings of a generated job."""
 
     overlap: str
     misfire: str
@@ -71,7 +70,7 @@ class Resume:
 
 @dataclass(frozen=True)
 class Kill:
-    """kill -9 of a node, of whoever leads (None), or of all at once (""); back after so long."""
+    """Crash a node, the leader (None) or all nodes (""), and restart after `away_s`."""
 
     node: str | None
     away_s: float
@@ -80,7 +79,7 @@ class Kill:
 Step = Wait | Pause | Resume | Kill
 
 KINDS = st.builds(
-    Kind,
+    JobSettings,
     overlap=st.sampled_from(["skip", "queue_one", "queue_all", "replace"]),
     misfire=st.sampled_from(["skip", "run_once", "catch_up"]),
     every_s=st.integers(1, 3),
@@ -96,24 +95,24 @@ STEPS = st.one_of(
 )
 
 
-class Story:
-    """A cluster, its jobs, and when each of them was surely paused."""
+class Scenario:
+    """A cluster, its jobs, and the periods in which each job was known to be paused."""
 
-    def __init__(self, cluster: MemoryCluster, kinds: Sequence[Kind]) -> None:
+    def __init__(self, cluster: MemoryCluster, kinds: Sequence[JobSettings]) -> None:
         self.cluster = cluster
         self.kinds = kinds
         self.first_ms: dict[str, int] = {}
         self.paused_since_s: dict[str, float] = {}
         self.pauses: list[tuple[str, float, float]] = []
-        """Job, from the answer that the pause is effective to the wish to resume."""
+        """(job id, time at which the pause was confirmed effective, time of the resume request)."""
         for number, kind in enumerate(kinds):
             draft = kind.draft(f"job-{number}")
-            made = self._surely(lambda one, draft=draft: one.create_job(draft))
+            made = self._must_call(lambda one, draft=draft: one.create_job(draft))
             assert made.next_run_ms is not None
             self.first_ms[made.job_id] = made.next_run_ms
         self.job_ids = list(self.first_ms)
 
-    def tell(self, steps: Sequence[Step]) -> None:
+    def play(self, steps: Sequence[Step]) -> None:
         for step in steps:
             match step:
                 case Wait():
@@ -146,67 +145,66 @@ class Story:
                 self.cluster.crash(name, step.away_s)
 
     def _end(self) -> None:
-        """All is well for a while; then every job is paused, and what has begun ends."""
-        self.cluster.run(HEALED_S)
+        """Let the cluster recover, pause every job and wait for all runs to finish."""
+        self.cluster.run(RECOVERY_S)
         for job_id in self.job_ids:
-            assert self._surely(lambda one, job_id=job_id: one.pause_job(job_id)).effective
-        end_s = self.cluster.now_s + OVER_S
+            assert self._must_call(lambda one, job_id=job_id: one.pause_job(job_id)).effective
+        end_s = self.cluster.now_s + FINISH_S
         while self.cluster.now_s < end_s and self._unfinished():
             self.cluster.run(1.0)
-        assert self._unfinished() == [], "runs that nobody ends"
+        assert self._unfinished() == [], "some runs never finished"
         for job_id in self.job_ids:
             self._on_resuming(job_id)
 
     def _unfinished(self) -> list[Run]:
         return [run for job_id in self.job_ids for run in self.runs(job_id) if run.state not in FINAL_STATES]
 
-    def _surely(self, act: Callable[..., Any]) -> Any:
-        answer = self.cluster.call(act)
-        assert answer is not None, "nothing is wrong, and a call fails"
-        return answer
+    def _must_call(self, act: Callable[..., Any]) -> Any:
+        response = self.cluster.call(act)
+        assert response is not None, "a call failed on a healthy cluster"
+        return response
 
     def runs(self, job_id: str) -> list[Run]:
         return self.cluster.look(lambda snapshot: runs_of(snapshot, job_id))
 
     def attempts(self, job_id: str) -> list[Attempt]:
-        """In the order in which they began."""
+        """Return the job's attempts in start order."""
         return [attempt for attempt in self.cluster.attempts if attempt.job_id == job_id]
 
 
-def check(story: Story) -> None:
-    for job_id in story.job_ids:
-        attempts = story.attempts(job_id)
+def check(scenario: Scenario) -> None:
+    for job_id in scenario.job_ids:
+        attempts = scenario.attempts(job_id)
         check_one_at_a_time(attempts)
-        check_in_order(attempts, story.runs(job_id))
-        check_each_tick_once(story, job_id)
-        check_pauses(story, job_id, attempts)
+        check_in_order(attempts, scenario.runs(job_id))
+        check_each_tick_once(scenario, job_id)
+        check_pauses(scenario, job_id, attempts)
 
 
 def check_one_at_a_time(attempts: Sequence[Attempt]) -> None:
-    """Neither attempts of a run, nor runs of a job: one that waits for its next attempt is active, too."""
+    """Check that neither attempts nor runs overlap. A run that waits for a retry counts as active."""
     for before, after in pairwise(attempts):
         assert before.ended_s <= after.begun_s, (before, after)
     turns = [run_id for run_id, _ in groupby(attempts, key=lambda attempt: attempt.run_id)]
-    assert len(turns) == len(set(turns)), "a run came back after another one's turn"
+    assert len(turns) == len(set(turns)), "attempts of different runs were interleaved"
     for run_id in turns:
         tokens = [attempt.token for attempt in attempts if attempt.run_id == run_id]
         assert tokens == sorted(set(tokens))
 
 
 def check_in_order(attempts: Sequence[Attempt], runs: Sequence[Run]) -> None:
-    """Missed ticks that are caught up with run in the order of their times."""
+    """Check that catch-up runs start in order of due time."""
     late = {run.run_id for run in runs if run.catch_up}
     due = [attempt.due_at for attempt in attempts if attempt.run_id in late]
     assert due == sorted(due)
 
 
-def check_each_tick_once(story: Story, job_id: str) -> None:
-    """From the first that was promised up to where the job stands. Behind that is only what was made ahead of its time
-    and taken back by a pause."""
-    job = story.cluster.look(lambda snapshot: snapshot.job(job_id))
+def check_each_tick_once(scenario: Scenario, job_id: str) -> None:
+    """Check that each tick before the job's next tick has one record. Later records must be skips from a pause."""
+    job = scenario.cluster.look(lambda snapshot: snapshot.job(job_id))
     assert job is not None and job.first_due_ms is not None
-    every_ms = 1000 * story.kinds[story.job_ids.index(job_id)].every_s
-    first_ms, runs = story.first_ms[job_id], story.runs(job_id)
+    every_ms = 1000 * scenario.kinds[scenario.job_ids.index(job_id)].every_s
+    first_ms, runs = scenario.first_ms[job_id], scenario.runs(job_id)
     until_ms = max(job.first_due_ms, *(run.due_ms + 1 for run in runs))
     accounted = Counter(_accounted(runs, set(range(first_ms, until_ms, every_ms))))
     expected = set(range(first_ms, job.first_due_ms, every_ms))
@@ -216,7 +214,7 @@ def check_each_tick_once(story: Story, job_id: str) -> None:
 
 
 def _accounted(runs: Sequence[Run], ticks: set[int]) -> Iterator[int]:
-    """A range stands for those of its ticks that have no record of their own, and says how many they are."""
+    """Yield the covered ticks. A range covers those of its ticks that have no record of their own."""
     single = {run.due_ms for run in runs if run.until_ms in (None, run.due_ms)}
     yield from single
     for run in runs:
@@ -227,34 +225,34 @@ def _accounted(runs: Sequence[Run], ticks: set[int]) -> Iterator[int]:
             yield from of_range
 
 
-def check_pauses(story: Story, job_id: str, attempts: Sequence[Attempt]) -> None:
-    """What had begun goes on; nothing begins."""
-    for paused_id, from_s, to_s in story.pauses:
+def check_pauses(scenario: Scenario, job_id: str, attempts: Sequence[Attempt]) -> None:
+    """Check that no run starts while its job is paused. Retries may continue."""
+    for paused_id, from_s, to_s in scenario.pauses:
         if paused_id == job_id:
             begun = [one for one in attempts if one.number == 1 and from_s < one.begun_s < to_s]
             assert begun == []
 
 
-def told(kinds: Sequence[Kind], steps: Sequence[Step]) -> Story:
+def run_scenario(kinds: Sequence[JobSettings], steps: Sequence[Step]) -> Scenario:
     with tempfile.TemporaryDirectory() as directory:
         cluster = MemoryCluster(Path(directory))
         try:
             cluster.run(UP_S)
-            story = Story(cluster, kinds)
-            story.tell(steps)
-            check(story)
-            return story
+            scenario = Scenario(cluster, kinds)
+            scenario.play(steps)
+            check(scenario)
+            return scenario
         finally:
             cluster.close()
 
 
 STALE = [Pause(0), Kill(None, 9.0), Kill(None, 0.5), Resume(0, "paused_at"), Kill("n2", 3.0)]
-"""The owner is gone from the resume on, until runs that were made before the pause are due beside missed ticks."""
+"""The bucket owner is down from the resume until runs created before the pause are due along with missed ticks."""
 
 
 @pytest.mark.slow
-@example(kinds=[Kind(overlap="replace", misfire="catch_up", every_s=1, takes_ms=900)], steps=STALE)
+@example(kinds=[JobSettings(overlap="replace", misfire="catch_up", every_s=1, takes_ms=900)], steps=STALE)
 @settings(max_examples=12, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(kinds=st.lists(KINDS, min_size=1, max_size=3), steps=st.lists(STEPS, min_size=3, max_size=8))
-def test_policies_hold_through_any_sequence_of_pauses_and_kills(kinds: list[Kind], steps: list[Step]) -> None:
-    told(kinds, steps)
+def test_policies_hold_through_any_sequence_of_pauses_and_kills(kinds: list[JobSettings], steps: list[Step]) -> None:
+    run_scenario(kinds, steps)

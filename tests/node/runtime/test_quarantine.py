@@ -1,4 +1,4 @@
-"""Whichever function fails for one job, the other jobs keep running. Whole nodes on virtual time."""
+"""Error isolation on whole nodes in virtual time: a bug that one job triggers does not affect other jobs."""
 
 from __future__ import annotations
 

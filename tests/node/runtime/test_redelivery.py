@@ -1,4 +1,4 @@
-"""Delivery guarantees and `max_runs` on whole nodes in virtual time, judged by the calls that the target saw."""
+"""Delivery guarantees and `max_runs` on whole nodes in virtual time, checked against the calls that the target saw."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ def test_a_run_that_kills_its_nodes_dies_alone(cluster: MemoryCluster) -> None:
 
 
 class FirstStart:
-    """Commits the first start intent, then delays or loses the reply. May block the node's renewals meanwhile."""
+    """Patch that commits the first start intent, then delays or loses the response. Can also block renewals."""
 
     def __init__(
         self, monkeypatch: pytest.MonkeyPatch, *, delay_s: float, lose_reply: bool = False, renews: bool = True

@@ -1,4 +1,4 @@
-"""A whole node without a network: jobs in, runs out, and what becomes of them when things go wrong."""
+"""End-to-end behaviour of one in-process node."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.slow
 
 
 class Sink:
-    """A target over real HTTP: answers what it is told, when it is told."""
+    """An HTTP target that records request headers and responds with `status` once `may_answer` is set."""
 
     def __init__(self) -> None:
         self.status = 200
@@ -58,7 +58,7 @@ async def sink() -> AsyncIterator[Sink]:
         made.may_answer.set()
 
 
-async def test_a_job_of_every_second_runs_at_its_ticks(live: LiveNode) -> None:
+async def test_every_second_job_runs_at_each_tick(live: LiveNode) -> None:
     created = await live.service.create_job(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
     runs = await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 3)
     assert created.next_run_ms is not None
@@ -70,7 +70,7 @@ async def test_a_job_of_every_second_runs_at_its_ticks(live: LiveNode) -> None:
     assert live.service.ready() is None
 
 
-async def test_the_target_is_told_what_it_needs_to_drop_repeats(live: LiveNode, sink: Sink) -> None:
+async def test_target_receives_the_headers_for_deduplication(live: LiveNode, sink: Sink) -> None:
     created = await live.service.create_job(sink.draft(args={"a": 1}))
     run = await live.wait_for_run(await live.service.run_now(created.job_id, args={"a": 2}), RunState.SUCCEEDED)
     (headers,) = sink.seen
@@ -85,9 +85,7 @@ async def test_the_target_is_told_what_it_needs_to_drop_repeats(live: LiveNode, 
         await live.service.run_log(run.run_id, attempt=2)
 
 
-async def test_a_failed_attempt_is_tried_again_after_its_back_off_until_none_is_left(
-    live: LiveNode, sink: Sink
-) -> None:
+async def test_failed_attempt_is_retried_with_backoff_until_retries_are_exhausted(live: LiveNode, sink: Sink) -> None:
     sink.status = 500
     created = await live.service.create_job(sink.draft(max_retries=2, backoff_base_s=0.1, backoff_multiplier=1.0))
     run = await live.wait_for_run(await live.service.run_now(created.job_id), RunState.DEAD)
@@ -97,11 +95,12 @@ async def test_a_failed_attempt_is_tried_again_after_its_back_off_until_none_is_
     starts = [one.started_ms for one in run.attempts]
     assert all(later - earlier >= 100 for earlier, later in pairwise(starts))
     assert [headers["Horae-Fence-Token"] for headers in sink.seen] == ["1", "2", "3"]
-    assert [headers.get("Connection") for headers in sink.seen] == [None, None, "close"], "the last is not pooled"
+    assert [headers.get("Connection") for headers in sink.seen] == [None, None, "close"], (
+        "the last attempt is not pooled"
+    )
 
 
-async def test_dead_runs_are_tried_anew_by_the_jobs_definition_as_it_is_now(live: LiveNode, sink: Sink) -> None:
-    """(M18) What died of a target that was down: one by one, or all of a job."""
+async def test_dead_runs_can_be_redriven_singly_or_per_job(live: LiveNode, sink: Sink) -> None:
     sink.status = 500
     created = await live.service.create_job(sink.draft(max_retries=0))
     runs = [await live.wait_for_run(await live.service.run_now(created.job_id), RunState.DEAD) for _ in range(3)]
@@ -127,7 +126,7 @@ async def test_dead_runs_are_tried_anew_by_the_jobs_definition_as_it_is_now(live
     assert (await live.service.dead_runs()).items == []
 
 
-async def test_a_retry_after_is_obeyed(live: LiveNode, sink: Sink) -> None:
+async def test_retry_after_delays_the_retry(live: LiveNode, sink: Sink) -> None:
     sink.status, sink.headers = 503, {"Retry-After": "1"}
     created = await live.service.create_job(sink.draft(backoff_base_s=0.0))
     run = await live.wait_for_run(await live.service.run_now(created.job_id), RunState.RETRYING)
@@ -137,10 +136,8 @@ async def test_a_retry_after_is_obeyed(live: LiveNode, sink: Sink) -> None:
     assert second.started_ms - first.finished_ms >= 1000
 
 
-async def test_a_run_that_takes_too_long_is_killed_and_dead_whatever_attempts_are_left(
-    live: LiveNode, sink: Sink
-) -> None:
-    """The attempt's own timeout is cut to what is left of the run's, and no retry goes beyond it."""
+async def test_run_timeout_kills_the_run_despite_remaining_retries(live: LiveNode, sink: Sink) -> None:
+    """The attempt timeout is cut to the run's remaining time."""
     sink.may_answer.clear()
     created = await live.service.create_job(sink.draft(timeout_s=60.0, run_timeout_s=0.5))
     run = await live.wait_for_run(await live.service.run_now(created.job_id), RunState.DEAD)
@@ -148,8 +145,8 @@ async def test_a_run_that_takes_too_long_is_killed_and_dead_whatever_attempts_ar
     assert len(live.node.runtime.worker.attempts) == 0
 
 
-async def test_a_run_that_has_not_begun_by_its_deadline_is_skipped(live: LiveNode, sink: Sink) -> None:
-    """The owner of its bucket sees the deadline pass; another run of the job holds it back meanwhile."""
+async def test_run_that_misses_its_start_deadline_is_skipped(live: LiveNode, sink: Sink) -> None:
+    """Another run of the job blocks it until the bucket owner enforces the deadline."""
     created = await live.service.create_job(sink.draft(overlap_policy="queue_all", start_deadline_s=0.5))
     sink.may_answer.clear()
     first = await live.service.run_now(created.job_id)
@@ -161,10 +158,10 @@ async def test_a_run_that_has_not_begun_by_its_deadline_is_skipped(live: LiveNod
 
 
 @pytest.mark.parametrize("events_lost", [False, True])
-async def test_a_cancelled_run_is_killed_within_two_seconds_and_not_retried(
+async def test_cancelled_run_is_killed_within_two_seconds_and_not_retried(
     live: LiveNode, sink: Sink, events_lost: bool
 ) -> None:
-    """(M4, I8) Also when its holder is not told: it finds the request when it compares its claims with the state."""
+    """If the event is lost, reconciliation finds the stop request."""
     sink.may_answer.clear()
     created = await live.service.create_job(sink.draft())
     run = await live.service.run_now(created.job_id)
@@ -179,7 +176,7 @@ async def test_a_cancelled_run_is_killed_within_two_seconds_and_not_retried(
     assert len(live.node.runtime.worker.attempts) == 0
 
 
-async def test_a_run_that_is_cancelled_ahead_of_its_time_is_withdrawn_by_its_holder(live: LiveNode, sink: Sink) -> None:
+async def test_run_cancelled_before_it_is_due_is_withdrawn(live: LiveNode, sink: Sink) -> None:
     created = await live.service.create_job(sink.draft(schedule="@every 1s"))
     run = (await live.wait_for_runs(created.job_id, (RunState.CLAIMED,), 3))[0]
     cancelled = await live.service.cancel_run(run.run_id)
@@ -187,7 +184,7 @@ async def test_a_run_that_is_cancelled_ahead_of_its_time_is_withdrawn_by_its_hol
     await live.service.delete_job(created.job_id)
 
 
-async def test_an_attempt_that_lasts_is_shown_as_running_and_a_timeout_kills_it(live: LiveNode, sink: Sink) -> None:
+async def test_long_attempt_is_shown_as_running_and_killed_on_timeout(live: LiveNode, sink: Sink) -> None:
     sink.may_answer.clear()
     created = await live.service.create_job(sink.draft(timeout_s=1.5, max_retries=0))
     run = await live.wait_for_run(await live.service.run_now(created.job_id), RunState.RUNNING)
@@ -196,7 +193,7 @@ async def test_an_attempt_that_lasts_is_shown_as_running_and_a_timeout_kills_it(
     assert run.attempts[0].outcome is AttemptOutcome.TIMED_OUT
 
 
-async def test_after_a_delete_was_answered_nothing_of_the_job_starts(live: LiveNode, sink: Sink) -> None:
+async def test_no_run_starts_after_its_job_is_deleted(live: LiveNode, sink: Sink) -> None:
     created = await live.service.create_job(sink.draft(schedule="@every 1s"))
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 1)
     await live.service.delete_job(created.job_id)
@@ -209,7 +206,7 @@ async def test_after_a_delete_was_answered_nothing_of_the_job_starts(live: LiveN
     assert {run.reason for run in page.items if run.state is RunState.SKIPPED} == {"superseded"}
 
 
-async def test_overlap_skip_records_the_tick_that_found_another_run(live: LiveNode, sink: Sink) -> None:
+async def test_overlap_skip_records_the_overlapping_tick(live: LiveNode, sink: Sink) -> None:
     sink.may_answer.clear()
     created = await live.service.create_job(sink.draft(schedule="@every 1s", overlap_policy="skip"))
     (skipped, *_) = await live.wait_for_runs(created.job_id, (RunState.SKIPPED,), 1)
@@ -219,7 +216,7 @@ async def test_overlap_skip_records_the_tick_that_found_another_run(live: LiveNo
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 2)
 
 
-async def test_a_late_one_off_within_its_grace_runs_at_once(live: LiveNode) -> None:
+async def test_late_one_off_within_its_grace_runs_immediately(live: LiveNode) -> None:
     run_at = rfc3339(live.clock.wall_ms() - 30_000)
     created = await live.service.create_job(JobRequest(name="a", run_at=run_at, target=NoopTarget()))
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 1)
@@ -227,10 +224,8 @@ async def test_a_late_one_off_within_its_grace_runs_at_once(live: LiveNode) -> N
     assert view.next_run_ms is None
 
 
-async def test_a_node_that_was_paused_reopens_and_the_results_it_still_reports_are_refused(
-    live: LiveNode, sink: Sink
-) -> None:
-    """The cluster ended the session meanwhile, and the target's answer came during the pause."""
+async def test_paused_node_opens_a_new_session_and_its_stale_result_is_fenced(live: LiveNode, sink: Sink) -> None:
+    """The session expires and the target responds while the node is paused."""
     await live.wait_for_session()
     sink.may_answer.clear()
     created = await live.service.create_job(sink.draft())
@@ -239,7 +234,7 @@ async def test_a_node_that_was_paused_reopens_and_the_results_it_still_reports_a
     with live.read_view() as snapshot:
         session = snapshot.session("n1")
     assert session is not None
-    # What the leader does in a pause of 30 s, and what this node cannot hear meanwhile.
+    # Simulate a 30 s pause: the leader expires the session and this node misses the event.
     expired = ExpireSession(
         now_ms=live.clock.wall_ms(), node="n1", incarnation=session.incarnation, renewal=session.renewal + 10
     )
@@ -255,7 +250,7 @@ async def test_a_node_that_was_paused_reopens_and_the_results_it_still_reports_a
         assert snapshot.counters().fenced_writes == 1
 
 
-async def test_claims_whose_events_were_lost_are_found_in_the_state(live: LiveNode) -> None:
+async def test_claims_are_reconciled_when_their_events_are_lost(live: LiveNode) -> None:
     await live.wait_for_session()
     live.log.events_lost = True
     created = await live.service.create_job(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))
@@ -263,9 +258,8 @@ async def test_claims_whose_events_were_lost_are_found_in_the_state(live: LiveNo
     assert (await live.wait_for_run(run, RunState.SUCCEEDED)).attempt == 1
 
 
-async def test_a_leader_hears_that_buckets_moved(monkeypatch: pytest.MonkeyPatch, live: LiveNode) -> None:
-    """It does not have to look for it."""
-    monkeypatch.setattr(coordinator, "BALANCED_AGAIN_AFTER_S", 1e9)
+async def test_leader_rebalances_on_a_buckets_moved_event(monkeypatch: pytest.MonkeyPatch, live: LiveNode) -> None:
+    monkeypatch.setattr(coordinator, "BALANCE_CHECK_EVERY_S", 1e9)
 
     def given() -> bool | None:
         with live.read_view() as snapshot:
@@ -277,14 +271,14 @@ async def test_a_leader_hears_that_buckets_moved(monkeypatch: pytest.MonkeyPatch
         return (session is not None and session.renewal > 0) or None
 
     await live.wait_until(given)
-    await live.wait_until(renewed)  # by then the leader has seen several times that all is well
+    await live.wait_until(renewed)  # By now the leader has found the buckets balanced.
     take = AssignBuckets(now_ms=live.clock.wall_ms(), moves=(BucketMove(bucket=0, expected_epoch=1, node=None),))
     live.log.apply([encode_command(take)])
     assert given() is None
     await live.wait_until(given)
 
 
-async def test_lost_answers_make_no_second_run(live: LiveNode) -> None:
+async def test_lost_responses_create_no_duplicate_runs(live: LiveNode) -> None:
     await live.wait_for_session()
     created = await live.service.create_job(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
     live.log.lose_answers = OutcomeUnknown("lost")
@@ -295,8 +289,8 @@ async def test_lost_answers_make_no_second_run(live: LiveNode) -> None:
     assert len({run.due_ms for run in runs}) == len(runs)
 
 
-async def test_a_burst_of_noops_starts_together(live: LiveNode) -> None:
-    """(dkron#1177)"""
+async def test_burst_of_noops_starts_within_a_second(live: LiveNode) -> None:
+    """See dkron#1177."""
     await live.wait_for_session()
     at_ms = live.clock.wall_ms() + 1500
     drafts = [JobRequest(name=f"j{number}", run_at=rfc3339(at_ms), target=NoopTarget()) for number in range(100)]
@@ -316,7 +310,7 @@ async def test_a_burst_of_noops_starts_together(live: LiveNode) -> None:
     assert min(finish.started_ms for finish in finishes) >= at_ms
 
 
-async def test_leaving_gives_everything_back_and_ends_the_session(live: LiveNode, sink: Sink) -> None:
+async def test_shutdown_requeues_claims_and_ends_the_session(live: LiveNode, sink: Sink) -> None:
     await live.wait_for_session()
     sink.may_answer.clear()
     ahead = await live.service.create_job(JobRequest(name="b", schedule="@every 3s", target=NoopTarget()))
@@ -325,10 +319,10 @@ async def test_leaving_gives_everything_back_and_ends_the_session(live: LiveNode
     await sink.arrived.wait()
     await live.wait_for_runs(ahead.job_id, (RunState.CLAIMED,), 1)
     live.node.runtime.stop()
-    assert live.service.ready() == "this node is leaving"
+    assert "shutting down" in (live.service.ready() or "")
     asyncio.get_running_loop().call_later(0.3, sink.may_answer.set)
     run = await live.wait_for_run(held, *FINAL_STATES)
-    assert run.state is RunState.SUCCEEDED, "what was running may end"
+    assert run.state is RunState.SUCCEEDED, "running attempts may finish"
 
     def ended() -> bool | None:
         with live.read_view() as snapshot:
@@ -343,8 +337,8 @@ async def test_leaving_gives_everything_back_and_ends_the_session(live: LiveNode
     assert renewals[-1].draining
 
 
-async def test_a_leaving_node_hands_the_leadership_over_last(idle: LiveNode) -> None:
-    """Until its session is over, the leader's duties are its own."""
+async def test_shutdown_transfers_leadership_last(idle: LiveNode) -> None:
+    """The node's own coordinator must move its buckets first."""
     work = asyncio.create_task(idle.node.runtime.run())
     await idle.wait_for_session()
     assert idle.log.transfers == []
@@ -356,7 +350,7 @@ async def test_a_leaving_node_hands_the_leadership_over_last(idle: LiveNode) -> 
     assert session is not None and not session.live
 
 
-async def test_a_leadership_that_cannot_be_handed_over_keeps_nobody_from_leaving(
+async def test_failed_leadership_transfer_does_not_block_shutdown(
     idle: LiveNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def closed(*, timeout_s: float) -> bool:

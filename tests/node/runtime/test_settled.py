@@ -1,4 +1,4 @@
-"""What becomes of ended runs, seen on one node at work."""
+"""Stats rollup and post-run actions on a running node."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from node.interface import Job, JobRequest, JobStats, NoopTarget, NotFound, RunS
 from tests.support.node.fixtures import LiveNode
 
 GRACE_S = 366 * 24 * 3600.0
-"""So that a time that is long past is due at once."""
+"""A misfire grace long enough for a past `run_at` to run immediately."""
 
 
-async def test_a_job_shows_what_has_become_of_its_runs(live: LiveNode) -> None:
-    """Added up by the state machine a second or two later, so that whoever asks adds nothing up."""
+async def test_job_stats_include_finished_runs(live: LiveNode) -> None:
+    """The state machine rolls up finished runs within a second or two, so reads need no aggregation."""
     job_id = (await live.service.create_job(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))).job_id
     run = await live.service.run_now(job_id)
 
@@ -26,7 +26,7 @@ async def test_a_job_shows_what_has_become_of_its_runs(live: LiveNode) -> None:
         assert (view.stats.succeeded, view.stats.last_success_run_id) == (1, run.run_id)
 
 
-async def test_a_one_off_that_is_to_go_is_gone_when_its_run_is_over_and_its_history_is_not(live: LiveNode) -> None:
+async def test_auto_deleted_one_off_keeps_its_history(live: LiveNode) -> None:
     draft = JobRequest(name="once", run_at="2026-01-01T00:00:00Z", target=NoopTarget(), after_completion="delete")
     draft = msgspec.structs.replace(draft, misfire_grace_s=GRACE_S, misfire_policy="run_once")
     job_id = (await live.service.create_job(draft)).job_id

@@ -1,4 +1,4 @@
-"""A node whose state is replaced by a copy of another's: what it holds in memory follows, though no event told it."""
+"""A node rebuilds its in-memory state after a snapshot install, which delivers no events."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from tests.support.node.fixtures import CONFIG, LiveNode, made_node
 
 pytestmark = pytest.mark.slow
 
-FORGETFUL = replace(CONFIG, reconcile_every_s=1000.0, rescan_every_s=1000.0)
-"""Finds nothing by looking from time to time."""
+NO_RESCAN = replace(CONFIG, reconcile_every_s=1000.0, rescan_every_s=1000.0)
+"""Configuration without periodic rescans."""
 
 
 @pytest.fixture
 async def live(tmp_path: Path) -> AsyncIterator[LiveNode]:
-    async with made_node(tmp_path, FORGETFUL) as node:
+    async with made_node(tmp_path, NO_RESCAN) as node:
         task = asyncio.create_task(node.node.runtime.run())
         await node.wait_for_session()
         node.log.events_lost = True
@@ -32,15 +32,15 @@ async def live(tmp_path: Path) -> AsyncIterator[LiveNode]:
         await task
 
 
-async def test_claims_in_the_copy_are_worked_off(live: LiveNode) -> None:
+async def test_claims_in_a_snapshot_are_run(live: LiveNode) -> None:
     created = await live.service.create_job(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))
     run = await live.service.run_now(created.job_id)
     live.log.state_replaced()
     assert (await live.wait_for_run(run, RunState.SUCCEEDED)).attempt == 1
 
 
-async def test_ticks_in_the_copy_are_fired(live: LiveNode) -> None:
-    """They may stand at instants that the ticker has passed."""
+async def test_ticks_in_a_snapshot_are_fired(live: LiveNode) -> None:
+    """Their due times may be behind the ticker's scan position."""
     live.log.events_lost = False
     passed = await live.service.create_job(JobRequest(name="b", schedule="@every 1s", target=NoopTarget()))
     await live.wait_for_runs(passed.job_id, (RunState.CLAIMED, RunState.SUCCEEDED), 3)
@@ -50,7 +50,7 @@ async def test_ticks_in_the_copy_are_fired(live: LiveNode) -> None:
     await live.wait_for_runs(created.job_id, (RunState.CLAIMED, RunState.SUCCEEDED), 1)
 
 
-async def test_a_session_that_ended_in_the_copy_is_over_at_once(live: LiveNode) -> None:
+async def test_session_that_ended_in_a_snapshot_lapses_immediately(live: LiveNode) -> None:
     worker = live.node.runtime.worker
     with live.read_view() as snapshot:
         session = snapshot.session("n1")
@@ -60,13 +60,13 @@ async def test_a_session_that_ended_in_the_copy_is_over_at_once(live: LiveNode) 
     )
     live.log.apply([encode_command(expired)])
     worker.step()
-    assert worker.session == session.incarnation, "nobody told it"
+    assert worker.session == session.incarnation, "the event was lost"
     live.log.state_replaced()
     worker.step()
     assert worker.session != session.incarnation
 
 
-async def test_a_session_that_the_copy_still_has_goes_on(live: LiveNode) -> None:
+async def test_session_that_is_live_in_a_snapshot_continues(live: LiveNode) -> None:
     worker = live.node.runtime.worker
     session = worker.session
     live.log.state_replaced()
@@ -74,7 +74,7 @@ async def test_a_session_that_the_copy_still_has_goes_on(live: LiveNode) -> None
     assert worker.session == session
 
 
-async def test_the_metrics_count_copies_and_show_the_log(live: LiveNode) -> None:
+async def test_metrics_report_snapshots_and_the_raft_log(live: LiveNode) -> None:
     live.log.state_replaced()
     text = live.service.metrics_text()[0].decode()
     for line in (

@@ -21,7 +21,7 @@ def put(job_id: str, due_ms: int) -> bytes:
     return encode_command(PutJob(now_ms=1, job=job))
 
 
-async def test_due_ticks_come_in_order_and_go_on_behind_a_place(idle: LiveNode) -> None:
+async def test_due_ticks_are_ordered_and_resume_after_a_cursor(idle: LiveNode) -> None:
     idle.log.apply([put(f"J{number}", DUE_MS + number % 3) for number in range(30)])
     with idle.read_view() as snapshot:
         view = SnapshotView(snapshot)
@@ -33,7 +33,7 @@ async def test_due_ticks_come_in_order_and_go_on_behind_a_place(idle: LiveNode) 
         assert list(view.due_ticks(before, DUE_MS + 1)) == ticks[10:]
 
 
-async def test_a_burst_is_estimated_from_a_part_of_the_buckets(idle: LiveNode) -> None:
+async def test_burst_size_is_estimated_from_a_sample_of_buckets(idle: LiveNode) -> None:
     idle.log.apply([put(f"J{number}", DUE_MS) for number in range(6000)])
     idle.log.apply([put("later", DUE_MS + 1500), put("too-late".replace("-", ""), DUE_MS + 10_000)])
     with idle.read_view() as snapshot:
@@ -46,8 +46,8 @@ async def test_a_burst_is_estimated_from_a_part_of_the_buckets(idle: LiveNode) -
         assert view.due_counts(DUE_MS + 1, DUE_MS + 1400, window_ms=1000, instants_max=10) == {}
 
 
-async def test_a_burst_that_is_fired_in_part_is_not_taken_for_over(idle: LiveNode) -> None:
-    """Ticks are fired in the order of their buckets: of this burst, the first half has gone."""
+async def test_partly_fired_burst_is_still_detected(idle: LiveNode) -> None:
+    """Ticks fire in bucket order, and the first half of this burst has already fired."""
     names = [f"J{number}" for number in range(6000)]
     idle.log.apply([put(name, DUE_MS) for name in names if bucket_of(name) >= BUCKETS // 2])
     with idle.read_view() as snapshot:

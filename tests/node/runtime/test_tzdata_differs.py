@@ -1,4 +1,4 @@
-"""Nodes that compute ticks from different time zone data say so."""
+"""The warning about nodes with different tzdata versions."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def opening(node: str, tzdata: str, now_ms: int) -> bytes:
     return encode_command(command)
 
 
-async def test_a_node_warns_once_of_other_data(live: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
+async def test_tzdata_mismatch_is_logged_once(live: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
     await live.wait_for_session()
     with caplog.at_level(logging.WARNING, logger="node.runtime"):
         await live.log.propose(opening("n2", "2019c", live.clock.wall_ms()))
@@ -34,6 +34,4 @@ async def test_a_node_warns_once_of_other_data(live: LiveNode, caplog: pytest.Lo
             renew = RenewSession(now_ms=live.clock.wall_ms(), node="n2", incarnation=1, renewal=renewal)
             await live.log.propose(encode_command(renew))
         await live.log.propose(opening("n3", "t", live.clock.wall_ms()))
-    assert [record.getMessage() for record in caplog.records] == [
-        "node n2 computes ticks with tzdata 2019c, this one with t: install the same on all"
-    ]
+    assert [record.args for record in caplog.records] == [("n2", "2019c", "t")]

@@ -1,4 +1,4 @@
-"""Deadlines of this node's buckets are proposed once the cluster's clock has passed them, a bounded number at once."""
+"""The deadline watch."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ def ids(proposed: list[Deadline]) -> list[str]:
     return [one.run_id for one in proposed]
 
 
-def test_what_has_passed_by_the_clusters_clock_is_proposed_by_the_owner_of_its_bucket() -> None:
+def test_expired_deadlines_in_owned_buckets_are_proposed() -> None:
     watch = DeadlineWatch()
-    view = View(deadlines=[(900, 7, "a"), (900, 8, "another's"), (1001, 7, "later")])
+    view = View(deadlines=[(900, 7, "a"), (900, 8, "not-owned"), (1001, 7, "later")])
     assert watch.step(0.0, 5000, view, OWNED) == [Deadline(now_ms=5000, run_id="a", at_ms=900)]
     view.clock = 1001
-    assert ids(watch.step(0.1, 5000, view, OWNED)) == ["later"], "the first has not been answered"
+    assert ids(watch.step(0.1, 5000, view, OWNED)) == ["later"], "the first is still in flight"
 
 
 def test_nothing_is_proposed_without_a_clock_or_buckets() -> None:
@@ -45,7 +45,7 @@ def test_nothing_is_proposed_without_a_clock_or_buckets() -> None:
     assert DeadlineWatch().step(0.0, 5000, view, set()) == []
 
 
-def test_a_run_that_its_holder_has_not_let_go_of_is_proposed_again() -> None:
+def test_deadline_is_proposed_again_while_it_remains_in_the_state() -> None:
     watch, view = DeadlineWatch(), View(deadlines=[(900, 7, "a")])
     [proposed] = watch.step(0.0, 5000, view, OWNED)
     watch.on_result(1.0, proposed)
@@ -53,7 +53,7 @@ def test_a_run_that_its_holder_has_not_let_go_of_is_proposed_again() -> None:
     assert ids(watch.step(1.0 + REPEAT_AFTER_S, 5000, view, OWNED)) == ["a"]
 
 
-def test_so_many_are_under_way_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_deadlines_in_flight_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(deadline_watch, "IN_FLIGHT_MAX", 2)
     watch, view = DeadlineWatch(), View(deadlines=[(900, 7, name) for name in "abc"])
     first = watch.step(0.0, 5000, view, OWNED)

@@ -1,4 +1,4 @@
-"""The loop around the ticker: what became of a proposal decides how soon it is made again."""
+"""The tick loop: the result of a proposal determines how soon it is repeated."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class OwnedState(State):
 
 
 class OneState:
-    """Implements StateSource over a State."""
+    """A StateSource with a single fake state."""
 
     def __init__(self, state: State) -> None:
         self.state = state
@@ -44,8 +44,8 @@ class OneState:
         yield self.state
 
 
-class MovedClock:
-    """Stands until it is moved."""
+class ManualClock:
+    """A clock that only advances when `passed_ms` is set."""
 
     def __init__(self) -> None:
         self.passed_ms = 0
@@ -59,11 +59,11 @@ class MovedClock:
     boottime = monotonic
 
 
-class AnsweringLog:
-    """Answers each proposal with the next of `answers`."""
+class ScriptedLog:
+    """A fake log that returns or raises the next of `responses` for each proposal."""
 
-    def __init__(self, *answers: PlainReply | NoQuorum) -> None:
-        self.answers = list(answers)
+    def __init__(self, *responses: PlainReply | NoQuorum) -> None:
+        self.responses = list(responses)
         self.proposed: list[str] = []
 
     async def propose(
@@ -72,21 +72,21 @@ class AnsweringLog:
         release = decode_command(command)
         assert isinstance(release, Release)
         self.proposed.append(release.run_id)
-        answer = self.answers.pop(0)
-        if isinstance(answer, NoQuorum):
-            raise answer
-        return encode_reply(answer)
+        response = self.responses.pop(0)
+        if isinstance(response, NoQuorum):
+            raise response
+        return encode_reply(response)
 
 
 async def run_step(loop: TickLoop) -> None:
-    """A step, and the answers to what it proposed."""
+    """Run one step and let its proposals complete."""
     loop.step()
     for _ in range(3):
         await asyncio.sleep(0)
 
 
 @pytest.mark.parametrize(
-    ("answer", "again_ms"),
+    ("response", "again_ms"),
     [
         (PlainReply(code="clock_off"), RETRY_MS),
         (NoQuorum("cut"), RETRY_MS),
@@ -94,12 +94,14 @@ async def run_step(loop: TickLoop) -> None:
         (PlainReply(), SETTLE_MS),
     ],
 )
-async def test_a_release_that_moved_nothing_is_made_again_soon(answer: PlainReply | NoQuorum, again_ms: int) -> None:
-    """A run whose release was refused for the clock stands where it stood: it waits a quarter of a second, no longer.
-    One that was answered otherwise has moved on, and is only read again in case this node's state lags."""
-    state, clock = OwnedState(), MovedClock()
+async def test_release_retry_delay_depends_on_the_result(response: PlainReply | NoQuorum, again_ms: int) -> None:
+    """A release that failed or was rejected for clock skew changed nothing, so it is retried soon.
+
+    After any other response the run has moved on, and the timer is ignored for longer in case the replica lags.
+    """
+    state, clock = OwnedState(), ManualClock()
     state.timers = [TimerDue(BEGIN_MS, 0, "r1", 1)]
-    log = AnsweringLog(answer, PlainReply())
+    log = ScriptedLog(response, PlainReply())
     loop = TickLoop(
         config=CONFIG,
         log=cast(Any, log),
@@ -110,7 +112,7 @@ async def test_a_release_that_moved_nothing_is_made_again_soon(answer: PlainRepl
         session=lambda: 1,
     )
     await run_step(loop)
-    await run_step(loop)  # takes the answer
+    await run_step(loop)  # Processes the response.
     clock.passed_ms = again_ms - 1
     await run_step(loop)
     assert log.proposed == ["r1"]

@@ -1,4 +1,4 @@
-"""The ticker: every tick of its buckets becomes one run (or part of one skip), whatever is lost, late or refused."""
+"""The ticker: every tick becomes one run or part of one skip, despite lost, late or rejected proposals."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def job_of(job_id: str, expression: str, *, version: int = 1, grace_s: float = 6
 
 
 class State:
-    """The due index, the timers and the jobs, as the state machine keeps them."""
+    """A fake of the state machine's jobs, `due` index and timers."""
 
     def __init__(self) -> None:
         self.jobs: dict[str, Job] = {}
@@ -134,13 +134,13 @@ def items_of(step: TickerStep) -> list[tuple[str, int]]:
     return [(item.job_id, item.expected_ms) for fire in step.fires for item in fire.items]
 
 
-def resolved(state: State, step: TickerStep) -> list[FireResult]:
+def apply_fires(state: State, step: TickerStep) -> list[FireResult]:
     return [FireResult(fire=fire, codes=state.apply(fire)) for fire in step.fires]
 
 
 @pytest.fixture
 def state() -> State:
-    """A job of every second and one of every hour, both due at the beginning."""
+    """An every-second job and an hourly job, both due at BEGIN_MS."""
     made = State()
     made.add(job_of("a", "@every 1s"), BEGIN_MS)
     made.add(job_of("b", "@every 1h"), BEGIN_MS)
@@ -150,7 +150,7 @@ def state() -> State:
 OWNED = {0: 1}
 
 
-def test_it_fires_what_is_due_within_the_look_ahead_and_nothing_before(state: State) -> None:
+def test_only_ticks_within_the_look_ahead_are_fired(state: State) -> None:
     one = ticker()
     assert items_of(one.step(BEGIN_MS - AHEAD_MS - 1, state, OWNED)) == []
     step = one.step(BEGIN_MS - AHEAD_MS, state, OWNED)
@@ -159,15 +159,15 @@ def test_it_fires_what_is_due_within_the_look_ahead_and_nothing_before(state: St
     assert [run.due_ms for run in runs] == [BEGIN_MS + 1000 * number for number in range(COVER_MS // 1000 + 1)]
 
 
-def test_nothing_is_proposed_twice_while_it_is_under_way(state: State) -> None:
+def test_tick_in_flight_is_not_proposed_twice(state: State) -> None:
     one = ticker()
     step = one.step(BEGIN_MS, state, OWNED)
     for later_ms in (0, 1500, 3000, 60_000):
         assert items_of(one.step(BEGIN_MS + later_ms, state, OWNED)) == []
-    assert items_of(one.step(BEGIN_MS + 60_001, state, OWNED, resolved(state, step))) == [("a", BEGIN_MS + 8000)]
+    assert items_of(one.step(BEGIN_MS + 60_001, state, OWNED, apply_fires(state, step))) == [("a", BEGIN_MS + 8000)]
 
 
-def test_an_accepted_tick_that_a_lagging_state_still_shows_is_left_alone_for_a_while(state: State) -> None:
+def test_accepted_tick_is_ignored_while_the_replica_lags(state: State) -> None:
     one = ticker()
     step = one.step(BEGIN_MS, state, OWNED)
     ok = FireResult(fire=step.fires[0], codes=("ok", "ok"))
@@ -177,7 +177,7 @@ def test_an_accepted_tick_that_a_lagging_state_still_shows_is_left_alone_for_a_w
 
 
 @pytest.mark.parametrize("codes", [("stale_epoch", "not_due"), ("stale_version", "stale_version"), None])
-def test_what_is_refused_or_lost_is_read_again_soon(state: State, codes: tuple[str, str] | None) -> None:
+def test_rejected_or_lost_fire_is_retried_soon(state: State, codes: tuple[str, str] | None) -> None:
     one = ticker()
     step = one.step(BEGIN_MS, state, OWNED)
     assert items_of(one.step(BEGIN_MS + 10, state, OWNED, [FireResult(fire=step.fires[0], codes=codes)])) == []
@@ -185,20 +185,20 @@ def test_what_is_refused_or_lost_is_read_again_soon(state: State, codes: tuple[s
     assert items_of(again) == [("a", BEGIN_MS), ("b", BEGIN_MS)]
 
 
-def test_buckets_of_others_are_passed_over_until_they_are_ours(state: State) -> None:
+def test_ticks_are_fired_only_in_owned_buckets(state: State) -> None:
     state.add(job_of("c", "@every 1h"), BEGIN_MS, bucket=1)
     one = ticker()
     assert ("c", BEGIN_MS) not in items_of(one.step(BEGIN_MS, state, OWNED))
     assert items_of(one.step(BEGIN_MS + 1, state, {0: 1, 1: 1}, [BucketsReassigned()])) == [("c", BEGIN_MS)]
 
 
-def test_without_buckets_it_does_nothing(state: State) -> None:
+def test_ticker_without_buckets_is_idle(state: State) -> None:
     step = ticker().step(BEGIN_MS, state, {})
     assert (step.fires, step.more) == ([], False)
 
 
-def test_a_job_that_appears_behind_the_reading_is_found_at_once_or_with_the_next_full_reading(state: State) -> None:
-    """(dkron#605)"""
+def test_tick_behind_the_scan_is_found_by_its_event_or_the_next_rescan(state: State) -> None:
+    """See dkron#605."""
     state.add(job_of("d", "@every 1h"), BEGIN_MS + 4000)
     for events in ([DueAdded(at_ms=BEGIN_MS + 100)], []):
         one = ticker()
@@ -211,8 +211,7 @@ def test_a_job_that_appears_behind_the_reading_is_found_at_once_or_with_the_next
         del state.due["c"]
 
 
-def test_the_cost_of_a_step_follows_what_is_due(state: State) -> None:
-    """(M22)"""
+def test_step_reads_no_jobs_that_are_not_due(state: State) -> None:
     for number in range(2000):
         state.add(job_of(f"far{number}", "@every 1h"), BEGIN_MS + 3_600_000)
     one = ticker()
@@ -223,8 +222,8 @@ def test_the_cost_of_a_step_follows_what_is_due(state: State) -> None:
     assert state.reads == 0
 
 
-def test_a_burst_is_packed_into_bounded_commands_a_few_at_a_time() -> None:
-    """(quartz#432, dkron#1322)"""
+def test_burst_is_split_into_bounded_commands() -> None:
+    """See quartz#432 and dkron#1322."""
     state = State()
     for number in range(10 * FIRE_ITEMS_MAX):
         state.add(job_of(f"j{number:05}", "@every 1h"), BEGIN_MS)
@@ -240,17 +239,15 @@ def test_a_burst_is_packed_into_bounded_commands_a_few_at_a_time() -> None:
 
 
 @pytest.mark.plants_bug
-def test_a_schedule_that_cannot_be_computed_costs_the_others_nothing(
-    state: State, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_invalid_schedule_does_not_affect_other_jobs(state: State, caplog: pytest.LogCaptureFixture) -> None:
     state.add(job_of("a0", "this is no schedule"), BEGIN_MS)
     one = ticker()
     assert items_of(one.step(BEGIN_MS, state, OWNED)) == [("a", BEGIN_MS), ("b", BEGIN_MS)]
     assert "job a0" in caplog.text
 
 
-def test_a_clock_that_is_set_back_stalls_nothing(state: State) -> None:
-    """(pg_cron#105)"""
+def test_clock_set_back_does_not_stall_the_ticker(state: State) -> None:
+    """See pg_cron#105."""
     one = ticker()
     step = one.step(BEGIN_MS, state, OWNED)
     one.step(BEGIN_MS + 10, state, OWNED, [FireResult(fire=step.fires[0], codes=("stale_epoch", "stale_epoch"))])
@@ -262,8 +259,8 @@ def test_a_clock_that_is_set_back_stalls_nothing(state: State) -> None:
 
 
 @pytest.mark.parametrize("off_ms", [CLOCK_SKEW_MAX_MS + 1, -CLOCK_SKEW_MAX_MS - 1, 31_536_000_000])
-def test_a_clock_that_is_off_proposes_nothing_and_waits(state: State, off_ms: int) -> None:
-    """It would be refused, again and again."""
+def test_ticker_proposes_nothing_while_its_clock_is_skewed(state: State, off_ms: int) -> None:
+    """The cluster would reject every proposal."""
     state.timers = [TimerDue(BEGIN_MS, 0, "r1", 1)]
     one = ticker()
     for passed_ms in range(0, 2000, 100):
@@ -276,8 +273,7 @@ def test_a_clock_that_is_off_proposes_nothing_and_waits(state: State, off_ms: in
     assert [release.run_id for release in step.releases] == ["r1"]
 
 
-def test_no_clock_alone_calls_a_tick_missed() -> None:
-    """Neither this node's, nor the others', which may not have been heard for a while."""
+def test_misfires_use_the_earlier_of_the_local_and_cluster_clocks() -> None:
     for own_ms, cluster_ms in ((10_000, 4_000), (4_000, 10_000)):
         state = State()
         state.add(job_of("a", "@every 1s", grace_s=0.0), BEGIN_MS)
@@ -288,18 +284,18 @@ def test_no_clock_alone_calls_a_tick_missed() -> None:
         assert fire.items[0].runs[0].due_ms == BEGIN_MS + 4_000
 
 
-def test_what_was_refused_for_the_clock_is_proposed_again_soon(state: State) -> None:
-    """The others have not been heard since an outage: they will be, in a moment."""
+def test_fire_rejected_for_clock_skew_is_retried_soon(state: State) -> None:
+    """After an outage, the cluster clock is stale until the other nodes renew."""
     one = ticker()
-    (refused,) = one.step(BEGIN_MS, state, OWNED).fires
+    (rejected,) = one.step(BEGIN_MS, state, OWNED).fires
     assert (
-        items_of(one.step(BEGIN_MS + 1, state, OWNED, [FireResult(fire=refused, codes=("clock_off", "clock_off"))]))
+        items_of(one.step(BEGIN_MS + 1, state, OWNED, [FireResult(fire=rejected, codes=("clock_off", "clock_off"))]))
         == []
     )
     assert items_of(one.step(BEGIN_MS + 1 + RETRY_MS, state, OWNED)) == [("a", BEGIN_MS), ("b", BEGIN_MS)]
 
 
-def test_timers_are_released_at_their_time_and_once() -> None:
+def test_timers_are_released_once_at_their_time() -> None:
     state = State()
     state.timers = [
         TimerDue(BEGIN_MS, 0, "r1", 1),
@@ -318,7 +314,7 @@ def test_timers_are_released_at_their_time_and_once() -> None:
     assert [release.run_id for release in one.step(BEGIN_MS + 6000 + RETRY_MS, state, OWNED).releases] == ["r1"]
 
 
-def test_releases_under_way_are_bounded() -> None:
+def test_releases_in_flight_are_bounded() -> None:
     state = State()
     state.timers = [TimerDue(BEGIN_MS, 0, f"r{number:03}", 1) for number in range(100)]
     one = ticker()
@@ -329,18 +325,17 @@ def test_releases_under_way_are_bounded() -> None:
 
 
 @pytest.mark.parametrize(("burst", "expected_s"), [(10, 5.0), (10_000, 5.5), (100_000, 32.5), (1_000_000, 60.0)])
-def test_the_look_ahead_stretches_with_what_is_coming(burst: int, expected_s: float) -> None:
-    """(M16)"""
+def test_look_ahead_grows_with_the_upcoming_burst(burst: int, expected_s: float) -> None:
 
-    class Coming:
+    class BurstView:
         def due_counts(self, from_ms: int, until_ms: int, *, window_ms: int, instants_max: int) -> dict[int, int]:
             return {BEGIN_MS + 30_000: burst}
 
-    assert LookAhead(CLUSTER).reach_ms(BEGIN_MS, Coming()) == expected_s * 1000
+    assert LookAhead(CLUSTER).reach_ms(BEGIN_MS, BurstView()) == expected_s * 1000
 
 
 class Outages(RuleBasedStateMachine):
-    """Two tickers that both own everything, on a state that may lag; answers are lost, late or refused; time jumps."""
+    """Two tickers that both own every bucket, with lost, late and rejected responses and jumps in time."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -353,7 +348,7 @@ class Outages(RuleBasedStateMachine):
             self.state.add(job, first_ms)
         self.first = {job_id: tick.due_ms for job_id, tick in self.state.due.items()}
         self.tickers = [ticker(), ticker()]
-        self.under_way: list[tuple[int, Fire]] = []
+        self.in_flight: list[tuple[int, Fire]] = []
 
     @staticmethod
     def schedule(job: Job):  # type: ignore[no-untyped-def]
@@ -363,17 +358,17 @@ class Outages(RuleBasedStateMachine):
     def step(self, which: int, ms: int) -> None:
         self.now_ms += ms
         step = self.tickers[which].step(self.now_ms, self.state, OWNED)
-        self.under_way += [(which, fire) for fire in step.fires]
+        self.in_flight += [(which, fire) for fire in step.fires]
 
     @rule(data=st.data(), fate=st.sampled_from(("resolved", "applied and lost", "lost")))
     def resolve(self, data: st.DataObject, fate: str) -> None:
-        if not self.under_way:
+        if not self.in_flight:
             return
-        which, fire = self.under_way.pop(data.draw(st.integers(0, len(self.under_way) - 1)))
+        which, fire = self.in_flight.pop(data.draw(st.integers(0, len(self.in_flight) - 1)))
         codes = self.state.apply(fire) if fate != "lost" else None
         fired = FireResult(fire=fire, codes=codes if fate == "resolved" else None)
         step = self.tickers[which].step(self.now_ms, self.state, OWNED, [fired])
-        self.under_way += [(which, fire) for fire in step.fires]
+        self.in_flight += [(which, fire) for fire in step.fires]
 
     @rule(s=st.integers(5, 7200))
     def outage(self, s: int) -> None:
@@ -390,14 +385,14 @@ class Outages(RuleBasedStateMachine):
             assert sorted(covered) == list(ticks)
 
     def teardown(self) -> None:
-        """When everything works again, no job is left behind."""
+        """Check that every job catches up once the faults stop."""
         for _ in range(100):
             self.now_ms += 100
             for which, one in enumerate(self.tickers):
-                fires = [fire for owner, fire in self.under_way if owner == which]
+                fires = [fire for owner, fire in self.in_flight if owner == which]
                 fired = [FireResult(fire=fire, codes=self.state.apply(fire)) for fire in fires]
-                self.under_way = [(owner, fire) for owner, fire in self.under_way if owner != which]
-                self.under_way += [(which, fire) for fire in one.step(self.now_ms, self.state, OWNED, fired).fires]
+                self.in_flight = [(owner, fire) for owner, fire in self.in_flight if owner != which]
+                self.in_flight += [(which, fire) for fire in one.step(self.now_ms, self.state, OWNED, fired).fires]
         assert min(tick.due_ms for tick in self.state.due.values()) > self.now_ms + AHEAD_MS - 200
 
 

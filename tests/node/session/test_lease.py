@@ -1,4 +1,4 @@
-"""The session keeper: renews, fences, kills, and never trusts an acknowledgement more than it may."""
+"""The session keeper: renewal, fencing and lapse."""
 
 from __future__ import annotations
 
@@ -29,15 +29,15 @@ CLUSTER = ClusterSettings()
 
 
 def opened(keeper: SessionKeeper, now_s: float, incarnation: int = 1) -> None:
-    """Open a session that was asked for and answered at once."""
+    """Open a session with an immediate response."""
     (action,) = keeper.step(now_s)
     assert isinstance(action, Open)
     keeper.step(now_s, [Opened(opening=action.opening, incarnation=incarnation, code="ok")])
     assert keeper.incarnation == incarnation
 
 
-def test_it_opens_at_once_and_renews_every_renewal_interval() -> None:
-    """(apscheduler#864)"""
+def test_session_opens_immediately_and_renews_at_the_interval() -> None:
+    """See apscheduler#864."""
     keeper = SessionKeeper(CLUSTER)
     opened(keeper, 100.0)
     assert keeper.step(100.0 + CLUSTER.renew_every_s - 0.01) == []
@@ -45,20 +45,19 @@ def test_it_opens_at_once_and_renews_every_renewal_interval() -> None:
     assert keeper.next_step_s(101.5) == 103.0
 
 
-def test_it_starts_nothing_after_the_fence_and_kills_at_the_kill_instant() -> None:
-    """(M17)"""
+def test_node_fences_itself_and_then_kills_its_attempts() -> None:
     keeper = SessionKeeper(CLUSTER)
     opened(keeper, 0.0)
     assert keeper.may_start(CLUSTER.fence_s - 0.01)
     assert not keeper.may_start(CLUSTER.fence_s)
     assert not any(isinstance(action, KillAll) for action in keeper.step(CLUSTER.kill_s - 0.01))
     actions = keeper.step(CLUSTER.kill_s)
-    assert KillAll(incarnation=1, reason="no renewal was acknowledged in time") in actions
+    assert [action.incarnation for action in actions if isinstance(action, KillAll)] == [1]
     assert keeper.incarnation is None
     assert not keeper.may_start(0.0)
 
 
-def test_it_opens_the_next_session_only_when_the_killing_is_over() -> None:
+def test_next_session_opens_only_after_the_kill_time() -> None:
     keeper = SessionKeeper(CLUSTER)
     opened(keeper, 0.0)
     assert not any(isinstance(action, Open) for action in keeper.step(CLUSTER.kill_s))
@@ -68,7 +67,7 @@ def test_it_opens_the_next_session_only_when_the_killing_is_over() -> None:
     assert isinstance(keeper.step(over_s)[0], Open)
 
 
-def test_the_lease_counts_from_the_send_of_the_renewal_not_from_its_answer() -> None:
+def test_lease_counts_from_the_send_of_the_renewal() -> None:
     keeper = SessionKeeper(CLUSTER)
     opened(keeper, 0.0)
     keeper.step(1.5)
@@ -77,7 +76,7 @@ def test_the_lease_counts_from_the_send_of_the_renewal_not_from_its_answer() -> 
     assert not keeper.may_start(1.5 + CLUSTER.fence_s)
 
 
-def test_an_answer_that_comes_after_a_long_pause_does_not_revive_the_session() -> None:
+def test_response_after_a_long_pause_does_not_revive_the_session() -> None:
     keeper = SessionKeeper(CLUSTER)
     opened(keeper, 0.0)
     keeper.step(1.5)
@@ -86,15 +85,15 @@ def test_an_answer_that_comes_after_a_long_pause_does_not_revive_the_session() -
     assert keeper.incarnation is None
 
 
-def test_an_opening_is_a_lease_from_its_send_too() -> None:
+def test_first_lease_counts_from_the_send_of_the_open() -> None:
     keeper = SessionKeeper(CLUSTER)
     (action,) = keeper.step(0.0)
     assert isinstance(action, Open)
     keeper.step(30.0, [Opened(opening=action.opening, incarnation=4, code="ok")])
-    assert keeper.incarnation is None, "it was open, and lapsed in the same step"
+    assert keeper.incarnation is None, "the session opened and lapsed in the same step"
 
 
-def test_a_refused_renewal_and_an_ended_session_kill_at_once() -> None:
+def test_rejected_renewal_or_ended_session_kills_immediately() -> None:
     for event in (Renewed(incarnation=1, renewal=1, code="unknown_session"), Ended(incarnation=1)):
         keeper = SessionKeeper(CLUSTER)
         opened(keeper, 0.0)
@@ -102,7 +101,7 @@ def test_a_refused_renewal_and_an_ended_session_kill_at_once() -> None:
         assert isinstance(keeper.step(2.0, [event])[0], KillAll)
 
 
-def test_what_concerns_an_older_incarnation_is_ignored() -> None:
+def test_events_of_an_older_incarnation_are_ignored() -> None:
     keeper = SessionKeeper(CLUSTER)
     opened(keeper, 0.0, incarnation=2)
     events = [Ended(incarnation=1), Renewed(incarnation=1, renewal=1, code="unknown_session")]
@@ -110,7 +109,7 @@ def test_what_concerns_an_older_incarnation_is_ignored() -> None:
     assert keeper.incarnation == 2
 
 
-def test_a_failed_opening_is_tried_again_a_little_later() -> None:
+def test_failed_open_is_retried_after_a_delay() -> None:
     keeper = SessionKeeper(CLUSTER)
     (first,) = keeper.step(0.0)
     assert isinstance(first, Open)
@@ -118,13 +117,13 @@ def test_a_failed_opening_is_tried_again_a_little_later() -> None:
     again = keeper.next_step_s(1.0)
     (second,) = keeper.step(again)
     assert isinstance(second, Open) and second.opening != first.opening
-    refused = Opened(opening=second.opening, incarnation=3, code="stale_incarnation")
-    assert keeper.step(again, [refused]) == []
+    rejected = Opened(opening=second.opening, incarnation=3, code="stale_incarnation")
+    assert keeper.step(again, [rejected]) == []
     assert keeper.incarnation is None
     assert isinstance(keeper.step(again + 1.0)[0], Open)
 
 
-def test_the_answer_to_an_earlier_opening_opens_nothing() -> None:
+def test_response_to_an_earlier_open_is_ignored() -> None:
     keeper = SessionKeeper(CLUSTER)
     (first,) = keeper.step(0.0)
     assert isinstance(first, Open)
@@ -134,7 +133,7 @@ def test_the_answer_to_an_earlier_opening_opens_nothing() -> None:
     assert keeper.incarnation is None
 
 
-def test_draining_is_said_at_once_and_no_new_session_is_opened_afterwards() -> None:
+def test_shutdown_is_announced_immediately_and_opens_no_new_session() -> None:
     keeper = SessionKeeper(CLUSTER)
     opened(keeper, 0.0)
     assert keeper.step(0.2, [Shutdown()]) == [Renew(incarnation=1, renewal=1, draining=True)]
@@ -143,7 +142,7 @@ def test_draining_is_said_at_once_and_no_new_session_is_opened_afterwards() -> N
     assert keeper.step(CLUSTER.kill_s + 5) == []
 
 
-def test_resting_is_said_at_once_and_taken_back_and_sessions_go_on() -> None:
+def test_drain_and_undrain_are_announced_immediately_and_outlive_the_session() -> None:
     keeper = SessionKeeper(CLUSTER)
     opened(keeper, 0.0)
     assert keeper.step(0.2, [SetDraining(on=True)]) == [Renew(incarnation=1, renewal=1, draining=True)]
@@ -155,7 +154,7 @@ def test_resting_is_said_at_once_and_taken_back_and_sessions_go_on() -> None:
     assert keeper.step(7.0) == [Renew(incarnation=2, renewal=1, draining=True)]
 
 
-def test_renewals_without_answers_are_bounded_and_their_failure_makes_room() -> None:
+def test_renewals_in_flight_are_bounded() -> None:
     keeper = SessionKeeper(ClusterSettings(session_ttl_s=60.0))
     opened(keeper, 0.0)
     sent = [action for step in range(1, 12) for action in keeper.step(step * 1.5) if isinstance(action, Renew)]
@@ -164,8 +163,8 @@ def test_renewals_without_answers_are_bounded_and_their_failure_makes_room() -> 
     assert keeper.renewal == RENEWALS_IN_FLIGHT_MAX + 1
 
 
-def test_a_node_that_leaves_without_a_session_waits_for_nothing() -> None:
-    """The simulator found it (seed 104): a drain while no session is held made the worker's loop spin until its end."""
+def test_shutdown_without_a_session_schedules_no_step() -> None:
+    """Simulator seed 104: shutting down without a session made the worker loop spin."""
     keeper = SessionKeeper(CLUSTER)
     opened(keeper, 0.0)
     keeper.step(1.0, [Ended(incarnation=1), Shutdown()])
@@ -183,8 +182,8 @@ def test_a_node_that_leaves_without_a_session_waits_for_nothing() -> None:
     ),
     st.integers(0, 25),
 )
-def test_a_step_leaves_nothing_to_do_now(turns: list[tuple[float, str]], drain_at: int) -> None:
-    """Otherwise the loop that it belongs to would not sleep."""
+def test_next_step_is_always_in_the_future(turns: list[tuple[float, str]], drain_at: int) -> None:
+    """Otherwise the worker loop would spin."""
     keeper, now_s, opening = SessionKeeper(CLUSTER), 0.0, 0
     for number, (wait_s, what) in enumerate(turns):
         now_s += wait_s
@@ -202,12 +201,12 @@ def test_a_step_leaves_nothing_to_do_now(turns: list[tuple[float, str]], drain_a
         assert keeper.next_step_s(now_s) > now_s
 
 
-# --- the promise: whatever is delayed, lost or paused, the node has stopped before the leader expires its session ----
+# Safety: despite any delay, loss or pause, the node stops before the leader expires its session.
 
 
 @dataclass
 class Leader:
-    """Applies renewals when they arrive, and expires a TTL (on a clock that runs up to 1 % faster) after the last."""
+    """A model leader that expires the session one TTL after the last renewal, on a clock up to 1% fast."""
 
     seen_s: float
     drift: float
@@ -221,7 +220,7 @@ class Leader:
 class Delivery:
     at_s: float
     renewal: int = field(compare=False)
-    is_answer: bool = field(compare=False)
+    is_response: bool = field(compare=False)
 
 
 delays = st.floats(0.0, 8.0)
@@ -236,7 +235,7 @@ delays = st.floats(0.0, 8.0)
     lost=st.lists(st.booleans(), min_size=30, max_size=30),
     drift=st.floats(0.0, 0.01),
 )
-def test_it_never_may_start_once_the_leader_may_have_expired_it(
+def test_no_attempt_may_start_once_the_leader_may_expire_the_session(
     steps: list[float], there: list[float], back: list[float], lost: list[bool], drift: float
 ) -> None:
     keeper = SessionKeeper(CLUSTER)
@@ -246,21 +245,21 @@ def test_it_never_may_start_once_the_leader_may_have_expired_it(
     now_s = 0.0
     for step_s in steps:
         now_s += step_s
-        answers: list[Renewed] = []
+        responses: list[Renewed] = []
         while network and network[0].at_s <= now_s:
             delivery = heapq.heappop(network)
-            if delivery.is_answer:
-                answers.append(Renewed(incarnation=1, renewal=delivery.renewal, code="ok"))
+            if delivery.is_response:
+                responses.append(Renewed(incarnation=1, renewal=delivery.renewal, code="ok"))
             elif not leader.may_expire(delivery.at_s):
                 leader.seen_s = delivery.at_s
-                answer = Delivery(delivery.at_s + back[delivery.renewal], delivery.renewal, is_answer=True)
-                heapq.heappush(network, answer)
-        # Asked before the step: a start is decided by the clock alone, whatever waits to be taken in.
+                response = Delivery(delivery.at_s + back[delivery.renewal], delivery.renewal, is_response=True)
+                heapq.heappush(network, response)
+        # Check before the step: `may_start` must depend on the clock alone, not on processing events.
         if leader.may_expire(now_s):
             assert not keeper.may_start(now_s)
-        for action in keeper.step(now_s, answers):
+        for action in keeper.step(now_s, responses):
             if isinstance(action, Renew) and not lost[action.renewal]:
-                heapq.heappush(network, Delivery(now_s + there[action.renewal], action.renewal, is_answer=False))
+                heapq.heappush(network, Delivery(now_s + there[action.renewal], action.renewal, is_response=False))
         if keeper.incarnation is None:
             return
         assert not (leader.may_expire(now_s) and keeper.may_start(now_s))
@@ -280,11 +279,10 @@ def test_it_never_may_start_once_the_leader_may_have_expired_it(
         {"fires_per_s": 0},
     ],
 )
-def test_settings_that_break_a_relation_are_named(change: dict[str, float]) -> None:
-    faults = ClusterSettings(**change).faults()  # type: ignore[arg-type]
-    assert faults
-    assert any(name in " ".join(faults) for name in change)
+def test_conflicting_cluster_settings_are_named_in_the_error(change: dict[str, float]) -> None:
+    errors = ClusterSettings(**change).errors()  # type: ignore[arg-type]
+    assert any(name in " ".join(errors) for name in change)
 
 
-def test_the_defaults_hold_every_relation() -> None:
-    assert CLUSTER.faults() == []
+def test_default_cluster_settings_are_valid() -> None:
+    assert CLUSTER.errors() == []

@@ -1,4 +1,4 @@
-"""How old a local read may be is proved by read barriers."""
+"""The quorum probe and the staleness bound of local reads."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.node.worker.test_attempts import Clock
 
 
 class Log:
-    """Each barrier takes a second of the clock."""
+    """A fake log whose read barriers take one second."""
 
     def __init__(self, clock: Clock, *errors: LogError | None) -> None:
         self.clock = clock
@@ -28,7 +28,7 @@ class Log:
         return 7
 
 
-async def test_staleness_counts_from_when_the_barrier_was_asked_for() -> None:
+async def test_staleness_counts_from_the_barrier_request() -> None:
     clock = Clock()
     probe = QuorumProbe(Log(clock), clock, every_s=1.0)  # type: ignore[arg-type]
     assert probe.stale_s == float("inf")
@@ -38,7 +38,7 @@ async def test_staleness_counts_from_when_the_barrier_was_asked_for() -> None:
     assert probe.stale_s == 4.0
 
 
-async def test_a_barrier_that_failed_proves_nothing() -> None:
+async def test_failed_barrier_does_not_reset_staleness() -> None:
     clock = Clock()
     probe = QuorumProbe(Log(clock, None, NoQuorum()), clock, every_s=1.0)  # type: ignore[arg-type]
     await probe.barrier(5.0)
@@ -47,7 +47,7 @@ async def test_a_barrier_that_failed_proves_nothing() -> None:
     assert probe.stale_s == 2.0
 
 
-async def test_the_probe_goes_on_without_a_majority_and_ends_with_the_log(caplog: pytest.LogCaptureFixture) -> None:
+async def test_probe_continues_without_quorum_and_stops_when_the_log_closes(caplog: pytest.LogCaptureFixture) -> None:
     clock = Clock()
     log = Log(clock, NoQuorum("no majority here"), None, LogClosed())
     probe = QuorumProbe(log, clock, every_s=0.0)  # type: ignore[arg-type]
@@ -57,15 +57,15 @@ async def test_the_probe_goes_on_without_a_majority_and_ends_with_the_log(caplog
     assert "no majority here" in caplog.text
 
 
-async def test_a_node_without_a_majority_is_not_silent_for_so_long_that_it_seems_to_hang(
+async def test_probe_without_quorum_is_frequent_enough_not_to_look_hung(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Elected when the majority is back, it would hand over at once (simulator seed 532)."""
-    clock, asked_s = Clock(), list[float]()
+    """Simulator seed 532: a node that looks hung transfers leadership as soon as it is elected."""
+    clock, requested_s = Clock(), list[float]()
 
     class Waiting(Log):
         async def read_index(self, *, timeout_s: float = 5.0) -> int:
-            asked_s.append(clock.now_s)
+            requested_s.append(clock.now_s)
             clock.now_s += timeout_s
             return await super().read_index(timeout_s=timeout_s)
 
@@ -76,6 +76,6 @@ async def test_a_node_without_a_majority_is_not_silent_for_so_long_that_it_seems
     log = Waiting(clock, *(NoQuorum() for _ in range(5)), LogClosed())
     every_s = NodeConfig(node="n1", http="n1:80", raft="n1:81").quorum_probe_every_s
     await QuorumProbe(log, clock, every_s=every_s).run()  # type: ignore[arg-type]
-    gaps_s = [later - earlier - 1 for earlier, later in pairwise(asked_s)]
+    gaps_s = [later - earlier - 1 for earlier, later in pairwise(requested_s)]
     assert len(gaps_s) == 5
     assert max(gaps_s) < CLIENT_SILENCE_S

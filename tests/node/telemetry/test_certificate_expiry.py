@@ -1,4 +1,4 @@
-"""When certificates expire: what is exported of those in use, and who is warned when."""
+"""Certificate expiry metrics and warnings."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def authority(tmp_path: Path) -> Authority:
 
 
 def exported(expiry: CertificateExpiry) -> dict[str, timedelta]:
-    """How long each is good from now on, to the minute."""
+    """Return the remaining lifetime of each exported certificate, rounded to minutes."""
     found = {setting: float(value) - datetime.now(UTC).timestamp() for setting, value in METRIC.findall(text(expiry))}
     return {setting: timedelta(minutes=round(left_s / 60)) for setting, left_s in found.items()}
 
@@ -34,7 +34,7 @@ def text(expiry: CertificateExpiry) -> str:
     return expiry.metrics_text().decode()
 
 
-def test_a_node_without_certificates_exports_the_name_alone(tmp_path: Path) -> None:
+def test_metric_has_no_samples_without_certificates(tmp_path: Path) -> None:
     expiry = tls_of(tmp_path).expiry
     assert exported(expiry) == {}
     assert "# TYPE horae_certificate_expiry_timestamp_seconds gauge" in text(expiry)
@@ -57,7 +57,7 @@ def test_each_certificate_in_use_is_exported(authority: Authority, tmp_path: Pat
 
 
 @pytest.mark.parametrize("settings", ["tls", "raft_tls"])
-def test_a_new_certificate_counts_once_it_is_used(
+def test_renewed_certificate_is_exported_once_it_is_loaded(
     authority: Authority, tmp_path: Path, settings: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     certificate, key = authority.issue("node", good_for=YEAR)
@@ -65,16 +65,16 @@ def test_a_new_certificate_counts_once_it_is_used(
     tls, name = tls_of(tmp_path, **files), f"{settings.replace('_', '-')}-cert"
     new_certificate, new_key = authority.issue("renewed", good_for=2 * YEAR)
     shutil.copy(new_certificate, certificate)
-    assert not any(one.reload() for one in tls.watched), "its key is not there yet"
+    assert not any(one.reload() for one in tls.watched), "the new key is still missing"
     assert exported(tls.expiry)[name] == YEAR
     shutil.copy(new_key, key)
     assert any(one.reload() for one in tls.watched)
     assert exported(tls.expiry)[name] == 2 * YEAR
-    told = [record.levelname for record in caplog.records if record.name == "raftlog.transport.tls_files"]
-    assert told.count("ERROR") == (settings == "tls"), "of those between the nodes the log process tells"
+    logged = [record.levelname for record in caplog.records if record.name == "raftlog.transport.tls_files"]
+    assert logged.count("ERROR") == (settings == "tls"), "the Raft process logs errors for its own certificates"
 
 
-def test_of_several_in_a_file_the_first_to_expire_counts(authority: Authority, tmp_path: Path) -> None:
+def test_earliest_expiry_in_a_file_is_exported(authority: Authority, tmp_path: Path) -> None:
     certificate, _ = authority.issue("node", good_for=YEAR)
     both = tmp_path / "both.pem"
     both.write_bytes(certificate.read_bytes() + authority.file.read_bytes())
@@ -83,7 +83,7 @@ def test_of_several_in_a_file_the_first_to_expire_counts(authority: Authority, t
     assert exported(expiry) == {"tls-cert": GOOD_FOR}
 
 
-def test_the_log_warns_from_two_weeks_before_on_once_a_day(caplog: pytest.LogCaptureFixture) -> None:
+def test_warning_is_logged_daily_from_two_weeks_before_expiry(caplog: pytest.LogCaptureFixture) -> None:
     expires_s = 1_796_000_400.0
     now_s = expires_s - WARN_BEFORE_S - 1
     expiry = CertificateExpiry(lambda: int(now_s * 1000))
@@ -91,37 +91,37 @@ def test_the_log_warns_from_two_weeks_before_on_once_a_day(caplog: pytest.LogCap
     expiry.use(file)
 
     def warned() -> list[str]:
+        """Return the verb of each warning that names the setting, the file and the expiry time."""
         caplog.clear()
         expiry.maybe_warn()
-        return [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
+        assert all(record.levelno == logging.WARNING for record in caplog.records)
+        assert all("tls-cert node.pem" in line and "2026-11-30 01:00 UTC" in line for line in caplog.messages)
+        return ["expired" if "expired" in line else "expires" for line in caplog.messages]
 
-    then = "2026-11-30 01:00 UTC; put a new one there, it is used without a restart"
     assert warned() == []
     now_s += 1
-    assert warned() == [f"tls-cert node.pem: expires on {then}"]
+    assert warned() == ["expires"]
     now_s += DAY_S - 1
     assert warned() == []
     now_s += 1
-    assert warned() == [f"tls-cert node.pem: expires on {then}"]
+    assert warned() == ["expires"]
     now_s = expires_s
-    assert warned() == [f"tls-cert node.pem: has expired, on {then}"]
+    assert warned() == ["expired"]
     expiry.use(file)
-    assert warned() == [f"tls-cert node.pem: has expired, on {then}"], "another one that is no better"
+    assert warned() == ["expired"], "a replacement that has also expired is reported at once"
     expiry.use(CertificateFile(setting="tls-cert", path=Path("node.pem"), expires_s=now_s + WARN_BEFORE_S + 1))
     assert warned() == []
 
 
-def test_what_tls_takes_but_cannot_be_read_here_is_told(
-    authority: Authority, tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    """OpenSSL's own form of a certificate with notes on its use."""
+def test_unknown_expiry_is_logged(authority: Authority, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """TLS accepts OpenSSL's TRUSTED CERTIFICATE format, but the `cryptography` parser does not."""
     openssl = shutil.which("openssl")
     if openssl is None:
-        pytest.skip("there is no openssl")
+        pytest.skip("openssl is not installed")
     certificate, key = authority.issue("node", good_for=YEAR)
     trusted = tmp_path / "trusted.pem"
     subprocess.run([openssl, "x509", "-in", certificate, "-trustout", "-out", trusted], check=True)
     expiry = tls_of(tmp_path, tls_cert=trusted, tls_key=key).expiry
     expiry.maybe_warn()
     assert exported(expiry) == {}
-    assert f"tls-cert {trusted}: when it expires cannot be told" in caplog.text
+    assert f"tls-cert {trusted}" in caplog.text

@@ -1,4 +1,4 @@
-"""What a process says on standard error."""
+"""Text and JSON log output."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ LEVELS = frozenset({"debug", "info", "warning", "error", "exception", "critical"
 
 
 @pytest.fixture(autouse=True)
-def as_before() -> Iterator[None]:
+def restore_logging() -> Iterator[None]:
     root = logging.getLogger()
     handlers, level = root.handlers[:], root.level
     yield
@@ -27,7 +27,7 @@ def as_before() -> Iterator[None]:
     root.setLevel(level)
 
 
-def test_text_names_the_node(capsys: pytest.CaptureFixture[str]) -> None:
+def test_text_format_includes_the_node(capsys: pytest.CaptureFixture[str]) -> None:
     set_up_logging(node="n7", level="info", log_format="text")
     logging.getLogger("a.b").info("hello %s", "you")
     logging.getLogger("a.b").debug("not this")
@@ -35,7 +35,7 @@ def test_text_names_the_node(capsys: pytest.CaptureFixture[str]) -> None:
     assert line.endswith("INFO    n7 a.b: hello you")
 
 
-def test_json_is_one_object_a_line_with_the_exception_in_it(capsys: pytest.CaptureFixture[str]) -> None:
+def test_json_format_is_one_line_including_the_exception(capsys: pytest.CaptureFixture[str]) -> None:
     set_up_logging(node="n7", level="warning", log_format="json")
     try:
         raise ValueError("why")
@@ -47,7 +47,7 @@ def test_json_is_one_object_a_line_with_the_exception_in_it(capsys: pytest.Captu
     assert "ValueError: why" in record["exception"]
 
 
-def test_what_a_line_is_about_is_a_field_of_its_own(capsys: pytest.CaptureFixture[str]) -> None:
+def test_extra_values_become_json_fields(capsys: pytest.CaptureFixture[str]) -> None:
     set_up_logging(node="n7", level="info", log_format="json")
     fields = {"run_id": "r", "attempt": 2, "path": Path("/p"), "time": "never"}
     logging.getLogger("a").info("run %s", "r", extra=fields)
@@ -57,9 +57,8 @@ def test_what_a_line_is_about_is_a_field_of_its_own(capsys: pytest.CaptureFixtur
     assert record["time"] != "never"
 
 
-def test_every_line_about_a_run_has_its_id_as_a_field() -> None:
-    """Whoever logs a run's id gives it as a field, too."""
-    found, forgotten = 0, []
+def test_every_log_call_about_a_run_passes_run_id_as_a_field() -> None:
+    found, missing = 0, []
     for file in sorted(
         path for part in ("node", "httpapi", "executor", "horae") for path in (ROOT / part).rglob("*.py")
     ):
@@ -67,8 +66,8 @@ def test_every_line_about_a_run_has_its_id_as_a_field() -> None:
             assert isinstance(call, ast.Call)
             found += 1
             if all(keyword.arg != "extra" for keyword in call.keywords):
-                forgotten.append(f"{file.relative_to(ROOT)}:{call.lineno}")
-    assert forgotten == [], 'say extra={"run_id": …}'
+                missing.append(f"{file.relative_to(ROOT)}:{call.lineno}")
+    assert missing == [], 'add extra={"run_id": …}'
     assert found > 8
 
 
@@ -83,7 +82,7 @@ def _logs_a_run(node: ast.AST) -> bool:
 
 
 @pytest.mark.slow
-async def test_attempts_are_logged_as_they_begin_and_end(live: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
+async def test_attempt_start_and_finish_are_logged(live: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG, logger="node.worker.worker")
     run_ids = []
     for name, target in (("a", NoopTarget()), ("b", HttpTarget(url="http://127.0.0.1:1/"))):
@@ -92,7 +91,7 @@ async def test_attempts_are_logged_as_they_begin_and_end(live: LiveNode, caplog:
         run_ids.append(run.run_id)
         await live.wait_for_run(run, RunState.SUCCEEDED if name == "a" else RunState.DEAD)
     lines = [vars(one) for one in caplog.records if one.name == "node.worker.worker" and hasattr(one, "run_id")]
-    told = [(one["run_id"], one["attempt"], one.get("outcome")) for one in lines]
+    logged = [(one["run_id"], one["attempt"], one.get("outcome")) for one in lines]
     succeeded, dead = run_ids
     expected = [(succeeded, 1, None), (succeeded, 1, "succeeded"), (dead, 1, None), (dead, 1, "failed")]
-    assert [one for one in told if one[0] in run_ids] == expected
+    assert [one for one in logged if one[0] in run_ids] == expected

@@ -1,4 +1,4 @@
-"""The lag of the event loop is seen, and forgotten in time."""
+"""Event loop lag measurement."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class FakeClock:
         return self.now_s
 
 
-def test_the_worst_lag_is_kept_over_one_turn_and_then_forgotten() -> None:
+def test_worst_lag_is_kept_for_two_windows() -> None:
     clock = FakeClock()
     lag = LoopLag(clock)
     lag.observe(0.4)
@@ -30,24 +30,24 @@ def test_the_worst_lag_is_kept_over_one_turn_and_then_forgotten() -> None:
     assert lag.worst_s == 0.2
 
 
-class Watched(LoopLag):
-    """Says when it has looked."""
+class SignallingLag(LoopLag):
+    """A LoopLag that signals its first sample."""
 
     def __init__(self, clock: FakeClock) -> None:
         super().__init__(clock)
-        self.looked = asyncio.Event()
+        self.sampled = asyncio.Event()
 
     def observe(self, lag_s: float) -> None:
         super().observe(lag_s)
-        self.looked.set()
+        self.sampled.set()
 
 
-async def test_a_loop_that_is_held_up_shows() -> None:
+async def test_blocked_event_loop_is_measured() -> None:
     clock = FakeClock()
-    lag = Watched(clock)
+    lag = SignallingLag(clock)
     watching = asyncio.create_task(lag.run())
     asyncio.get_running_loop().call_soon(setattr, clock, "now_s", clock.now_s + SAMPLE_EVERY_S + 0.4)
     async with asyncio.timeout(5):
-        await lag.looked.wait()
+        await lag.sampled.wait()
     watching.cancel()
     assert lag.worst_s == pytest.approx(0.4)

@@ -1,4 +1,4 @@
-"""Attempts: within the slots, in order, only while the session holds, killed without a report."""
+"""Running attempts: slots, ordering, fencing, stopping and killing."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ DONE = Outcome(kind=OutcomeKind.SUCCEEDED)
 
 
 @dataclass
-class Told:
-    """An AttemptSink that remembers."""
+class RecordingSink:
+    """An AttemptSink that records its calls."""
 
     intents: list[str] = field(default_factory=list)
     began: list[str] = field(default_factory=list)
@@ -38,11 +38,11 @@ class Told:
     outputs: list[tuple[str, bytes]] = field(default_factory=list)
     log_bytes: list[int | None] = field(default_factory=list)
 
-    def commit_start(self, work: ClaimedAttempt) -> None:
-        self.intents.append(work.claim.run_id)
+    def commit_start(self, attempt: ClaimedAttempt) -> None:
+        self.intents.append(attempt.claim.run_id)
 
-    def started(self, work: ClaimedAttempt, started_ms: int) -> None:
-        self.began.append(work.claim.run_id)
+    def started(self, attempt: ClaimedAttempt, started_ms: int) -> None:
+        self.began.append(attempt.claim.run_id)
 
     def crashed(self, claim: RunClaimed, error: Exception) -> None:
         self.finished.append((claim.run_id, OutcomeKind.FAILED))
@@ -50,8 +50,8 @@ class Told:
     def still_running(self, team: str, start: Start) -> None:
         self.lasted.append(start)
 
-    def open_log(self, work: ClaimedAttempt) -> LiveLog:
-        return LiveLog(work.claim.run_id, work.claim.attempt, LiveFiles(Path("/nowhere"), "x"))
+    def open_log(self, attempt: ClaimedAttempt) -> LiveLog:
+        return LiveLog(attempt.claim.run_id, attempt.claim.attempt, LiveFiles(Path("/nowhere"), "x"))
 
     def close_log(self, log: LiveLog) -> int | None:
         log.end()
@@ -59,15 +59,15 @@ class Told:
         return log.total_bytes or None
 
     def ended(
-        self, work: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
+        self, attempt: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
     ) -> None:
-        self.finished.append((work.claim.run_id, outcome.kind))
+        self.finished.append((attempt.claim.run_id, outcome.kind))
         self.log_bytes.append(log_bytes)
 
 
 @dataclass
-class Gate:
-    """An executor whose attempts end when the test says so."""
+class GatedExecutor:
+    """An executor whose attempts finish when the test calls `let`."""
 
     open: dict[str, asyncio.Event] = field(default_factory=dict)
     killed: list[str] = field(default_factory=list)
@@ -111,7 +111,7 @@ async def settle() -> None:
         await asyncio.sleep(0)
 
 
-def work(run_id: str, target: Target | None = None, *, priority: int = 5, session: int = 1) -> ClaimedAttempt:
+def claimed(run_id: str, target: Target | None = None, *, priority: int = 5, session: int = 1) -> ClaimedAttempt:
     job = Job(job_id="j", name="a", team="t", target=target or HttpTarget(url="http://a/"), created_ms=0, updated_ms=0)
     kind = str((target or HttpTarget(url="http://a/")).__struct_config__.tag)
     one = claim(run_id, priority=priority, session=session)
@@ -125,257 +125,260 @@ def limited(one: ClaimedAttempt, start_by_ms: int) -> ClaimedAttempt:
 
 
 @dataclass
-class Bench:
+class Harness:
     attempts: Attempts
-    told: Told
-    gate: Gate
+    sink: RecordingSink
+    gate: GatedExecutor
     clock: Clock
     holds: list[bool]
 
 
 @pytest.fixture
-def bench() -> Bench:
-    """Two slots; `holds[0]` is whether the session holds."""
-    told, gate, clock, holds = Told(), Gate(), Clock(), [True]
+def harness() -> Harness:
+    """Attempts with two slots. `holds[0]` controls whether the lease holds."""
+    sink, gate, clock, holds = RecordingSink(), GatedExecutor(), Clock(), [True]
     attempts = Attempts(
         slots=2,
         kind_slots={"container": 1},
         start_report_after_s=1.0,
         clock=clock,
         executors={"http": gate, "container": gate, "noop": NoopExecutor()},
-        sink=told,
+        sink=sink,
         may_start=lambda: holds[0],
         secrets=NO_SECRETS,
     )
-    return Bench(attempts, told, gate, clock, holds)
+    return Harness(attempts, sink, gate, clock, holds)
 
 
-async def test_no_more_run_at_once_than_there_are_slots_and_the_highest_priority_is_next(bench: Bench) -> None:
-    bench.attempts.take([work("a"), work("b"), work("c", priority=1), work("d", priority=9)])
-    bench.attempts.step()
+async def test_attempts_are_limited_by_slots_and_start_by_priority(harness: Harness) -> None:
+    harness.attempts.take([claimed("a"), claimed("b"), claimed("c", priority=1), claimed("d", priority=9)])
+    harness.attempts.step()
     await settle()
-    assert bench.told.began == ["d", "a"]
-    assert (len(bench.attempts), bench.attempts.waiting) == (2, 2)
-    assert bench.attempts.running_by_kind() == {"http": 2, "container": 0, "noop": 0}
-    await bench.gate.let("a")
-    bench.attempts.step()
-    assert bench.told.began == ["d", "a", "b"]
-    assert bench.told.finished == [("a", OutcomeKind.SUCCEEDED)]
+    assert harness.sink.began == ["d", "a"]
+    assert (len(harness.attempts), harness.attempts.waiting) == (2, 2)
+    assert harness.attempts.running_by_kind() == {"http": 2, "container": 0, "noop": 0}
+    await harness.gate.let("a")
+    harness.attempts.step()
+    assert harness.sink.began == ["d", "a", "b"]
+    assert harness.sink.finished == [("a", OutcomeKind.SUCCEEDED)]
 
 
-async def test_a_kind_whose_slots_are_taken_keeps_no_other_waiting(bench: Bench) -> None:
+async def test_target_type_at_its_slot_limit_does_not_block_others(harness: Harness) -> None:
     image = ContainerTarget(image="busybox")
-    bench.attempts.take([work("a", image, priority=9), work("b", image, priority=9), work("c")])
-    bench.attempts.step()
+    harness.attempts.take([claimed("a", image, priority=9), claimed("b", image, priority=9), claimed("c")])
+    harness.attempts.step()
     await settle()
-    assert bench.told.began == ["a", "c"]
-    assert bench.attempts.running_by_kind() == {"http": 1, "container": 1, "noop": 0}
-    await bench.gate.let("c")
-    bench.attempts.step()
-    assert bench.attempts.waiting == 1
-    await bench.gate.let("a")
-    bench.attempts.step()
-    assert bench.told.began == ["a", "c", "b"]
+    assert harness.sink.began == ["a", "c"]
+    assert harness.attempts.running_by_kind() == {"http": 1, "container": 1, "noop": 0}
+    await harness.gate.let("c")
+    harness.attempts.step()
+    assert harness.attempts.waiting == 1
+    await harness.gate.let("a")
+    harness.attempts.step()
+    assert harness.sink.began == ["a", "c", "b"]
 
 
-async def test_what_must_not_begin_any_more_is_given_up_while_it_waits(bench: Bench) -> None:
-    """It may have been too late when it came, or wait for a slot until then."""
-    late, later = (limited(work(name), bench.clock.wall_ms() + by_ms) for name, by_ms in (("late", 0), ("later", 5000)))
-    instant = limited(work("n", NoopTarget()), bench.clock.wall_ms())
-    bench.attempts.take([work("a"), work("b"), late, later, instant, work("c")])
-    assert bench.attempts.remove_late() == [instant, late]
-    bench.attempts.step()
-    assert bench.told.began == ["a", "b"]
-    bench.clock.now_s += 4.9
-    assert bench.attempts.remove_late() == []
-    bench.clock.now_s += 0.2
-    assert bench.attempts.remove_late() == [later]
-    assert bench.attempts.remove_late() == [] and bench.attempts.waiting == 1
+async def test_waiting_attempt_is_removed_after_its_start_deadline(harness: Harness) -> None:
+    """The deadline may have passed on arrival, or pass while the attempt waits for a slot."""
+    late, later = (
+        limited(claimed(name), harness.clock.wall_ms() + by_ms) for name, by_ms in (("late", 0), ("later", 5000))
+    )
+    instant = limited(claimed("n", NoopTarget()), harness.clock.wall_ms())
+    harness.attempts.take([claimed("a"), claimed("b"), late, later, instant, claimed("c")])
+    assert harness.attempts.remove_late() == [instant, late]
+    harness.attempts.step()
+    assert harness.sink.began == ["a", "b"]
+    harness.clock.now_s += 4.9
+    assert harness.attempts.remove_late() == []
+    harness.clock.now_s += 0.2
+    assert harness.attempts.remove_late() == [later]
+    assert harness.attempts.remove_late() == [] and harness.attempts.waiting == 1
 
 
-async def test_instant_attempts_need_no_slot_and_no_task(bench: Bench) -> None:
-    bench.attempts.take([work("a"), work("b")])
-    bench.attempts.step()
+async def test_instant_attempts_need_no_slot_and_no_task(harness: Harness) -> None:
+    harness.attempts.take([claimed("a"), claimed("b")])
+    harness.attempts.step()
     tasks = len(asyncio.all_tasks())
-    bench.attempts.take([work(f"n{number}", NoopTarget()) for number in range(1000)])
-    bench.attempts.step()
-    assert len(bench.told.finished) == 1000
+    harness.attempts.take([claimed(f"n{number}", NoopTarget()) for number in range(1000)])
+    harness.attempts.step()
+    assert len(harness.sink.finished) == 1000
     assert len(asyncio.all_tasks()) == tasks
 
 
-async def test_nothing_starts_while_the_session_does_not_hold(bench: Bench) -> None:
-    bench.holds[0] = False
-    bench.attempts.take([work("a"), work("n", NoopTarget())])
-    bench.attempts.step()
-    assert bench.told.began == []
-    bench.holds[0] = True
-    bench.attempts.step()
-    assert bench.told.began == ["n", "a"]
+async def test_nothing_starts_while_fenced(harness: Harness) -> None:
+    harness.holds[0] = False
+    harness.attempts.take([claimed("a"), claimed("n", NoopTarget())])
+    harness.attempts.step()
+    assert harness.sink.began == []
+    harness.holds[0] = True
+    harness.attempts.step()
+    assert harness.sink.began == ["n", "a"]
 
 
-async def test_the_session_is_asked_again_in_the_middle_of_a_burst() -> None:
+async def test_lease_is_rechecked_during_a_burst() -> None:
     answers = iter([True, True, False, False])
-    told = Told()
+    sink = RecordingSink()
     attempts = Attempts(
         slots=1,
         start_report_after_s=1.0,
         clock=Clock(),
         executors={"noop": NoopExecutor()},
-        sink=told,
+        sink=sink,
         may_start=lambda: next(answers),
         secrets=NO_SECRETS,
     )
-    attempts.take([work(f"n{number}", NoopTarget()) for number in range(1000)])
+    attempts.take([claimed(f"n{number}", NoopTarget()) for number in range(1000)])
     attempts.step()
-    assert 0 < len(told.finished) < 1000
-    assert attempts.waiting == 1000 - len(told.finished)
+    assert 0 < len(sink.finished) < 1000
+    assert attempts.waiting == 1000 - len(sink.finished)
 
 
-async def test_a_start_is_reported_only_for_what_lasts(bench: Bench) -> None:
-    bench.attempts.take([work("short"), work("long")])
-    bench.attempts.step()
+async def test_start_is_reported_only_for_long_attempts(harness: Harness) -> None:
+    harness.attempts.take([claimed("short"), claimed("long")])
+    harness.attempts.step()
     await settle()
-    await bench.gate.let("short")
-    assert bench.attempts.next_report_s() == 101.0
-    bench.clock.now_s = 101.0
-    bench.attempts.step()
-    bench.attempts.step()
-    assert [(start.run_id, start.started_ms) for start in bench.told.lasted] == [("long", 100_000)]
+    await harness.gate.let("short")
+    assert harness.attempts.next_report_s() == 101.0
+    harness.clock.now_s = 101.0
+    harness.attempts.step()
+    harness.attempts.step()
+    assert [(start.run_id, start.started_ms) for start in harness.sink.lasted] == [("long", 100_000)]
 
 
-async def test_the_attempts_of_a_session_are_killed_without_a_report(bench: Bench) -> None:
-    bench.attempts.take([work("a"), work("b", session=2)])
-    bench.attempts.step()
+async def test_attempts_of_a_lapsed_session_are_killed_without_a_report(harness: Harness) -> None:
+    harness.attempts.take([claimed("a"), claimed("b", session=2)])
+    harness.attempts.step()
     await settle()
-    assert bench.attempts.kill(1) == 1
+    assert harness.attempts.kill(1) == 1
     await settle()
-    assert bench.gate.killed == ["a"]
-    assert bench.told.finished == []
-    assert bench.told.outputs == [("a", b"began\n")]
-    assert len(bench.attempts) == 1
+    assert harness.gate.killed == ["a"]
+    assert harness.sink.finished == []
+    assert harness.sink.outputs == [("a", b"began\n")]
+    assert len(harness.attempts) == 1
 
 
-async def test_an_attempt_killed_before_its_first_step_leaves_no_trace(bench: Bench) -> None:
-    bench.attempts.take([work("a")])
-    bench.attempts.step()
-    bench.attempts.kill(1)
+async def test_attempt_killed_before_its_first_step_is_cleaned_up(harness: Harness) -> None:
+    harness.attempts.take([claimed("a")])
+    harness.attempts.step()
+    harness.attempts.kill(1)
     await settle()
-    assert len(bench.attempts) == 0
+    assert len(harness.attempts) == 0
 
 
-async def test_what_an_attempt_put_out_is_kept_before_its_end_is_told(bench: Bench) -> None:
-    bench.attempts.take([work("a"), work("n", NoopTarget())])
-    bench.attempts.step()
+async def test_run_log_is_closed_before_the_result_is_reported(harness: Harness) -> None:
+    harness.attempts.take([claimed("a"), claimed("n", NoopTarget())])
+    harness.attempts.step()
     await settle()
-    await bench.gate.let("a")
-    assert bench.told.finished == [("n", OutcomeKind.SUCCEEDED), ("a", OutcomeKind.SUCCEEDED)]
-    assert bench.told.outputs == [("a", b"began\n")]
-    assert bench.told.log_bytes == [None, 6]
+    await harness.gate.let("a")
+    assert harness.sink.finished == [("n", OutcomeKind.SUCCEEDED), ("a", OutcomeKind.SUCCEEDED)]
+    assert harness.sink.outputs == [("a", b"began\n")]
+    assert harness.sink.log_bytes == [None, 6]
 
 
-async def test_an_executor_that_raises_fails_the_attempt(bench: Bench) -> None:
-    bench.attempts.take([work("broken")])
-    bench.attempts.step()
+async def test_executor_exception_fails_the_attempt(harness: Harness) -> None:
+    harness.attempts.take([claimed("broken")])
+    harness.attempts.step()
     await settle()
-    await bench.gate.let("broken")
-    assert bench.told.finished == [("broken", OutcomeKind.FAILED)]
+    await harness.gate.let("broken")
+    assert harness.sink.finished == [("broken", OutcomeKind.FAILED)]
 
 
-async def test_a_kind_that_this_node_does_not_know_fails_the_attempt() -> None:
-    told = Told()
+async def test_unsupported_target_type_fails_the_attempt() -> None:
+    sink = RecordingSink()
     attempts = Attempts(
         slots=1,
         start_report_after_s=1.0,
         clock=Clock(),
         executors={},
-        sink=told,
+        sink=sink,
         may_start=lambda: True,
         secrets=NO_SECRETS,
     )
-    attempts.take([work("a")])
+    attempts.take([claimed("a")])
     attempts.step()
     await settle()
-    assert told.finished == [("a", OutcomeKind.FAILED)]
+    assert sink.finished == [("a", OutcomeKind.FAILED)]
 
 
-async def test_what_waits_can_be_taken_back(bench: Bench) -> None:
-    bench.holds[0] = False
-    bench.attempts.take([work("a"), work("b", session=2), work("n", NoopTarget())])
-    taken = bench.attempts.remove_waiting(lambda one: one.claim.session == 1)
+async def test_waiting_attempts_can_be_removed(harness: Harness) -> None:
+    harness.holds[0] = False
+    harness.attempts.take([claimed("a"), claimed("b", session=2), claimed("n", NoopTarget())])
+    taken = harness.attempts.remove_waiting(lambda one: one.claim.session == 1)
     assert {one.claim.run_id for one in taken} == {"a", "n"}
-    assert bench.attempts.waiting == 1
+    assert harness.attempts.waiting == 1
 
 
-async def test_waiting_for_the_end_is_bounded(bench: Bench) -> None:
-    assert await bench.attempts.wait_idle(0.0)
-    bench.attempts.take([work("a")])
-    bench.attempts.step()
+async def test_wait_idle_times_out(harness: Harness) -> None:
+    assert await harness.attempts.wait_idle(0.0)
+    harness.attempts.take([claimed("a")])
+    harness.attempts.step()
     await settle()
-    assert not await bench.attempts.wait_idle(0.01)
-    asyncio.get_running_loop().call_soon(bench.gate.open["a"].set)
-    assert await bench.attempts.wait_idle(5.0)
+    assert not await harness.attempts.wait_idle(0.01)
+    asyncio.get_running_loop().call_soon(harness.gate.open["a"].set)
+    assert await harness.attempts.wait_idle(5.0)
 
 
-def test_due_at_is_what_the_api_shows() -> None:
+def test_due_at_format_matches_the_api() -> None:
     from httpapi.wire.render import instant
 
     for time_ms in (0, 1, 999, 1_796_004_000_123, 2**47 - 1):
         assert rfc3339(time_ms) == instant(time_ms)
 
 
-async def test_a_stopped_attempt_is_killed_and_reported_as_cancelled_and_one_that_waits_is_given_up(
-    bench: Bench,
+async def test_stop_cancels_running_attempts_and_returns_waiting_ones(
+    harness: Harness,
 ) -> None:
-    bench.attempts.take([work("a"), work("b"), work("c")])
-    bench.attempts.step()
+    harness.attempts.take([claimed("a"), claimed("b"), claimed("c")])
+    harness.attempts.step()
     await settle()
-    keys = {work(name).key for name in ("a", "c", "unknown")}
-    assert [one.claim.run_id for one in bench.attempts.stop(keys)] == ["c"]
-    assert bench.attempts.stop(keys) == []
+    keys = {claimed(name).key for name in ("a", "c", "unknown")}
+    assert [one.claim.run_id for one in harness.attempts.stop(keys)] == ["c"]
+    assert harness.attempts.stop(keys) == []
     await settle()
-    assert (bench.gate.killed, bench.told.finished) == (["a"], [("a", OutcomeKind.CANCELLED)])
-    assert (len(bench.attempts), bench.attempts.waiting) == (1, 0)
+    assert (harness.gate.killed, harness.sink.finished) == (["a"], [("a", OutcomeKind.CANCELLED)])
+    assert (len(harness.attempts), harness.attempts.waiting) == (1, 0)
 
 
-async def test_an_attempt_stopped_before_its_first_step_is_reported_too(bench: Bench) -> None:
-    bench.attempts.take([work("a")])
-    bench.attempts.step()
-    bench.attempts.stop({work("a").key})
+async def test_attempt_stopped_before_its_first_step_is_reported_as_cancelled(harness: Harness) -> None:
+    harness.attempts.take([claimed("a")])
+    harness.attempts.step()
+    harness.attempts.stop({claimed("a").key})
     await settle()
-    assert bench.told.finished == [("a", OutcomeKind.CANCELLED)]
+    assert harness.sink.finished == [("a", OutcomeKind.CANCELLED)]
 
 
-async def test_an_attempt_that_ends_while_it_is_stopped_tells_its_own_end(bench: Bench) -> None:
-    """Once: not as cancelled besides. And the session that goes meanwhile does not disturb it."""
-    stubborn = Stubborn()
-    told = Told()
+async def test_attempt_that_finishes_while_stopping_reports_its_own_outcome(harness: Harness) -> None:
+    """It is reported only once, and a session lapse does not interrupt its cleanup."""
+    stubborn = SlowCleanupExecutor()
+    sink = RecordingSink()
     attempts = Attempts(
         slots=1,
         start_report_after_s=1.0,
         clock=Clock(),
         executors={"http": stubborn},
-        sink=told,
+        sink=sink,
         may_start=lambda: True,
         secrets=NO_SECRETS,
     )
-    attempts.take([work("a")])
+    attempts.take([claimed("a")])
     attempts.step()
     await settle()
-    attempts.stop({work("a").key})
+    attempts.stop({claimed("a").key})
     await settle()
-    assert attempts.kill(1) == 0, "it is being killed"
+    assert attempts.kill(1) == 0, "it is already stopping"
+    assert sink.finished == []
     stubborn.tidy.set()
     await settle()
-    assert told.finished == [("a", OutcomeKind.FAILED)]
+    assert sink.finished == [("a", OutcomeKind.FAILED)]
 
 
 @dataclass
-class Stubborn:
-    """An executor that takes its time over being cancelled, and then answers."""
+class SlowCleanupExecutor:
+    """An executor that catches cancellation, waits for `tidy` and then returns an outcome."""
 
     tidy: asyncio.Event = field(default_factory=asyncio.Event)
 
-    async def run(self, assignment: Assignment) -> Outcome:
+    async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
         try:
             await asyncio.Event().wait()
         except asyncio.CancelledError:
@@ -386,14 +389,14 @@ class Stubborn:
         return None
 
 
-async def test_a_committed_start_holds_its_slot_and_needs_the_lease_again(bench: Bench) -> None:
-    works = [work("a"), work("b", NoopTarget()), work("c")]
-    bench.attempts.take(replace(one, claim=msgspec.structs.replace(one.claim, commit_start=True)) for one in works)
-    bench.attempts.step()
-    bench.holds[0] = False
-    bench.attempts.grant_start(works[1].key)
-    bench.attempts.step()
-    assert (bench.told.intents, bench.told.began) == (["a", "b"], [])
-    bench.holds[0] = True
-    bench.attempts.step()
-    assert (bench.told.intents, bench.told.began) == (["a", "b", "c"], ["b"])
+async def test_commit_start_holds_its_slot_and_rechecks_the_lease(harness: Harness) -> None:
+    attempts = [claimed("a"), claimed("b", NoopTarget()), claimed("c")]
+    harness.attempts.take(replace(one, claim=msgspec.structs.replace(one.claim, commit_start=True)) for one in attempts)
+    harness.attempts.step()
+    harness.holds[0] = False
+    harness.attempts.grant_start(attempts[1].key)
+    harness.attempts.step()
+    assert (harness.sink.intents, harness.sink.began) == (["a", "b"], [])
+    harness.holds[0] = True
+    harness.attempts.step()
+    assert (harness.sink.intents, harness.sink.began) == (["a", "b", "c"], ["b"])

@@ -1,4 +1,4 @@
-"""Who starts next on a node whose slots are taken."""
+"""Fair ordering of attempts that wait for a slot."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from node.worker.assignment import ClaimedAttempt
 from node.worker.backlog import Backlog
 from node.worker.slots import Slots
 from statemachine.model.records import ContainerTarget
-from tests.node.worker.test_attempts import work
+from tests.node.worker.test_attempts import claimed
 
 
 def of_team(run_id: str, team: str, *, release_ms: int = 0, priority: int = 5) -> ClaimedAttempt:
-    one = work(run_id, priority=priority)
+    one = claimed(run_id, priority=priority)
     job = replaced(one.definition.job, team=team)
     return replace(one, claim=replaced(one.claim, release_ms=release_ms), definition=replace(one.definition, job=job))
 
@@ -28,8 +28,8 @@ def order(backlog: Backlog) -> list[str]:
     return taken
 
 
-def test_ten_thousand_of_one_team_do_not_keep_another_waiting() -> None:
-    """(M9) Although they are older: they were handed out ahead of their time, when nobody waited."""
+def test_large_backlog_of_one_team_does_not_block_another() -> None:
+    """This holds even though the backlog is older."""
     backlog = Backlog(Slots(1, {}))
     for number in range(10_000):
         backlog.push(of_team(f"a{number:05}", "crowd", release_ms=number))
@@ -85,22 +85,22 @@ def test_freed_slots_converge_on_weighted_shares() -> None:
     assert Counter(one.definition.job.team for one in running) == pytest.approx({"first": 7.5, "late": 22.5}, abs=0.5)
 
 
-def test_a_kind_without_slots_is_passed_over() -> None:
+def test_target_type_without_free_slots_is_skipped() -> None:
     slots = Slots(8, {"container": 1})
     backlog = Backlog(slots)
     for run_id in ("c1", "c2"):
-        backlog.push(work(run_id, ContainerTarget(image="x"), priority=9))
-    backlog.push(work("h"))
+        backlog.push(claimed(run_id, ContainerTarget(image="x"), priority=9))
+    backlog.push(claimed("h"))
     started = start_all(backlog, slots)
     assert [one.claim.run_id for one in started] == ["c1", "h"]
     slots.count(started[0], -1)
     assert order(backlog) == ["c2"]
 
 
-def test_what_is_taken_out_is_gone() -> None:
+def test_removed_attempts_leave_the_backlog() -> None:
     backlog = Backlog(Slots(1, {}))
     for run_id in ("a", "b", "c"):
-        backlog.push(work(run_id))
+        backlog.push(claimed(run_id))
     assert backlog.remove(lambda one: one.claim.run_id == "x") == []
     assert [one.claim.run_id for one in backlog.remove(lambda one: one.claim.run_id != "b")] == ["a", "c"]
     assert order(backlog) == ["b"]

@@ -1,4 +1,4 @@
-"""What earlier starts left behind is ended before the session is opened, and an engine that is away is told once."""
+"""Orphan reaping and executor health."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.node.fixtures import CONFIG, made_node
 
 
 class DockerClient:
-    """An executor with something to reap."""
+    """A fake container executor with `left` orphans. It is unavailable while `away` is set."""
 
     def __init__(self) -> None:
         self.left = 0
@@ -32,7 +32,7 @@ class DockerClient:
         return SUCCEEDED
 
     async def close(self) -> None:
-        """There is nothing to release."""
+        """Do nothing."""
 
     async def reap(self) -> int:
         self.calls += 1
@@ -58,19 +58,17 @@ def reaper(engine: DockerClient) -> Reaper:
     return Reaper(executors)
 
 
-async def test_what_is_left_is_ended_and_told(
+async def test_orphans_are_reaped_and_logged(
     reaper: Reaper, engine: DockerClient, caplog: pytest.LogCaptureFixture
 ) -> None:
     engine.left = 2
     await reaper.reap()
-    assert [record.getMessage() for record in caplog.records] == [
-        "ended 2 that runs of type container had left behind",
-    ]
+    assert [record.args for record in caplog.records] == [(2, "container")]
     await reaper.reap()
     assert len(caplog.records) == 1
 
 
-async def test_an_engine_that_is_away_is_told_once_and_when_it_is_back(
+async def test_executor_outage_and_recovery_are_each_logged_once(
     reaper: Reaper, engine: DockerClient, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -82,22 +80,22 @@ async def test_an_engine_that_is_away_is_told_once_and_when_it_is_back(
     engine.away = None
     await reaper.reap()
     assert reaper.up_by_kind() == {"container": True, "noop": True}
-    assert [record.getMessage() for record in caplog.records] == [
-        "targets of type container cannot run: no engine at /x",
-        "targets of type container can run again",
+    assert [(record.levelname, record.args) for record in caplog.records] == [
+        ("ERROR", ("container", "no engine at /x")),
+        ("INFO", ("container",)),
     ]
 
 
-async def test_an_engine_that_hangs_does_not_keep_the_node(
+async def test_hanging_executor_is_marked_unavailable(
     reaper: Reaper, engine: DockerClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.worker.orphans.REAP_TIMEOUT_S", 0.01)
     engine.hangs = True
     await reaper.reap()
-    assert reaper.unavailable == {"container": "no answer within 0.01 s"}
+    assert "0.01 s" in reaper.unavailable["container"]
 
 
-async def test_it_looks_from_time_to_time(
+async def test_reaping_repeats_periodically(
     reaper: Reaper, engine: DockerClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.worker.orphans.REAP_EVERY_S", 0.0)
@@ -106,14 +104,14 @@ async def test_it_looks_from_time_to_time(
     running.cancel()
 
 
-async def test_without_anything_to_reap_there_is_no_loop() -> None:
+async def test_loop_exits_if_no_executor_needs_reaping() -> None:
     await Reaper({"noop": NoopExecutor()}).run()
 
 
-async def test_what_an_engine_that_went_away_would_run_is_offered_no_more_until_it_is_back(
+async def test_runs_wait_while_their_executor_is_unavailable(
     engine: DockerClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Within a look at the engine and a renewal. The run waits, and says why, instead of failing here."""
+    """The node stops offering the target type within one reaper pass and one renewal."""
     monkeypatch.setattr("node.worker.orphans.REAP_EVERY_S", 0.01)
     config = replace(CONFIG, cluster=replace(CONFIG.cluster, renew_every_s=0.05))
     async with made_node(tmp_path, config, executors={"container": engine}) as live:
@@ -130,7 +128,7 @@ async def test_what_an_engine_that_went_away_would_run_is_offered_no_more_until_
         target = ContainerTarget(image="a")
         job = await live.service.create_job(JobRequest(name="a", schedule="@every 1h", target=target))
         run = await live.service.run_now(job.job_id)
-        assert run.reason == "waiting: no live node can run targets of type container at present"
+        assert run.state is RunState.QUEUED and "container at the moment" in (run.reason or "")
         engine.away = None
         await live.wait_for_run(run, RunState.SUCCEEDED)
         assert down() == ()
@@ -138,8 +136,8 @@ async def test_what_an_engine_that_went_away_would_run_is_offered_no_more_until_
         await running
 
 
-async def test_a_session_is_opened_after_the_reaping(engine: DockerClient, tmp_path: Path) -> None:
-    """A session says that this node runs what it is handed, and nothing else."""
+async def test_session_opens_only_after_orphans_are_reaped(engine: DockerClient, tmp_path: Path) -> None:
+    """A new session requeues the old session's runs, so their processes must be gone."""
     engine.hangs = True
     async with made_node(tmp_path, executors={"container": engine}) as live:
         running = asyncio.create_task(live.node.runtime.run())

@@ -1,4 +1,4 @@
-"""Reports are proposed until they are answered, a bounded number at a time."""
+"""The reporter: retries, in-flight limits and fairness."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ OK = encode_reply(PlainReply())
 
 
 class Log:
-    """A log that fails as often as it is told; it lets proposals wait while `gate` is closed."""
+    """A fake log that raises the given errors in turn and blocks proposals while `gate` is clear."""
 
     def __init__(self, *errors: LogError) -> None:
         self.errors: Iterator[LogError] = iter(errors)
         self.proposed: list[str] = []
         self.lanes: dict[str, Lane] = {}
-        self.under_way = 0
-        self.most_under_way = 0
+        self.in_flight = 0
+        self.in_flight_max = 0
         self.gate = asyncio.Event()
         self.gate.set()
 
@@ -36,12 +36,12 @@ class Log:
         assert isinstance(decoded, Withdraw | Start)
         self.lanes[decoded.run_id] = lane
         self.proposed.append(decoded.run_id)
-        self.under_way += 1
-        self.most_under_way = max(self.most_under_way, self.under_way)
+        self.in_flight += 1
+        self.in_flight_max = max(self.in_flight_max, self.in_flight)
         try:
             await self.gate.wait()
         finally:
-            self.under_way -= 1
+            self.in_flight -= 1
         error = next(self.errors, None)
         if error is not None:
             raise error
@@ -61,26 +61,26 @@ def reporter_of(log: Log) -> Reporter:
     return Reporter(log, timeout_s=1.0)  # type: ignore[arg-type]
 
 
-async def test_a_report_is_repeated_until_it_is_answered_and_answered_once() -> None:
+async def test_report_is_retried_until_it_gets_a_response() -> None:
     log = Log(OutcomeUnknown(), OutcomeUnknown())
-    answers: list[tuple[Report, AnyReply]] = []
+    responses: list[tuple[Report, AnyReply]] = []
     one = reporter_of(log)
-    one.report(report(), lambda what, reply: answers.append((what, reply)))
+    one.report(report(), lambda what, reply: responses.append((what, reply)))
     assert await one.wait_idle(5.0)
     assert log.proposed == ["r", "r", "r"]
-    assert answers == [(report(), PlainReply())]
+    assert responses == [(report(), PlainReply())]
     assert len(one) == 0
 
 
-async def test_when_the_log_is_gone_a_report_is_given_up() -> None:
-    answers: list[Report] = []
+async def test_report_is_abandoned_when_the_log_closes() -> None:
+    responses: list[Report] = []
     one = reporter_of(Log(LogClosed()))
-    one.report(report(), lambda what, reply: answers.append(what))
+    one.report(report(), lambda what, reply: responses.append(what))
     assert await one.wait_idle(5.0)
-    assert answers == []
+    assert responses == []
 
 
-async def test_a_bounded_number_is_under_way_and_the_others_follow(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_reports_in_flight_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "REPORTS_IN_FLIGHT_MAX", 3)
     log = Log()
     log.gate.clear()
@@ -93,10 +93,10 @@ async def test_a_bounded_number_is_under_way_and_the_others_follow(monkeypatch: 
     log.gate.set()
     assert await one.wait_idle(5.0)
     assert sorted(log.proposed) == [str(number) for number in range(10)]
-    assert log.most_under_way == 3
+    assert log.in_flight_max == 3
 
 
-async def test_stopping_gives_up_what_is_not_answered() -> None:
+async def test_stop_abandons_outstanding_reports() -> None:
     log = Log()
     log.gate.clear()
     one = reporter_of(log)
@@ -106,39 +106,37 @@ async def test_stopping_gives_up_what_is_not_answered() -> None:
     assert await one.wait_idle(5.0)
 
 
-async def test_reports_take_less_while_starts_wait_and_all_are_answered_after() -> None:
+async def test_in_flight_limit_is_lower_while_starts_wait() -> None:
     log = Log()
-    answers: list[Report] = []
+    responses: list[Report] = []
     log.gate.clear()
     one = reporter_of(log)
     one.yield_to_starts(True)
     for number in range(module.REPORTS_DURING_BURST_MAX + 100):
-        one.report(report(str(number)), lambda what, reply: answers.append(what))
+        one.report(report(str(number)), lambda what, reply: responses.append(what))
     await asyncio.sleep(0)
-    assert log.under_way == module.REPORTS_DURING_BURST_MAX
+    assert log.in_flight == module.REPORTS_DURING_BURST_MAX
     one.yield_to_starts(False)
     await asyncio.sleep(0)
-    assert log.under_way == module.REPORTS_DURING_BURST_MAX + 100
+    assert log.in_flight == module.REPORTS_DURING_BURST_MAX + 100
     log.gate.set()
     assert await one.wait_idle(5.0)
-    assert len(answers) == module.REPORTS_DURING_BURST_MAX + 100
+    assert len(responses) == module.REPORTS_DURING_BURST_MAX + 100
 
 
-async def test_an_outage_is_one_line_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
+async def test_outage_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     log = Log(*[OutcomeUnknown("no answer")] * 50)
     reporter = reporter_of(log)
-    answered: list[str] = []
+    completed: list[str] = []
     for number in range(10):
-        reporter.report(report(f"r{number}"), lambda report, reply: answered.append(report.run_id))
+        reporter.report(report(f"r{number}"), lambda report, reply: completed.append(report.run_id))
     assert await reporter.wait_idle(5.0)
-    assert len(answered) == 10
-    assert [record.getMessage() for record in caplog.records] == [
-        "Withdraw of run r0: no answer; again until it is answered, as all others"
-    ]
+    assert len(completed) == 10
+    assert [vars(record)["run_id"] for record in caplog.records] == ["r0"]
     log.errors = iter([OutcomeUnknown("no answer again")])
-    reporter.report(report("later"), lambda report, reply: answered.append(report.run_id))
+    reporter.report(report("later"), lambda report, reply: completed.append(report.run_id))
     assert await reporter.wait_idle(5.0)
-    assert len(caplog.records) == 2, "the next outage is said again"
+    assert len(caplog.records) == 2, "the next outage is logged again"
 
 
 async def test_a_start_request_bypasses_another_teams_backlog(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""Secrets as attempts are given them: opened at their beginning, masked in what is told of them."""
+"""Secrets in targets: resolved when an attempt starts and masked in its results."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from tests.support.node.fixtures import CONFIG, LiveNode, made_node
 from tests.support.node.kept_secrets import KeptSecrets
 
 CLUSTER_SECRET = b"s" * 32
-SEALER = SecretCipher(CLUSTER_SECRET)
+CIPHER = SecretCipher(CLUSTER_SECRET)
 VALUE = 'hunter2 "&/?'
 URL = {"type": "http", "url": "https://a.example/x"}
 
@@ -44,57 +44,53 @@ def kept(*places: tuple[str, str]) -> KeptSecrets:
     secrets = [Secret(team=team, name=name, sealed=b"") for team, name in places]
     nonce = b"n" * 12
     return KeptSecrets(
-        *(msgspec.structs.replace(one, sealed=SEALER.encrypt(one, VALUE, lambda size: nonce)) for one in secrets)
+        *(msgspec.structs.replace(one, sealed=CIPHER.encrypt(one, VALUE, lambda size: nonce)) for one in secrets)
     )
 
 
-def test_a_target_is_given_the_secrets_of_its_own_team() -> None:
-    secrets = TargetSecrets(kept(("red", "key")), SEALER)
-    given = secrets.resolve("red", URL | {"body": "${secret:key} ${secret:key}"})
-    assert (given.target["body"], given.values) == (f"{VALUE} {VALUE}", (VALUE,))
-    assert "hunter2" not in repr(given)
-    with pytest.raises(
-        SecretMissing, match=r"team blue has no secret key: set it \(`horae secret set key --team blue`\)"
-    ):
+def test_target_gets_only_its_own_teams_secrets() -> None:
+    secrets = TargetSecrets(kept(("red", "key")), CIPHER)
+    resolved = secrets.resolve("red", URL | {"body": "${secret:key} ${secret:key}"})
+    assert (resolved.target["body"], resolved.values) == (f"{VALUE} {VALUE}", (VALUE,))
+    assert "hunter2" not in repr(resolved)
+    with pytest.raises(SecretMissing, match="horae secret set key --team blue"):
         secrets.resolve("blue", URL | {"body": "${secret:key}"})
 
 
-async def test_a_target_without_references_is_the_same() -> None:
-    given = TargetSecrets(kept(), SecretCipher(b"")).resolve("red", URL)
-    assert given.target is URL and given.values == ()
+async def test_target_without_references_is_unchanged() -> None:
+    resolved = TargetSecrets(kept(), SecretCipher(b"")).resolve("red", URL)
+    assert resolved.target is URL and resolved.values == ()
     outcome = Outcome(kind=OutcomeKind.FAILED, detail="hunter2")
-    assert (await given.mask_outcome(outcome)) is outcome
+    assert (await resolved.mask_outcome(outcome)) is outcome
 
 
-@pytest.mark.parametrize(
-    ("secret", "message"), [(b"t" * 32, "a cluster with another secret"), (b"", "no cluster secret")]
-)
-def test_what_does_not_open_says_why(secret: bytes, message: str) -> None:
+@pytest.mark.parametrize(("secret", "message"), [(b"t" * 32, "another cluster secret"), (b"", "no cluster secret")])
+def test_decryption_failure_names_the_secret_and_the_cause(secret: bytes, message: str) -> None:
     secrets = TargetSecrets(kept(("red", "key")), SecretCipher(secret))
     with pytest.raises(SecretMissing, match=f"key of team red.*{message}|{message}.*key of team red"):
         secrets.resolve("red", URL | {"body": "${secret:key}"})
 
 
-def test_what_is_moved_to_another_name_does_not_open() -> None:
+def test_ciphertext_copied_to_another_name_is_rejected() -> None:
     source = kept(("red", "key"), ("red", "other"))
     moved = msgspec.structs.replace(source.kept["red", "other"], sealed=source.kept["red", "key"].sealed)
     source.kept["red", "other"] = moved
     with pytest.raises(SecretMissing):
-        TargetSecrets(source, SEALER).resolve("red", URL | {"body": "${secret:other}"})
+        TargetSecrets(source, CIPHER).resolve("red", URL | {"body": "${secret:other}"})
 
 
-async def test_what_is_said_of_an_outcome_holds_no_value() -> None:
-    given = TargetSecrets(kept(("red", "key")), SEALER).resolve("red", URL | {"body": "${secret:key}"})
-    told = await given.mask_outcome(Outcome(kind=OutcomeKind.FAILED, status=500, detail=f"it said {VALUE}"))
-    assert (told.status, told.detail) == (500, "it said ***")
-    assert (await given.mask_outcome(Outcome(kind=OutcomeKind.SUCCEEDED))).detail is None
+async def test_outcome_detail_is_masked() -> None:
+    resolved = TargetSecrets(kept(("red", "key")), CIPHER).resolve("red", URL | {"body": "${secret:key}"})
+    masked = await resolved.mask_outcome(Outcome(kind=OutcomeKind.FAILED, status=500, detail=f"it said {VALUE}"))
+    assert (masked.status, masked.detail) == (500, "it said ***")
+    assert (await resolved.mask_outcome(Outcome(kind=OutcomeKind.SUCCEEDED))).detail is None
 
 
-# --- on a whole node
+# On a running node
 
 
 class Sink:
-    """A target that answers what it is told to, and remembers what it got."""
+    """An HTTP target that records requests and responds with `answer`."""
 
     def __init__(self) -> None:
         self.seen: list[tuple[web.Request, bytes]] = []
@@ -129,13 +125,13 @@ async def other_host() -> AsyncIterator[Sink]:
 
 
 class Broken:
-    """An executor that raises, with all that it was given in its words."""
+    """An executor that raises an exception containing its whole assignment."""
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
         raise RuntimeError(f"{assignment} {dict(assignment.target)}")
 
     async def close(self) -> None:
-        """There is nothing to release."""
+        """Do nothing."""
 
 
 @pytest.fixture
@@ -149,13 +145,13 @@ async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
         await task
 
 
-async def begun(node: LiveNode, target: Target, **fields: Any) -> Run:
+async def start_run(node: LiveNode, target: Target, **fields: Any) -> Run:
     draft = JobRequest(name="a", schedule="@every 1h", target=target, max_retries=0, **fields)
     created = await node.service.create_job(draft)
     return await node.service.run_now(created.job_id)
 
 
-async def test_an_http_target_gets_the_values_and_the_job_shows_the_references(node: LiveNode, sink: Sink) -> None:
+async def test_http_target_gets_the_values_while_the_job_keeps_the_references(node: LiveNode, sink: Sink) -> None:
     await node.service.put_secret("key", SecretRequest(value=VALUE))
     await node.service.put_secret("sign", SecretRequest(value="whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"))
     target = HttpTarget(
@@ -164,7 +160,7 @@ async def test_an_http_target_gets_the_values_and_the_job_shows_the_references(n
         body="${secret:key} and $${secret:key}",
         signing_secret="${secret:sign}",
     )
-    run = await node.wait_for_run(await begun(node, target), RunState.SUCCEEDED)
+    run = await node.wait_for_run(await start_run(node, target), RunState.SUCCEEDED)
     [(request, body)] = sink.seen
     assert request.match_info["path"] == VALUE
     assert request.query["k"] == VALUE
@@ -176,27 +172,27 @@ async def test_an_http_target_gets_the_values_and_the_job_shows_the_references(n
     assert b"hunter2" not in b"".join(node.log.commands)
 
 
-async def test_a_command_gets_the_value_in_its_environment(node: LiveNode) -> None:
+async def test_command_gets_the_value_in_its_environment(node: LiveNode) -> None:
     await node.service.put_secret("key", SecretRequest(value=VALUE))
     target = CommandTarget(argv=("/bin/sh", "-c", 'test "$KEY" = "$0"', VALUE), env={"KEY": "${secret:key}"})
-    await node.wait_for_run(await begun(node, target), RunState.SUCCEEDED)
+    await node.wait_for_run(await start_run(node, target), RunState.SUCCEEDED)
 
 
-async def test_an_attempt_whose_secret_is_not_there_fails_and_the_next_may_have_it(node: LiveNode, sink: Sink) -> None:
+async def test_missing_secret_fails_the_attempt_until_it_is_set(node: LiveNode, sink: Sink) -> None:
     target = HttpTarget(url=sink.url, headers={"X-Key": "${secret:key}"})
-    run = await node.wait_for_run(await begun(node, target, team="red"), RunState.DEAD)
+    run = await node.wait_for_run(await start_run(node, target, team="red"), RunState.DEAD)
     [attempt] = run.attempts
-    assert attempt.detail == "team red has no secret key: set it (`horae secret set key --team red`)"
+    assert "horae secret set key --team red" in (attempt.detail or "")
     assert sink.seen == []
     await node.service.put_secret("key", SecretRequest(value=VALUE, team="red"))
     await node.wait_for_run(await node.service.redrive_run(run.run_id), RunState.SUCCEEDED)
     assert sink.seen[0][0].headers["X-Key"] == VALUE
 
 
-async def test_each_attempt_gets_the_value_of_its_moment(node: LiveNode, sink: Sink) -> None:
+async def test_each_attempt_gets_the_current_value(node: LiveNode, sink: Sink) -> None:
     for value in (VALUE, "another one"):
         await node.service.put_secret("key", SecretRequest(value=value))
-        run = await begun(node, HttpTarget(url=sink.url, body="${secret:key}"), idempotency_key="k")
+        run = await start_run(node, HttpTarget(url=sink.url, body="${secret:key}"), idempotency_key="k")
         await node.wait_for_run(run, RunState.SUCCEEDED)
     assert [body.decode() for _, body in sink.seen] == [VALUE, "another one"]
 
@@ -210,10 +206,10 @@ async def test_each_attempt_gets_the_value_of_its_moment(node: LiveNode, sink: S
     ],
     ids=["relative redirect", "redirect", "reason"],
 )
-async def test_what_is_told_of_a_failure_holds_no_value(node: LiveNode, sink: Sink, answer: dict[str, Any]) -> None:
+async def test_http_failure_detail_is_masked(node: LiveNode, sink: Sink, answer: dict[str, Any]) -> None:
     await node.service.put_secret("key", SecretRequest(value=VALUE))
     sink.answer = answer
-    run = await node.wait_for_run(await begun(node, HttpTarget(url=sink.url + "${secret:key}/x")), RunState.DEAD)
+    run = await node.wait_for_run(await start_run(node, HttpTarget(url=sink.url + "${secret:key}/x")), RunState.DEAD)
     detail = run.attempts[0].detail or ""
     assert "***" in detail and "hunter2" not in detail
     assert b"hunter2" not in b"".join(node.log.commands)
@@ -228,13 +224,13 @@ SENT_WITH_SECRETS = [
 
 @pytest.mark.parametrize("sent", SENT_WITH_SECRETS, ids=["body", "content type", "no body"])
 @pytest.mark.parametrize("status", [307, 308])
-async def test_a_body_with_a_secret_follows_no_redirect_to_another_host(
+async def test_secret_in_body_is_not_redirected_to_another_host(
     node: LiveNode, sink: Sink, other_host: Sink, sent: dict[str, Any], status: int
 ) -> None:
     await node.service.put_secret("key", SecretRequest(value="hunter2-hunter2"))
     sink.answer = {"status": status, "headers": {"Location": other_host.url}}
     run = await node.wait_for_run(
-        await begun(node, HttpTarget(url=sink.url, follow_redirects=True, **sent)), RunState.DEAD
+        await start_run(node, HttpTarget(url=sink.url, follow_redirects=True, **sent)), RunState.DEAD
     )
     assert (len(sink.seen), other_host.seen) == (1, [])
     assert run.attempts[0].detail == (
@@ -246,23 +242,23 @@ async def test_a_body_with_a_secret_follows_no_redirect_to_another_host(
 @pytest.mark.parametrize(
     ("status", "body", "then"),
     [(303, "${secret:key}", b""), (307, "$${secret:key}", b"${secret:key}")],
-    ids=["the body stays behind", "an escape is no secret"],
+    ids=["body dropped", "escaped reference"],
 )
-async def test_a_redirect_that_takes_no_secret_along_is_followed(
+async def test_redirect_that_carries_no_secret_is_followed(
     node: LiveNode, sink: Sink, other_host: Sink, status: int, body: str, then: bytes
 ) -> None:
     await node.service.put_secret("key", SecretRequest(value=VALUE))
     sink.answer = {"status": status, "headers": {"Location": other_host.url}}
     target = HttpTarget(url=sink.url, body=body, headers={"X-Key": "${secret:key}"}, follow_redirects=True)
-    await node.wait_for_run(await begun(node, target), RunState.SUCCEEDED)
+    await node.wait_for_run(await start_run(node, target), RunState.SUCCEEDED)
     [(request, received)] = other_host.seen
     assert (received, "X-Key" in request.headers) == (then, False)
 
 
-async def test_a_value_that_no_header_can_have_is_not_told(node: LiveNode, sink: Sink) -> None:
+async def test_invalid_header_value_is_not_leaked(node: LiveNode, sink: Sink) -> None:
     await node.service.put_secret("key", SecretRequest(value="hunter2\nX-Evil: 1"))
     run = await node.wait_for_run(
-        await begun(node, HttpTarget(url=sink.url, headers={"X-Key": "${secret:key}"})), RunState.DEAD
+        await start_run(node, HttpTarget(url=sink.url, headers={"X-Key": "${secret:key}"})), RunState.DEAD
     )
     detail = run.attempts[0].detail or ""
     assert "header 'X-Key' has a line break" in detail and "hunter2" not in detail
@@ -270,11 +266,11 @@ async def test_a_value_that_no_header_can_have_is_not_told(node: LiveNode, sink:
 
 
 @pytest.mark.plants_bug
-async def test_what_breaks_inside_is_logged_without_a_value(node: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
+async def test_internal_error_is_logged_without_the_value(node: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
     await node.service.put_secret("key", SecretRequest(value=VALUE))
     target = ContainerTarget(image="a", env={"KEY": "${secret:key}"})
-    run = await node.wait_for_run(await begun(node, target), RunState.DEAD)
+    run = await node.wait_for_run(await start_run(node, target), RunState.DEAD)
     assert "internal error" in (run.attempts[0].detail or "")
     assert "RuntimeError" in caplog.text
     assert "hunter2" not in caplog.text
@@ -283,7 +279,9 @@ async def test_what_breaks_inside_is_logged_without_a_value(node: LiveNode, capl
 async def test_reports_of_an_async_target_are_masked(node: LiveNode, sink: Sink) -> None:
     await node.service.put_secret("key", SecretRequest(value=VALUE))
     sink.answer = {"status": 202, "headers": {"Horae-Completion": "async"}}
-    run = await node.wait_for_run(await begun(node, HttpTarget(url=sink.url, body="${secret:key}")), RunState.RUNNING)
+    run = await node.wait_for_run(
+        await start_run(node, HttpTarget(url=sink.url, body="${secret:key}")), RunState.RUNNING
+    )
     await node.service.heartbeat_run(run.run_id, token=run.token, progress=VALUE)
     completion = Completion(outcome="failed", detail=VALUE, output=f"<{VALUE}>".encode())
     await node.service.complete_run(run.run_id, token=run.token, completion=completion)

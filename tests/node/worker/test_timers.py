@@ -1,4 +1,4 @@
-"""The release timers: every claim starts once, at its time, whatever is lost, doubled, late or taken away."""
+"""The release timers: every claim starts once and on time, despite lost, duplicated or late events."""
 
 from __future__ import annotations
 
@@ -58,8 +58,7 @@ def key(of: RunClaimed) -> ClaimKey:
     return ClaimKey(of.run_id, of.token)
 
 
-def test_a_claim_starts_at_its_release_and_once() -> None:
-    """(M22)"""
+def test_claim_starts_once_at_its_release_time() -> None:
     held = timers()
     first = claim()
     assert held.step(999, [Claimed(index=1, claim=first)]).start == []
@@ -68,18 +67,17 @@ def test_a_claim_starts_at_its_release_and_once() -> None:
     assert held.step(2000, [Claimed(index=1, claim=first)]).start == []
 
 
-def test_of_what_is_due_at_once_the_highest_priority_starts_first_then_the_longest_waiting() -> None:
+def test_due_claims_start_by_priority_then_by_release_time() -> None:
     low, high, older = claim("a", priority=2), claim("b", priority=8), claim("c", priority=2, release_ms=500)
     events = [Claimed(index=1, claim=one) for one in (low, high, older)]
     assert timers().step(1000, events).start == [high, older, low]
 
 
-def test_a_burst_is_handed_out_in_portions_by_priority() -> None:
-    """(M16, M22)"""
+def test_burst_is_released_in_batches_by_priority() -> None:
     held = timers()
     claims = [claim(f"r{number:04}", priority=number % 3) for number in range(2 * DUE_MAX)]
     first = held.step(1000, [Claimed(index=1, claim=one) for one in claims])
-    assert held.next_release_ms() == 1000, "there is more, at once"
+    assert held.next_release_ms() == 1000, "more claims are due"
     second = held.step(1000)
     assert (len(first.start), len(second.start), len(held.step(1000).start)) == (DUE_MAX, DUE_MAX, 0)
     assert [one.priority for one in (*first.start, *second.start)] == sorted(
@@ -87,11 +85,11 @@ def test_a_burst_is_handed_out_in_portions_by_priority() -> None:
     )
 
 
-def test_a_claim_of_another_session_is_not_ours() -> None:
+def test_claim_of_another_session_is_ignored() -> None:
     assert timers().step(1000, [Claimed(index=1, claim=claim(session=2))]).start == []
 
 
-def test_an_unstarted_claim_that_is_stopped_is_withdrawn_once_and_a_started_one_is_not() -> None:
+def test_stop_withdraws_only_unstarted_claims_and_only_once() -> None:
     held = timers()
     first, later = claim("a"), claim("b", release_ms=5000)
     assert held.step(1000, [Claimed(index=1, claim=one) for one in (first, later)]).start == [first]
@@ -100,21 +98,21 @@ def test_an_unstarted_claim_that_is_stopped_is_withdrawn_once_and_a_started_one_
     assert held.step(5000, stops) == Due(start=[], superseded=(), stopped=[], returned=())
 
 
-def test_after_a_lapse_nothing_that_was_held_starts() -> None:
+def test_no_claim_starts_after_the_session_lapses() -> None:
     held = timers()
     held.step(0, [Claimed(index=1, claim=claim())])
     assert held.step(1000, [Lapsed(incarnation=1)]).start == []
     assert held.session is None and len(held) == 0
 
 
-def test_the_lapse_of_an_older_session_changes_nothing() -> None:
+def test_lapse_of_an_older_session_is_ignored() -> None:
     held = timers()
     held.open(2)
     one = claim(session=2)
     assert held.step(1000, [Lapsed(incarnation=1), Claimed(index=1, claim=one)]).start == [one]
 
 
-def test_unstarted_claims_of_a_deleted_job_are_withdrawn_and_started_ones_are_not() -> None:
+def test_deleting_a_job_withdraws_only_its_unstarted_claims() -> None:
     held = timers()
     started, waiting, other = claim("a"), claim("b", release_ms=5000), claim("c", release_ms=5000, job_id="k")
     held.step(1000, [Claimed(index=1, claim=one) for one in (started, waiting, other)])
@@ -123,7 +121,7 @@ def test_unstarted_claims_of_a_deleted_job_are_withdrawn_and_started_ones_are_no
     assert held.step(6000).start == [other]
 
 
-def test_an_update_withdraws_only_what_older_versions_made() -> None:
+def test_updating_a_job_withdraws_only_claims_of_older_versions() -> None:
     held = timers()
     old, new = claim("a", version=1, release_ms=5000), claim("b", version=2, release_ms=5000)
     held.step(0, [Claimed(index=1, claim=one) for one in (old, new)])
@@ -131,7 +129,7 @@ def test_an_update_withdraws_only_what_older_versions_made() -> None:
     assert held.step(5000).start == [new]
 
 
-def test_a_leaving_node_gives_back_what_has_not_started_now_and_later() -> None:
+def test_shutdown_returns_current_and_later_unstarted_claims() -> None:
     held = timers()
     early, late = claim("a"), claim("b")
     held.step(0, [Claimed(index=1, claim=early)])
@@ -140,27 +138,27 @@ def test_a_leaving_node_gives_back_what_has_not_started_now_and_later() -> None:
     assert held.step(2000, [Claimed(index=2, claim=late)]).returned == [late]
 
 
-def test_a_claim_whose_event_was_lost_is_found_in_the_state() -> None:
+def test_reconciliation_adds_a_claim_whose_event_was_lost() -> None:
     held = timers()
     one = claim()
     assert held.step(1000, [Reconciled(index=5, shown={key(one)}, unknown=[one])]).start == [one]
     assert held.step(1001, [Claimed(index=5, claim=one)]).start == []
 
 
-def test_a_claim_that_the_state_has_taken_away_does_not_start() -> None:
+def test_reconciliation_drops_a_revoked_claim() -> None:
     held = timers()
     held.step(0, [Claimed(index=3, claim=claim())])
     assert held.step(1000, [Reconciled(index=4, shown=frozenset())]).start == []
 
 
-def test_a_read_older_than_the_claim_does_not_take_it_away() -> None:
+def test_read_older_than_a_claim_does_not_drop_it() -> None:
     held = timers()
     one = claim()
     held.step(0, [Claimed(index=5, claim=one)])
     assert held.step(1000, [Reconciled(index=4, shown=frozenset())]).start == [one]
 
 
-def test_a_finished_claim_that_a_lagging_read_still_shows_does_not_start_again() -> None:
+def test_lagging_read_does_not_restart_a_finished_claim() -> None:
     held = timers()
     one = claim()
     held.step(1000, [Claimed(index=5, claim=one)])
@@ -172,7 +170,7 @@ def test_a_finished_claim_that_a_lagging_read_still_shows_does_not_start_again()
     assert not held.knows(key(one))
 
 
-def test_an_older_reconciliation_after_a_newer_one_is_ignored() -> None:
+def test_out_of_order_reconciliation_is_ignored() -> None:
     held = timers()
     one = claim()
     held.step(0, [Reconciled(index=9, shown=frozenset())])
@@ -180,7 +178,7 @@ def test_an_older_reconciliation_after_a_newer_one_is_ignored() -> None:
 
 
 class Claims(RuleBasedStateMachine):
-    """A state that hands out, finishes and takes away claims; a node that hears of it late, twice or never."""
+    """A state that assigns, finishes and revokes claims, and a node that gets the events late, twice or never."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -206,15 +204,15 @@ class Claims(RuleBasedStateMachine):
             self.started.append(key(one))
             self.unfinished.add(key(one))
 
-    @rule(run=st.sampled_from("abc"), in_ms=st.integers(-5, 50), heard=st.booleans())
-    def hand_out(self, run: str, in_ms: int, heard: bool) -> None:
+    @rule(run=st.sampled_from("abc"), in_ms=st.integers(-5, 50), delivered=st.booleans())
+    def assign(self, run: str, in_ms: int, delivered: bool) -> None:
         if any(held.run_id == run for held in self.state):
             return
         self.tokens[run] = self.tokens.get(run, 0) + 1
         made = claim(run, token=self.tokens[run], release_ms=self.now_ms + in_ms)
         self.state[key(made)] = made
         self.advance()
-        if heard:
+        if delivered:
             self.undelivered.append(Claimed(index=self.index, claim=made))
 
     @precondition(lambda self: self.undelivered)
@@ -239,14 +237,14 @@ class Claims(RuleBasedStateMachine):
 
     @precondition(lambda self: self.state)
     @rule(data=st.data())
-    def take_away(self, data: st.DataObject) -> None:
+    def revoke(self, data: st.DataObject) -> None:
         gone = data.draw(st.sampled_from(sorted(self.state)))
         del self.state[gone]
         self.advance()
 
     @rule(data=st.data())
     def read(self, data: st.DataObject) -> None:
-        """This node's copy may lag, but never goes back."""
+        """Reconcile with a replica that may lag but never goes back."""
         self.read_index = data.draw(st.integers(self.read_index, self.index))
         view = self.history[self.read_index]
         unknown = [one for one_key, one in view.items() if not self.held.knows(one_key)]
@@ -257,7 +255,7 @@ class Claims(RuleBasedStateMachine):
         assert len(self.started) == len(set(self.started))
 
     def teardown(self) -> None:
-        """A full read, and time: then everything that the state still shows has been started."""
+        """Check that every remaining claim starts after an up-to-date read."""
         self.read_index = self.index
         view = self.history[-1]
         unknown = [one for one_key, one in view.items() if not self.held.knows(one_key)]

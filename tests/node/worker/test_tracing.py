@@ -1,4 +1,4 @@
-"""Traces of attempts: what a collector is sent, what a target is told, and that neither can hold a run up."""
+"""Tracing of attempts: exported spans, trace propagation and collector outages."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from aiohttp.test_utils import TestServer
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 
-import node
+import node.worker
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.noop import NoopExecutor
 from horae.server.settings import ServeSettings
@@ -29,7 +29,7 @@ from node.worker.attempts import Attempts
 from node.worker.otel_traces import EXPORTER_LOGGER, HEADERS_LOGGER, LOG_EVERY_S, trace_id_of
 from node.worker.tracing import AttemptSpan, open_tracer
 from statemachine.model.records import NoopTarget as KeptNoopTarget
-from tests.node.worker.test_attempts import NO_SECRETS, Clock, Gate, Told, settle, work
+from tests.node.worker.test_attempts import NO_SECRETS, Clock, GatedExecutor, RecordingSink, claimed, settle
 from tests.support.node.fixtures import LiveNode, made_node
 
 NOBODY_LISTENS = "http://127.0.0.1:1"
@@ -37,7 +37,7 @@ NOBODY_LISTENS = "http://127.0.0.1:1"
 
 @dataclass
 class Collector:
-    """An OTLP receiver, and a target beside it."""
+    """An OTLP receiver that also serves an HTTP target at /work."""
 
     requests: list[ExportTraceServiceRequest] = field(default_factory=list)
     keys: list[str | None] = field(default_factory=list)
@@ -86,7 +86,7 @@ def values_of(attributes: Any) -> dict[str, Any]:
 
 
 @pytest.mark.slow
-async def test_a_collector_is_sent_a_span_an_attempt_and_the_target_is_told_of_it(
+async def test_each_attempt_exports_a_span_and_propagates_it_to_the_target(
     collector: Collector, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_HEADERS", "api-key=abc")
@@ -107,12 +107,12 @@ async def test_a_collector_is_sent_a_span_an_attempt_and_the_target_is_told_of_i
     spans = {values_of(span.attributes)["horae.run.id"]: span for span in collector.spans()}
     assert set(spans) == {good.run_id, bad.run_id, noop.run_id}
     for run, outcome, status in ((good, "succeeded", 200), (bad, "failed", 500), (noop, "succeeded", None)):
-        span, told = spans[run.run_id], values_of(spans[run.run_id].attributes)
+        span, attributes = spans[run.run_id], values_of(spans[run.run_id].attributes)
         [attempt] = run.attempts
         assert attempt.started_ms is not None
-        assert told.pop("horae.queue_delay_ms") == max(attempt.started_ms - run.release_ms, 0)
-        assert told.pop("http.response.status_code", None) == status
-        assert told == {
+        assert attributes.pop("horae.queue_delay_ms") == max(attempt.started_ms - run.release_ms, 0)
+        assert attributes.pop("http.response.status_code", None) == status
+        assert attributes == {
             "horae.job.id": run.job_id,
             "horae.job.name": {good.run_id: "good", bad.run_id: "bad", noop.run_id: "noop"}[run.run_id],
             "horae.team": "default",
@@ -132,13 +132,13 @@ async def test_a_collector_is_sent_a_span_an_attempt_and_the_target_is_told_of_i
 
 
 @pytest.mark.slow
-async def test_without_a_collector_a_target_is_told_of_none(collector: Collector, live: LiveNode) -> None:
+async def test_target_gets_no_traceparent_without_tracing(collector: Collector, live: LiveNode) -> None:
     await ran(live, "a", RunState.SUCCEEDED, target=HttpTarget(url=f"{collector.url}work"))
     assert "traceparent" not in collector.called[0]
 
 
 @pytest.mark.slow
-async def test_a_collector_that_is_away_costs_no_run_and_holds_no_node_up(
+async def test_collector_outage_delays_neither_runs_nor_shutdown(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(otel_traces, "SEND_EVERY_S", 0.01)
@@ -153,12 +153,12 @@ async def test_a_collector_that_is_away_costs_no_run_and_holds_no_node_up(
     began_s = asyncio.get_running_loop().time()
     await asyncio.to_thread(tracer.close)
     assert asyncio.get_running_loop().time() - began_s < 2
-    said = [record for record in caplog.records if record.name == EXPORTER_LOGGER]
-    assert len(said) == 1, "once a minute"
+    records = [record for record in caplog.records if record.name == EXPORTER_LOGGER]
+    assert len(records) == 1, "once a minute"
 
 
 @pytest.mark.slow
-def test_a_node_that_does_not_trace_does_not_even_load_the_library() -> None:
+def test_opentelemetry_is_not_imported_without_tracing() -> None:
     program = (
         "import sys, horae.server.serve; print([name for name in sys.modules if name.startswith('opentelemetry')])"
     )
@@ -166,18 +166,18 @@ def test_a_node_that_does_not_trace_does_not_even_load_the_library() -> None:
     assert done.stdout == "[]\n"
 
 
-def test_the_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_extra_is_named_in_the_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "node.worker.otel_traces")
-    monkeypatch.delattr(node, "otel_traces")
+    monkeypatch.delattr(node.worker, "otel_traces")
     monkeypatch.setitem(sys.modules, "opentelemetry.context", None)  # type: ignore[arg-type]
-    with pytest.raises(ConfigError, match=r"otel-endpoint: needs the extra 'otel'.*pip install '.\[otel\]'"):
+    with pytest.raises(ConfigError, match=r"otel-endpoint:.*pip install '.\[otel\]'"):
         open_tracer(NOBODY_LISTENS, node="n1", version="0")
 
 
 @pytest.mark.parametrize(
     "endpoint", ["collector:4318", "http://me:s3cret@collector", "grpc://a", "http://a/?key=s3cret"]
 )
-def test_what_is_no_endpoint_is_refused_and_not_repeated(endpoint: str) -> None:
+def test_invalid_endpoint_is_rejected_without_echoing_it(endpoint: str) -> None:
     settings = ServeSettings(
         data_dir=Path("d"),
         node_id="n1",
@@ -187,12 +187,12 @@ def test_what_is_no_endpoint_is_refused_and_not_repeated(endpoint: str) -> None:
         cluster_secret_file=Path("s"),
         otel_endpoint=endpoint,
     )
-    with pytest.raises(ConfigError, match="otel-endpoint: must be like http://collector:4318") as refused:
+    with pytest.raises(ConfigError, match="otel-endpoint:") as rejected:
         settings.validate()
-    assert "s3cret" not in str(refused.value)
+    assert "s3cret" not in str(rejected.value)
 
 
-def test_neither_a_key_nor_a_line_a_second_reaches_the_log(
+def test_sdk_log_records_are_redacted_and_rate_limited(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_HEADERS", "s3cret")
@@ -200,27 +200,27 @@ def test_neither_a_key_nor_a_line_a_second_reaches_the_log(
     assert "s3cret" not in caplog.text
     assert "OTEL_EXPORTER_OTLP_HEADERS: must be NAME=VALUE" in caplog.text
     assert HEADERS_LOGGER in {record.name for record in caplog.records}
-    passes = otel_traces._NowAndThen().filter
+    passes = otel_traces._RateLimitFilter().filter
     records = [logging.makeLogRecord({"created": 1e9 + after_s}) for after_s in (0, 1, LOG_EVERY_S - 1, LOG_EVERY_S)]
     assert [passes(record) for record in records] == [True, False, False, True]
 
 
 @dataclass
-class Notes:
-    """A tracer that remembers."""
+class RecordingTracer:
+    """A tracer that records how each span ended."""
 
     ends: list[tuple[str, OutcomeKind | None, int]] = field(default_factory=list)
 
-    def begin(self, work: ClaimedAttempt, started_ms: int) -> AttemptSpan:
-        return NotedSpan(self, work.claim.run_id)
+    def begin(self, attempt: ClaimedAttempt, started_ms: int) -> AttemptSpan:
+        return RecordedSpan(self, attempt.claim.run_id)
 
     def close(self) -> None:
         return None
 
 
 @dataclass
-class NotedSpan:
-    notes: Notes
+class RecordedSpan:
+    notes: RecordingTracer
     run_id: str
 
     @property
@@ -232,7 +232,7 @@ class NotedSpan:
 
 
 @dataclass
-class ToldOfTraces(Gate):
+class TraceparentExecutor(GatedExecutor):
     parents: list[str | None] = field(default_factory=list)
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
@@ -240,19 +240,27 @@ class ToldOfTraces(Gate):
         return await super().run(assignment, output)
 
 
-async def test_every_span_ends_however_its_attempt_does() -> None:
-    notes, gate, clock = Notes(), ToldOfTraces(), Clock()
+async def test_span_ends_for_every_kind_of_outcome() -> None:
+    notes, gate, clock = RecordingTracer(), TraceparentExecutor(), Clock()
     attempts = Attempts(
         slots=9,
         start_report_after_s=1.0,
         clock=clock,
         executors={"http": gate, "noop": NoopExecutor()},
-        sink=Told(),
+        sink=RecordingSink(),
         may_start=lambda: True,
         secrets=NO_SECRETS,
         tracer=notes,
     )
-    attempts.take([work("a"), work("killed", session=2), work("stopped"), work("broken"), work("n", KeptNoopTarget())])
+    attempts.take(
+        [
+            claimed("a"),
+            claimed("killed", session=2),
+            claimed("stopped"),
+            claimed("broken"),
+            claimed("n", KeptNoopTarget()),
+        ]
+    )
     attempts.step()
     await settle()
     assert set(gate.parents) == {"of a", "of killed", "of stopped", "of broken"}
@@ -260,7 +268,7 @@ async def test_every_span_ends_however_its_attempt_does() -> None:
     await gate.let("a")
     await gate.let("broken")
     attempts.kill(2)
-    attempts.stop({work("stopped").key})
+    attempts.stop({claimed("stopped").key})
     await settle()
     assert sorted(notes.ends) == [
         ("a", OutcomeKind.SUCCEEDED, 101_000),

@@ -1,5 +1,4 @@
-"""A log of one node inside the test: applies each proposal to the real state machine at once, and can be told to
-fail."""
+"""A single-node log that applies each proposal directly to the real state machine, with fault injection."""
 
 from __future__ import annotations
 
@@ -13,9 +12,11 @@ from statemachine.machine import Machine
 
 
 class DirectLog:
-    """Implements raftlog.base.interface.Log. `lose_answers`: commands are applied and their answer is lost;
-    `cut`: nothing
-    gets through at all; `disk_low`: clients are refused."""
+    """An in-process raftlog.base.interface.Log.
+
+    Faults: `lose_answers` is raised after applying a command, `cut` is raised instead of applying it, `disk_low`
+    rejects client commands, and `events_lost` drops events.
+    """
 
     def __init__(self, environment: Any, *, node: str, role: Role = Role.LEADER) -> None:
         self.environment = environment
@@ -31,7 +32,7 @@ class DirectLog:
         self.disk_low = False
         self.events_lost = False
         self.transfers: list[int] = []
-        """At which indices the leadership was to be handed over; there is nobody to take it."""
+        """Log indexes at which a leadership transfer was requested. There is no other member to take over."""
         self.commands: list[bytes] = []
         self.snapshots_received = 0
         self._applied = asyncio.Event()
@@ -71,7 +72,7 @@ class DirectLog:
         return reply
 
     def apply(self, commands: Sequence[bytes]) -> Sequence[bytes]:
-        """Apply at once, and tell the listeners."""
+        """Apply commands immediately and deliver their events."""
         self.commands.extend(commands)
         self._seq += 1
         self.index += 1
@@ -91,13 +92,13 @@ class DirectLog:
         return applied.replies
 
     def state_replaced(self) -> None:
-        """Say that what was applied without events came with a copy of another node's state."""
+        """Signal a snapshot install that covers the commands applied while `events_lost` was set."""
         self.snapshots_received += 1
         for listener in self._status_listeners:
             listener(self.status)
 
     async def wait_applied(self) -> None:
-        """Until something more is applied."""
+        """Wait for the next apply."""
         self._applied.clear()
         await self._applied.wait()
 

@@ -1,4 +1,4 @@
-"""One node in the test's process: real state machine, reader, runtime and service, on a log without a network."""
+"""An in-process node with the real state machine, runtime and service, on a log without a network."""
 
 from __future__ import annotations
 
@@ -34,14 +34,14 @@ CONFIG = NodeConfig(node="n1", http="127.0.0.1:8101", raft="127.0.0.1:7101", rec
 
 
 class ShiftedClock(SystemClock):
-    """The machine's clocks, some way ahead: what a node sees that was paused for so long."""
+    """The system clock plus `ahead_s`, which simulates a process pause."""
 
     def __init__(self) -> None:
         self.ahead_s = 0.0
         self._stopped: tuple[int, float] | None = None
 
     def stop(self) -> None:
-        """From now on only `ahead_s` moves it: however slow the machine is, no time passes by itself."""
+        """Freeze the clock, so that only `ahead_s` advances it."""
         self._stopped = super().wall_ms(), super().boottime()
 
     def wall_ms(self) -> int:
@@ -54,7 +54,7 @@ class ShiftedClock(SystemClock):
 
 @dataclass
 class LiveNode:
-    """A node, the log that it stands on, and its state."""
+    """A node with its log, state reader and clock."""
 
     node: Node
     log: DirectLog
@@ -69,14 +69,14 @@ class LiveNode:
         return self.reader.read_view()
 
     async def wait_until(self, ask: Callable[[], T | None]) -> T:
-        """The first answer that is not None; asked again whenever the log has moved."""
+        """Call `ask` after each apply until it returns a value other than None."""
         async with asyncio.timeout(WAIT_S):
             while (answer := ask()) is None:
                 await self.log.wait_applied()
         return answer
 
     async def wait_for_runs(self, job_id: str, states: tuple[RunState, ...], count: int) -> list[Run]:
-        """The job's runs in these states, newest first, once there are `count` of them."""
+        """Wait until the job has `count` runs in these states, and return them newest first."""
 
         def enough() -> list[Run] | None:
             with self.read_view() as snapshot:
@@ -86,7 +86,7 @@ class LiveNode:
         return await self.wait_until(enough)
 
     async def wait_for_run(self, run: Run, *states: RunState) -> Run:
-        """The run, once it is in one of these states."""
+        """Wait until the run is in one of these states, and return it."""
 
         def there() -> Run | None:
             with self.read_view() as snapshot:
@@ -101,14 +101,14 @@ class LiveNode:
 
 @pytest.fixture
 async def idle(tmp_path: Path) -> AsyncIterator[LiveNode]:
-    """A node whose runtime does not run: for its service alone."""
+    """A node whose runtime is not started."""
     async with made_node(tmp_path) as node:
         yield node
 
 
 @pytest.fixture
 async def live(idle: LiveNode) -> AsyncIterator[LiveNode]:
-    """One node at work, on the real clock; noop and http targets."""
+    """A running node on the real clock, with noop and HTTP executors."""
     task = asyncio.create_task(idle.node.runtime.run())
     yield idle
     idle.node.runtime.stop()

@@ -1,4 +1,4 @@
-"""Secrets as a state would have them, without one."""
+"""An in-memory source of secrets."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from statemachine.model.records import Secret
 
 
 class KeptSecrets:
-    """A source of views of the secrets that a test keeps."""
+    """A fake SecretsSource that is also its own view."""
 
     def __init__(self, *secrets: Secret) -> None:
         self.kept = {(secret.team, secret.name): secret for secret in secrets}

@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 @dataclass(kw_only=True)
 class Attempt:
-    """As its target saw it."""
+    """An attempt as the target saw it."""
 
     job_id: str
     run_id: str
@@ -47,7 +47,7 @@ class MemoryCluster(in_memory.MemoryCluster):
                 attempt.ended_s = min(attempt.ended_s, self.now_s)
 
     def call(self, act: Callable[[Scheduler], Awaitable[T]]) -> T | None:
-        """What a node answers; None when it refuses, or nobody is there to ask, or nobody knows. Time passes."""
+        """Call a serving node, advancing virtual time. Return None if the call fails or no node is serving."""
         with suppress(HoraeError):
             return self.wait_for(act(self.serving[0].node.service)) if self.serving else None
         return None
@@ -58,7 +58,7 @@ class MemoryCluster(in_memory.MemoryCluster):
 
 
 class Target:
-    """Takes as many milliseconds as the path of its url says, and fails the first attempt of some runs."""
+    """An executor that takes as many milliseconds as its URL path says, and fails the first attempt of some runs."""
 
     def __init__(self, node: str, cluster: MemoryCluster) -> None:
         self._node = node
@@ -88,4 +88,4 @@ class Target:
         return int(str(target["url"]).rpartition("/")[2])
 
     async def close(self) -> None:
-        """There is nothing to release."""
+        """Do nothing."""
