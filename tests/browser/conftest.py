@@ -44,8 +44,8 @@ def driver(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chrome]:
 def screen(driver: Chrome, node: NodeProcess) -> Iterator[Screen]:
     """Open the node's dashboard, and check afterwards that no script failed and no other origin was contacted."""
     dashboard = Screen(driver, node.url)
-    dashboard.console_faults(), dashboard.requested()
-    with dashboard.looked_at():
+    dashboard.console_errors(), dashboard.requested_urls()
+    with dashboard.emulate():
         yield dashboard
-    assert dashboard.console_faults() == []
-    assert [url for url in dashboard.requested() if not url.startswith(f"{node.url}/")] == []
+    assert dashboard.console_errors() == []
+    assert [url for url in dashboard.requested_urls() if not url.startswith(f"{node.url}/")] == []

@@ -63,11 +63,11 @@ CHECKS = {
 
 def test_every_page_passes_layout_and_accessibility_checks(screen: Screen, sample: Sample) -> None:
     violations = []
-    with screen.looked_at(motion="reduce"):  # Disable transitions, so that colours are final.
+    with screen.emulate(motion="reduce"):  # Disable transitions, so that colours are final.
         for name, path in PAGES.items():
             screen.open(path.format(job=sample.job, paused=sample.paused, dead_run=sample.dead_run))
             for (size, theme), checks in CHECKS.items():
-                with screen.looked_at(size=size, theme=theme, motion="reduce"):
+                with screen.emulate(size=size, theme=theme, motion="reduce"):
                     found = [(check, error) for check in checks for error in screen.check(check)]
                     screen.screenshot(SCREENSHOTS / f"{name}-{size}-{theme}.png")
                 violations += [f"{name} on a {size}, {theme}: {check}: {error}" for check, error in found]
@@ -77,7 +77,7 @@ def test_every_page_passes_layout_and_accessibility_checks(screen: Screen, sampl
 def test_dialogs_and_field_errors_pass_accessibility_checks(screen: Screen, sample: Sample) -> None:
     violations = []
     for size, theme in (("phone", "dark"), ("desktop", "light")):
-        with screen.looked_at(size=size, theme=theme):
+        with screen.emulate(size=size, theme=theme):
             screen.open(f"/ui/jobs/{sample.job}")
             screen.press("Pause")
             screen.see("Pause job", "dialog")
@@ -95,13 +95,13 @@ def test_dialogs_and_field_errors_pass_accessibility_checks(screen: Screen, samp
 
 
 def test_reduced_motion_disables_animations(screen: Screen) -> None:
-    with screen.looked_at(motion="reduce"):
+    with screen.emulate(motion="reduce"):
         screen.open("/ui")
         screen.driver.execute_script(  # type: ignore[no-untyped-call]
             "const made = document.createElement('span'); made.className = 'spinner'; document.body.append(made)"
         )
         assert screen.check("motion") == []
-    with screen.looked_at():
+    with screen.emulate():
         assert screen.check("motion") != []
 
 

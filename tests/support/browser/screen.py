@@ -34,9 +34,9 @@ class Screen:
     def open(self, path: str) -> None:
         """Open `path` and wait until the page has loaded."""
         self.driver.get(self.url + path)
-        self.settled()
+        self.wait_until_loaded()
 
-    def settled(self) -> None:
+    def wait_until_loaded(self) -> None:
         self.until(
             "the page is loaded",
             "return !!document.querySelector('h1') && !document.querySelector('main [aria-busy=true]')",
@@ -125,19 +125,17 @@ class Screen:
         return found
 
     @contextmanager
-    def looked_at(
-        self, *, size: str = "desktop", theme: str = "light", motion: str = "no-preference"
-    ) -> Iterator[None]:
+    def emulate(self, *, size: str = "desktop", theme: str = "light", motion: str = "no-preference") -> Iterator[None]:
         """Temporarily emulate a screen size, colour scheme and motion preference."""
         before, self._emulation = self._emulation, (size, theme, motion)
-        self._emulate()
+        self._apply_emulation()
         try:
             yield
         finally:
             self._emulation = before
-            self._emulate()
+            self._apply_emulation()
 
-    def _emulate(self) -> None:
+    def _apply_emulation(self) -> None:
         size, theme, motion = self._emulation
         width, height = SIZES[size]
         metrics = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": size == "phone"}
@@ -152,12 +150,12 @@ class Screen:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(base64.b64decode(response["data"]))
 
-    def console_faults(self) -> list[str]:
+    def console_errors(self) -> list[str]:
         """Return the console messages since the last call, except network errors."""
         entries = self.driver.get_log("browser")  # type: ignore[no-untyped-call]
         return [entry["message"] for entry in entries if entry["source"] != "network"]
 
-    def requested(self) -> list[str]:
+    def requested_urls(self) -> list[str]:
         """Return the URLs requested since the last call."""
         events = [json.loads(entry["message"])["message"] for entry in self.driver.get_log("performance")]  # type: ignore[no-untyped-call]
         return [event["params"]["request"]["url"] for event in events if event["method"] == "Network.requestWillBeSent"]
