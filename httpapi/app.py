@@ -1,4 +1,4 @@
-"""The HTTP application of one node: routes and what surrounds them. It is told a Scheduler and knows no more."""
+"""The aiohttp application of one node: its routes and middleware."""
 
 from __future__ import annotations
 
@@ -8,30 +8,53 @@ from collections.abc import Callable
 from aiohttp import web
 
 from httpapi.middleware.authorization import Access, authorized
-from httpapi.middleware.core import guarded, harden, logged, problems
-from httpapi.middleware.origin_check import Guard
+from httpapi.middleware.core import add_security_headers, logged, problems
+from httpapi.middleware.origin_check import origin_checked
 from httpapi.middleware.rate_limit import REQUESTS_PER_S_DEFAULT, failures_rate_limited, rate_limited
 from httpapi.middleware.request_limits import REQUESTS_MAX, WRITES_MAX, bounded, with_tenant
 from httpapi.middleware.revocation import until_revoked
-from httpapi.middleware.tenancy import ScopedScheduler
-from httpapi.routes.audit import AuditRoutes
-from httpapi.routes.backfills import BackfillRoutes
-from httpapi.routes.calendars import CalendarRoutes
-from httpapi.routes.cluster import BackupRoutes, ClusterRoutes, MemberRoutes
-from httpapi.routes.docs import DocsRoutes
-from httpapi.routes.events import EventRoutes
-from httpapi.routes.jobs import BatchRoutes, JobChangeRoutes, JobRoutes, UpcomingRoutes
-from httpapi.routes.logs import LogRoutes
-from httpapi.routes.runs import CompletionRoutes, RunRoutes
-from httpapi.routes.secrets import SecretRoutes
-from httpapi.routes.teams import TeamRoutes
-from httpapi.routes.tokens import TokenRoutes
-from httpapi.routes.ui import UiRoutes
+from httpapi.routes import (
+    audit,
+    backfills,
+    calendars,
+    cluster,
+    docs,
+    events,
+    jobs,
+    logs,
+    probes,
+    runs,
+    schedules,
+    secrets,
+    teams,
+    tokens,
+    ui,
+)
 from httpapi.web.connections import CONNECTIONS, Connections
-from httpapi.web.event_stream import EventStreams
-from httpapi.web.forwarding import Peers
-from httpapi.web.time_slices import TimeSlices
-from node.interface import Scheduler
+from httpapi.web.event_stream import STREAMS, EventStreams
+from httpapi.web.forwarding import PEERS, Peers
+from httpapi.web.routing import SCHEDULER
+from httpapi.web.time_slices import SLICES, TimeSlices
+from node.interface import Scheduler, SharedLimit
+
+ROUTE_MODULES = (
+    jobs,
+    backfills,
+    calendars,
+    runs,
+    teams,
+    tokens,
+    secrets,
+    audit,
+    logs,
+    cluster,
+    events,
+    schedules,
+    probes,
+    docs,
+    ui,
+)
+"""In the order of the OpenAPI document."""
 
 
 def build_app(
@@ -48,41 +71,30 @@ def build_app(
     peer_tls: ssl.SSLContext | None = None,
     more_metrics: Callable[[], bytes] = bytes,
 ) -> web.Application:
-    """The API over `scheduler`. `node` is this node's id (so that it never asks itself for a log), `address` the
-    'host:port' that it listens on: on loopback, requests with a foreign Host header are refused (guard.py).
+    """Build the HTTP API for `scheduler`. Serve it with httpapi.server.
 
-    `requests_per_s` is what one client may ask for (0: no limit). `access` says who is let in, `peer_tls` how other
-    nodes prove who they are (None: nodes do not speak TLS). `more_metrics` is what /metrics has beside those of the
-    scheduler, as exposition. `access_log=True` logs a structured record a request. Serve it with server.py."""
+    `node` is this node's ID. `address` is its 'host:port'; on loopback, requests with a foreign Host header are
+    rejected. `requests_per_s` is the rate limit per client (0 for none). `peer_tls` verifies other nodes when requests
+    are forwarded (None for plain HTTP). `more_metrics` returns Prometheus text to append to /metrics.
+    """
     slices = TimeSlices()
     middlewares = [logged()] if access_log else []
-    middlewares += [problems(slices), guarded(Guard(address)), failures_rate_limited(requests_per_s)]
+    middlewares += [problems(slices), origin_checked(address), failures_rate_limited(requests_per_s)]
     middlewares += [authorized(scheduler, access), with_tenant(scheduler), rate_limited(requests_per_s)]
     middlewares += [until_revoked, bounded(slices, requests_max, writes_max)]
-    scheduler = ScopedScheduler(scheduler)
-    peers = Peers(node, peer_tls)
     app = web.Application(middlewares=middlewares)
+    app[SCHEDULER] = scheduler
+    app[SLICES] = slices
     app[CONNECTIONS] = Connections()
-    app.add_routes(JobRoutes(scheduler).table())
-    app.add_routes(BatchRoutes(scheduler, slices).table())
-    app.add_routes(JobChangeRoutes(scheduler).table())
-    app.add_routes(BackfillRoutes(scheduler).table())
-    app.add_routes(CalendarRoutes(scheduler).table())
-    app.add_routes(RunRoutes(scheduler).table())
-    app.add_routes(CompletionRoutes(scheduler).table())
-    app.add_routes(TeamRoutes(scheduler).table())
-    app.add_routes(TokenRoutes(scheduler).table())
-    app.add_routes(SecretRoutes(scheduler).table())
-    app.add_routes(AuditRoutes(scheduler).table())
-    streams = EventStreams(slices)
-    app.on_shutdown.append(streams.close)
-    app.add_routes(LogRoutes(scheduler, peers=peers, streams=streams).table())
-    app.add_routes(BackupRoutes(scheduler).table())
-    app.add_routes(UpcomingRoutes(scheduler).table())
-    app.add_routes(EventRoutes(scheduler, streams=streams).table())
-    app.add_routes(ClusterRoutes(scheduler, peers=peers, more_metrics=more_metrics).table())
-    app.add_routes(MemberRoutes(scheduler, peers=peers).table())
-    app.add_routes(DocsRoutes(version=version).table())
-    app.add_routes(UiRoutes().table())
-    app.on_response_prepare.append(harden)
+    app[PEERS] = Peers(node, peer_tls)
+    app[STREAMS] = EventStreams(slices)
+    app[jobs.BATCHES] = SharedLimit("concurrent batches", jobs.BATCHES_MAX)
+    app[logs.LOCAL_READS] = SharedLimit("log reads", logs.LOG_READS_MAX)
+    app[logs.REMOTE_READS] = SharedLimit("log reads", logs.LOG_READS_MAX)
+    app[probes.MORE_METRICS] = more_metrics
+    app[docs.DOCS] = docs.Docs(app, version)
+    for module in ROUTE_MODULES:
+        app.add_routes(module.route)
+    app.on_shutdown.append(app[STREAMS].close)
+    app.on_response_prepare.append(add_security_headers)
     return app

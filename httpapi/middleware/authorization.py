@@ -1,7 +1,6 @@
-"""Who calls, and whether they may: before anything of a request is looked at.
+"""Authenticate the caller and check the route's role, before any of the request is parsed.
 
-A role is judged here, by the call alone; a team where the thing is known (scoped.py). What is found out stands in
-CALLER while the request is worked on.
+The caller is stored in CALLER for the duration of the request. Team scopes are checked later (web/scopes.py).
 """
 
 from __future__ import annotations
@@ -14,57 +13,82 @@ from typing import Any
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
-from httpapi.middleware.roles import Need, need_of
+from httpapi.web.routing import RouteRole, endpoint_of
 from httpapi.wire.problem import Forbidden
-from node.interface import ANONYMOUS, CALLER, Caller, HoraeError, Scheduler, Unauthorized, Unavailable
+from node.interface import ANONYMOUS, CALLER, Caller, HoraeError, Role, Scheduler, Unauthorized, Unavailable
 
 SCHEME = "bearer"
 OPEN_DEFAULT = ("healthz", "readyz")
-"""They tell nobody's business; the metrics name teams."""
+"""Probes that need no token by default. Metrics do need one, because they contain team names."""
 ATTEMPT_TOKEN_PREFIX = "hrc_"
-_LOOK_AGAIN: web.RequestKey[partial[Any]] = web.RequestKey("look_again", partial)
 TARGET = "target"
-"""The id of callers that show the token of an attempt."""
+"""The ID of callers that present an attempt's completion token."""
+_RECHECK: web.RequestKey[partial[Any]] = web.RequestKey("recheck", partial)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Access:
-    """`asks_tokens` False: tokens are required only if the cluster says so. `open_probes`: which of healthz,
-    readyz and metrics need no token all the same."""
+    """A node's authentication settings."""
 
     asks_tokens: bool = False
+    """Require tokens even if the cluster does not."""
     open_probes: Collection[str] = OPEN_DEFAULT
+    """The probes (healthz, readyz, metrics) that never need a token."""
 
 
 def authorized(scheduler: Scheduler, access: Access) -> Middleware:
+    """Set CALLER for the request, or respond with 401 or 403."""
+
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-        caller = await _caller(request, scheduler, access)
-        # A connection's requests share a task: what one was must not be what the next one is.
-        before = CALLER.set(caller)
+        caller = await _authorize(request, scheduler, access)
+        # Requests on one connection share a task, so the caller must not carry over to the next one.
+        previous = CALLER.set(caller)
         try:
             return await handler(request)
         finally:
-            CALLER.reset(before)
+            CALLER.reset(previous)
 
     return middleware
 
 
-async def _caller(request: web.Request, scheduler: Scheduler, access: Access) -> Caller | None:
-    """Raises Unauthorized or Forbidden. None for what anybody may."""
-    need = need_of(request)
-    if need == "nothing" or (need == "probe" and request.path.strip("/") in access.open_probes):
+async def is_still_authorized(request: web.Request) -> bool:
+    """Return False if the request's credentials have become invalid. Return True if this node cannot tell."""
+    recheck = request.get(_RECHECK)
+    try:
+        if recheck is not None:
+            await recheck()
+    except HoraeError as error:
+        return not isinstance(error, Unauthorized)
+    return True
+
+
+async def _authorize(request: web.Request, scheduler: Scheduler, access: Access) -> Caller | None:
+    """Return the caller, or None for a public route. Raise Unauthorized or Forbidden."""
+    role, address = _route_role(request), request.remote or ""
+    if role == "public" or (role == "probe" and request.path.strip("/") in access.open_probes):
         return None
     if not access.asks_tokens and await _is_anonymous(request, scheduler):
-        request[_LOOK_AGAIN] = partial(_check_still_open, scheduler)
-        return Caller(caller_id=ANONYMOUS, name=ANONYMOUS, role="admin", address=_address(request))
-    text = _shown(request)
-    if need == "attempt" and text.startswith(ATTEMPT_TOKEN_PREFIX):
-        return _of_target(request, scheduler, text)
-    request[_LOOK_AGAIN] = partial(scheduler.caller_of, text)
-    caller = replace(await scheduler.caller_of(text), address=_address(request), credential=f"Bearer {text}")
-    _check_role(caller, need)
+        request[_RECHECK] = partial(_check_still_open, scheduler)
+        return Caller(caller_id=ANONYMOUS, name=ANONYMOUS, role="admin", address=address)
+    token = _bearer_token(request)
+    if role == "attempt" and token.startswith(ATTEMPT_TOKEN_PREFIX):
+        return _target_caller(scheduler, request.match_info["run_id"], token, address)
+    request[_RECHECK] = partial(scheduler.caller_of, token)
+    caller = replace(await scheduler.caller_of(token), address=address, credential=f"Bearer {token}")
+    minimum: Role = "operator" if role == "attempt" else "viewer" if role == "probe" else role
+    if not caller.may(minimum):
+        raise Forbidden(f"This operation needs the role {minimum}; the token {caller.name} has the role {caller.role}.")
     return caller
+
+
+def _route_role(request: web.Request) -> RouteRole:
+    if request.match_info.http_exception is not None:
+        return "viewer"  # 404 and 405 are shown only to authenticated callers
+    endpoint = endpoint_of(request.match_info.handler)
+    if endpoint is None:  # added to the application directly, bypassing `Routes`
+        raise Forbidden("This route declares no role and scope, so all access is denied.")
+    return endpoint.role
 
 
 async def _is_anonymous(request: web.Request, scheduler: Scheduler) -> bool:
@@ -82,43 +106,15 @@ async def _check_still_open(scheduler: Scheduler) -> None:
         raise Unauthorized
 
 
-async def still_may(request: web.Request) -> bool:
-    """Whether the token that a request came with is good yet; as far as this node can tell."""
-    look_again = request.get(_LOOK_AGAIN)
-    if look_again is None:
-        return True
-    try:
-        await look_again()
-    except Unauthorized:
-        return False
-    except HoraeError:
-        return True
-    return True
-
-
-def _shown(request: web.Request) -> str:
-    """The token of the request. Raises Unauthorized."""
-    scheme, _, text = request.headers.get("Authorization", "").partition(" ")
-    if scheme.lower() != SCHEME or not text.strip():
+def _bearer_token(request: web.Request) -> str:
+    scheme, _, token = request.headers.get("Authorization", "").partition(" ")
+    if scheme.lower() != SCHEME or not token.strip():
         raise Unauthorized
-    return text.strip()
+    return token.strip()
 
 
-def _of_target(request: web.Request, scheduler: Scheduler, text: str) -> Caller:
-    run_id = request.match_info["run_id"]
-    fence_token = scheduler.fence_of(run_id, text)
+def _target_caller(scheduler: Scheduler, run_id: str, token: str, address: str) -> Caller:
+    fence_token = scheduler.fence_of(run_id, token)
     if fence_token is None:
-        raise Unauthorized("This is not the token that the target of an attempt of this run was handed.")
-    return Caller(
-        caller_id=TARGET, name=f"target of {run_id}", role="viewer", fence_token=fence_token, address=_address(request)
-    )
-
-
-def _check_role(caller: Caller, need: Need) -> None:
-    least = {"attempt": "operator", "probe": "viewer", "nothing": "viewer"}.get(need, need)
-    if not caller.may(least):  # type: ignore[arg-type]  # the names that are no roles are replaced above
-        raise Forbidden(f"This needs the role {least}; the token {caller.name} has the role {caller.role}.")
-
-
-def _address(request: web.Request) -> str:
-    return request.remote or ""
+        raise Unauthorized("The completion token is not valid for this run. Use the token sent with the attempt.")
+    return Caller(caller_id=TARGET, name=f"target of {run_id}", role="viewer", fence_token=fence_token, address=address)

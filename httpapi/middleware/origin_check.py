@@ -1,8 +1,8 @@
-"""What keeps a web page in somebody's browser away from an API that asks no password.
+"""Protect an unauthenticated API from web pages: DNS rebinding and cross-site request forgery.
 
-A node on loopback is reachable from every page that its owner opens. Two rules close that: the Host header must be a
-loopback name (a page that re-binds its own name to 127.0.0.1 still sends its own name), and a write that a browser
-attributes to another origin is refused. Programs send no Origin and are not touched.
+Any page open in a local browser can reach a node on loopback. So the Host header must be a loopback name (a page that
+rebinds its own name to 127.0.0.1 still sends that name), and cross-origin writes are rejected. Clients other than
+browsers send no Origin header and are not affected.
 """
 
 from __future__ import annotations
@@ -11,31 +11,28 @@ import ipaddress
 from urllib.parse import urlsplit
 
 from aiohttp import web
+from aiohttp.typedefs import Handler, Middleware
 
 from httpapi.wire.problem import SAFE_METHODS, Forbidden
 
 
-class Guard:
-    """Judges requests to a node that listens on `address` ('host:port')."""
+def origin_checked(address: str) -> Middleware:
+    """Respond with 403 to requests from foreign web pages. `address` is the 'host:port' that the node listens on."""
+    on_loopback = _is_loopback(_host_of(address))
 
-    def __init__(self, address: str) -> None:
-        self._own_host = _host_of(address)
-        self._loopback_only = _is_loopback(self._own_host)
-
-    def check(self, request: web.Request) -> None:
-        """Raises Forbidden for what only a foreign web page would send."""
-        host = request.headers.get("Host")
-        if self._loopback_only and host is not None and not self._is_own(_host_of(host)):
+    @web.middleware
+    async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
+        host, origin = request.headers.get("Host"), request.headers.get("Origin")
+        if on_loopback and host is not None and not _is_loopback(_host_of(host)):
             raise Forbidden(
-                "The Host header names neither this node's address nor a loopback one. "
-                "Through a proxy, have it send the node's own address as Host."
+                "The Host header is neither this node's address nor a loopback address. "
+                "If you use a proxy, configure it to send the node's address as Host."
             )
-        origin = request.headers.get("Origin")
         if origin is not None and request.method not in SAFE_METHODS and not _same_origin(origin, host):
-            raise Forbidden("Writes from web pages of another origin are refused.")
+            raise Forbidden("Cross-origin writes are not allowed.")
+        return await handler(request)
 
-    def _is_own(self, host: str) -> bool:
-        return host == self._own_host or _is_loopback(host)
+    return middleware
 
 
 def _same_origin(origin: str, host: str | None) -> bool:
@@ -47,7 +44,7 @@ def _same_origin(origin: str, host: str | None) -> bool:
 
 
 def _host_of(address: str) -> str:
-    """The host of 'host', 'host:port', '[v6]' or '[v6]:port'; '' when it is none of these."""
+    """Return the host of 'host', 'host:port', '[v6]' or '[v6]:port', or '' for anything else."""
     try:
         return urlsplit(f"//{address}").hostname or ""
     except ValueError:

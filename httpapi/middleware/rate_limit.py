@@ -1,6 +1,6 @@
-"""How many requests a client may make in a second: a bucket of tokens each, which fills as time passes.
+"""Per-client rate limits, implemented as token buckets.
 
-The limit on requests at once (request_limits.py) keeps the node whole; this one keeps one client from taking all of it.
+The concurrency limits in request_limits.py protect the node. These stop one client from using all of its capacity.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ from httpapi.wire.problem import TooMany
 from node.interface import TENANT, Unauthorized
 
 REQUESTS_PER_S_DEFAULT = 500
-"""Far above what a person, a script or a dashboard asks; below what would starve the others."""
+"""Far more than a user, script or dashboard needs, but too little to starve other clients."""
 BURST_S = 2.0
-"""How long a client that was quiet may go faster: its bucket holds so many seconds' worth."""
+"""Bucket size, in seconds' worth of requests."""
 CLIENTS_MAX = 10_000
-"""Clients that are remembered; the one that was quiet for longest is forgotten, and begins with a full bucket."""
+"""Clients that are tracked. The least recently seen one is evicted and starts again with a full bucket."""
 V6_PREFIX = 64
-"""What of an IPv6 address is one client's: its owner has all the rest."""
+"""IPv6 prefix length that identifies a client, which usually controls the whole subnet."""
 
 
 class RateLimit:
-    """Buckets by client. `per_s` 0: no limit. `clock` is monotonic seconds."""
+    """One token bucket per client, refilled at `per_s` tokens per second. `clock` returns monotonic seconds."""
 
     def __init__(self, per_s: float, clock: Callable[[], float]) -> None:
         self._per_s = per_s
@@ -38,7 +38,7 @@ class RateLimit:
         self._buckets: OrderedDict[str, tuple[float, float]] = OrderedDict()
 
     def wait_s(self, client: str) -> float:
-        """Take one token; 0: it was there. Else how long until the next is, and nothing is taken."""
+        """Take a token and return 0. If there is none, return the seconds until the next one."""
         now_s = self._clock()
         tokens, at_s = self._buckets.pop(client, (self._burst, now_s))
         tokens = min(self._burst, tokens + (now_s - at_s) * self._per_s)
@@ -50,8 +50,10 @@ class RateLimit:
 
 
 def client_of(address: str | None) -> str | None:
-    """Whose requests come from an address; None: the machine's own, which are not limited (a proxy beside the node
-    speaks for many, and counts for itself)."""
+    """Return the rate limit key for an IP address, or None for loopback.
+
+    Loopback is exempt because a local proxy serves many clients and applies its own limits.
+    """
     try:
         found = ipaddress.ip_address((address or "").partition("%")[0])
     except ValueError:
@@ -107,8 +109,8 @@ def _rate_check(per_s: float) -> Callable[[web.Request], None]:
             wait_s = limit.wait_s(f"{client} {TENANT.get().name}")
             if wait_s:
                 raise TooMany(
-                    f"More than {per_s:g} requests a second come from {client} (requests_per_s). "
-                    "Wait for as long as Retry-After says; many jobs go in one POST /v1/jobs:batch.",
+                    f"The client {client} exceeded {per_s:g} requests per second (requests_per_s). "
+                    "Wait for the time in Retry-After. To create many jobs, use POST /v1/jobs:batch.",
                     retry_after_s=math.ceil(wait_s),
                 )
 

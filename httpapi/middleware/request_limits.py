@@ -83,7 +83,7 @@ def bounded(slices: TimeSlices, requests_max: int, writes_max: int) -> Middlewar
                 await slots.enter_async_context(uploads.wait_and_hold(size))
             response = await slices.run(handler(request))
             if not response.prepared and (size := response.content_length or 0) > SMALL_BODY_BYTES:
-                if request.method in SAFE_METHODS:  # a write has taken effect, so its response cannot be refused
+                if request.method in SAFE_METHODS:  # a write has taken effect, so its response cannot be rejected
                     slots.enter_context(downloads.hold(size))
                 await _send(request, response)
             return response

@@ -7,7 +7,7 @@ import asyncio
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from httpapi.middleware.authorization import still_may
+from httpapi.middleware.authorization import is_still_authorized
 from node.interface import CALLER, CLUSTER_KEY, Unauthorized
 
 RECHECK_S = 1.0
@@ -45,6 +45,6 @@ async def until_revoked(request: web.Request, handler: Handler) -> web.StreamRes
 async def _watch(request: web.Request, scope: asyncio.Timeout) -> None:
     while True:
         await asyncio.sleep(RECHECK_S)
-        if not await still_may(request):
+        if not await is_still_authorized(request):
             scope.reschedule(0)
             return

@@ -127,7 +127,7 @@ def document(routes: Iterable[Described], *, version: str) -> Json:
 def _types(operation: Operation) -> Iterator[Any]:
     if operation.body is not None:
         yield operation.body
-    yield from (answer.content for answer in operation.answers.values() if answer.content is not None)
+    yield from (answer.content for answer in operation.responses.values() if answer.content is not None)
 
 
 def _operation(route: Described, references: Mapping[Any, Json]) -> Json:
@@ -145,7 +145,7 @@ def _operation(route: Described, references: Mapping[Any, Json]) -> Json:
     if operation.body is not None:
         shown["requestBody"] = _body(operation, references[operation.body])
     shown["responses"] = {
-        str(status): _answer(answer, references) for status, answer in sorted(operation.answers.items())
+        str(status): _answer(answer, references) for status, answer in sorted(operation.responses.items())
     } | {str(status): _error(status, references[Problem]) for status in _error_statuses(route)}
     return shown
 

@@ -1,70 +1,57 @@
-"""Who changed what."""
+"""Audit log routes."""
 
 from __future__ import annotations
 
-from dataclasses import replace
-from typing import get_args
+from typing import Annotated
 
 from aiohttp import web
 
-from httpapi.web.parameters import FROM, PAGE, TEAM
-from httpapi.web.parameters import UNTIL as DUE_UNTIL
-from httpapi.web.parsing import IDENTIFIER_LENGTH_MAX
-from httpapi.web.query import Query
-from httpapi.web.respond import READ_HEADERS, page_response
+from httpapi.web import parameters, scopes
+from httpapi.web.parameters import (
+    Paging,
+    TeamFilter,
+)
+from httpapi.web.respond import (
+    READ_HEADERS,
+    page_response,
+)
+from httpapi.web.routing import Routes
 from httpapi.wire import render
-from httpapi.wire.operations import Operation, Parameter, Response, describes
+from httpapi.wire.operations import Response
 from httpapi.wire.responses import AuditPageResponse
 from node.interface import AuditFilter, AuditVerb, Scheduler
 
-_WORD = {"type": "string", "minLength": 1, "maxLength": IDENTIFIER_LENGTH_MAX}
-CALLER_ID = Parameter(name="caller", description="Only what this caller did: an id, as it is shown.", schema=_WORD)
-VERB = Parameter(
-    name="verb",
-    description="Only changes of this kind; `put_job` creates or changes one.",
-    schema={"type": "string", "enum": list(get_args(AuditVerb))},
+route = Routes(tag="audit")
+
+CALLER_ID = parameters.text("caller", "Filter by caller ID.")
+VERB = parameters.choice("verb", "Filter by action. `put_job` covers creating and updating a job.", AuditVerb)
+ABOUT = parameters.text("about", "Filter by the ID or name of the affected resource.")
+FROM = parameters.instant("from", "Only entries at or after this time (RFC 3339 with an offset).")
+TO = parameters.range_end("Only entries before this time (RFC 3339 with an offset).")
+
+
+@route(
+    "GET",
+    "/v1/audit",
+    role="admin",
+    scope=scopes.in_handler,
+    responses={200: Response("A page of audit entries.", AuditPageResponse, headers=READ_HEADERS)},
 )
-ABOUT = Parameter(name="about", description="Only changes of the thing with this id or name.", schema=_WORD)
+async def list_entries(
+    api: Scheduler,
+    team: TeamFilter,
+    caller_id: Annotated[str | None, CALLER_ID],
+    verb: Annotated[str | None, VERB],
+    about: Annotated[str | None, ABOUT],
+    from_ms: Annotated[int | None, FROM],
+    to_ms: Annotated[int | None, TO],
+    page: Paging,
+) -> web.Response:
+    """List audit log entries.
 
-SINCE = replace(FROM, description="Changed at this time or later (RFC 3339 with an offset).")
-UNTIL = replace(DUE_UNTIL, description="Changed before this time (RFC 3339 with an offset).")
-
-
-class AuditRoutes:
-    def __init__(self, scheduler: Scheduler) -> None:
-        self._scheduler = scheduler
-
-    def table(self) -> list[web.RouteDef]:
-        return [web.get("/v1/audit", self.list_entries)]
-
-    @describes(
-        Operation(
-            summary="Show who changed what",
-            description="Newest first: every change that somebody asked for, done or refused by the cluster, for "
-            "some 400 days, 100,000 at most. What a change consisted of is not kept here.",
-            tag="audit",
-            parameters=(TEAM, CALLER_ID, VERB, ABOUT, SINCE, UNTIL, *PAGE),
-            answers={
-                200: Response(
-                    description="A page of changes; it may be short, or empty, and still have a next.",
-                    content=AuditPageResponse,
-                    headers=READ_HEADERS,
-                )
-            },
-        )
-    )
-    async def list_entries(self, request: web.Request) -> web.Response:
-        query = Query(request)
-        from_ms, to_ms = query.span_ms()
-        where = AuditFilter(
-            team=query.team(),
-            caller_id=query.text("caller", length_max=IDENTIFIER_LENGTH_MAX),
-            verb=query.choice("verb", AuditVerb),
-            about=query.text("about", length_max=IDENTIFIER_LENGTH_MAX),
-            from_ms=from_ms,
-            to_ms=to_ms,
-        )
-        asked = query.page()
-        query.done()
-        page = await self._scheduler.audit(where=where, **asked)
-        return page_response(page, render.audit_entry)
+    Lists every requested change that the cluster applied or rejected, newest first. Entries are kept for about 400
+    days, up to 100,000, and do not include request bodies. A short or empty page can still have a `next_cursor`.
+    """
+    team = scopes.team_filter(team)
+    where = AuditFilter(team=team, caller_id=caller_id, verb=verb, about=about, from_ms=from_ms, to_ms=to_ms)
+    return page_response(await api.audit(where=where, **page), render.audit_entry)

@@ -1,62 +1,71 @@
-"""The description of the API: for programs (`/openapi.json`) and for people (`/docs`)."""
+"""API documentation routes: `/openapi.json` and `/docs`."""
 
 from __future__ import annotations
+
+from functools import cached_property
 
 import msgspec
 from aiohttp import web
 
 from httpapi.openapi.docs_page import STYLE, page_of
-from httpapi.openapi.document import described_routes, document
-from httpapi.web.query import Query
-from httpapi.wire.operations import HTML, Operation, Response, describes
+from httpapi.openapi.document import described_routes
+from httpapi.openapi.document import document as build_document
+from httpapi.web import scopes
+from httpapi.web.routing import Routes
+from httpapi.wire.operations import HTML, Response
+
+route = Routes(tag="docs")
 
 PAGE_POLICY = "default-src 'none'; style-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
-"""The page has no script, and asks for nothing but its own style sheet."""
+"""The page has no scripts and loads only its own style sheet."""
 STYLE_PATH = "/docs/style.css"
 
 
-class DocsRoutes:
-    """Both are made from the application's routes at the first request, and kept: routes do not change."""
+class Docs:
+    """An application's documentation, built on first use and cached."""
 
-    def __init__(self, *, version: str) -> None:
+    def __init__(self, app: web.Application, version: str) -> None:
+        self._app = app
         self._version = version
-        self._document: bytes | None = None
-        self._page: str | None = None
 
-    def table(self) -> list[web.RouteDef]:
-        return [
-            web.get("/openapi.json", self.document),
-            web.get("/docs", self.page),
-            web.get(STYLE_PATH, self.style),
-        ]
+    @cached_property
+    def json(self) -> bytes:
+        return msgspec.json.encode(build_document(described_routes(self._app), version=self._version))
 
-    @describes(
-        Operation(
-            summary="This document",
-            tag="docs",
-            answers={200: Response(description="An OpenAPI 3.1 document.", content=dict)},
-        )
-    )
-    async def document(self, request: web.Request) -> web.Response:
-        Query(request).done()
-        if self._document is None:
-            made = document(described_routes(request.app), version=self._version)
-            self._document = msgspec.json.encode(made)
-        return web.Response(body=self._document, content_type="application/json")
+    @cached_property
+    def html(self) -> str:
+        return page_of(build_document(described_routes(self._app), version=self._version), style=STYLE_PATH)
 
-    @describes(
-        Operation(
-            summary="This document, to be read",
-            tag="docs",
-            answers={200: Response(description="A page without scripts.", media=(HTML,))},
-        )
-    )
-    async def page(self, request: web.Request) -> web.Response:
-        if self._page is None:
-            made = document(described_routes(request.app), version=self._version)
-            self._page = page_of(made, style=STYLE_PATH)
-        headers = {"Content-Security-Policy": PAGE_POLICY}
-        return web.Response(text=self._page, content_type="text/html", headers=headers)
 
-    async def style(self, request: web.Request) -> web.Response:
-        return web.Response(text=STYLE, content_type="text/css")
+DOCS = web.AppKey("docs", Docs)
+
+
+@route(
+    "GET",
+    "/openapi.json",
+    role="public",
+    scope=scopes.shared,
+    responses={200: Response("An OpenAPI 3.1 document.", dict)},
+)
+async def document(request: web.Request) -> web.Response:
+    """Get the OpenAPI document."""
+    return web.Response(body=request.app[DOCS].json, content_type="application/json")
+
+
+@route(
+    "GET",
+    "/docs",
+    role="public",
+    scope=scopes.shared,
+    ignore_query=True,
+    responses={200: Response("An HTML page without scripts.", media=(HTML,))},
+)
+async def page(request: web.Request) -> web.Response:
+    """Get the API reference page."""
+    headers = {"Content-Security-Policy": PAGE_POLICY}
+    return web.Response(text=request.app[DOCS].html, content_type="text/html", headers=headers)
+
+
+@route("GET", STYLE_PATH, role="public", scope=scopes.shared, ignore_query=True)
+async def style() -> web.Response:
+    return web.Response(text=STYLE, content_type="text/css")

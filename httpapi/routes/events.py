@@ -1,4 +1,4 @@
-"""What becomes of runs, live: server-sent events from any node, for the whole cluster."""
+"""The cluster-wide stream of run events."""
 
 from __future__ import annotations
 
@@ -8,80 +8,75 @@ from typing import Any
 
 from aiohttp import web
 
-from httpapi.web.event_stream import EventStreams
-from httpapi.web.parameters import JOB_ID, LAST_EVENT_ID, RUN_STATES, TEAM
-from httpapi.web.parsing import IDENTIFIER_LENGTH_MAX
-from httpapi.web.query import Query
-from httpapi.wire.operations import EVENTS, Operation, Response, describes
-from httpapi.wire.sse import Event
-from node.interface import (
-    ENTRY_END,
-    EventGap,
-    EventPlace,
-    Malformed,
-    RunChange,
-    RunEvent,
-    Scheduler,
+from httpapi.web import scopes
+from httpapi.web.event_stream import STREAMS
+from httpapi.web.parameters import (
+    JobIdFilter,
+    LastEventId,
+    StateFilter,
+    TeamFilter,
 )
+from httpapi.web.routing import Routes
+from httpapi.wire.operations import EVENTS, Response
+from httpapi.wire.sse import Event
+from node.interface import ENTRY_END, EventGap, EventPlace, Malformed, RunChange, RunEvent, Scheduler
 
-POSITION_HEADER = "Last-Event-ID"
-PASSED_OVER_MAX = 1_000
-"""Changes that a watcher did not ask for, after which it is told its place all the same: else it would come back to one
-that is long forgotten."""
-_PLACE = re.compile(r"([0-9]{1,15})(?:\.([0-9]{1,9}))?\Z")
+route = Routes(tag="events")
+
+FILTERED_MAX = 1_000
+"""After this many filtered events, the client is sent its position, or it would resume from one that has expired."""
+_EVENT_ID = re.compile(r"([0-9]{1,15})(?:\.([0-9]{1,9}))?\Z")
 
 
-class EventRoutes:
-    def __init__(self, scheduler: Scheduler, *, streams: EventStreams) -> None:
-        self._scheduler = scheduler
-        self._streams = streams
+@route(
+    "GET",
+    "/v1/events",
+    role="viewer",
+    scope=scopes.in_handler,
+    responses={200: Response("An endless stream of server-sent events.", media=(EVENTS,))},
+)
+async def follow(
+    api: Scheduler,
+    request: web.Request,
+    team: TeamFilter,
+    job_id: JobIdFilter,
+    states: StateFilter,
+    last_id: LastEventId,
+) -> web.StreamResponse:
+    """Stream run events.
 
-    def table(self) -> list[web.RouteDef]:
-        return [web.get("/v1/events", self.follow)]
+    `start`: the stream has started. `run`: a run was created or changed state. `gap`: events after the position
+    `after` have expired, so reload any state that you track. `place`: no event matched the filter, but the position
+    has advanced. Event IDs are the same on every node. To resume, send the last one as `Last-Event-ID`; a node keeps
+    tens of thousands of events. Comment lines are heartbeats.
+    """
 
-    @describes(
-        Operation(
-            summary="Follow what becomes of runs",
-            description="`run`: a run came to be or moved on, as it is then. `start`: from here on all is told. `gap`: "
-            "what came after `after` is not known here any more; all that follows is told: read again what "
-            "you need. `place`: nothing of interest came, but go on from here. Every event has an `id`, which is the "
-            "same on every node; send the last one as `Last-Event-ID` to miss nothing that is kept (some tens of "
-            "thousands of changes). Comments are heartbeats.",
-            tag="events",
-            parameters=(TEAM, JOB_ID, RUN_STATES, LAST_EVENT_ID),
-            answers={200: Response(description="Events, without an end.", media=(EVENTS,))},
+    def matches(change: RunChange) -> bool:
+        return (
+            team in (None, change.team) and job_id in (None, change.job_id) and (not states or change.state in states)
         )
-    )
-    async def follow(self, request: web.Request) -> web.StreamResponse:
-        query = Query(request)
-        team = query.team()
-        job_id = query.text("job_id", length_max=IDENTIFIER_LENGTH_MAX)
-        states = query.states()
-        query.done()
 
-        def wanted(change: RunChange) -> bool:
-            of_interest = team in (None, change.team) and job_id in (None, change.job_id)
-            return of_interest and (not states or change.state in states)
-
-        told = self._scheduler.run_events(after=_place(request))
-        return await self._streams.serve(request, _events(told, wanted))
+    events = _to_sse(api.run_events(after=_parse_id(last_id)), scopes.caller_team(), matches)
+    return await request.app[STREAMS].serve(request, events)
 
 
-async def _events(
-    told: AsyncIterator[RunEvent | EventGap], wanted: Callable[[RunChange], bool]
+async def _to_sse(
+    events: AsyncIterator[RunEvent | EventGap], own_team: str | None, matches: Callable[[RunChange], bool]
 ) -> AsyncIterator[Event]:
-    passed_over = 0
-    async for one in told:
-        if isinstance(one, EventGap):
-            yield _gap(one)
-        elif wanted(one.change):
-            yield Event(name="run", data=_run(one.change), id=_text(one.place))
+    filtered = 0
+    async for event in events:
+        if isinstance(event, EventGap):
+            yield _gap(event)
+        elif own_team not in (None, event.change.team):
+            continue  # not counted, so that `place` events reveal nothing about other teams
+        elif matches(event.change):
+            yield Event(name="run", data=_run(event.change), id=_format_id(event.place))
         else:
-            passed_over += 1
-            if passed_over < PASSED_OVER_MAX:
+            filtered += 1
+            if filtered < FILTERED_MAX:
                 continue
-            yield Event(name="place", data={}, id=_text(one.place))
-        passed_over = 0
+            yield Event(name="place", data={}, id=_format_id(event.place))
+        filtered = 0
 
 
 def _run(change: RunChange) -> dict[str, Any]:
@@ -99,21 +94,20 @@ def _run(change: RunChange) -> dict[str, Any]:
 
 
 def _gap(gap: EventGap) -> Event:
-    place = _text(gap.place)
+    event_id, index = _format_id(gap.place), gap.place.applied_index
     if gap.after is None:
-        return Event(name="start", data={"applied_index": gap.place.applied_index}, id=place)
-    return Event(name="gap", data={"after": _text(gap.after), "applied_index": gap.place.applied_index}, id=place)
+        return Event(name="start", data={"applied_index": index}, id=event_id)
+    return Event(name="gap", data={"after": _format_id(gap.after), "applied_index": index}, id=event_id)
 
 
-def _text(place: EventPlace) -> str:
+def _format_id(place: EventPlace) -> str:
     return f"{place.applied_index}" if place.number == ENTRY_END else f"{place.applied_index}.{place.number}"
 
 
-def _place(request: web.Request) -> EventPlace | None:
-    text = request.headers.get(POSITION_HEADER)
+def _parse_id(text: str | None) -> EventPlace | None:
     if not text:
         return None
-    found = _PLACE.match(text)
+    found = _EVENT_ID.match(text)
     if found is None:
-        raise Malformed(f"{POSITION_HEADER} must be the id of an event, such as 4711.2; leave it out to begin now.")
+        raise Malformed("Last-Event-ID must be an event ID, such as 4711.2. Omit it to start from now.")
     return EventPlace(int(found[1]), int(found[2]) if found[2] else ENTRY_END)

@@ -1,18 +1,32 @@
-"""Runs: the history of a job, and single runs."""
+"""Run routes: history, cancellation, redrive, and reports from asynchronous targets."""
 
 from __future__ import annotations
 
-from dataclasses import asdict
+from dataclasses import asdict, replace
+from typing import Annotated
 
 import msgspec
 from aiohttp import web
 
-from httpapi.web.parameters import CONSISTENCY, FROM, IDEMPOTENCY_KEY, JOB_ID, ONLY_DEAD, PAGE, RUN_STATES, TEAM, UNTIL
-from httpapi.web.parsing import idempotency_key, identifier, on_one_line, read_json, read_json_or_empty, reason_of
+from httpapi.web import parameters, scopes
+from httpapi.web.parameters import (
+    IdempotencyKey,
+    JobIdFilter,
+    Paging,
+    ReadConsistency,
+    StateFilter,
+)
+from httpapi.web.parsing import checked_reason, on_one_line
 from httpapi.web.query import Query
-from httpapi.web.respond import READ_HEADERS, json_response, page_response, read_headers
+from httpapi.web.respond import (
+    READ_HEADERS,
+    json_response,
+    page_response,
+    read_headers,
+)
+from httpapi.web.routing import Routes
 from httpapi.wire import render
-from httpapi.wire.operations import Operation, Response, describes
+from httpapi.wire.operations import Parameter, Response
 from httpapi.wire.problem import Forbidden
 from httpapi.wire.responses import (
     HeartbeatResponse,
@@ -33,182 +47,56 @@ from node.interface import (
     identifier_error,
 )
 
+route = Routes(tag="runs")
+
+
+def _read_dead_state(query: Query, parameter: Parameter) -> tuple[RunState, ...]:
+    states = query.states(parameter)
+    if states != (RunState.DEAD,):
+        query.reject(parameter, "must be dead; to list runs in other states, use /v1/jobs/{id}/runs")
+    return states
+
+
+def _read_team_without_job(query: Query, parameter: Parameter) -> str | None:
+    team = query.team(parameter)
+    if team is not None and "job_id" in query.request.query:
+        query.reject(parameter, "cannot be combined with job_id")
+    return team
+
+
+FROM = parameters.instant("from", "Only runs due at or after this time (RFC 3339 with an offset).")
+TO = parameters.range_end("Only runs due before this time (RFC 3339 with an offset).")
+DEAD_STATE = Parameter(
+    name="state",
+    description="Must be `dead`. Runs in other states can only be listed per job.",
+    schema={"type": "string", "enum": [RunState.DEAD.value]},
+    required=True,
+    read=_read_dead_state,
+)
+DEAD_TEAM = replace(parameters.TEAM, read=_read_team_without_job)
+RUN_PAGE = {200: Response("A page of runs.", RunPageResponse, headers=READ_HEADERS)}
+
 
 class CancelBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The body of POST /v1/runs/{id}:cancel, which may be left out."""
+    """A request to cancel a run."""
 
     reason: str | None = None
 
 
 class NoBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A body that may be left out, and says nothing."""
+    """An empty request body."""
 
 
 class RedriveBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The body of POST /v1/runs:redrive: whose dead runs, and behind which."""
+    """A request to redrive the dead runs of a team or a job."""
 
     team: str | None = None
     job_id: str | None = None
     cursor: str | None = None
 
 
-class RunRoutes:
-    def __init__(self, scheduler: Scheduler) -> None:
-        self._scheduler = scheduler
-
-    def table(self) -> list[web.RouteDef]:
-        return [
-            web.get("/v1/jobs/{job_id:[^/:]+}/runs", self.list_runs),
-            web.get("/v1/runs/{run_id:[^/:]+}", self.show),
-            web.get("/v1/runs", self.list_dead),
-            web.post("/v1/runs/{run_id:[^/:]+}:cancel", self.cancel),
-            web.post("/v1/runs/{run_id:[^/:]+}:redrive", self.redrive),
-            web.post("/v1/runs:redrive", self.redrive_many),
-        ]
-
-    @describes(
-        Operation(
-            summary="List a job's runs, newest first",
-            tag="runs",
-            parameters=(RUN_STATES, FROM, UNTIL, *PAGE),
-            answers={
-                200: Response(
-                    description="A page of runs; skips are runs, too.", content=RunPageResponse, headers=READ_HEADERS
-                )
-            },
-        )
-    )
-    async def list_runs(self, request: web.Request) -> web.Response:
-        """Newest first. `from` is inclusive, `to` is not; both mean the due time."""
-        query = Query(request)
-        states, (from_ms, to_ms) = query.states(), query.span_ms()
-        asked = query.page()
-        query.done()
-        page = await self._scheduler.runs_of_job(
-            identifier(request, "job_id", "job"),
-            states=states,
-            from_ms=_since_epoch(from_ms),
-            to_ms=_since_epoch(to_ms),
-            **asked,
-        )
-        return page_response(page, render.run)
-
-    @describes(
-        Operation(
-            summary="Show a run",
-            tag="runs",
-            parameters=(CONSISTENCY,),
-            answers={200: Response(description="The run.", content=RunResponse, headers=READ_HEADERS)},
-        )
-    )
-    async def show(self, request: web.Request) -> web.Response:
-        query = Query(request)
-        consistency = query.consistency()
-        query.done()
-        run, read = await self._scheduler.run(identifier(request, "run_id", "run"), consistency=consistency)
-        return json_response(render.run(run), headers=read_headers(read))
-
-    @describes(
-        Operation(
-            summary="List dead runs, newest first",
-            tag="runs",
-            parameters=(ONLY_DEAD, TEAM, JOB_ID, *PAGE),
-            answers={200: Response(description="A page of runs.", content=RunPageResponse, headers=READ_HEADERS)},
-            errors=(404,),
-        )
-    )
-    async def list_dead(self, request: web.Request) -> web.Response:
-        """Dead runs of all jobs, or of a team's or one job's, newest first. Other states are listed by job."""
-        query = Query(request)
-        states, team, job_id = query.states(), query.team(), query.text("job_id")
-        asked = query.page()
-        if states != (RunState.DEAD,):
-            query.refuse("state", "must be dead; runs in other states are listed by job: /v1/jobs/{id}/runs")
-        if team is not None and job_id is not None:
-            query.refuse("team", "leave it out beside job_id: a job has one team")
-        query.done()
-        if job_id is None:
-            page = await self._scheduler.dead_runs(team=team, **asked)
-        else:
-            page = await self._scheduler.runs_of_job(job_id, states=states, **asked)
-        return page_response(page, render.run)
-
-    @describes(
-        Operation(
-            summary="Try a dead run anew",
-            tag="runs",
-            parameters=(IDEMPOTENCY_KEY,),
-            body=NoBody,
-            body_optional=True,
-            example={},
-            answers={200: Response(description="The run, which begins anew.", content=RunResponse)},
-            errors=(409,),
-        )
-    )
-    async def redrive(self, request: web.Request) -> web.Response:
-        """200 and the run, which begins anew. A repeat is refused while it is not dead again, so no idempotency key is
-        kept for it."""
-        Query(request).done()
-        run_id = identifier(request, "run_id", "run")
-        idempotency_key(request)
-        await read_json_or_empty(request, NoBody)
-        return json_response(render.run(await self._scheduler.redrive_run(run_id)))
-
-    @describes(
-        Operation(
-            summary="Try dead runs of a job or a team anew",
-            tag="runs",
-            parameters=(IDEMPOTENCY_KEY,),
-            body=RedriveBody,
-            example={"team": "billing"},
-            answers={200: Response(description="How many.", content=RedrivenResponse)},
-            errors=(404, 409),
-        )
-    )
-    async def redrive_many(self, request: web.Request) -> web.Response:
-        """200 and how many. What has been redriven is not dead any more, so repeating it does no harm; the cursor
-        goes on behind what could not be."""
-        Query(request).done()
-        idempotency_key(request)
-        body = await read_json(request, RedriveBody)
-        fault = None if body.team is None else identifier_error(body.team, TEAM_LENGTH_MAX)
-        if fault is not None:
-            raise Invalid(errors=[FieldError(path="team", message=fault)])
-        done = await self._scheduler.redrive_dead(team=body.team, job_id=body.job_id, cursor=body.cursor)
-        return json_response(asdict(done))
-
-    @describes(
-        Operation(
-            summary="Cancel a run",
-            tag="runs",
-            parameters=(IDEMPOTENCY_KEY,),
-            body=CancelBody,
-            body_optional=True,
-            example={"reason": "wrong arguments"},
-            answers={
-                200: Response(description="The run, which is or will be cancelled.", content=RunCancelledResponse)
-            },
-            errors=(409,),
-        )
-    )
-    async def cancel(self, request: web.Request) -> web.Response:
-        """200 and the run, which is or will be `cancelled`; `effective` says whether its attempt is known to be gone.
-        A repeat answers the same, so an idempotency key adds nothing to it."""
-        Query(request).done()
-        run_id = identifier(request, "run_id", "run")
-        idempotency_key(request)
-        body = await read_json_or_empty(request, CancelBody)
-        cancelled = await self._scheduler.cancel_run(run_id, reason=reason_of(body.reason))
-        return json_response(render.run_cancelled(cancelled))
-
-
-def _since_epoch(unix_ms: int | None) -> int | None:
-    # No run was ever due before 1970, and the keys of runs know no negative times.
-    return None if unix_ms is None else max(unix_ms, 0)
-
-
 class CompleteBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The body of POST /v1/runs/{id}:complete."""
+    """The result of an attempt, reported by its target."""
 
     fence_token: int
     outcome: CompletionOutcome
@@ -217,74 +105,161 @@ class CompleteBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
 
 class HeartbeatBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The body of POST /v1/runs/{id}:heartbeat."""
+    """A heartbeat from the target of a running attempt."""
 
     fence_token: int
     progress: str | None = None
 
 
-class CompletionRoutes:
-    """Both may be repeated at will, since the token says which attempt is meant: an Idempotency-Key is taken, and adds
-    nothing."""
+@route("GET", "/v1/jobs/{job_id}/runs", role="viewer", scope=scopes.in_handler, responses=RUN_PAGE)
+async def list_runs(
+    api: Scheduler,
+    job_id: str,
+    states: StateFilter,
+    from_ms: Annotated[int | None, FROM],
+    to_ms: Annotated[int | None, TO],
+    page: Paging,
+) -> web.Response:
+    """List a job's runs, newest first.
 
-    def __init__(self, scheduler: Scheduler) -> None:
-        self._scheduler = scheduler
+    Skipped ticks are listed as runs in the state `skipped`.
+    """
+    await scopes.check_job_history(api, job_id, page["consistency"])
+    from_ms, to_ms = from_ms and max(from_ms, 0), to_ms and max(to_ms, 0)  # run keys cannot hold times before 1970
+    return page_response(await api.runs_of_job(job_id, states=states, from_ms=from_ms, to_ms=to_ms, **page), render.run)
 
-    def table(self) -> list[web.RouteDef]:
-        return [
-            web.post("/v1/runs/{run_id:[^/:]+}:complete", self.complete),
-            web.post("/v1/runs/{run_id:[^/:]+}:heartbeat", self.heartbeat),
-        ]
 
-    @describes(
-        Operation(
-            summary="Complete an attempt",
-            description="For targets that answered 202 with `Horae-Completion: async`. "
-            "409: the attempt of that token is over.",
-            tag="runs",
-            parameters=(IDEMPOTENCY_KEY,),
-            body=CompleteBody,
-            example={"fence_token": 1, "outcome": "succeeded", "detail": "312 rows"},
-            answers={200: Response(description="The run as it is then.", content=RunResponse)},
-            errors=(409,),
-        )
-    )
-    async def complete(self, request: web.Request) -> web.Response:
-        """200 and the run as it is then; 409 when the attempt of that token is over."""
-        Query(request).done()
-        run_id = identifier(request, "run_id", "run")
-        body = await read_json(request, CompleteBody)
-        _check_attempt(body.fence_token)
-        idempotency_key(request)
-        output = None if body.output is None else body.output.encode("utf-8", "replace")
-        completion = Completion(outcome=body.outcome, detail=on_one_line(body.detail), output=output)
-        run = await self._scheduler.complete_run(run_id, token=body.fence_token, completion=completion)
-        return json_response(render.run(run))
+@route(
+    "GET",
+    "/v1/runs/{run_id}",
+    role="viewer",
+    scope=scopes.in_handler,
+    responses={200: Response("The run.", RunResponse, headers=READ_HEADERS)},
+)
+async def show(api: Scheduler, run_id: str, consistency: ReadConsistency) -> web.Response:
+    """Get a run."""
+    run, read = await api.run(run_id, consistency=consistency)
+    scopes.check_owner(run.team, "run", run_id)
+    return json_response(render.run(run), headers=read_headers(read))
 
-    @describes(
-        Operation(
-            summary="Say that an attempt is still under way",
-            tag="runs",
-            parameters=(IDEMPOTENCY_KEY,),
-            body=HeartbeatBody,
-            example={"fence_token": 1, "progress": "40 of 100 files"},
-            answers={200: Response(description="Until when to be heard again.", content=HeartbeatResponse)},
-            errors=(409,),
-        )
-    )
-    async def heartbeat(self, request: web.Request) -> web.Response:
-        """200 and until when to be heard again; 409 when the attempt is over: its target may stop."""
-        Query(request).done()
-        run_id = identifier(request, "run_id", "run")
-        body = await read_json(request, HeartbeatBody)
-        _check_attempt(body.fence_token)
-        idempotency_key(request)
-        beat = await self._scheduler.heartbeat_run(run_id, token=body.fence_token, progress=on_one_line(body.progress))
-        return json_response(render.heartbeat(run_id, beat))
+
+@route("GET", "/v1/runs", role="viewer", scope=scopes.in_handler, responses=RUN_PAGE, errors=(404,))
+async def list_dead(
+    api: Scheduler,
+    states: Annotated[tuple[RunState, ...], DEAD_STATE],
+    team: Annotated[str | None, DEAD_TEAM],
+    job_id: JobIdFilter,
+    page: Paging,
+) -> web.Response:
+    """List dead runs, newest first."""
+    if job_id is None:
+        return page_response(await api.dead_runs(team=scopes.team_filter(team), **page), render.run)
+    await scopes.check_job_history(api, job_id, page["consistency"])
+    return page_response(await api.runs_of_job(job_id, states=states, **page), render.run)
+
+
+@route(
+    "POST",
+    "/v1/runs/{run_id}:cancel",
+    role="operator",
+    scope=scopes.run,
+    body_optional=True,
+    example={"reason": "wrong arguments"},
+    responses={200: Response("The run, which is cancelled or being cancelled.", RunCancelledResponse)},
+    errors=(409,),
+)
+async def cancel(api: Scheduler, run_id: str, body: CancelBody, _key: IdempotencyKey) -> web.Response:
+    """Cancel a run.
+
+    `effective` is true once the attempt is known to have stopped. The request is safe to retry.
+    """
+    return json_response(render.run_cancelled(await api.cancel_run(run_id, reason=checked_reason(body.reason))))
+
+
+@route(
+    "POST",
+    "/v1/runs/{run_id}:redrive",
+    role="operator",
+    scope=scopes.run,
+    body_optional=True,
+    example={},
+    responses={200: Response("The redriven run.", RunResponse)},
+    errors=(409,),
+)
+async def redrive(api: Scheduler, run_id: str, body: NoBody, _key: IdempotencyKey) -> web.Response:
+    """Redrive a dead run.
+
+    Retries the run with the job's current definition. Fails with 409 if the run is not dead.
+    """
+    return json_response(render.run(await api.redrive_run(run_id)))
+
+
+@route(
+    "POST",
+    "/v1/runs:redrive",
+    role="operator",
+    scope=scopes.in_handler,
+    example={"team": "billing"},
+    responses={200: Response("The number of runs redriven and rejected.", RedrivenResponse)},
+    errors=(404, 409),
+)
+async def redrive_many(api: Scheduler, body: RedriveBody, _key: IdempotencyKey) -> web.Response:
+    """Redrive the dead runs of a job or team.
+
+    Handles up to 1,000 runs, newest first. To continue, send the response's `next_cursor` as `cursor`.
+    """
+    team = body.team
+    if team is not None and (error := identifier_error(team, TEAM_LENGTH_MAX)) is not None:
+        raise Invalid(errors=[FieldError(path="team", message=error)])
+    if body.job_id is not None:
+        await scopes.check_job_history(api, body.job_id)
+    if body.job_id is None or team is not None:
+        team = scopes.team_filter(team)
+    return json_response(asdict(await api.redrive_dead(team=team, job_id=body.job_id, cursor=body.cursor)))
+
+
+@route(
+    "POST",
+    "/v1/runs/{run_id}:complete",
+    role="attempt",
+    scope=scopes.run,
+    example={"fence_token": 1, "outcome": "succeeded", "detail": "312 rows"},
+    responses={200: Response("The run after the report.", RunResponse)},
+    errors=(409,),
+)
+async def complete(api: Scheduler, run_id: str, body: CompleteBody, _key: IdempotencyKey) -> web.Response:
+    """Complete an attempt.
+
+    For targets that responded with 202 and `Horae-Completion: async`. Fails with 409 if the fencing token does not
+    match the active attempt. The request is safe to retry.
+    """
+    _check_attempt(body.fence_token)
+    output = None if body.output is None else body.output.encode("utf-8", "replace")
+    completion = Completion(outcome=body.outcome, detail=on_one_line(body.detail), output=output)
+    return json_response(render.run(await api.complete_run(run_id, token=body.fence_token, completion=completion)))
+
+
+@route(
+    "POST",
+    "/v1/runs/{run_id}:heartbeat",
+    role="attempt",
+    scope=scopes.run,
+    example={"fence_token": 1, "progress": "40 of 100 files"},
+    responses={200: Response("The deadline for the next heartbeat.", HeartbeatResponse)},
+    errors=(409,),
+)
+async def heartbeat(api: Scheduler, run_id: str, body: HeartbeatBody, _key: IdempotencyKey) -> web.Response:
+    """Renew an attempt's lease.
+
+    Fails with 409 if the attempt has ended, in which case the target can stop its work.
+    """
+    _check_attempt(body.fence_token)
+    lease = await api.heartbeat_run(run_id, token=body.fence_token, progress=on_one_line(body.progress))
+    return json_response(render.heartbeat(run_id, lease))
 
 
 def _check_attempt(fence_token: int) -> None:
-    """Whoever was handed a token for one attempt may speak of no other. Raises Forbidden."""
+    """Raise Forbidden if the caller's completion token is for another attempt."""
     caller = CALLER.get()
     if caller is not None and caller.fence_token not in (None, fence_token):
-        raise Forbidden(f"The token that was shown is for the attempt of fence_token {caller.fence_token}.")
+        raise Forbidden(f"The completion token is valid only for the attempt with fence_token {caller.fence_token}.")

@@ -1,101 +1,101 @@
-"""Secrets: values that targets of a team's jobs are given, and that no answer holds."""
+"""Secret routes. No response contains a secret's value."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+from typing import Annotated
+
+import msgspec
 from aiohttp import web
 
-from httpapi.web.parameters import CONSISTENCY, IF_MATCH, PAGE, TEAM, TEAM_OF_SECRET
-from httpapi.web.parsing import entity_tag, expected_version, known_name, read_json
-from httpapi.web.query import Query
-from httpapi.web.respond import READ_HEADERS, json_response, page_response, read_headers
+from httpapi.web import parameters, scopes
+from httpapi.web.parameters import (
+    IfMatch,
+    Paging,
+    ReadConsistency,
+    TeamFilter,
+)
+from httpapi.web.respond import (
+    READ_HEADERS,
+    etag,
+    json_response,
+    page_response,
+    read_headers,
+)
+from httpapi.web.routing import Routes
 from httpapi.wire import render
-from httpapi.wire.operations import Operation, Response, describes
+from httpapi.wire.operations import Response
 from httpapi.wire.responses import SecretPageResponse, SecretResponse
 from node.interface import Scheduler, SecretRequest
 
+route = Routes(tag="secrets")
 
-class SecretRoutes:
-    def __init__(self, scheduler: Scheduler) -> None:
-        self._scheduler = scheduler
+TEAM = replace(parameters.TEAM, description="The team that owns the secret. Defaults to the token's team or `default`.")
+Owner = Annotated[str | None, TEAM]
 
-    def table(self) -> list[web.RouteDef]:
-        return [
-            web.get("/v1/secrets", self.list_secrets),
-            web.get("/v1/secrets/{secret:[^/:]+}", self.show),
-            web.put("/v1/secrets/{secret:[^/:]+}", self.put),
-            web.delete("/v1/secrets/{secret:[^/:]+}", self.delete),
-        ]
 
-    @describes(
-        Operation(
-            summary="List secrets",
-            description="Never their values.",
-            tag="secrets",
-            parameters=(TEAM, *PAGE),
-            answers={200: Response(description="A page of secrets.", content=SecretPageResponse, headers=READ_HEADERS)},
-        )
-    )
-    async def list_secrets(self, request: web.Request) -> web.Response:
-        """In order of team and name."""
-        query = Query(request)
-        team = query.team()
-        asked = query.page()
-        query.done()
-        page = await self._scheduler.secrets(team=team, **asked)
-        return page_response(page, render.secret)
+@route(
+    "GET",
+    "/v1/secrets",
+    role="viewer",
+    scope=scopes.in_handler,
+    responses={200: Response("A page of secrets.", SecretPageResponse, headers=READ_HEADERS)},
+)
+async def list_secrets(api: Scheduler, team: TeamFilter, page: Paging) -> web.Response:
+    """List secrets by team and name.
 
-    @describes(
-        Operation(
-            summary="Show a secret",
-            description="All but its value, which is shown to nobody.",
-            tag="secrets",
-            parameters=(TEAM_OF_SECRET, CONSISTENCY),
-            answers={200: Response(description="The secret.", content=SecretResponse, headers=("ETag", *READ_HEADERS))},
-        )
-    )
-    async def show(self, request: web.Request) -> web.Response:
-        query = Query(request)
-        team, consistency = query.team(), query.consistency()
-        query.done()
-        view, read = await self._scheduler.secret(known_name(request, "secret"), team=team, consistency=consistency)
-        return json_response(render.secret(view), headers=read_headers(read) | {"ETag": entity_tag(view.version)})
+    Values are never returned.
+    """
+    return page_response(await api.secrets(team=scopes.team_filter(team), **page), render.secret)
 
-    @describes(
-        Operation(
-            summary="Set a secret",
-            description="Targets of the team's jobs refer to it as `${secret:NAME}`. Attempts that begin from now on "
-            "are given the new value.",
-            tag="secrets",
-            parameters=(IF_MATCH,),
-            body=SecretRequest,
-            example={"value": "correct horse battery staple", "team": "billing"},
-            answers={200: Response(description="It, without its value.", content=SecretResponse, headers=("ETag",))},
-            errors=(409,),
-        )
-    )
-    async def put(self, request: web.Request) -> web.Response:
-        """200 and the secret. With If-Match a compare-and-set ("0": only if there is none yet)."""
-        Query(request).done()
-        draft = await read_json(request, SecretRequest)
-        name = request.match_info["secret"]
-        view = await self._scheduler.put_secret(name, draft, expected_version=expected_version(request))
-        return json_response(render.secret(view), headers={"ETag": entity_tag(view.version)})
 
-    @describes(
-        Operation(
-            summary="Delete a secret",
-            description="Attempts that refer to it fail from now on.",
-            tag="secrets",
-            parameters=(TEAM_OF_SECRET, IF_MATCH),
-            answers={204: Response(description="It is gone.")},
-        )
-    )
-    async def delete(self, request: web.Request) -> web.Response:
-        """204. With If-Match a compare-and-set."""
-        query = Query(request)
-        team = query.team()
-        query.done()
-        await self._scheduler.delete_secret(
-            known_name(request, "secret"), team=team, expected_version=expected_version(request)
-        )
-        return web.Response(status=204)
+@route(
+    "GET",
+    "/v1/secrets/{secret}",
+    role="viewer",
+    scope=scopes.in_handler,
+    responses={200: Response("The secret's metadata.", SecretResponse, headers=("ETag", *READ_HEADERS))},
+)
+async def show(api: Scheduler, secret: str, team: Owner, consistency: ReadConsistency) -> web.Response:
+    """Get a secret's metadata.
+
+    The value is never returned.
+    """
+    view, read = await api.secret(secret, team=scopes.team_filter(team), consistency=consistency)
+    return json_response(render.secret(view), headers=read_headers(read) | etag(view.version))
+
+
+@route(
+    "PUT",
+    "/v1/secrets/{secret}",
+    role="editor",
+    scope=scopes.in_handler,
+    example={"value": "correct horse battery staple", "team": "billing"},
+    responses={200: Response("The secret's metadata.", SecretResponse, headers=("ETag",))},
+    errors=(409,),
+)
+async def put(api: Scheduler, secret: str, body: SecretRequest, version: IfMatch) -> web.Response:
+    """Create or replace a secret.
+
+    The team's jobs refer to it as `${secret:NAME}`. Attempts that start after this request use the new value. With
+    `If-Match: "0"`, the request succeeds only if the secret does not exist yet.
+    """
+    body = msgspec.structs.replace(body, team=scopes.team_filter(body.team))
+    view = await api.put_secret(secret, body, expected_version=version)
+    return json_response(render.secret(view), headers=etag(view.version))
+
+
+@route(
+    "DELETE",
+    "/v1/secrets/{secret}",
+    role="editor",
+    scope=scopes.in_handler,
+    responses={204: Response("The secret was deleted.")},
+)
+async def delete(api: Scheduler, secret: str, team: Owner, version: IfMatch) -> web.Response:
+    """Delete a secret.
+
+    Later attempts that refer to the secret fail.
+    """
+    await api.delete_secret(secret, team=scopes.team_filter(team), expected_version=version)
+    return web.Response(status=204)

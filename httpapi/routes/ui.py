@@ -1,5 +1,7 @@
-"""The dashboard: one page for all addresses under `/ui`, and the files that it asks for. No data goes through here: the
-page asks the API, with the rights of whoever looks at it."""
+"""Dashboard routes: one HTML page for every path under `/ui`, and its assets.
+
+They are public because they contain no data. The page calls the API with the user's own token.
+"""
 
 from __future__ import annotations
 
@@ -9,11 +11,16 @@ from importlib import resources
 
 from aiohttp import web
 
+from httpapi.web import scopes
+from httpapi.web.routing import Routes
+
+route = Routes(tag="ui")
+
 UI_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; base-uri 'none'; "
     "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 )
-"""Only files of this node, nothing inline; and no text ever becomes markup, for the browser refuses it."""
+"""Allow only this node's files and no inline code. Trusted types make the browser refuse to parse text as HTML."""
 PAGE_FILE = "index.html"
 PAGE_PATHS = (
     "/ui",
@@ -26,33 +33,34 @@ PAGE_PATHS = (
     "/ui/cluster",
     "/ui/dead",
 )
-"""The addresses of pages, as ui/routes.js knows them: each answers the same page, so that links and reloads work."""
+"""The paths in ui/routes.js. All serve the same page, so that links and reloads work."""
 CONTENT_TYPES = {"css": "text/css", "html": "text/html", "js": "text/javascript", "svg": "image/svg+xml"}
 
 
-class UiRoutes:
-    """Open to everybody, tokens or not: there is nothing secret in it."""
-
-    def table(self) -> list[web.RouteDef]:
-        pages = [web.get(path, self.page) for path in PAGE_PATHS]
-        return [web.get("/", self.root), *pages, web.get("/ui/assets/{name:[a-z_]+[.][a-z]+}", self.asset)]
-
-    async def root(self, request: web.Request) -> web.Response:
-        """A node prints its bare address, and that is what people open."""
-        return web.Response(status=302, headers={"Location": "/ui"})
-
-    async def page(self, request: web.Request) -> web.Response:
-        return _answer(request, PAGE_FILE)
-
-    async def asset(self, request: web.Request) -> web.Response:
-        name = request.match_info["name"]
-        if name == PAGE_FILE or name not in _files():
-            raise web.HTTPNotFound
-        return _answer(request, name)
+@route("GET", "/", role="public", scope=scopes.shared, ignore_query=True)
+async def root() -> web.Response:
+    """Redirect to the dashboard, because people open the bare address that a node prints."""
+    return web.Response(status=302, headers={"Location": "/ui"})
 
 
-def _answer(request: web.Request, name: str) -> web.Response:
-    """The file, or 304 for a browser that has it. It asks each time: another build of a node has other files."""
+async def page(request: web.Request) -> web.Response:
+    return _file_response(request, PAGE_FILE)
+
+
+for _path in PAGE_PATHS:
+    route("GET", _path, role="public", scope=scopes.shared, ignore_query=True)(page)
+
+
+@route("GET", "/ui/assets/{name:[a-z_]+[.][a-z]+}", role="public", scope=scopes.shared, ignore_query=True)
+async def asset(request: web.Request) -> web.Response:
+    name = request.match_info["name"]
+    if name == PAGE_FILE or name not in _files():
+        raise web.HTTPNotFound
+    return _file_response(request, name)
+
+
+def _file_response(request: web.Request, name: str) -> web.Response:
+    """Return a file, or 304 if the browser has it. Browsers always revalidate, since an upgrade changes the files."""
     body, tag = _files()[name]
     headers = {"ETag": f'"{tag}"', "Cache-Control": "no-cache", "Referrer-Policy": "no-referrer"}
     headers["Content-Security-Policy"] = UI_POLICY
@@ -65,7 +73,7 @@ def _answer(request: web.Request, name: str) -> web.Response:
 
 @cache
 def _files() -> dict[str, tuple[bytes, str]]:
-    """All files of the dashboard with their tags, read once."""
+    """Return the content and ETag of every dashboard file, by name."""
     folder = resources.files("httpapi").joinpath("ui")
     found = {}
     for file in folder.iterdir():

@@ -1,20 +1,22 @@
-"""Many creates in one request: a line of JSON each, in and out. Every line has its own verdict, as if it had been sent
-alone; those of a moment share the log's commands, which is what makes it fast."""
+"""Bulk job creation over NDJSON.
+
+Each line gets its own result, as if it were a separate request. Lines are processed concurrently, so they share the
+Raft log's group commits.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 import secrets
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine
-from functools import partial
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Coroutine
 from typing import Any
 
-import msgspec
 from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 
 from httpapi.web.parsing import BODY_BYTES_MAX, BODY_TIMEOUT_S, check_idempotency_key, decode_json
+from httpapi.web.scopes import check_team
 from httpapi.web.time_slices import TimeSlices
 from httpapi.wire import render
 from httpapi.wire.decode import build
@@ -26,31 +28,31 @@ TRAILING_BLANKS_MAX = 100
 """Blank lines tolerated after a full batch."""
 BATCH_BYTES_MAX = 32 * 1024 * 1024
 LINE_BYTES_MAX = BODY_BYTES_MAX
-"""As long as a job that is sent alone."""
+"""The same limit as for a job that is sent alone."""
 IN_FLIGHT_MAX = 512
-"""Lines that are worked on at once: some full group commits. The next is read when one is done."""
+"""Lines processed concurrently: enough for several full group commits."""
 BATCH_WAIT_S = 120.0
-"""How long a batch waits for pieces of its body altogether: whoever sends a byte now and then would keep one of the
-node's few places for writes for ever."""
+"""Total time to wait for the body, so that a slow client cannot hold a write slot indefinitely."""
 OVERLOADED_WAIT_S = 0.2
 OVERLOADED_TRIES = 25
-"""A line that the log is too busy for waits here and is tried again, rather than each client doing it."""
+"""Attempts per line while the Raft log is overloaded. Retrying here saves every client from doing it."""
 
 Json = dict[str, Any]
 
 logger = logging.getLogger("horae.http")
 
 
-async def lines_of(request: web.Request) -> AsyncIterator[bytes]:
-    """The lines of a body as they come. Raises TooLarge, TooSlow or Malformed.
+async def read_lines(request: web.Request) -> AsyncIterator[bytes]:
+    """Yield the body's lines as they arrive. Raise TooLarge, TooSlow or Malformed.
 
-    No byte is looked at twice: a long line that comes in a thousand pieces must not stop the node."""
+    Each byte is scanned once, so that a long line sent in many small chunks cannot stall the node.
+    """
     rest, total = bytearray(), 0
     left_s = BATCH_WAIT_S
     while True:
-        began_s = asyncio.get_running_loop().time()
+        started_s = asyncio.get_running_loop().time()
         chunk = await _next_chunk(request, min(left_s, BODY_TIMEOUT_S))
-        left_s -= asyncio.get_running_loop().time() - began_s
+        left_s -= asyncio.get_running_loop().time() - started_s
         if not chunk:
             break
         total += len(chunk)
@@ -59,15 +61,15 @@ async def lines_of(request: web.Request) -> AsyncIterator[bytes]:
         first, *others = chunk.split(b"\n")
         rest += first
         for other in others:
-            yield _whole(rest)
+            yield _checked(rest)
             rest = bytearray(other)
         _check_length(rest)
         await asyncio.sleep(0)  # reading buffered data does not yield
     if rest:
-        yield _whole(rest)
+        yield _checked(rest)
 
 
-def _whole(line: bytearray) -> bytes:
+def _checked(line: bytearray) -> bytes:
     _check_length(line)
     return bytes(line)
 
@@ -83,88 +85,94 @@ async def _next_chunk(request: web.Request, wait_s: float) -> bytes:
             return await request.content.readany()
     except TimeoutError:
         raise TooSlow(
-            f"Nothing of the body came for {BODY_TIMEOUT_S:g} s, or it was waited for {BATCH_WAIT_S:g} s altogether; "
+            f"Timed out reading the body (limits: {BODY_TIMEOUT_S:g} s without data, {BATCH_WAIT_S:g} s in total); "
             "send the rest in another request."
         ) from None
-    except (HttpProcessingError, web.RequestPayloadError, ConnectionError) as fault:
-        # What does not unpack, or whose sender has gone; the lines before it stand.
-        raise unreadable_body(fault) from None
+    except (HttpProcessingError, web.RequestPayloadError, ConnectionError) as error:
+        # The body cannot be decompressed, or the client has disconnected. Earlier lines stay in effect.
+        raise unreadable_body(error) from None
 
 
 class Batch:
-    """The creates of one request. `key`: of the request; a line without a key of its own has KEY:NUMBER, so that the
-    request may be repeated as it is."""
+    """One bulk request. Lines without their own idempotency key use `key` plus the line number."""
 
     def __init__(self, scheduler: Scheduler, slices: TimeSlices, *, key: str | None) -> None:
         self._slices = slices
         self._scheduler = scheduler
         self._key = key
-        self._room = asyncio.Semaphore(IN_FLIGHT_MAX)
+        self._capacity = asyncio.Semaphore(IN_FLIGHT_MAX)
+        self._results: asyncio.Queue[Awaitable[Json] | None] = asyncio.Queue()
+        self._tasks: set[asyncio.Task[Any]] = set()
 
-    async def verdicts(self, lines: AsyncIterator[bytes]) -> AsyncGenerator[Json]:
-        """A verdict a line, in order; blank lines have none. They come while lines are still read, and reading never
-        waits for whoever takes them, or a client that sends all before it reads would wait for ever."""
-        verdicts: asyncio.Queue[Awaitable[Json] | None] = asyncio.Queue()
-        tasks: set[asyncio.Task[Any]] = set()
-        begin = partial(_begin, tasks)
+    async def results(self, lines: AsyncIterator[bytes]) -> AsyncGenerator[Json]:
+        """Yield one result per non-blank line, in order, while later lines are still being read.
+
+        Reading never waits for the consumer, because a client that sends everything before it reads would deadlock.
+        """
 
         async def read() -> None:
-            await self._slices.run(self._read(lines, verdicts, begin))
+            await self._slices.run(self._read(lines))
 
-        # No TaskGroup: it would make an error of the GeneratorExit by which a generator hears that nobody reads on.
-        reading = begin(read())
+        # Not a TaskGroup: it would wrap the GeneratorExit that closes this generator in an exception group.
+        reading = self._start(read())
         try:
-            while (coming := await verdicts.get()) is not None:
-                yield await coming
+            while (pending := await self._results.get()) is not None:
+                yield await pending
             await reading
         finally:
-            left = list(tasks)
-            for task in left:
+            remaining = list(self._tasks)
+            for task in remaining:
                 task.cancel()
-            await asyncio.gather(*left, return_exceptions=True)
+            await asyncio.gather(*remaining, return_exceptions=True)
 
-    async def _read(
-        self,
-        lines: AsyncIterator[bytes],
-        verdicts: asyncio.Queue[Awaitable[Json] | None],
-        begin: Callable[[Any], asyncio.Task[Json]],
-    ) -> None:
+    def _start(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def _read(self, lines: AsyncIterator[bytes]) -> None:
         number = 0
         try:
             async for line in lines:
                 number += 1
                 is_blank = not line.strip()
                 if number > BATCH_LINES_MAX + (TRAILING_BLANKS_MAX if is_blank else 0):
-                    raise TooLarge(f"More than {BATCH_LINES_MAX} lines; send this one and what follows in another.")
+                    raise TooLarge(
+                        f"More than {BATCH_LINES_MAX} lines; send this line and the rest in another request."
+                    )
                 if not is_blank:
                     for _ in range(_weight(line)):
-                        await self._room.acquire()
-                    verdicts.put_nowait(begin(self._verdict(number, line)))
+                        await self._capacity.acquire()
+                    self._results.put_nowait(self._start(self._result(number, line)))
         except HoraeError as error:
-            verdicts.put_nowait(begin(_refused_rest(max(number, 1), error)))
+            last: asyncio.Future[Json] = asyncio.Future()
+            last.set_result(_rejected(max(number, 1), error))
+            self._results.put_nowait(last)
         finally:
-            verdicts.put_nowait(None)
+            self._results.put_nowait(None)
 
-    async def _verdict(self, number: int, line: bytes) -> Json:
+    async def _result(self, number: int, line: bytes) -> Json:
         try:
             return {"line": number, **await self._slices.run(self._create(number, line))}
         except HoraeError as error:
-            return _refused(number, error)
-        except Exception as fault:
+            return _rejected(number, error)
+        except Exception as error:
             occurrence = secrets.token_hex(8)
-            logger.error("line %d of a batch failed: id=%s", number, occurrence, exc_info=fault)
-            return _refused(number, Unexpected(f"{Unexpected.__doc__} Id: {occurrence}"))
+            logger.error("line %d of a batch failed: id=%s", number, occurrence, exc_info=error)
+            return _rejected(number, Unexpected(f"{Unexpected.__doc__} Id: {occurrence}"))
         finally:
             for _ in range(_weight(line)):
-                self._room.release()
+                self._capacity.release()
 
     async def _create(self, number: int, line: bytes) -> Json:
-        draft = build(JobRequest, decode_json(line, what="The line"))
-        check_idempotency_key("idempotency_key", draft.idempotency_key)
-        key = draft.idempotency_key or (None if self._key is None else f"{self._key}:{number}")
+        job = build(JobRequest, decode_json(line, what="The line"))
+        check_idempotency_key("idempotency_key", job.idempotency_key)
+        check_team(job.team)
+        key = job.idempotency_key or (None if self._key is None else f"{self._key}:{number}")
         for left in reversed(range(OVERLOADED_TRIES)):
             try:
-                created = await self._scheduler.create_job(draft, idempotency_key=key)
+                created = await self._scheduler.create_job(job, idempotency_key=key)
                 return {"status": 201 if created.created else 200, **render.job_created(created)}
             except Overloaded:
                 if not left:
@@ -178,20 +186,5 @@ def _weight(line: bytes) -> int:
     return max(len(line) * IN_FLIGHT_MAX // LINE_BYTES_MAX, 1)
 
 
-def _begin(tasks: set[asyncio.Task[Any]], work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
-    task = asyncio.create_task(work)
-    tasks.add(task)
-    task.add_done_callback(tasks.discard)
-    return task
-
-
-def _refused(number: int, error: HoraeError) -> Json:
+def _rejected(number: int, error: HoraeError) -> Json:
     return {"line": number, "status": error.status, "problem": problem(error, write=True)}
-
-
-async def _refused_rest(number: int, error: HoraeError) -> Json:
-    return _refused(number, error)
-
-
-def encoded(verdict: Json) -> bytes:
-    return msgspec.json.encode(verdict) + b"\n"

@@ -1,7 +1,7 @@
-"""Server-sent events on the wire: heartbeats while nothing happens, and no endless patience with those who do not read.
+"""Server-sent event streams, with heartbeats.
 
-A stream holds no more than one event and what the socket takes; a reader that stops reading is cut off, and comes back
-with the id of the last event that it has seen.
+A stream buffers at most one event beyond the socket buffer. A client that stops reading is disconnected, and can resume
+from its last event ID.
 """
 
 from __future__ import annotations
@@ -12,22 +12,22 @@ from collections.abc import AsyncIterator
 
 from aiohttp import web
 
-from httpapi.web.respond import write_piece
+from httpapi.web.respond import write_chunk
 from httpapi.web.time_slices import TimeSlices
 from httpapi.wire.sse import HEARTBEAT, Event, encoded
 from node.interface import SharedLimit
 
 STREAMS_MAX = 512
-"""Streams of a node at once; the next is told to come back. Each looks at the state twice a second."""
+"""Concurrent streams on a node. Further requests get 429. Each log stream polls the state twice a second."""
 HEARTBEAT_S = 15.0
-"""Below the minute after which proxies give up on a connection in which nothing comes."""
+"""Well below the 60 s idle timeout that proxies commonly use."""
 FIRST_EVENT_S = 1.0
-"""So long the answer waits for its first event: what is refused until then is a proper error."""
+"""Time to wait for the first event before sending headers. Errors until then are normal error responses."""
 HEADERS = {"Content-Type": "text/event-stream; charset=utf-8", "Cache-Control": "no-cache", "X-Accel-Buffering": "no"}
 
 
 class EventStreams:
-    """All streams of a node."""
+    """The open streams of a node."""
 
     def __init__(self, slices: TimeSlices) -> None:
         self._slices = slices
@@ -35,38 +35,41 @@ class EventStreams:
         self._open: set[asyncio.Task[object]] = set()
 
     async def serve(self, request: web.Request, events: AsyncIterator[Event]) -> web.StreamResponse:
-        """Answer with these events, until they end or nobody reads them. What `events` raises at first is raised."""
+        """Stream `events` until they end or the client disconnects. An early error from `events` is raised."""
         task = asyncio.current_task()
         assert task is not None, "a handler is a task"
         self._open.add(task)
         try:
             with self._limit.hold():
-                return await _serve(request, _Upcoming(events, self._slices))
+                return await _serve(request, _EventSource(events, self._slices))
         finally:
             self._open.discard(task)
 
     async def close(self, _: web.Application) -> None:
-        """The node leaves: streams must not hold it up."""
+        """Cancel all streams, so that they do not delay shutdown."""
         for task in self._open:
             task.cancel()
 
 
-async def _serve(request: web.Request, upcoming: _Upcoming) -> web.StreamResponse:
+STREAMS = web.AppKey("streams", EventStreams)
+
+
+async def _serve(request: web.Request, source: _EventSource) -> web.StreamResponse:
     response = web.StreamResponse(headers=HEADERS)
     try:
-        first = await upcoming.wait(FIRST_EVENT_S)
+        first = await source.wait(FIRST_EVENT_S)
         await response.prepare(request)
         with contextlib.suppress(ConnectionError):
-            await write_piece(request, response, first)
-            while not upcoming.ended:
-                await write_piece(request, response, await upcoming.wait(HEARTBEAT_S))
+            await write_chunk(request, response, first)
+            while not source.ended:
+                await write_chunk(request, response, await source.wait(HEARTBEAT_S))
     finally:
-        await upcoming.close()
+        await source.close()
     return response
 
 
-class _Upcoming:
-    """The next event, waited for in pieces of time."""
+class _EventSource:
+    """An event iterator that can be awaited with a timeout without being cancelled."""
 
     def __init__(self, events: AsyncIterator[Event], slices: TimeSlices) -> None:
         self._events = events
@@ -75,7 +78,7 @@ class _Upcoming:
         self.ended = False
 
     async def wait(self, seconds: float) -> bytes:
-        """The next event as it is sent; a heartbeat when none came in time; nothing at the end."""
+        """Return the next encoded event, a heartbeat after `seconds`, or empty bytes at the end."""
         if self._next is None:
             self._next = asyncio.create_task(self._take())
         done, _ = await asyncio.wait([self._next], timeout=seconds)

@@ -1,8 +1,8 @@
-"""Follows the log of a run, whichever nodes its attempts run on.
+"""Follow a run's log across attempts and nodes.
 
-Without a chosen attempt it begins with the one that is running, or else the last, waits for one that has not begun, and
-goes on through retries until the run is final. What runs elsewhere is asked of its node, piece by piece; a node that
-falls silent is asked again until the cluster says what became of its attempt.
+Unless an attempt is chosen, the follower starts with the running or latest attempt, waits for one that has not started,
+and continues through retries until the run finishes. Output on another node is streamed from there. An unresponsive
+node is retried until the cluster records the attempt's outcome.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from node.interface import (
 )
 
 POLL_S = 0.5
-"""How often it looks what became of an attempt, or whether the next has begun."""
+"""Interval between checks of the run's state."""
 
 
 class LogFollower:
-    """One reader. `events` may raise a HoraeError before the first event, and none after it."""
+    """The log stream of one client. `events` raises HoraeError only before the first event."""
 
     def __init__(
         self, scheduler: Scheduler, *, peers: Peers, run_id: str, attempt: int | None, start: Position
@@ -44,12 +44,12 @@ class LogFollower:
         self._noticed: str | None = None
 
     async def events(self) -> AsyncIterator[Event]:
-        run = await self._first_look()
+        run = await self._read_run()
         number = self._first_attempt(run)
         offset = self._start.offset if self._start.attempt in (None, number) else 0
         while True:
             encoder = PieceEncoder(number, offset)
-            async for event in self._told(run, number, encoder):
+            async for event in self._attempt_events(run, number, encoder):
                 yield event
             following = self._attempt_after(run, number)
             if following is not None:
@@ -60,23 +60,21 @@ class LogFollower:
                 return
             offset = encoder.offset
             await asyncio.sleep(POLL_S)
-            looked = await self._look_again(run)
-            if looked is None:
+            polled = await self._poll_run(run)
+            if polled is None:
                 yield _end(run, number)
                 return
-            run = looked
+            run = polled
 
-    # --- the run
-
-    async def _first_look(self) -> Run:
-        """This node's copy alone may not know yet of a run that another node has answered."""
+    async def _read_run(self) -> Run:
+        """Prefer a linearizable read, because the local replica may not have a new run yet."""
         try:
             return (await self._scheduler.run(self._run_id))[0]
         except Unavailable:
             return (await self._scheduler.run(self._run_id, consistency="local"))[0]
 
-    async def _look_again(self, run: Run) -> Run | None:
-        """What this node knows by now; None when the run was removed. One that cannot be read now can be later."""
+    async def _poll_run(self, run: Run) -> Run | None:
+        """Return the run from the local replica, the previous `run` on a transient error, or None if it was deleted."""
         try:
             return (await self._scheduler.run(self._run_id, consistency="local"))[0]
         except NotFound:
@@ -90,37 +88,35 @@ class LogFollower:
             running = run.state is RunState.RUNNING or not run.attempts
             return run.attempt if running else run.attempts[-1].attempt
         if number > run.attempt:
-            raise NotFound(f"Run {self._run_id} has had no attempt {number}.")
+            raise NotFound(f"Run {self._run_id} has no attempt {number}.")
         return number
 
     def _is_done(self, run: Run, number: int) -> bool:
-        """Whether nothing more can come for this reader."""
-        return run.state in FINAL_STATES or (self._chosen is not None and _is_over(run, number))
+        """Return whether the stream is complete."""
+        return run.state in FINAL_STATES or (self._chosen is not None and _is_finished(run, number))
 
     def _attempt_after(self, run: Run, number: int) -> int | None:
-        if self._chosen is not None or not _is_over(run, number):
+        if self._chosen is not None or not _is_finished(run, number):
             return None
         later = [one.attempt for one in run.attempts if one.attempt > number]
         return min(later, default=run.attempt if run.attempt > number else None)
 
-    # --- what is told
-
-    async def _told(self, run: Run, number: int, encoder: PieceEncoder) -> AsyncIterator[Event]:
-        """What can be had of the attempt now, and for as long as it runs."""
-        over = _is_over(run, number)
-        if not over and _holder(run, number) is not None:
+    async def _attempt_events(self, run: Run, number: int, encoder: PieceEncoder) -> AsyncIterator[Event]:
+        """Yield the attempt's available output, and keep streaming while it runs."""
+        finished = _is_finished(run, number)
+        if not finished and _holder(run, number) is not None:
             for event in self._announce(run, number):
                 yield event
         try:
-            async for piece in self._pieces(number, encoder.offset, over):
+            async for piece in self._pieces(number, encoder.offset, finished):
                 for event in (*self._announce(run, number), *encoder.events(piece)):
                     yield event
-        except (PeerUnreachable, NotFound) as fault:
+        except (PeerUnreachable, NotFound) as error:
             if self._announced is None and run.attempts and self._is_done(run, number):
                 raise
-            for event in self._notice(fault, expected=isinstance(fault, NotFound) and not (over and run.attempts)):
+            for event in self._notice(error, expected=isinstance(error, NotFound) and not (finished and run.attempts)):
                 yield event
-        if over:
+        if finished:
             for event in encoder.flush():
                 yield event
 
@@ -130,33 +126,31 @@ class LogFollower:
         self._announced = number
         return [Event(name="attempt", data={"attempt": number, "node": _holder(run, number)})]
 
-    def _notice(self, fault: HoraeError, *, expected: bool) -> list[Event]:
-        """The same trouble is told once; an attempt that has not begun is none."""
-        if expected or self._noticed == str(fault):
+    def _notice(self, error: HoraeError, *, expected: bool) -> list[Event]:
+        """Report each distinct error once. A missing log is `expected` until the attempt starts."""
+        if expected or self._noticed == str(error):
             return []
-        self._noticed = str(fault)
-        return [Event(name="notice", data={"detail": str(fault)})]
+        self._noticed = str(error)
+        return [Event(name="notice", data={"detail": str(error)})]
 
-    # --- the output
-
-    async def _pieces(self, number: int, offset: int, over: bool) -> AsyncIterator[LogPiece]:
+    async def _pieces(self, number: int, offset: int, finished: bool) -> AsyncIterator[LogPiece]:
         try:
             async for piece in self._scheduler.follow_log(self._run_id, attempt=number, offset=offset):
                 yield piece
         except LogElsewhere as elsewhere:
             if elsewhere.node == self._peers.node:
                 raise NotFound(str(elsewhere)) from None
-            async for piece in self._pieces_of_other(elsewhere.node, number, offset, over):
+            async for piece in self._remote_pieces(elsewhere.node, number, offset, finished):
                 yield piece
 
-    async def _pieces_of_other(self, holder: str, number: int, offset: int, over: bool) -> AsyncIterator[LogPiece]:
-        """Of its node, or else of the log store, if there is one and the attempt has ended."""
+    async def _remote_pieces(self, holder: str, number: int, offset: int, finished: bool) -> AsyncIterator[LogPiece]:
+        """Stream from the node that has the log, falling back to the log store once the attempt has finished."""
         try:
             async for piece in self._pieces_of_peer(holder, number, offset):
                 offset = piece.offset + len(piece.data)
                 yield piece
         except PeerUnreachable as unreachable:
-            if not over:
+            if not finished:
                 raise
             try:
                 stored = self._scheduler.follow_log(self._run_id, attempt=number, offset=offset, archived=True)
@@ -166,13 +160,10 @@ class LogFollower:
                 raise unreachable from None
 
     async def _pieces_of_peer(self, holder: str, number: int, offset: int) -> AsyncIterator[LogPiece]:
-        address = self._scheduler.node_addresses().get(holder)
-        if address is None:
-            raise PeerUnreachable(f"The log is on node {holder}, which is down or has left the cluster.")
         chunks = self._peers.stream(
-            address,
+            log_node_address(self._scheduler, holder),
             f"/v1/runs/{self._run_id}/log",
-            unreachable=f"The log is on node {holder}, which does not answer.",
+            unreachable=f"The log is on node {holder}, which is not responding.",
             params={"attempt": str(number), "follow": "1"},
             headers={"Last-Event-ID": f"{number}:{offset}"},
         )
@@ -181,11 +172,19 @@ class LogFollower:
                 if event is not None and event.name == "log":
                     yield piece_of(event)
         except ValueError:
-            raise PeerUnreachable(f"The log is on node {holder}, whose answer cannot be read.") from None
+            raise PeerUnreachable(f"The log is on node {holder}, which sent an invalid response.") from None
 
 
-async def own_events(scheduler: Scheduler, run_id: str, *, attempt: int, offset: int) -> AsyncIterator[Event]:
-    """What another node is told: of one attempt, what this node has of it and nothing else."""
+def log_node_address(scheduler: Scheduler, node: str) -> str:
+    """Return the HTTP address of the node that has a log. Raise PeerUnreachable if it has no live session."""
+    address = scheduler.node_addresses().get(node)
+    if address is None:
+        raise PeerUnreachable(f"The log is on node {node}, which is down or has left the cluster.")
+    return address
+
+
+async def local_events(scheduler: Scheduler, run_id: str, *, attempt: int, offset: int) -> AsyncIterator[Event]:
+    """Yield this node's output of one attempt, for a forwarded request."""
     encoder = PieceEncoder(attempt, offset)
     async for piece in scheduler.follow_log(run_id, attempt=attempt, offset=offset):
         for event in encoder.events(piece):
@@ -195,7 +194,7 @@ async def own_events(scheduler: Scheduler, run_id: str, *, attempt: int, offset:
     yield Event(name="end", data={"attempt": attempt})
 
 
-def _is_over(run: Run, number: int) -> bool:
+def _is_finished(run: Run, number: int) -> bool:
     return run.state in FINAL_STATES or number < run.attempt or any(one.attempt == number for one in run.attempts)
 
 

@@ -1,4 +1,4 @@
-"""Requests → values: the bounded body, its JSON, and the headers that carry meaning."""
+"""Request parsing: size-limited JSON bodies, path variables and headers."""
 
 from __future__ import annotations
 
@@ -27,16 +27,17 @@ from node.interface import (
 
 BODY_BYTES_MAX = 1024 * 1024
 BODY_TIMEOUT_S = 30.0
-"""How long a body may take to arrive, so that slow senders cannot hold the node's request slots."""
+"""Time limit for receiving a body, so that slow clients cannot hold the node's request slots."""
 NESTING_MAX = 64
-"""Lists and objects inside one another. Python's own limit is no limit for a client: what one request could still read,
-another with more of the stack in use could not show."""
+"""Maximum JSON nesting depth. Python's recursion limit is not enough: a value that one request can decode might
+overflow the stack in another that encodes it.
+"""
 VALUES_MAX = 70_000
 """JSON values in a body; more than the largest `args` can hold. Decoding costs time per value, not per byte."""
 IDENTIFIER_LENGTH_MAX = 200
-"""Of any id or word that is looked for."""
+"""Length limit for run IDs and filter values."""
 ID_LENGTH_MAX = 40
-"""Of the ids of jobs, backfills and tokens: a ULID has 26. A run's is longer."""
+"""Length limit for job, backfill and token IDs. A ULID has 26 characters."""
 IDEMPOTENCY_KEY_LENGTH_MAX = 255
 
 T = TypeVar("T", bound=msgspec.Struct)
@@ -48,17 +49,17 @@ _KEY = re.compile(r"[\x21-\x7e](?:[\x20-\x7e]*[\x21-\x7e])?")
 
 
 async def read_json(request: web.Request, kind: type[T]) -> T:
-    """The body as a `kind`. Raises TooLarge, TooSlow, UnsupportedMediaType, Malformed (no JSON) or Invalid (fields)."""
+    """Decode the body as `kind`. Raise TooLarge, TooSlow, UnsupportedMediaType, Malformed (not JSON) or Invalid."""
     return build(kind, decode_json(await _read_declared_json(request)))
 
 
 async def read_any_json(request: web.Request) -> Any:
-    """The body as plain values, whatever it is. Raises what `read_json` raises, but Invalid."""
+    """Decode the body as any JSON value. Raise the errors of `read_json`, except Invalid."""
     return decode_json(await _read_declared_json(request))
 
 
 async def read_json_or_empty(request: web.Request, kind: type[T]) -> T:
-    """Like `read_json`, for calls whose body may be left out; then every field has its default."""
+    """Like `read_json`, but return `kind` with its defaults if there is no body."""
     if not request.body_exists:
         return kind()
     body = await read_body(request)
@@ -69,7 +70,7 @@ async def read_json_or_empty(request: web.Request, kind: type[T]) -> T:
 
 
 async def _read_declared_json(request: web.Request) -> bytes:
-    # The type first: a browser can send another site's form without asking, but not this content type.
+    # Browsers send cross-site forms without a preflight request, but never with this content type.
     _require_json_type(request)
     return await read_body(request)
 
@@ -80,12 +81,12 @@ def _require_json_type(request: web.Request) -> None:
         kind == "application/json" or (kind.startswith("application/") and kind.endswith("+json"))
     ):
         return
-    found = f"not {kind}" if "Content-Type" in request.headers else "and there is no Content-Type"
+    found = f"not {kind}" if "Content-Type" in request.headers else "but the header is missing"
     raise UnsupportedMediaType(f"Send JSON with Content-Type: application/json, {found}.")
 
 
 async def read_body(request: web.Request) -> bytes:
-    """The whole body, at most BODY_BYTES_MAX bytes of it (after decompression)."""
+    """Read the whole body, up to BODY_BYTES_MAX after decompression."""
     if (request.content_length or 0) > BODY_BYTES_MAX:
         raise _too_large()
     try:
@@ -93,8 +94,8 @@ async def read_body(request: web.Request) -> bytes:
             return await _collect(request)
     except TimeoutError:
         raise TooSlow from None
-    except ConnectionError as fault:  # nobody will read this, but it is no fault of ours
-        raise unreadable_body(fault) from None
+    except ConnectionError as error:  # a disconnected client is not a server error
+        raise unreadable_body(error) from None
 
 
 async def _collect(request: web.Request) -> bytes:
@@ -118,7 +119,7 @@ def _too_large() -> TooLarge:
 
 
 def decode_json(body: bytes, what: str = "The body") -> Any:
-    """JSON text as plain values. Raises Malformed, saying where it broke; `what` is what it calls the text."""
+    """Decode JSON, or raise Malformed with the error position. `what` names the text in error messages."""
     if not body:
         raise Malformed(f"{what} is empty; a JSON object is expected.")
     if _count_values(body) > VALUES_MAX and _count_values(_without_strings(body)) > VALUES_MAX:
@@ -127,11 +128,11 @@ def decode_json(body: bytes, what: str = "The body") -> Any:
         value = msgspec.json.decode(body)
     except RecursionError:
         raise _too_deep() from None
-    except (msgspec.DecodeError, UnicodeDecodeError) as fault:
-        raise Malformed(f"{what} is not JSON: {fault}") from None
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise Malformed(f"{what} is not JSON: {error}") from None
     if body.count(b"[") + body.count(b"{") > NESTING_MAX and _is_too_deep(value):
         raise _too_deep()
-    json.loads(body, object_pairs_hook=partial(_refuse_repeats, what))
+    json.loads(body, object_pairs_hook=partial(_reject_duplicate_keys, what))
     return value
 
 
@@ -143,9 +144,8 @@ def _without_strings(text: bytes) -> bytes:
     return _STRING.sub(b"", text, count=2 * VALUES_MAX)
 
 
-def _refuse_repeats(what: str, members: list[tuple[str, Any]]) -> None:
-    """A name given twice is a slip, and JSON leaves open which value counts; taking one in silence would drop the
-    other. msgspec does not tell, so the text is gone through once more."""
+def _reject_duplicate_keys(what: str, members: list[tuple[str, Any]]) -> None:
+    """Reject duplicate keys, which would silently lose a value. msgspec cannot detect them, hence the second parse."""
     seen: set[str] = set()
     for name, _ in members:
         if name in seen:
@@ -154,7 +154,7 @@ def _refuse_repeats(what: str, members: list[tuple[str, Any]]) -> None:
 
 
 def _is_too_deep(value: Any) -> bool:
-    """Level by level, so that no depth can exhaust the stack."""
+    """Check the depth without recursion, which could overflow the stack."""
     level = [value]
     for _ in range(NESTING_MAX):
         level = [member for one in level for member in _members(one)]
@@ -171,42 +171,41 @@ def _too_deep() -> Malformed:
     return Malformed(f"The body is nested more than {NESTING_MAX} levels deep.")
 
 
-def identifier(request: web.Request, name: str, what: str) -> str:
-    """The id in the path. What cannot be an id is answered like one that does not exist."""
+def path_id(request: web.Request, name: str) -> str:
+    """Return an ID from the path. Raise NotFound for an invalid one, so that it never becomes a database key."""
     text = request.match_info[name]
     length_max = IDENTIFIER_LENGTH_MAX if name == "run_id" else ID_LENGTH_MAX
     if len(text) > length_max or not _IDENTIFIER.fullmatch(text):
-        raise NotFound(f"There is no such {what}.")
+        raise NotFound(f"There is no such {name.removesuffix('_id')}.")
     return text
 
 
-def known_name(request: web.Request, what: str) -> str:
-    """The name in the path of a team, calendar or secret that should be there. One that is longer than any is answered
-    like one that does not exist."""
-    text = request.match_info[what]
+def path_name(request: web.Request, name: str) -> str:
+    """Return a team, calendar or secret name from the path. Raise NotFound if it is too long to exist."""
+    text = request.match_info[name]
     if len(text) > TEAM_LENGTH_MAX:
-        raise NotFound(f"There is no such {what}.")
+        raise NotFound(f"There is no such {name}.")
     return text
 
 
 def expected_version(request: web.Request) -> int | None:
-    """The version that If-Match names (None: any). Raises PreconditionFailed for tags that can never match."""
+    """Return the version in If-Match, or None for any. Raise PreconditionFailed for a weak ETag, Malformed if invalid."""
     text = request.headers.get("If-Match", "*").strip()
     if text == "*":
         return None
     if text.startswith("W/"):
-        raise PreconditionFailed("If-Match compares strongly: send the ETag without W/.")
+        raise PreconditionFailed("If-Match requires a strong ETag; send the ETag without W/.")
     tag = _ENTITY_TAG.fullmatch(text)
     if tag is None:
         raise Malformed(
-            "If-Match must be one ETag of this object.",
-            [FieldError(path="If-Match", message='write it as in the ETag header, for example "3"')],
+            "If-Match must be a single ETag.",
+            [FieldError(path="If-Match", message='use the value of the ETag header, for example "3"')],
         )
     return int(tag[1])
 
 
-def reason_of(text: str | None) -> str | None:
-    """Why somebody did it, as histories and messages will show it. None when nothing was said. Raises Invalid."""
+def checked_reason(text: str | None) -> str | None:
+    """Return the `reason` field of a request, or None if it is empty. Raise Invalid."""
     if len(text or "") > REASON_LENGTH_MAX or not (text or "").isprintable():
         message = f"must be at most {REASON_LENGTH_MAX} printable characters, on one line"
         raise Invalid(errors=[FieldError(path="reason", message=message)])
@@ -214,33 +213,32 @@ def reason_of(text: str | None) -> str | None:
 
 
 def on_one_line(text: str | None) -> str | None:
-    """What a target says of itself: it is shown to people, so control characters become blanks. It is not refused,
-    since what the target did is done."""
+    """Replace control characters in a target's report with spaces. Rejecting it would lose the result of finished work."""
     return None if text is None else "".join(one if one.isprintable() else " " for one in text)
 
 
-def entity_tag(version: int) -> str:
-    return f'"{version}"'
-
-
-def idempotency_key(request: web.Request, in_body: str | None = None) -> str | None:
-    """The key from the header or the body's field; when both are there they must agree. A quoted header (the IETF
-    draft's form) and a bare one are the same key."""
-    header = request.headers.get("Idempotency-Key")
+def idempotency_key(request: web.Request) -> str | None:
+    """Return the Idempotency-Key header, without the quotes of the IETF draft's format. Raise Invalid."""
+    key = request.headers.get("Idempotency-Key")
     if len(request.headers.getall("Idempotency-Key", ())) > 1:
-        raise Invalid(errors=[FieldError(path="Idempotency-Key", message="is there more than once")])
-    if header is not None and len(header) > 1 and header[0] == header[-1] == '"':
-        header = header[1:-1]
-    check_idempotency_key("Idempotency-Key", header)
+        raise Invalid(errors=[FieldError(path="Idempotency-Key", message="is given more than once")])
+    if key is not None and len(key) > 1 and key[0] == key[-1] == '"':
+        key = key[1:-1]
+    check_idempotency_key("Idempotency-Key", key)
+    return key
+
+
+def merge_idempotency_keys(header: str | None, in_body: str | None) -> str | None:
+    """Return the key from the header or the body. Raise Invalid if both are set and differ."""
     check_idempotency_key("idempotency_key", in_body)
     if header is not None and in_body is not None and header != in_body:
-        message = "differs from the Idempotency-Key header; send one of them, or the same in both"
+        message = "differs from the Idempotency-Key header; send only one, or the same value in both"
         raise Invalid(errors=[FieldError(path="idempotency_key", message=message)])
-    return in_body if header is None else header
+    return header or in_body
 
 
 def check_idempotency_key(path: str, key: str | None) -> None:
-    """Raises Invalid."""
+    """Raise Invalid for a malformed key."""
     if key is not None and (len(key) > IDEMPOTENCY_KEY_LENGTH_MAX or not _KEY.fullmatch(key)):
-        message = f"must be 1 to {IDEMPOTENCY_KEY_LENGTH_MAX} printable ASCII characters without blanks at its ends"
+        message = f"must be 1 to {IDEMPOTENCY_KEY_LENGTH_MAX} printable ASCII characters, with no surrounding spaces"
         raise Invalid(errors=[FieldError(path=path, message=message)])

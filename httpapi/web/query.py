@@ -1,186 +1,130 @@
-"""Query parameters → values. Every fault is named, an unknown one too: a typo must not become 'no filter'."""
+"""Query string parsing. All errors are reported at once, and unknown names are errors so that typos are noticed."""
 
 from __future__ import annotations
 
 import datetime
 import re
 from collections.abc import Sequence
-from typing import Any, TypedDict, get_args
 
 from aiohttp import web
 
 from httpapi.wire.decode import ERRORS_MAX, did_you_mean, shorten, wrong_choice
-from httpapi.wire.operations import operation_of
-from node.interface import (
-    CURSOR_LENGTH_MAX,
-    LABEL_FILTERS_MAX,
-    LIST_LIMIT_DEFAULT,
-    LIST_LIMIT_MAX,
-    TEAM_LENGTH_MAX,
-    Consistency,
-    FieldError,
-    Malformed,
-    RunState,
-    identifier_error,
-)
+from httpapi.wire.operations import Parameter
+from node.interface import TEAM_LENGTH_MAX, FieldError, Malformed, RunState, identifier_error
 
 TEXT_LENGTH_MAX = 1024
-_UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 _INSTANT = re.compile(
     r"\d{4}-\d\d-\d\d[Tt ]\d\d:\d\d(:\d\d([.]\d{1,9})?)?(?P<offset>[Zz]|(?P<sign>[+ -])\d\d:?\d\d)?", re.ASCII
 )
 
 
-class AskedPage(TypedDict):
-    limit: int
-    cursor: str | None
-    consistency: Consistency
-
-
 class Query:
-    """The query of one request. Read the parameters, then call `done`, which raises Malformed with all faults at once.
+    """The query string of one request. `known` lists the accepted parameter names; None accepts all.
 
-    Each reader takes the parameter's name and answers a harmless default where the value is wrong."""
+    The parsing methods record an invalid value and return a placeholder, so `raise_errors` must be called after them.
+    """
 
-    def __init__(self, request: web.Request, known: Sequence[str] | None = None) -> None:
-        """`known`: absent, those that the route is described with."""
-        if known is None:
-            operation = operation_of(request.match_info.handler)
-            assert operation is not None, "a route without a description says itself which parameters it knows"
-            known = operation.query
-        self._values = request.query
+    def __init__(self, request: web.Request, known: Sequence[str] | None) -> None:
+        self.request = request
         self._errors = [
             FieldError(path=shorten(name), message=f"unknown parameter{did_you_mean(name, known)}")
             for name in dict.fromkeys(request.query)
-            if name not in known
+            if known is not None and name not in known
         ]
 
-    def done(self) -> None:
+    def raise_errors(self) -> None:
+        """Raise Malformed with all recorded errors, if there are any."""
         if self._errors:
-            raise Malformed("Some query parameters cannot be accepted.", self._errors[:ERRORS_MAX])
+            raise Malformed("Some query parameters are invalid.", self._errors[:ERRORS_MAX])
 
-    def refuse(self, name: str, message: str) -> None:
-        self._errors.append(FieldError(path=name, message=message))
+    def reject(self, parameter: Parameter, message: str) -> None:
+        """Record an error."""
+        self._errors.append(FieldError(path=parameter.name, message=message))
 
-    def text(self, name: str, *, length_max: int = TEXT_LENGTH_MAX) -> str | None:
-        """The one value of a parameter; None when it is not there."""
-        values = self._values.getall(name, [])
+    def text(self, parameter: Parameter, length_max: int | None = None) -> str | None:
+        """Return the parameter's single value, or None if it is absent."""
+        values = self.request.query.getall(parameter.name, [])
+        length_max = length_max or parameter.schema.get("maxLength", TEXT_LENGTH_MAX)
         if not values:
+            if parameter.required:
+                self.reject(parameter, "is required")
             return None
         if len(values) > 1:
-            self.refuse(name, "is given more than once")
+            self.reject(parameter, "is given more than once")
         elif not values[0]:
-            self.refuse(name, "is empty; leave it out or give a value")
+            self.reject(parameter, "is empty; omit it or give a value")
         elif len(values[0]) > length_max:
-            self.refuse(name, f"is longer than {length_max} characters")
+            self.reject(parameter, f"is longer than {length_max} characters")
         return values[0]
 
-    def texts(self, name: str, *, count_max: int) -> list[str]:
-        """All values of a parameter that may be repeated."""
-        values = self._values.getall(name, [])
+    def texts(self, parameter: Parameter) -> list[str]:
+        """Return all values of a repeatable parameter."""
+        values = self.request.query.getall(parameter.name, [])
+        count_max = parameter.schema.get("maxItems", len(RunState))
         if len(values) > count_max:
-            self.refuse(name, f"is given more than {count_max} times")
+            self.reject(parameter, f"is given more than {count_max} times")
         if any(len(value) > TEXT_LENGTH_MAX for value in values):
-            self.refuse(name, f"is longer than {TEXT_LENGTH_MAX} characters")
+            self.reject(parameter, f"is longer than {TEXT_LENGTH_MAX} characters")
         return list(values)
 
-    def integer(self, name: str, *, least: int, most: int, default: int) -> int:
-        text = self.text(name)
+    def integer(self, parameter: Parameter) -> int | None:
+        """Return an integer within the schema's range, or the schema's default."""
+        text, least, most = self.text(parameter), parameter.schema["minimum"], parameter.schema["maximum"]
         if text is None:
-            return default
+            return parameter.schema.get("default")
         if re.fullmatch(r"[0-9]{1,9}", text) and least <= int(text) <= most:
             return int(text)
-        self.refuse(name, f"must be an integer from {least} to {most}")
-        return default
-
-    def page(self) -> AskedPage:
-        """Which part of a list is asked for, as the scheduler takes it."""
-        limit = self.integer("limit", least=1, most=LIST_LIMIT_MAX, default=LIST_LIMIT_DEFAULT)
-        cursor = self.text("cursor", length_max=CURSOR_LENGTH_MAX)
-        return {"limit": limit, "cursor": cursor, "consistency": self.consistency()}
-
-    def consistency(self) -> Consistency:
-        return self.choice("consistency", Consistency) or "linearizable"
-
-    def choice(self, name: str, kind: Any) -> Any:
-        """One of a Literal's words; None when it is not there."""
-        text, known = self.text(name), get_args(kind)
-        if text in (None, *known):
-            return text
-        self.refuse(name, wrong_choice(name, text, known))
+        self.reject(parameter, f"must be an integer from {least} to {most}")
         return None
 
-    def team(self) -> str | None:
-        """A name that no team can have is a slip: it would find nothing, and say nothing."""
-        text = self.text("team")
-        fault = identifier_error(text, TEAM_LENGTH_MAX) if text else None
-        if fault is not None:
-            self.refuse("team", fault)
+    def choice(self, parameter: Parameter) -> str | None:
+        """Return one of the schema's enum values, or the schema's default."""
+        text, choices = self.text(parameter), parameter.schema["enum"]
+        if text is None:
+            return parameter.schema.get("default")
+        if text not in choices:
+            self.reject(parameter, wrong_choice(parameter.name, text, choices))
         return text
 
-    def duration_s(self, name: str, *, default_s: int, most_s: int) -> int:
-        """Seconds, or a number with s, m, h or d."""
-        text = self.text(name)
-        if text is None:
-            return default_s
-        found = re.fullmatch(r"([0-9]{1,6})([smhd]?)", text, re.ASCII)
-        seconds = int(found[1]) * _UNITS_S[found[2] or "s"] if found else 0
-        if 1 <= seconds <= most_s:
-            return seconds
-        self.refuse(name, f"must be from 1s to {most_s // 86400}d: seconds, or a number with s, m, h or d")
-        return default_s
+    def team(self, parameter: Parameter) -> str | None:
+        """Return a team name. An invalid name is an error, because it would silently match nothing."""
+        text = self.text(parameter, TEXT_LENGTH_MAX)
+        if text and (error := identifier_error(text, TEAM_LENGTH_MAX)) is not None:
+            self.reject(parameter, error)
+        return text
 
-    def labels(self) -> tuple[tuple[str, str | None], ...]:
-        """`label`, repeated: NAME=VALUE, or NAME for any value."""
-        found: list[tuple[str, str | None]] = []
-        for text in self.texts("label", count_max=LABEL_FILTERS_MAX):
-            label, has_value, value = text.partition("=")
-            if not label:
-                self.refuse("label", "must be NAME=VALUE, or NAME for any value")
-            found.append((label, value if has_value else None))
-        return tuple(found)
-
-    def states(self) -> tuple[RunState, ...]:
-        """`state`, repeated or as a list with commas."""
+    def states(self, parameter: Parameter) -> tuple[RunState, ...]:
+        """Return run states, given as repeated or comma-separated values."""
         known = [state.value for state in RunState]
-        words = [word for value in self.texts("state", count_max=len(known)) for word in value.split(",")]
+        words = [word for value in self.texts(parameter) for word in value.split(",")]
         wrong = next((word for word in words if word not in known), None)
         if wrong is not None:
-            self.refuse("state", wrong_choice("state", wrong, known))
+            self.reject(parameter, wrong_choice(parameter.name, wrong, known))
             return ()
         return tuple(RunState(word) for word in dict.fromkeys(words))
 
-    def instant_ms(self, name: str) -> int | None:
-        """RFC 3339 with any offset, as unix milliseconds."""
-        text = self.text(name)
-        if text is None:
-            return None
+    def instant_ms(self, parameter: Parameter) -> int | None:
+        """Return an RFC 3339 time as Unix milliseconds."""
+        text = self.text(parameter)
         try:
-            return parse_instant_ms(text)
-        except ValueError as fault:
-            self.refuse(name, str(fault))
+            return None if text is None else parse_instant_ms(text)
+        except ValueError as error:
+            self.reject(parameter, str(error))
             return None
-
-    def span_ms(self) -> tuple[int | None, int | None]:
-        """`from` and `to`, as unix milliseconds."""
-        from_ms, to_ms = self.instant_ms("from"), self.instant_ms("to")
-        if from_ms is not None and to_ms is not None and from_ms > to_ms:
-            self.refuse("to", "is before from")
-        return from_ms, to_ms
 
 
 def parse_instant_ms(text: str) -> int:
-    """RFC 3339 with an offset as unix milliseconds. Raises ValueError with a sentence for the client."""
+    """Convert an RFC 3339 time with an offset to Unix milliseconds. Raise ValueError with a message for the client."""
     match = _INSTANT.fullmatch(text)
     if match is None:
         raise ValueError("must be a time such as 2026-11-30T01:00:00Z")
     if match["offset"] is None:
-        raise ValueError("must say its offset: end it with Z, or with one such as +02:00")
+        raise ValueError("must include a UTC offset, such as Z or +02:00")
     if match["sign"] == " ":
-        # In a query '+' means a blank unless it is written %2B; nothing else can stand here.
+        # An unescaped '+' in a query string is decoded as a space.
         text = text[: match.start("sign")] + "+" + text[match.end("sign") :]
     try:
         moment = datetime.datetime.fromisoformat(text.upper())
         return (moment - datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)) // datetime.timedelta(milliseconds=1)
     except (ValueError, OverflowError):
-        raise ValueError("is not a time that exists; write it such as 2026-11-30T01:00:00Z") from None
+        raise ValueError("is not a valid date and time; use one such as 2026-11-30T01:00:00Z") from None

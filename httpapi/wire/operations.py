@@ -1,15 +1,12 @@
-"""What a route says about itself: the one source of `/openapi.json`, of `/docs`, and of the parameters that a request
-may have. A handler is described where it stands; the document is put together from the routes in openapi.py."""
+"""Descriptions of API operations: the source of `/openapi.json`, `/docs` and request parsing (see web/routing.py)."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
-
-Handler = TypeVar("Handler", bound=Callable[..., Any])
 
 TEXT = "text/plain"
 EVENTS = "text/event-stream"
@@ -18,24 +15,24 @@ JSON = "application/json"
 NDJSON = "application/x-ndjson"
 BINARY = "application/octet-stream"
 
-_ATTRIBUTE = "__horae_operation__"
 
-
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(frozen=True, kw_only=True, slots=True, eq=False)
 class Parameter:
-    """A query parameter or a header with a meaning. `schema` is JSON Schema."""
+    """A query parameter or request header."""
 
     name: str
     description: str
     schema: Mapping[str, Any]
+    """JSON Schema. `read` takes its limits, choices and default from here."""
+    read: Callable[[Any, Parameter], Any]
+    """Parser, called with the request's `Query` and this parameter."""
     location: str = "query"
     required: bool = False
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(frozen=True, slots=True)
 class Response:
-    """One kind of success. `content` is a type of the answers (JSON), or None with the `media` that say how it reads;
-    neither: there is no body."""
+    """A successful response. Set `content` to the type of a JSON body, `media` for other bodies, or neither."""
 
     description: str
     content: Any = None
@@ -45,7 +42,7 @@ class Response:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Operation:
-    """`errors`: statuses that this call may answer beside those that every call may (openapi.py)."""
+    """The OpenAPI description of a route."""
 
     summary: str
     description: str = ""
@@ -55,29 +52,14 @@ class Operation:
     body_media: str = JSON
     body_optional: bool = False
     body_is_patch: bool = False
-    """RFC 7396: every field of `body` may be left out, and null takes it back to its default."""
-    answers: Mapping[int, Response] = field(default_factory=dict)
+    """True for a JSON merge patch (RFC 7396): every field is optional, and null resets it to its default."""
+    responses: Mapping[int, Response] = field(default_factory=dict)
     errors: tuple[int, ...] = ()
+    """Error statuses in addition to those that every operation can return."""
     example: Any = None
-    """A body that is accepted as it stands."""
-
-    @property
-    def query(self) -> tuple[str, ...]:
-        """Names of the query parameters that are known."""
-        return tuple(one.name for one in self.parameters if one.location == "query")
-
-
-def describes(operation: Operation) -> Callable[[Handler], Handler]:
-    """Attach a description to a handler."""
-
-    def attach(handler: Handler) -> Handler:
-        setattr(handler, _ATTRIBUTE, operation)
-        return handler
-
-    return attach
+    """A valid request body."""
 
 
 def operation_of(handler: object) -> Operation | None:
-    """What a handler (a function, or a bound method) was described with."""
-    found = getattr(handler, _ATTRIBUTE, None)
-    return found if isinstance(found, Operation) else None
+    """Return the description of an aiohttp handler, or None if it is not part of the documented API."""
+    return getattr(handler, "operation", None)

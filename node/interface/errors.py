@@ -1,5 +1,4 @@
-"""What a request can be refused with: one tree; the docstring is the default message. Users take them from
-interface.py."""
+"""The errors that a request can fail with. A class's docstring is its default message."""
 
 from __future__ import annotations
 
@@ -10,18 +9,18 @@ from typing import Self
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class FieldError:
-    """A field that was refused: `path` as in the request ('target.url'); `message`: what is wrong, what to write."""
+    """A validation error. `path` locates the field in the request, such as 'target.url'."""
 
     path: str
     message: str
 
 
 class HoraeError(Exception):
-    """The request could not be carried out."""
+    """The request failed."""
 
     status = 500
     definite = True
-    """True: nothing changed, nor will. False: it may have happened; repeating the same request is safe."""
+    """True if the request certainly had no effect. If False, it may have been applied, and is safe to retry."""
 
     def __init__(self, detail: str | None = None, errors: Sequence[FieldError] = ()) -> None:
         super().__init__(detail or type(self).__doc__)
@@ -29,24 +28,24 @@ class HoraeError(Exception):
 
     @classmethod
     def of_field(cls, path: str, message: str) -> Self:
-        """For one field; what is wrong with it is all there is to say."""
+        """Return an error about a single field, using `message` as the detail too."""
         return cls(f"{message[0].upper()}{message[1:]}.", errors=[FieldError(path=path, message=message)])
 
 
 class Malformed(HoraeError):
-    """The request is not well formed."""
+    """The request is malformed."""
 
     status = 400
 
 
 class Invalid(HoraeError):
-    """Some fields have values that cannot be accepted."""
+    """Some fields are invalid."""
 
     status = 422
 
 
 class Unauthorized(HoraeError):
-    """A token is needed: send `Authorization: Bearer` and a token."""
+    """Authentication is required. Send a token in the `Authorization: Bearer` header."""
 
     status = 401
 
@@ -58,13 +57,18 @@ class TargetNotGranted(HoraeError):
 
 
 class NotFound(HoraeError):
-    """There is no such thing."""
+    """The resource was not found."""
 
     status = 404
 
+    @staticmethod
+    def of(kind: str, name: str) -> NotFound:
+        """Return the error for a missing resource. Team scopes use it too, so that the two cases look the same."""
+        return NotFound(f"There is no {kind} {name}.")
+
 
 class LogElsewhere(NotFound):
-    """Another node ran the attempt, and has its log."""
+    """The log is on the node that ran the attempt."""
 
     def __init__(self, detail: str, *, node: str) -> None:
         super().__init__(detail)
@@ -72,13 +76,13 @@ class LogElsewhere(NotFound):
 
 
 class Conflict(HoraeError):
-    """The request contradicts what is there."""
+    """The request conflicts with the current state of the resource."""
 
     status = 409
 
 
 class Fenced(Conflict):
-    """The attempt of this fencing token is over, or has not begun: what is said of it does not count."""
+    """Report rejected: the fencing token does not match the active attempt."""
 
 
 class Quarantined(Conflict):
@@ -86,37 +90,37 @@ class Quarantined(Conflict):
 
 
 class PreconditionFailed(HoraeError):
-    """The object has changed since the version that If-Match names."""
+    """The resource has changed since the version in If-Match. Read it again and retry."""
 
     status = 412
 
 
 class TooLarge(HoraeError):
-    """The request is larger than its limit."""
+    """The request exceeds the size limit."""
 
     status = 413
 
 
 class Overloaded(HoraeError):
-    """Too many requests are waiting; try again in a moment."""
+    """Too many requests are pending. Retry shortly."""
 
     status = 429
 
 
 class Unavailable(HoraeError):
-    """This node cannot reach a majority of the cluster; nothing was done."""
+    """This node cannot reach a majority of the cluster; nothing was changed."""
 
     status = 503
 
 
 class DiskFull(HoraeError):
-    """The disk is nearly full; nothing was done. Deleting still works, and so does another node that has room."""
+    """The disk is nearly full; nothing was changed. Delete data, or use a node with free space."""
 
     status = 507
 
 
 class OutcomeUnknown(HoraeError):
-    """No answer in time: the change may have happened or may yet; repeat the same request to find out."""
+    """The request timed out and may still be applied. Retry the same request to find out."""
 
     status = 503
     definite = False
