@@ -31,7 +31,7 @@ access_logger = logging.getLogger("horae.http.access")
 
 
 def problems(slices: TimeSlices) -> Middleware:
-    """Convert every exception to a problem document. Unexpected ones are logged with an ID that the response includes."""
+    """Convert every exception to a problem document. Unexpected ones are logged under an ID given in the response."""
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:

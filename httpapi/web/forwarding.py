@@ -26,7 +26,7 @@ PEER_BYTES_MAX = 16 * 1024 * 1024
 
 
 class Peers:
-    """An HTTP client for the other nodes. `node` is this node's ID; `tls` verifies the others if the cluster uses TLS."""
+    """An HTTP client for the other nodes. `node` is this node's ID; `tls` verifies them if the cluster uses TLS."""
 
     def __init__(self, node: str, tls: ssl.SSLContext | None = None) -> None:
         self.node = node

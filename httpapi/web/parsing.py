@@ -189,7 +189,7 @@ def path_name(request: web.Request, name: str) -> str:
 
 
 def expected_version(request: web.Request) -> int | None:
-    """Return the version in If-Match, or None for any. Raise PreconditionFailed for a weak ETag, Malformed if invalid."""
+    """Return the version in If-Match, or None for any. Raise Malformed, or PreconditionFailed for a weak ETag."""
     text = request.headers.get("If-Match", "*").strip()
     if text == "*":
         return None
@@ -213,7 +213,7 @@ def checked_reason(text: str | None) -> str | None:
 
 
 def on_one_line(text: str | None) -> str | None:
-    """Replace control characters in a target's report with spaces. Rejecting it would lose the result of finished work."""
+    """Replace control characters in a target's report with spaces. Rejecting it would lose the result."""
     return None if text is None else "".join(one if one.isprintable() else " " for one in text)
 
 

@@ -15,6 +15,8 @@ from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import Any, TypeVar
 
+from aiohttp import web
+
 from node.interface import TENANT, Tenant
 
 T = TypeVar("T")
@@ -116,3 +118,6 @@ class TimeSlices:
             account.used_s -= least_s
         for woken in islice(chain.from_iterable(account.waiters for account in ready), WAKEUPS_MAX):
             woken.set()
+
+
+SLICES = web.AppKey("slices", TimeSlices)

@@ -16,7 +16,6 @@ from aiohttp.test_utils import TestClient
 from httpapi.client.client import Client, Refused
 from httpapi.middleware import revocation
 from httpapi.middleware.authorization import Access
-from httpapi.middleware.roles import NEEDS
 from httpapi.web import event_stream
 from node.base.access_keys import completion_token
 from node.interface import (
@@ -28,6 +27,7 @@ from node.interface import (
 from statemachine.protocol.commands import DeleteJob, RevokeToken
 from tests.support.httpapi.backend import CLUSTER_SECRET, NOW_MS, Backend
 from tests.support.httpapi.fixtures import serve
+from tests.support.httpapi.route_roles import ROUTE_ROLES
 
 ASKING = Access(asks_tokens=True)
 
@@ -67,9 +67,9 @@ def revoke(backend: Backend, headers: dict[str, str]) -> None:
     ids=["nothing", "no token", "wrong token", "password", "as a node", "as a proxy"],
 )
 async def test_every_call_is_refused_without_a_token(api: TestClient, headers: dict[str, str]) -> None:
-    for call, need in NEEDS.items():
+    for call, need in ROUTE_ROLES.items():
         method, path = call.split(" ")
-        if need in ("nothing", "probe"):
+        if need in ("public", "probe"):
             continue
         answer = await api.request(method, re.sub(r"\{\w+\}", "x", path), headers=headers)
         assert answer.status == 401, call
@@ -140,9 +140,9 @@ async def test_a_stream_ends_when_its_token_is_revoked(
 @pytest.mark.parametrize("role", ROLES)
 async def test_each_role_may_do_what_it_is_for_and_no_more(api: TestClient, backend: Backend, role: Any) -> None:
     headers = await backend.auth(role)
-    for call, need in NEEDS.items():
+    for call, need in ROUTE_ROLES.items():
         method, path = call.split(" ")
-        if need in ("nothing", "probe") or path == "/v1/events":
+        if need in ("public", "probe") or path == "/v1/events":
             continue
         least = "operator" if need == "attempt" else need
         answer = await api.request(method, re.sub(r"\{\w+\}", "x", path), headers=headers)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from httpapi.middleware.roles import NEEDS
 from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.route_roles import ROUTE_ROLES
 
 
 def test_every_call_is_in_the_table_and_nothing_else(backend: Backend) -> None:
@@ -13,8 +13,10 @@ def test_every_call_is_in_the_table_and_nothing_else(backend: Backend) -> None:
         for route in backend.app().router.routes()
         if route.resource is not None and route.method != "HEAD"
     }
-    assert routes == set(NEEDS)
+    assert routes == set(ROUTE_ROLES)
 
 
 def test_what_changes_something_is_not_for_viewers() -> None:
-    assert [call for call, need in NEEDS.items() if not call.startswith("GET ") and need in ("viewer", "nothing")] == []
+    assert [
+        call for call, need in ROUTE_ROLES.items() if not call.startswith("GET ") and need in ("viewer", "public")
+    ] == []

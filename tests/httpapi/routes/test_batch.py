@@ -16,7 +16,7 @@ from aiohttp.test_utils import TestClient
 
 import httpapi.web.batch
 import httpapi.web.respond
-from httpapi.web.batch import LINE_BYTES_MAX, Batch, lines_of
+from httpapi.web.batch import LINE_BYTES_MAX, Batch, read_lines
 from httpapi.web.time_slices import TimeSlices
 from httpapi.wire import examples
 from httpapi.wire.problem import TooSlow
@@ -106,7 +106,7 @@ async def test_who_reads_no_verdicts_any_more_ends_the_batch_in_order(backend: B
 
     backend.intercept("create_job", slow)
     before = asyncio.all_tasks()
-    verdicts = Batch(backend.service, TimeSlices(), key=None).verdicts(lines())
+    verdicts = Batch(backend.service, TimeSlices(), key=None).results(lines())
     assert (await anext(verdicts))["status"] == 400
     await begun.wait()
     await verdicts.aclose()
@@ -127,7 +127,7 @@ async def test_a_client_that_takes_no_verdicts_is_cut_off_and_sees_that_some_are
         finally:
             closed.set()
 
-    monkeypatch.setattr(Batch, "verdicts", endless)
+    monkeypatch.setattr(Batch, "results", endless)
     async with api.post("/v1/jobs:batch", data=line("a"), headers=NDJSON) as answer:
         await closed.wait()
         with pytest.raises(ClientPayloadError):
@@ -200,7 +200,7 @@ async def lines_read(readany: Callable[[], Awaitable[bytes]]) -> tuple[list[byte
     request: Any = SimpleNamespace(content=SimpleNamespace(readany=readany))
     lines: list[bytes] = []
     try:
-        async for one in lines_of(request):
+        async for one in read_lines(request):
             lines.append(one)  # noqa: PERF401 - those before a fault are kept
     except HoraeError as error:
         return lines, error

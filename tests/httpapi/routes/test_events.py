@@ -106,7 +106,7 @@ async def test_a_reader_comes_back_with_the_last_id(feed: Feed, api: TestClient,
 
 
 async def test_only_what_is_asked_for(feed: Feed, api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(events, "PASSED_OVER_MAX", 3)
+    monkeypatch.setattr(events, "FILTERED_MAX", 3)
     for event in (
         change(1, team="blue"),
         change(2, job_id="B"),

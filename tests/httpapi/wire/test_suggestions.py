@@ -43,9 +43,9 @@ async def test_fields_and_values(api: TestClient, changes: dict[str, Any], path:
 @pytest.mark.parametrize(
     ("asked", "detail"),
     [
-        ("/v1/job", "There is nothing at /v1/job; did you mean /v1/jobs?"),
-        ("/v1/clusters", "There is nothing at /v1/clusters; did you mean /v1/cluster?"),
-        ("/nowhere/at/all", "There is nothing at /nowhere/at/all; see /docs."),
+        ("/v1/job", "Unknown path /v1/job; did you mean /v1/jobs?"),
+        ("/v1/clusters", "Unknown path /v1/clusters; did you mean /v1/cluster?"),
+        ("/nowhere/at/all", "Unknown path /nowhere/at/all; see /docs."),
     ],
 )
 async def test_paths(api: TestClient, asked: str, detail: str) -> None:
