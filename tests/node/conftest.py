@@ -1,5 +1,6 @@
-"""Fixtures that provide an in-process node."""
+"""Fixtures that provide an in-process node and an HTTP target."""
 
 from tests.support.node.fixtures import idle, live
+from tests.support.node.http_sink import sink
 
-__all__ = ["idle", "live"]
+__all__ = ["idle", "live", "sink"]

@@ -13,8 +13,7 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from horae.server.settings import ServeSettings
-from horae.server.tls import NodeTls, client_context, server_context
+from horae.server.tls import client_context, server_context
 from httpapi.client.client import Client, Unreachable
 from httpapi.server.server import serving
 from httpapi.web.forwarding import Peers
@@ -22,25 +21,12 @@ from httpapi.wire.problem import PeerUnreachable
 from node.base.config import ConfigError
 from raftlog.transport.tls_files import TlsFilesError, WatchedFiles, load_pair
 from tests.support.certificates import Authority
+from tests.support.horae.tls import tls_of
 
 
 @pytest.fixture
 def authority(tmp_path: Path) -> Authority:
     return Authority(tmp_path)
-
-
-def tls_of(folder: Path, **files: Path) -> NodeTls:
-    """As `horae serve` makes it of its settings."""
-    settings = ServeSettings(
-        data_dir=folder,
-        node_id="n1",
-        http="127.0.0.1:8101",
-        raft="127.0.0.1:7101",
-        peers={"n1": "127.0.0.1:7101"},
-        cluster_secret_file=folder / "secret",
-        **files,  # type: ignore[arg-type]
-    )
-    return NodeTls.of(settings, lambda: 0)
 
 
 @asynccontextmanager

@@ -7,39 +7,13 @@ from collections import Counter
 
 import pytest
 
-from node.leader.loop import LeaderLoop
-from node.state_view import ReaderSource
 from raftlog.base.errors import OutcomeUnknown
 from raftlog.base.interface import Role
 from statemachine.model.records import Job, NoopTarget
 from statemachine.protocol.codec import encode_command
-from statemachine.protocol.commands import REAP_SLICE_MAX, OpenSession, PutJob, RenewSession, RunNow
-from tests.support.node.fixtures import CONFIG, LiveNode
-
-
-def open_session(node: str, incarnation: int = 1, slots: int = 10_000, now_ms: int = 1000) -> bytes:
-    return encode_command(
-        OpenSession(
-            now_ms=now_ms,
-            node=node,
-            incarnation=incarnation,
-            http="",
-            raft="",
-            slots=slots,
-            ahead=0,
-            version="0",
-            tzdata="t",
-        )
-    )
-
-
-def loop_of(idle: LiveNode) -> LeaderLoop:
-    return LeaderLoop(config=CONFIG, log=idle.log, source=ReaderSource(idle.reader), clock=idle.clock)
-
-
-async def run_step(loop: LeaderLoop) -> None:
-    loop.step()
-    await loop.wait_idle()
+from statemachine.protocol.commands import REAP_SLICE_MAX, PutJob, RenewSession, RunNow
+from tests.support.node.fixtures import LiveNode
+from tests.support.node.leader import loop_of, open_session, run_step
 
 
 async def test_leader_assigns_every_bucket(idle: LiveNode) -> None:

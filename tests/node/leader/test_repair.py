@@ -37,8 +37,8 @@ from statemachine.protocol.commands import (
 )
 from statemachine.queries.repair import RepairScan
 from statemachine.store.keys import U64
-from tests.node.leader.test_loop import loop_of, open_session, run_step
 from tests.support.node.fixtures import LiveNode
+from tests.support.node.leader import loop_of, open_session, run_step
 
 TABLES: tuple[RepairTable, ...] = RepairTable.__args__
 NOW_MS = 10**9

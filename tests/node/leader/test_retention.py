@@ -13,8 +13,8 @@ from statemachine.history.retention import ExpiredRecords, RetentionRule
 from statemachine.model.records import Job, Team
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import DeleteJob, PruneItem, RenewSession
-from tests.node.leader.test_delivery import create_dead_runs
 from tests.support.node.fixtures import CONFIG, LiveNode
+from tests.support.node.leader import create_dead_runs
 
 DAY_MS = 24 * 3_600_000
 NOW_MS = 1000 * DAY_MS

@@ -12,8 +12,8 @@ from executor.registry import build_executors
 from node.interface import AttemptOutcome, HttpTarget, Invalid, RunState, TeamRequest
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import Finish, OpenSession
-from tests.node.service.test_service import draft
 from tests.support.node.fixtures import CONFIG, LiveNode, made_node
+from tests.support.node.jobs import draft
 
 
 async def test_run_with_unmatched_tags_is_explained_and_blocks_no_others(live: LiveNode) -> None:

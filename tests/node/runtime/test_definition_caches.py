@@ -12,8 +12,8 @@ from node.policy.validation import make_plan
 from node.state_view import SnapshotView
 from node.worker import assignment
 from statemachine.dispatch.dispatcher import claim_event
-from tests.node.service.test_service import draft
 from tests.support.node.fixtures import LiveNode
+from tests.support.node.jobs import draft
 
 ARGS_BYTES = 60_000
 

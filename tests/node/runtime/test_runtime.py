@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
 from itertools import pairwise
 
 import pytest
-from aiohttp import web
-from aiohttp.test_utils import TestServer
 
-from node.interface import AttemptOutcome, Conflict, HttpTarget, JobRequest, NoopTarget, NotFound, RunState
+from node.interface import AttemptOutcome, Conflict, JobRequest, NoopTarget, NotFound, RunState
 from node.leader import coordinator
 from node.policy.validation import admit
 from node.worker.assignment import rfc3339
@@ -19,43 +16,9 @@ from statemachine.model.records import FINAL_STATES
 from statemachine.protocol.codec import decode_command, encode_command
 from statemachine.protocol.commands import AssignBuckets, BucketMove, ExpireSession, Finish, Fire, PutJob, RenewSession
 from tests.support.node.fixtures import LiveNode
+from tests.support.node.http_sink import Sink
 
 pytestmark = pytest.mark.slow
-
-
-class Sink:
-    """An HTTP target that records request headers and responds with `status` once `may_answer` is set."""
-
-    def __init__(self) -> None:
-        self.status = 200
-        self.headers: dict[str, str] = {}
-        self.seen: list[dict[str, str]] = []
-        self.arrived = asyncio.Event()
-        self.may_answer = asyncio.Event()
-        self.may_answer.set()
-        self.url = ""
-
-    async def handle(self, request: web.Request) -> web.Response:
-        self.seen.append(dict(request.headers))
-        self.arrived.set()
-        await request.read()
-        await self.may_answer.wait()
-        return web.Response(status=self.status, headers=self.headers, text="done")
-
-    def draft(self, name: str = "a", **fields: object) -> JobRequest:
-        body = {"name": name, "schedule": "@every 1h", "target": HttpTarget(url=self.url)} | fields
-        return JobRequest(**body)  # type: ignore[arg-type]
-
-
-@pytest.fixture
-async def sink() -> AsyncIterator[Sink]:
-    made = Sink()
-    app = web.Application()
-    app.router.add_post("/hook", made.handle)
-    async with TestServer(app) as server:
-        made.url = str(server.make_url("/hook"))
-        yield made
-        made.may_answer.set()
 
 
 async def test_every_second_job_runs_at_each_tick(live: LiveNode) -> None:

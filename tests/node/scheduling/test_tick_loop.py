@@ -16,8 +16,8 @@ from raftlog.base.errors import NoQuorum
 from raftlog.base.interface import Lane
 from statemachine.protocol.codec import decode_command, encode_reply
 from statemachine.protocol.commands import PlainReply, Release
-from tests.node.scheduling.test_ticker import BEGIN_MS, State, ticker
 from tests.support.node.fixtures import CONFIG
+from tests.support.node.ticker import BEGIN_MS, State, ticker
 
 
 class NoBackfills:

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
+import msgspec
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from msgspec.structs import replace
 
-from node.base.config import COVER_MS, ClusterSettings
-from node.base.views import DueTick, TimerDue
+from node.base.config import COVER_MS
+from node.base.views import TimerDue
 from node.cron.schedule import ScheduleSpec, compile_schedule
 from node.policy.plans import Plan, PlanCache
 from node.policy.validation import make_plan
@@ -28,13 +29,12 @@ from node.scheduling.ticker import (
     TickerStep,
 )
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
-from statemachine.model.records import Backfill, Calendar, Job, NoopTarget
+from statemachine.model.records import Backfill, Job, NoopTarget
 from statemachine.protocol.codec import encode_command
-from statemachine.protocol.commands import FIRE_ITEMS_MAX, Fire, FireRun, FireSkip
-from statemachine.store.keys import bucket_of
+from statemachine.protocol.commands import FIRE_ITEMS_MAX, Fire
+from statemachine.store.keys import bucket_of, run_id_of
+from tests.support.node.ticker import BEGIN_MS, CLUSTER, State, ticker
 
-CLUSTER = ClusterSettings()
-BEGIN_MS = 1_796_004_000_000
 AHEAD_MS = round(CLUSTER.look_ahead_s * 1000)
 
 
@@ -49,84 +49,6 @@ def job_of(job_id: str, expression: str, *, version: int = 1, grace_s: float = 6
         version=version,
         created_ms=0,
         updated_ms=0,
-    )
-
-
-class State:
-    """A fake of the state machine's jobs, `due` index and timers."""
-
-    def __init__(self) -> None:
-        self.jobs: dict[str, Job] = {}
-        self.calendars: dict[str, Calendar] = {}
-        self.due: dict[str, DueTick] = {}
-        self.timers: list[TimerDue] = []
-        self.epochs: dict[int, int] = {0: 1, 1: 1}
-        self.runs: dict[str, list[FireRun]] = {}
-        self.skips: dict[str, list[FireSkip]] = {}
-        self.reads = 0
-        self.clock: int | None = None
-
-    def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
-        return frozenset()
-
-    def clock_ms(self) -> int | None:
-        return self.clock
-
-    def add(self, job: Job, first_ms: int, bucket: int = 0) -> None:
-        self.jobs[job.job_id] = job
-        self.due[job.job_id] = DueTick(first_ms, bucket, job.job_id, job.version, job.team)
-
-    def job(self, job_id: str) -> Job | None:
-        return self.jobs.get(job_id)
-
-    def calendar(self, name: str) -> Calendar | None:
-        return self.calendars.get(name)
-
-    def due_ticks(self, after: DueTick | None, until_ms: int) -> Iterator[DueTick]:
-        for tick in sorted(self.due.values()):
-            if tick.due_ms <= until_ms and (after is None or tick[:3] > after[:3]):
-                self.reads += 1
-                yield tick
-
-    def timers_until(self, until_ms: int, after: TimerDue | None = None) -> Iterable[TimerDue]:
-        return [timer for timer in sorted(self.timers) if timer.at_ms <= until_ms and (after is None or timer > after)]
-
-    def due_counts(self, from_ms: int, until_ms: int, *, window_ms: int, instants_max: int) -> dict[int, int]:
-        counts: dict[int, int] = {}
-        for tick in self.due.values():
-            if from_ms <= tick.due_ms <= until_ms:
-                window = tick.due_ms - tick.due_ms % window_ms
-                counts[window] = counts.get(window, 0) + 1
-        return counts
-
-    def apply(self, fire: Fire) -> list[str]:
-        return [self._apply_item(item) for item in fire.items]
-
-    def _apply_item(self, item) -> str:  # type: ignore[no-untyped-def]
-        tick = self.due.get(item.job_id)
-        if tick is None or tick.due_ms != item.expected_ms:
-            return "not_due"
-        if item.version != self.jobs[item.job_id].version:
-            return "stale_version"
-        if item.epoch != self.epochs[tick.bucket]:
-            return "stale_epoch"
-        self.runs.setdefault(item.job_id, []).extend(item.runs)
-        self.skips.setdefault(item.job_id, []).extend(item.skips)
-        if item.next_ms is None:
-            del self.due[item.job_id]
-        else:
-            self.due[item.job_id] = tick._replace(due_ms=item.next_ms)
-        return "ok"
-
-
-def ticker() -> Ticker:
-    return Ticker(
-        node="n1",
-        plans=PlanCache(make_plan),
-        look_ahead=LookAhead(CLUSTER),
-        fires_max=8,
-        releases_max=16,
-        rescan_every_ms=1000,
     )
 
 
@@ -465,3 +387,37 @@ def test_backfill_steps_are_bounded_and_alternate_between_teams() -> None:
     state.add(job_of("a", "@every 1s"), BEGIN_MS)
     steps = BackfillSteps(node="n1", plans=PlanCache(make_plan)).step(BEGIN_MS, state, {bucket_of("a"): 1})
     assert (len(steps), steps[1].backfill_id) == (STEPS_IN_FLIGHT_MAX, "blue100")
+
+
+A, B = "01JDAAAAAAAAAAAAAAAAAAAAAA", "01JDBBBBBBBBBBBBBBBBBBBBBB"
+
+
+def test_rejected_release_holds_back_only_later_runs_of_its_job() -> None:
+    first, second, other = (run_id_of(job_id, BEGIN_MS + at) for job_id, at in ((A, 0), (A, 10), (B, 10)))
+    state = State()
+    state.timers = [TimerDue(BEGIN_MS, 0, first, 0)]
+    one = ticker()
+    assert released(one.step(BEGIN_MS, state, OWNED)) == [first]
+    state.timers += [TimerDue(BEGIN_MS + 10, 0, second, 0), TimerDue(BEGIN_MS + 10, 0, other, 0)]
+    rejected = [ReleaseResult(run_id=first, token=0, resolved=False)]
+    assert released(one.step(BEGIN_MS + 10, state, OWNED, rejected)) == [other]
+    assert released(one.step(BEGIN_MS + 10 + RETRY_MS, state, OWNED)) == [first]
+    accepted = [ReleaseResult(run_id=first, token=0, resolved=True)]
+    assert released(one.step(BEGIN_MS + 10 + RETRY_MS, state, OWNED, accepted)) == [second]
+
+
+def test_catch_up_fire_holds_back_the_existing_runs_of_its_job() -> None:
+    """A job is resumed while runs that were created ahead of time are still unreleased."""
+    made, other = run_id_of(A, BEGIN_MS + 1000), run_id_of(B, BEGIN_MS + 1000)
+    state = State()
+    state.add(msgspec.structs.replace(job_of(A, "@every 1s", grace_s=1.0), misfire_policy="catch_up"), BEGIN_MS)
+    state.timers = [TimerDue(BEGIN_MS + 1000, 0, made, 0), TimerDue(BEGIN_MS + 1000, 0, other, 0)]
+    one = ticker()
+    step = one.step(BEGIN_MS + 5000, state, OWNED)
+    assert step.fires[0].items[0].runs[0].catch_up
+    assert released(step) == [other]
+    assert released(one.step(BEGIN_MS + 5001, state, OWNED, apply_fires(state, step))) == [made]
+
+
+def released(step: TickerStep) -> list[str]:
+    return [release.run_id for release in step.releases]

@@ -18,8 +18,8 @@ from statemachine.dispatch.dispatcher import claim_event
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX
 from statemachine.model.records import Backfill, Calendar, Job, NoopTarget
 from statemachine.store.keys import bucket_of
-from tests.node.service.test_service import draft
 from tests.support.node.fixtures import LiveNode
+from tests.support.node.jobs import draft
 
 NOW_MS = 1_796_004_000_000
 HOUR_MS = 3_600_000

@@ -17,8 +17,8 @@ from node.policy.plans import PlanCache
 from node.policy.validation import make_plan
 from node.service.calendars import calendar_of
 from statemachine.model.records import Calendar, Job, NoopTarget, SkipReason
-from tests.node.service.test_service import draft
 from tests.support.node.fixtures import LiveNode
+from tests.support.node.jobs import draft
 
 
 def ms(text: str) -> int:

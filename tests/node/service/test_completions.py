@@ -28,11 +28,10 @@ from node.worker.outcomes import report_of
 from statemachine.model.records import HttpTarget, Job
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import Complete, Detach, OpenSession
-from tests.node.runtime.test_runtime import Sink, sink
-from tests.node.worker.test_timers import claim
 from tests.support.node.fixtures import LiveNode
+from tests.support.node.http_sink import Sink
+from tests.support.node.worker import claim
 
-__all__ = ["sink"]
 pytestmark = pytest.mark.slow
 DONE = Completion(outcome="succeeded")
 

@@ -32,8 +32,9 @@ from statemachine.protocol.commands import (
     PutJob,
     Withdraw,
 )
-from tests.node.service.test_service import draft, session_of
+from tests.node.service.test_service import session_of
 from tests.support.node.fixtures import LiveNode
+from tests.support.node.jobs import draft
 
 HOUR_MS = 3_600_000
 

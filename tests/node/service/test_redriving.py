@@ -6,10 +6,8 @@ import pytest
 
 from node.interface import Malformed, Redriven, RunState
 from node.service import runs
-from tests.node.runtime.test_runtime import Sink, sink
 from tests.support.node.fixtures import LiveNode
-
-__all__ = ["sink"]
+from tests.support.node.http_sink import Sink
 
 
 async def test_slices_go_on_behind_what_cannot_be_redriven(

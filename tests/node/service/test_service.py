@@ -15,10 +15,8 @@ from node.interface import (
     DiskFull,
     Invalid,
     JobFilter,
-    JobRequest,
     LogElsewhere,
     Malformed,
-    NoopTarget,
     NotFound,
     OutcomeUnknown,
     Overloaded,
@@ -38,11 +36,7 @@ from raftlog.base import errors as log_errors
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession, OpenSession
 from tests.support.node.fixtures import LiveNode
-
-
-def draft(name: str = "a", **fields: object) -> JobRequest:
-    body = {"name": name, "schedule": "@every 1h", "target": NoopTarget()} | fields
-    return JobRequest(**body)  # type: ignore[arg-type]
+from tests.support.node.jobs import draft
 
 
 async def test_a_created_job_can_be_read_at_once_and_on_every_list(idle: LiveNode) -> None:

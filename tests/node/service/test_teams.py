@@ -6,8 +6,8 @@ import pytest
 
 from node.interface import Conflict, NotFound, PreconditionFailed, TeamRequest
 from node.service import teams
-from tests.node.service.test_service import draft
 from tests.support.node.fixtures import LiveNode
+from tests.support.node.jobs import draft
 
 
 async def test_a_team_shows_its_jobs_and_what_nodes_hold_of_it(live: LiveNode) -> None:

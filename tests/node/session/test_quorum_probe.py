@@ -10,7 +10,7 @@ from node.base.config import NodeConfig
 from node.session.quorum_probe import QuorumProbe
 from raftlog.base.errors import LogClosed, LogError, NoQuorum
 from raftlog.ipc.service import CLIENT_SILENCE_S
-from tests.node.worker.test_attempts import Clock
+from tests.support.node.worker import Clock
 
 
 class Log:

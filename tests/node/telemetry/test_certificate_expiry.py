@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from node.telemetry.certificate_expiry import DAY_S, WARN_BEFORE_S, CertificateExpiry, CertificateFile
-from tests.horae.server.test_tls import tls_of
 from tests.support.certificates import GOOD_FOR, Authority
+from tests.support.horae.tls import tls_of
 
 YEAR = timedelta(days=365)
 METRIC = re.compile(r'^horae_certificate_expiry_timestamp_seconds\{setting="(.*)"\} (\S+)$', re.MULTILINE)

@@ -12,7 +12,7 @@ from node.worker.assignment import ClaimedAttempt
 from node.worker.backlog import Backlog
 from node.worker.slots import Slots
 from statemachine.model.records import ContainerTarget
-from tests.node.worker.test_attempts import claimed
+from tests.support.node.worker import claimed
 
 
 def of_team(run_id: str, team: str, *, release_ms: int = 0, priority: int = 5) -> ClaimedAttempt:

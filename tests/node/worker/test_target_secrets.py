@@ -31,8 +31,8 @@ from node.interface import (
 )
 from node.worker.target_secrets import SecretMissing, TargetSecrets
 from statemachine.model.records import Secret
+from tests.support.node.fake_secrets import FakeSecrets
 from tests.support.node.fixtures import CONFIG, LiveNode, made_node
-from tests.support.node.kept_secrets import KeptSecrets
 
 CLUSTER_SECRET = b"s" * 32
 CIPHER = SecretCipher(CLUSTER_SECRET)
@@ -40,16 +40,16 @@ VALUE = 'hunter2 "&/?'
 URL = {"type": "http", "url": "https://a.example/x"}
 
 
-def kept(*places: tuple[str, str]) -> KeptSecrets:
+def stored(*places: tuple[str, str]) -> FakeSecrets:
     secrets = [Secret(team=team, name=name, sealed=b"") for team, name in places]
     nonce = b"n" * 12
-    return KeptSecrets(
+    return FakeSecrets(
         *(msgspec.structs.replace(one, sealed=CIPHER.encrypt(one, VALUE, lambda size: nonce)) for one in secrets)
     )
 
 
 def test_target_gets_only_its_own_teams_secrets() -> None:
-    secrets = TargetSecrets(kept(("red", "key")), CIPHER)
+    secrets = TargetSecrets(stored(("red", "key")), CIPHER)
     resolved = secrets.resolve("red", URL | {"body": "${secret:key} ${secret:key}"})
     assert (resolved.target["body"], resolved.values) == (f"{VALUE} {VALUE}", (VALUE,))
     assert "hunter2" not in repr(resolved)
@@ -58,7 +58,7 @@ def test_target_gets_only_its_own_teams_secrets() -> None:
 
 
 async def test_target_without_references_is_unchanged() -> None:
-    resolved = TargetSecrets(kept(), SecretCipher(b"")).resolve("red", URL)
+    resolved = TargetSecrets(stored(), SecretCipher(b"")).resolve("red", URL)
     assert resolved.target is URL and resolved.values == ()
     outcome = Outcome(kind=OutcomeKind.FAILED, detail="hunter2")
     assert (await resolved.mask_outcome(outcome)) is outcome
@@ -66,21 +66,21 @@ async def test_target_without_references_is_unchanged() -> None:
 
 @pytest.mark.parametrize(("secret", "message"), [(b"t" * 32, "another cluster secret"), (b"", "no cluster secret")])
 def test_decryption_failure_names_the_secret_and_the_cause(secret: bytes, message: str) -> None:
-    secrets = TargetSecrets(kept(("red", "key")), SecretCipher(secret))
+    secrets = TargetSecrets(stored(("red", "key")), SecretCipher(secret))
     with pytest.raises(SecretMissing, match=f"key of team red.*{message}|{message}.*key of team red"):
         secrets.resolve("red", URL | {"body": "${secret:key}"})
 
 
 def test_ciphertext_copied_to_another_name_is_rejected() -> None:
-    source = kept(("red", "key"), ("red", "other"))
-    moved = msgspec.structs.replace(source.kept["red", "other"], sealed=source.kept["red", "key"].sealed)
-    source.kept["red", "other"] = moved
+    source = stored(("red", "key"), ("red", "other"))
+    moved = msgspec.structs.replace(source.stored["red", "other"], sealed=source.stored["red", "key"].sealed)
+    source.stored["red", "other"] = moved
     with pytest.raises(SecretMissing):
         TargetSecrets(source, CIPHER).resolve("red", URL | {"body": "${secret:other}"})
 
 
 async def test_outcome_detail_is_masked() -> None:
-    resolved = TargetSecrets(kept(("red", "key")), CIPHER).resolve("red", URL | {"body": "${secret:key}"})
+    resolved = TargetSecrets(stored(("red", "key")), CIPHER).resolve("red", URL | {"body": "${secret:key}"})
     masked = await resolved.mask_outcome(Outcome(kind=OutcomeKind.FAILED, status=500, detail=f"it said {VALUE}"))
     assert (masked.status, masked.detail) == (500, "it said ***")
     assert (await resolved.mask_outcome(Outcome(kind=OutcomeKind.SUCCEEDED))).detail is None

@@ -20,32 +20,7 @@ from node.worker.timers import (
     Superseded,
 )
 from statemachine.protocol.events import RunClaimed
-
-
-def claim(
-    run_id: str = "r1",
-    *,
-    token: int = 1,
-    release_ms: int = 1000,
-    job_id: str = "j",
-    version: int = 1,
-    session: int = 1,
-    priority: int = 5,
-    team: str = "t",
-) -> RunClaimed:
-    return RunClaimed(
-        run_id=run_id,
-        job_id=job_id,
-        job_version=version,
-        session=session,
-        token=token,
-        attempt=1,
-        attempts_max=4,
-        priority=priority,
-        team=team,
-        due_ms=release_ms,
-        release_ms=release_ms,
-    )
+from tests.support.node.worker import claim
 
 
 def timers() -> ReleaseTimers:

@@ -29,8 +29,8 @@ from node.worker.attempts import Attempts
 from node.worker.otel_traces import EXPORTER_LOGGER, HEADERS_LOGGER, LOG_EVERY_S, trace_id_of
 from node.worker.tracing import AttemptSpan, open_tracer
 from statemachine.model.records import NoopTarget as KeptNoopTarget
-from tests.node.worker.test_attempts import NO_SECRETS, Clock, GatedExecutor, RecordingSink, claimed, settle
 from tests.support.node.fixtures import LiveNode, made_node
+from tests.support.node.worker import NO_SECRETS, Clock, GatedExecutor, RecordingSink, claimed, settle
 
 NOBODY_LISTENS = "http://127.0.0.1:1"
 

@@ -8,8 +8,8 @@ import pytest
 
 from node.interface import CALLER, AuditFilter, Caller, Malformed, PreconditionFailed, TeamRequest, TokenRequest
 from node.service.core import audit
-from tests.node.service.test_service import draft
 from tests.support.node.fixtures import LiveNode
+from tests.support.node.jobs import draft
 
 
 @pytest.fixture

@@ -8,15 +8,15 @@ from contextlib import contextmanager
 from statemachine.model.records import Secret
 
 
-class KeptSecrets:
+class FakeSecrets:
     """A fake SecretsSource that is also its own view."""
 
     def __init__(self, *secrets: Secret) -> None:
-        self.kept = {(secret.team, secret.name): secret for secret in secrets}
+        self.stored = {(secret.team, secret.name): secret for secret in secrets}
 
     @contextmanager
-    def view(self) -> Iterator[KeptSecrets]:
+    def view(self) -> Iterator[FakeSecrets]:
         yield self
 
     def secret(self, team: str, name: str) -> Secret | None:
-        return self.kept.get((team, name))
+        return self.stored.get((team, name))

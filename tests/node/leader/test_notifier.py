@@ -5,7 +5,10 @@ from __future__ import annotations
 import asyncio
 import base64
 import hmac
-from collections.abc import Mapping
+import logging
+from collections.abc import AsyncIterator, Mapping
+from dataclasses import replace
+from pathlib import Path
 from random import Random
 
 import msgspec
@@ -13,17 +16,15 @@ import pytest
 
 from node.base.config import NodeConfig
 from node.base.isolation import error_counts
+from node.interface import SecretRequest
 from node.leader.notifier import DELIVERIES_MAX, RECEIVER_MAX, Notifier
 from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
 from raftlog.base.interface import Role
-from statemachine.model.records import AttemptOutcome, Job, NoopTarget, Notification, Notify
-from statemachine.protocol import commands as c
-from statemachine.protocol.codec import encode_command
-from statemachine.store.keys import bucket_of, run_id_of
-from tests.support.node.fixtures import CONFIG, LiveNode
+from statemachine.model.records import Notification
+from tests.support.node.fixtures import CONFIG, LiveNode, made_node
+from tests.support.node.leader import URL, create_dead_runs
 
-URL = "http://alerts.example/hook"
 SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 
 
@@ -57,39 +58,6 @@ def loop_of(idle: LiveNode, receiver: Receiver, config: NodeConfig = CONFIG) -> 
 async def run_step(loop: Notifier) -> None:
     loop.step()
     await loop.wait_idle()
-
-
-def create_dead_runs(idle: LiveNode, *job_ids: str, url: str = URL, secret: str | None = None, team: str = "t") -> None:
-    """Create jobs whose only run fails permanently, then renew the session so that the runs are rolled up."""
-    with idle.read_view() as snapshot:
-        session = snapshot.session("n1")
-    now_ms, renewal = idle.clock.wall_ms(), 0 if session is None else session.renewal
-    room = {"http": "", "raft": "", "slots": 1000, "ahead": 0, "version": "0", "tzdata": "t"}
-    moves = tuple(c.BucketMove(bucket=bucket_of(job_id), expected_epoch=0, node="n1") for job_id in job_ids)
-    notify = Notify(on=("dead",), url=url, signing_secret=secret)
-    commands: list[c.Command] = [c.AssignBuckets(now_ms=now_ms, moves=moves)]
-    if session is None:
-        commands.insert(0, c.OpenSession(now_ms=now_ms, node="n1", incarnation=1, **room))  # type: ignore[arg-type]
-    for job_id in job_ids:
-        job = Job(
-            job_id=job_id,
-            name=f"job {job_id}",
-            team=team,
-            target=NoopTarget(),
-            max_retries=0,
-            notify=notify,
-            created_ms=now_ms,
-            updated_ms=now_ms,
-            first_due_ms=now_ms,
-        )
-        run = c.FireRun(due_ms=now_ms, release_ms=now_ms)
-        item = c.FireItem(job_id=job_id, expected_ms=now_ms, version=1, epoch=1, runs=(run,), next_ms=None)
-        commands += [c.PutJob(now_ms=now_ms, job=job), c.Fire(now_ms=now_ms, node="n1", items=(item,))]
-    idle.log.apply([encode_command(command) for command in commands])
-    fields = {"token": 1, "outcome": AttemptOutcome.FAILED, "started_ms": now_ms, "finished_ms": now_ms}
-    ends = [c.Finish(now_ms=now_ms, run_id=run_id_of(job_id, now_ms), **fields) for job_id in job_ids]  # type: ignore[arg-type]
-    idle.log.apply([encode_command(end) for end in ends])
-    idle.log.apply([encode_command(c.RenewSession(now_ms=now_ms, node="n1", incarnation=1, renewal=renewal + 1))])
 
 
 async def test_notification_is_signed_on_every_try(idle: LiveNode) -> None:
@@ -276,3 +244,58 @@ async def test_internal_error_affects_only_one_notification(idle: LiveNode, monk
     await run_step(loop_of(idle, Buggy()))
     assert [(one.job_id, one.tries) for one in outbox(idle)] == [("A", 1)]
     assert error_counts["notification"] == 1
+
+
+WITH_CLUSTER_SECRET = replace(CONFIG, cluster_secret=b"s" * 32)
+VALUE = "hunter2/and more"
+
+
+@pytest.fixture
+async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
+    async with made_node(tmp_path, WITH_CLUSTER_SECRET) as made:
+        yield made
+
+
+async def test_url_and_signing_secret_are_resolved_from_team_secrets(node: LiveNode) -> None:
+    receiver = Receiver()
+    await node.service.put_secret("path", SecretRequest(value=VALUE, team="t"))
+    await node.service.put_secret("sign", SecretRequest(value="x" * 32, team="t"))
+    create_dead_runs(node, "A", url="http://alerts.example/${secret:path}", secret="${secret:sign}")
+    await run_step(loop_of(node, receiver, WITH_CLUSTER_SECRET))
+    [(url, _, headers)] = receiver.messages
+    assert url == "http://alerts.example/hunter2/and%20more"
+    assert headers["webhook-signature"].startswith("v1,")
+    assert outbox(node) == []
+
+
+async def test_delivery_error_is_masked(node: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.DEBUG)
+    receiver = Receiver()
+    receiver.error = "HTTP 302 Found to http://alerts.example/hunter2/and%20more/x: not followed"
+    await node.service.put_secret("path", SecretRequest(value=VALUE, team="t"))
+    create_dead_runs(node, "A", url="http://alerts.example/${secret:path}")
+    await run_step(loop_of(node, receiver, WITH_CLUSTER_SECRET))
+    [notification] = outbox(node)
+    assert notification.error == "HTTP 302 Found to http://alerts.example/***/x: not followed"
+    assert notification.url == "http://alerts.example/${secret:path}"
+    assert "hunter2" not in caplog.text
+    assert b"hunter2" not in b"".join(node.log.commands)
+
+
+@pytest.mark.parametrize(("value", "error"), [(None, "secret set sign --team t"), ("short", "signing_secret")])
+async def test_missing_or_invalid_secret_fails_the_try_and_is_retried(
+    node: LiveNode, value: str | None, error: str
+) -> None:
+    receiver = Receiver()
+    if value is not None:
+        await node.service.put_secret("sign", SecretRequest(value=value, team="t"))
+    create_dead_runs(node, "A", secret="${secret:sign}")
+    loop = loop_of(node, receiver, WITH_CLUSTER_SECRET)
+    await run_step(loop)
+    assert receiver.messages == []
+    [notification] = outbox(node)
+    assert error in (notification.error or "")
+    await node.service.put_secret("sign", SecretRequest(value="x" * 32, team="t"))
+    node.clock.ahead_s += 60
+    await run_step(loop)
+    assert len(receiver.messages) == 1 and outbox(node) == []

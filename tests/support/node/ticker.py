@@ -1,0 +1,97 @@
+"""A ticker and a fake state for it to read."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from node.base.config import ClusterSettings
+from node.base.views import DueTick, TimerDue
+from node.policy.plans import PlanCache
+from node.policy.validation import make_plan
+from node.scheduling.look_ahead import LookAhead
+from node.scheduling.ticker import (
+    Ticker,
+)
+from statemachine.model.records import Calendar, Job
+from statemachine.protocol.commands import Fire, FireRun, FireSkip
+
+CLUSTER = ClusterSettings()
+BEGIN_MS = 1_796_004_000_000
+
+
+class State:
+    """A fake of the state machine's jobs, `due` index and timers."""
+
+    def __init__(self) -> None:
+        self.jobs: dict[str, Job] = {}
+        self.calendars: dict[str, Calendar] = {}
+        self.due: dict[str, DueTick] = {}
+        self.timers: list[TimerDue] = []
+        self.epochs: dict[int, int] = {0: 1, 1: 1}
+        self.runs: dict[str, list[FireRun]] = {}
+        self.skips: dict[str, list[FireSkip]] = {}
+        self.reads = 0
+        self.clock: int | None = None
+
+    def recorded_ticks(self, job_id: str, from_ms: int) -> frozenset[int]:
+        return frozenset()
+
+    def clock_ms(self) -> int | None:
+        return self.clock
+
+    def add(self, job: Job, first_ms: int, bucket: int = 0) -> None:
+        self.jobs[job.job_id] = job
+        self.due[job.job_id] = DueTick(first_ms, bucket, job.job_id, job.version, job.team)
+
+    def job(self, job_id: str) -> Job | None:
+        return self.jobs.get(job_id)
+
+    def calendar(self, name: str) -> Calendar | None:
+        return self.calendars.get(name)
+
+    def due_ticks(self, after: DueTick | None, until_ms: int) -> Iterator[DueTick]:
+        for tick in sorted(self.due.values()):
+            if tick.due_ms <= until_ms and (after is None or tick[:3] > after[:3]):
+                self.reads += 1
+                yield tick
+
+    def timers_until(self, until_ms: int, after: TimerDue | None = None) -> Iterable[TimerDue]:
+        return [timer for timer in sorted(self.timers) if timer.at_ms <= until_ms and (after is None or timer > after)]
+
+    def due_counts(self, from_ms: int, until_ms: int, *, window_ms: int, instants_max: int) -> dict[int, int]:
+        counts: dict[int, int] = {}
+        for tick in self.due.values():
+            if from_ms <= tick.due_ms <= until_ms:
+                window = tick.due_ms - tick.due_ms % window_ms
+                counts[window] = counts.get(window, 0) + 1
+        return counts
+
+    def apply(self, fire: Fire) -> list[str]:
+        return [self._apply_item(item) for item in fire.items]
+
+    def _apply_item(self, item) -> str:  # type: ignore[no-untyped-def]
+        tick = self.due.get(item.job_id)
+        if tick is None or tick.due_ms != item.expected_ms:
+            return "not_due"
+        if item.version != self.jobs[item.job_id].version:
+            return "stale_version"
+        if item.epoch != self.epochs[tick.bucket]:
+            return "stale_epoch"
+        self.runs.setdefault(item.job_id, []).extend(item.runs)
+        self.skips.setdefault(item.job_id, []).extend(item.skips)
+        if item.next_ms is None:
+            del self.due[item.job_id]
+        else:
+            self.due[item.job_id] = tick._replace(due_ms=item.next_ms)
+        return "ok"
+
+
+def ticker() -> Ticker:
+    return Ticker(
+        node="n1",
+        plans=PlanCache(make_plan),
+        look_ahead=LookAhead(CLUSTER),
+        fires_max=8,
+        releases_max=16,
+        rescan_every_ms=1000,
+    )

@@ -1,0 +1,140 @@
+"""Claims, attempts and fakes for testing the worker."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
+from node.base.encryption import SecretCipher
+from node.runlogs.live_files import LiveFiles
+from node.runlogs.live_log import LiveLog
+from node.worker.assignment import ClaimedAttempt, Definition
+from node.worker.target_secrets import TargetSecrets
+from statemachine.model.records import HttpTarget, Job, Target
+from statemachine.protocol.commands import Start
+from statemachine.protocol.events import RunClaimed
+from tests.support.node.fake_secrets import FakeSecrets
+
+NO_SECRETS = TargetSecrets(FakeSecrets(), SecretCipher(b""))
+DONE = Outcome(kind=OutcomeKind.SUCCEEDED)
+
+
+def claim(
+    run_id: str = "r1",
+    *,
+    token: int = 1,
+    release_ms: int = 1000,
+    job_id: str = "j",
+    version: int = 1,
+    session: int = 1,
+    priority: int = 5,
+    team: str = "t",
+) -> RunClaimed:
+    return RunClaimed(
+        run_id=run_id,
+        job_id=job_id,
+        job_version=version,
+        session=session,
+        token=token,
+        attempt=1,
+        attempts_max=4,
+        priority=priority,
+        team=team,
+        due_ms=release_ms,
+        release_ms=release_ms,
+    )
+
+
+@dataclass
+class RecordingSink:
+    """An AttemptSink that records its calls."""
+
+    intents: list[str] = field(default_factory=list)
+    began: list[str] = field(default_factory=list)
+    lasted: list[Start] = field(default_factory=list)
+    finished: list[tuple[str, OutcomeKind]] = field(default_factory=list)
+    outputs: list[tuple[str, bytes]] = field(default_factory=list)
+    log_bytes: list[int | None] = field(default_factory=list)
+
+    def commit_start(self, attempt: ClaimedAttempt) -> None:
+        self.intents.append(attempt.claim.run_id)
+
+    def started(self, attempt: ClaimedAttempt, started_ms: int) -> None:
+        self.began.append(attempt.claim.run_id)
+
+    def crashed(self, claim: RunClaimed, error: Exception) -> None:
+        self.finished.append((claim.run_id, OutcomeKind.FAILED))
+
+    def still_running(self, team: str, start: Start) -> None:
+        self.lasted.append(start)
+
+    def open_log(self, attempt: ClaimedAttempt) -> LiveLog:
+        return LiveLog(attempt.claim.run_id, attempt.claim.attempt, LiveFiles(Path("/nowhere"), "x"))
+
+    def close_log(self, log: LiveLog) -> int | None:
+        log.end()
+        self.outputs.append((log.run_id, log.kept_in_memory().text()))
+        return log.total_bytes or None
+
+    def ended(
+        self, attempt: ClaimedAttempt, outcome: Outcome, started_ms: int, finished_ms: int, log_bytes: int | None = None
+    ) -> None:
+        self.finished.append((attempt.claim.run_id, outcome.kind))
+        self.log_bytes.append(log_bytes)
+
+
+@dataclass
+class GatedExecutor:
+    """An executor whose attempts finish when the test calls `let`."""
+
+    open: dict[str, asyncio.Event] = field(default_factory=dict)
+    killed: list[str] = field(default_factory=list)
+
+    async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
+        output.write(b"began\n")
+        gate = self.open.setdefault(assignment.run_id, asyncio.Event())
+        try:
+            await gate.wait()
+        except asyncio.CancelledError:
+            self.killed.append(assignment.run_id)
+            raise
+        if assignment.run_id == "broken":
+            raise RuntimeError("an executor that raises")
+        return DONE
+
+    async def close(self) -> None:
+        return None
+
+    async def let(self, run_id: str) -> None:
+        self.open[run_id].set()
+        await settle()
+
+
+@dataclass
+class Clock:
+    now_s: float = 100.0
+
+    def wall_ms(self) -> int:
+        return round(self.now_s * 1000)
+
+    def monotonic(self) -> float:
+        return self.now_s
+
+    def boottime(self) -> float:
+        return self.now_s
+
+
+async def settle() -> None:
+    for _ in range(5):
+        await asyncio.sleep(0)
+
+
+def claimed(run_id: str, target: Target | None = None, *, priority: int = 5, session: int = 1) -> ClaimedAttempt:
+    job = Job(job_id="j", name="a", team="t", target=target or HttpTarget(url="http://a/"), created_ms=0, updated_ms=0)
+    kind = str((target or HttpTarget(url="http://a/")).__struct_config__.tag)
+    one = claim(run_id, priority=priority, session=session)
+    return ClaimedAttempt(
+        claim=one, definition=Definition(job=job, target={"type": kind}), args=b"null", api_url="http://n1"
+    )
