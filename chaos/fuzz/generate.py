@@ -12,7 +12,7 @@ from typing import Any, get_args
 
 from chaos.fuzz.scenario import EPOCH_MS, Json, Step
 from node.worker.assignment import rfc3339
-from statemachine.model.records import MisfirePolicy, NotifyEvent, OverlapPolicy
+from statemachine.model.job_spec import MisfirePolicy, NotifyEvent, OverlapPolicy
 
 START_S = 4
 """The cluster is ready by then."""

@@ -8,6 +8,7 @@ from typing import Protocol
 
 from statemachine.model.records import FINAL_STATES, JobStats, Run, RunState
 from statemachine.model.stats import with_rollup_entry
+from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import (
     decode_backfill,
     decode_job,
@@ -19,7 +20,6 @@ from statemachine.protocol.codec import (
 )
 from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import (
-    KINDS,
     LANE_SLOW,
     U64,
     bucket_of,
@@ -144,7 +144,7 @@ def uses_equal_a_recount(driver: Driver, runs: dict[str, Run]) -> None:
         for name, use in uses.items()
         for node in use.claims
         for is_ahead in (False, True)
-        for kind, count in zip(KINDS, use.claims_on(node, is_ahead), strict=True)
+        for kind, count in zip(TARGET_TYPES, use.claims_on(node, is_ahead), strict=True)
     }
     assert Counter(by_node) == Counter((run.team, run.node, run.ahead, kind_of_lane(run.lane)) for run in claimed)
 

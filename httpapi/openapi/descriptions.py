@@ -9,15 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from httpapi.web.parsing import IDEMPOTENCY_KEY_LENGTH_MAX
 from node.interface import (
-    JOB_RANGES,
-    KEEP_DAYS_MAX,
-    LABELS_MAX,
-    NAME_LENGTH_MAX,
-    NOTIFY_RANGES,
     REASON_LENGTH_MAX,
-    SCHEDULES_MAX,
     SECRET_VALUE_BYTES_MAX,
     SECRET_VALUE_CHARS_MIN,
     TEAM_LENGTH_MAX,
@@ -265,17 +258,9 @@ WORDS: Mapping[str, str] = {
 }
 
 LIMITS: Mapping[str, Mapping[str, Any]] = {
-    "JobRequest.name": {"minLength": 1, "maxLength": NAME_LENGTH_MAX},
-    "JobRequest.team": {"minLength": 1, "maxLength": TEAM_LENGTH_MAX},
-    "JobRequest.labels": {"maxProperties": LABELS_MAX},
-    "JobRequest.schedule": {"maxItems": SCHEDULES_MAX},
-    "JobRequest.idempotency_key": {"minLength": 1, "maxLength": IDEMPOTENCY_KEY_LENGTH_MAX},
     "SecretRequest.value": {"minLength": SECRET_VALUE_CHARS_MIN, "maxLength": SECRET_VALUE_BYTES_MAX},
     "SecretRequest.team": {"minLength": 1, "maxLength": TEAM_LENGTH_MAX},
     "PauseBody.reason": {"maxLength": REASON_LENGTH_MAX},
-    "JobRequest.keep_days": {"exclusiveMinimum": 0, "maximum": KEEP_DAYS_MAX},
-    **{f"JobRequest.{name}": {"minimum": least, "maximum": most} for name, (least, most) in JOB_RANGES.items()},
-    **{f"Notify.{name}": {"minimum": least, "maximum": most} for name, (least, most) in NOTIFY_RANGES.items()},
 }
 """What a type does not say and the node checks all the same."""
 

@@ -234,7 +234,7 @@ def _say_more(name: str, schema: Json) -> None:
     for field, member in schema["properties"].items():
         words = words_of(name, field)
         if words is not None:
-            member["description"] = words
+            member.setdefault("description", words)
         limits = LIMITS.get(f"{name}.{field}")
         if limits is not None:
             member.update(limits)

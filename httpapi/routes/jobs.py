@@ -63,7 +63,7 @@ from node.interface import (
     ResumeFrom,
     Scheduler,
     SharedLimit,
-    TargetKind,
+    TargetType,
     TooLarge,
     Unavailable,
 )
@@ -101,7 +101,7 @@ LABEL = Parameter(
     read=_read_labels,
 )
 STATE = parameters.choice("state", "Filter by job state.", JobState)
-TARGET = parameters.choice("target", "Filter by target type.", TargetKind)
+TARGET = parameters.choice("target", "Filter by target type.", TargetType)
 SORT = parameters.choice(
     "sort",
     "Sort order. `next_run_at` lists jobs without a next run last. A cursor is valid for one order only.",
@@ -163,7 +163,7 @@ async def list_jobs(
     name: Annotated[str | None, NAME],
     labels: Annotated[Labels, LABEL],
     state: Annotated[JobState | None, STATE],
-    target: Annotated[TargetKind | None, TARGET],
+    target: Annotated[TargetType | None, TARGET],
     sort: Annotated[JobSort | None, SORT],
     page: Paging,
 ) -> web.Response:

@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 
 from node.interface import (
+    DEFINITION_FIELDS,
     Attempt,
     AuditEntry,
     BackfillPlan,
@@ -80,45 +81,17 @@ def job(view: JobView) -> Json:
 
 
 def job_definition(record: Job) -> Json:
-    """Every field of the draft with its value: as the body of a PUT, it changes nothing."""
-    return {
-        "name": record.name,
-        "team": record.team,
+    """Return a job's definition with every default filled in and secrets masked."""
+    converted = {
         "schedule": _schedule(record),
         "run_at": instant_or_null(record.run_at_ms),
-        "tz": record.tz,
-        "target": _target(record.target),
-        "args": msgspec.json.decode(record.args),
-        "timeout_s": record.timeout_s,
-        "delivery": record.delivery,
-        "max_retries": record.max_retries,
-        "backoff_base_s": record.backoff_base_s,
-        "backoff_multiplier": record.backoff_multiplier,
-        "backoff_max_s": record.backoff_max_s,
-        "backoff_jitter": record.backoff_jitter,
-        "priority": record.priority,
-        "overlap_policy": record.overlap_policy,
-        "max_concurrent": record.max_concurrent,
-        "start_deadline_s": record.start_deadline_s,
-        "run_timeout_s": record.run_timeout_s,
-        "misfire_policy": record.misfire_policy,
-        "misfire_grace_s": record.misfire_grace_s,
-        "misfire_window_s": record.misfire_window_s,
-        "max_runs": record.max_runs,
-        "jitter_s": record.jitter_s,
-        "dst_gap": record.dst_gap,
-        "dst_fold": record.dst_fold,
         "starts_at": instant_or_null(record.starts_at_ms),
         "ends_at": instant_or_null(record.ends_at_ms),
-        "exclude_calendars": list(record.exclude_calendars),
-        "labels": record.labels,
-        "run_on": record.run_on,
+        "args": msgspec.json.decode(record.args),
+        "target": _target(record.target),
         "notify": _notify(record.notify),
-        "pause_on_failure": record.pause_on_failure,
-        "after_completion": record.after_completion,
-        "keep_runs": record.keep_runs,
-        "keep_days": record.keep_days,
     }
+    return {name: converted[name] if name in converted else getattr(record, name) for name in DEFINITION_FIELDS}
 
 
 def _stats(stats: JobStats) -> Json:

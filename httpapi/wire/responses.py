@@ -10,7 +10,6 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from node.interface import (
-    AfterCompletion,
     AttemptOutcome,
     DeliveryMode,
     JobState,
@@ -125,7 +124,7 @@ class JobResponse(ResponseBody, frozen=True, kw_only=True):
     run_on: dict[str, str]
     notify: Notify | None
     pause_on_failure: int | None
-    after_completion: AfterCompletion
+    after_completion: str
     keep_runs: int | None
     keep_days: float | None
     state: JobState

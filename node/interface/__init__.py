@@ -46,18 +46,13 @@ from node.interface.errors import TooLarge as TooLarge
 from node.interface.errors import Unauthorized as Unauthorized
 from node.interface.errors import Unavailable as Unavailable
 from node.interface.jobs import ANY_JOB as ANY_JOB
-from node.interface.jobs import JOB_RANGES as JOB_RANGES
-from node.interface.jobs import KEEP_DAYS_MAX as KEEP_DAYS_MAX
 from node.interface.jobs import LABEL_FILTERS_MAX as LABEL_FILTERS_MAX
-from node.interface.jobs import NOTIFY_RANGES as NOTIFY_RANGES
 from node.interface.jobs import JobFilter as JobFilter
 from node.interface.jobs import JobPage as JobPage
-from node.interface.jobs import JobRequest as JobRequest
 from node.interface.jobs import JobSort as JobSort
 from node.interface.jobs import JobState as JobState
 from node.interface.jobs import JobView as JobView
 from node.interface.jobs import ListingScheduler
-from node.interface.jobs import TargetKind as TargetKind
 from node.interface.jobs import Upcoming as Upcoming
 from node.interface.jobs import UpcomingPage as UpcomingPage
 from node.interface.jobs import job_state as job_state
@@ -87,42 +82,39 @@ from node.interface.shared_limit import SharedLimit as SharedLimit
 from node.interface.shared_limit import Tenant as Tenant
 from node.interface.teams import TeamRequest as TeamRequest
 from node.interface.teams import TeamView as TeamView
+from statemachine.model.fields import doc as doc
+from statemachine.model.job_spec import DEFINITION_FIELDS as DEFINITION_FIELDS
+from statemachine.model.job_spec import DeliveryMode, MisfirePolicy, Notify, OverlapPolicy
+from statemachine.model.job_spec import JobRequest as JobRequest
+from statemachine.model.job_spec import JobSpec as JobSpec
+from statemachine.model.job_spec import spec_doc as spec_doc
 from statemachine.model.limits import SCHEDULES_MAX as SCHEDULES_MAX
 from statemachine.model.records import ANONYMOUS as ANONYMOUS
 from statemachine.model.records import (
     FINAL_STATES,
-    AfterCompletion,
     Attempt,
     AttemptOutcome,
     Backfill,
     Calendar,
-    CommandTarget,
-    ContainerTarget,
-    DeliveryMode,
-    HttpTarget,
     Job,
     JobStats,
     Lease,
-    MisfirePolicy,
-    NoopTarget,
-    Notify,
-    OverlapPolicy,
     Run,
     RunKind,
     RunState,
     SkipReason,
-    Target,
     Team,
 )
 from statemachine.model.records import ROLES as ROLES
 from statemachine.model.records import AuditEntry as AuditEntry
 from statemachine.model.records import Role as Role
 from statemachine.model.records import Token as Token
+from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, NoopTarget, Target
+from statemachine.model.targets import TargetType as TargetType
 from statemachine.protocol.events import RunChange as RunChange
 
 __all__ = [
     "FINAL_STATES",
-    "AfterCompletion",
     "Attempt",
     "AttemptOutcome",
     "Backfill",

@@ -6,7 +6,8 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page
-from statemachine.model.records import Backfill, OverlapPolicy
+from statemachine.model.job_spec import OverlapPolicy
+from statemachine.model.records import Backfill
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -1,137 +1,16 @@
-"""What a client asks for when it creates a job. Users take it from interface.py."""
+"""Job filters, views and listings."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal, Protocol
+from typing import Literal, Protocol
 
-import msgspec
-
-from node.cron.hashing import JITTER_S_MAX
 from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page
-from statemachine.model.limits import JOB_CONCURRENT_MAX, KEEP_RUNS_MAX
-from statemachine.model.records import (
-    AfterCompletion,
-    DeliveryMode,
-    Job,
-    JobStats,
-    MisfirePolicy,
-    Notify,
-    OverlapPolicy,
-    Run,
-    Target,
-)
-
-DEFAULT_RETRIES: dict[DeliveryMode, int] = {"at_least_once": 3, "at_most_once": 0}
-"""A failed or timed-out attempt may have had its effect, so work that must not repeat is retried only on request."""
-
-
-class JobRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The body of POST /v1/jobs. Exactly one of `schedule` and `run_at`. Absent fields have the defaults shown."""
-
-    name: str
-    team: str = "default"
-    schedule: str | list[str] | None = None
-    run_at: str | None = None
-    tz: str | None = None
-    """An IANA zone. May be absent only where no wall clock is meant: `@every`, and a run_at with an offset."""
-    target: Target
-    args: Any = None
-    timeout_s: float = 60.0
-    delivery: DeliveryMode = "at_least_once"
-    max_retries: int | None = None
-    """Absent: DEFAULT_RETRIES for the delivery mode."""
-    backoff_base_s: float = 10.0
-    backoff_multiplier: float = 2.0
-    backoff_max_s: float = 3600.0
-    backoff_jitter: float = 0.1
-    priority: int | Literal["low", "normal", "high"] = 5
-    overlap_policy: OverlapPolicy = "allow"
-    max_concurrent: int | None = None
-    """Runs that may be active at once; absent: one, or with overlap_policy allow as many as come."""
-    start_deadline_s: float | None = None
-    """How long after its release a run may begin; later it is skipped(deadline)."""
-    run_timeout_s: float | None = None
-    """How long a run may take from its first claim on, retries and their waits included; then it is dead."""
-    misfire_policy: MisfirePolicy | None = None
-    """Absent: skip for recurring jobs, run_once for one-offs."""
-    misfire_grace_s: float = 60.0
-    misfire_window_s: float | None = None
-    """Missed ticks that are older never run; null: however old they are."""
-    max_runs: int | None = None
-    """How many ticks may execute, counted from when this is set; null: no limit."""
-    exclude_calendars: list[str] = []
-    """Names of calendars on whose days its ticks are skipped."""
-    jitter_s: float = 0.0
-    dst_gap: Literal["after", "skip"] = "after"
-    dst_fold: Literal["default", "first", "both", "last"] = "default"
-    starts_at: str | None = None
-    ends_at: str | None = None
-    labels: dict[str, str] = {}
-    run_on: dict[str, str] = {}
-    """Tags that a node must have to run it (`horae serve --tag`)."""
-    notify: Notify | None = None
-    """Absent: the team's default."""
-    pause_on_failure: int | None = None
-    after_completion: AfterCompletion = "keep"
-    keep_runs: int | None = None
-    keep_days: float | None = None
-    """How much of the history stays. Absent: the team's default, or the cluster's."""
-    idempotency_key: str | None = None
-
-
-# Between which limits the numbers of a job may be. One place for the node that checks them, for `/openapi.json` and
-# for docs/jobs.md.
-
-TIMEOUT_S_MIN, TIMEOUT_S_MAX = 0.001, 24 * 3600.0
-DEADLINE_S_MAX = 30 * 24 * 3600.0
-RETRIES_MAX = 100
-BACKOFF_S_MAX = 7 * 24 * 3600.0
-MULTIPLIER_MAX = 100.0
-GRACE_S_MAX = 366 * 24 * 3600.0
-MAX_RUNS_MAX = 1_000_000_000
-THRESHOLD_MAX = 1_000_000
-SILENCE_S_MAX = 30 * 24 * 3600.0
-LATE_S_MAX = 24 * 3600.0
-KEEP_DAYS_MAX = 400
-
-Range = tuple[float, float]
-"""The least and the most, both allowed."""
-
-NUMBER_RANGES: Mapping[str, Range] = {
-    "timeout_s": (TIMEOUT_S_MIN, TIMEOUT_S_MAX),
-    "max_retries": (0, RETRIES_MAX),
-    "backoff_base_s": (0, BACKOFF_S_MAX),
-    "backoff_multiplier": (1, MULTIPLIER_MAX),
-    "backoff_max_s": (0, BACKOFF_S_MAX),
-    "backoff_jitter": (0, 1),
-    "misfire_grace_s": (0, GRACE_S_MAX),
-    "misfire_window_s": (0, GRACE_S_MAX),
-    "max_runs": (1, MAX_RUNS_MAX),
-    "jitter_s": (0, JITTER_S_MAX),
-}
-UNLIMITED_RANGES: Mapping[str, Range] = {
-    "start_deadline_s": (TIMEOUT_S_MIN, DEADLINE_S_MAX),
-    "run_timeout_s": (TIMEOUT_S_MIN, DEADLINE_S_MAX),
-    "max_concurrent": (1, JOB_CONCURRENT_MAX),
-}
-"""Of fields that are left out for no limit."""
-AFTERMATH_RANGES: Mapping[str, Range] = {
-    "pause_on_failure": (1, THRESHOLD_MAX),
-    "keep_runs": (1, KEEP_RUNS_MAX),
-}
-JOB_RANGES: Mapping[str, Range] = {**NUMBER_RANGES, **UNLIMITED_RANGES, **AFTERMATH_RANGES}
-NOTIFY_RANGES: Mapping[str, Range] = {
-    "threshold": (1, THRESHOLD_MAX),
-    "silence_s": (0, SILENCE_S_MAX),
-    "late_s": (0, LATE_S_MAX),
-}
-
+from statemachine.model.records import Job, JobStats, Run
+from statemachine.model.targets import TargetType
 
 JobSort = Literal["name", "next_run_at"]
 JobState = Literal["active", "paused", "quarantined"]
-TargetKind = Literal["http", "container", "command", "noop"]
 LABEL_FILTERS_MAX = 8
 
 
@@ -144,20 +23,20 @@ def job_state(job: Job) -> JobState:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class JobFilter:
-    """Which jobs: all that is given must fit."""
+    """Criteria for listing jobs. A job must match all that are set."""
 
     team: str | None = None
     name: str | None = None
-    """Exactly this one."""
+    """Exact name."""
     text: str | None = None
-    """A part of the name, in any case."""
+    """Case-insensitive substring of the name."""
     labels: tuple[tuple[str, str | None], ...] = ()
-    """Names of labels that a job must have, each with its value, or None for any."""
+    """Required labels as (name, value). A value of None matches any value."""
     state: JobState | None = None
-    target: TargetKind | None = None
+    target: TargetType | None = None
 
     def fits(self, job: Job) -> bool:
-        """Whether a job is one of these."""
+        """Return whether the job matches."""
         return (
             self.team in (None, job.team)
             and self.name in (None, job.name)
@@ -173,8 +52,7 @@ ANY_JOB = JobFilter()
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class JobView:
-    """A job, when it runs next, runs that are made ahead among it (None: nothing is to come), and its history: a second
-    or two behind."""
+    """A job with its next run time (None if there is none) and its statistics, which lag by a second or two."""
 
     job: Job
     next_run_ms: int | None
@@ -182,15 +60,15 @@ class JobView:
 
 
 class JobPage(Page[JobView]):
-    """A class of its own: the chaos suite tells answers apart by what they are."""
+    """A page of jobs. It is a distinct class because the chaos checkers dispatch on result types."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Upcoming:
-    """Something that will start: a run that was made (`run`), or a tick that none was made for yet."""
+    """A future start: an existing `run`, or a tick that has no run yet."""
 
     at_ms: int
-    """When it may start: behind the job's jitter, or the wait before a retry."""
+    """Earliest start time, including jitter or retry backoff."""
     due_ms: int
     job_id: str
     name: str
@@ -199,7 +77,7 @@ class Upcoming:
 
     @property
     def key(self) -> tuple[int, str]:
-        """Its place in the order."""
+        """Return the sort key."""
         return self.at_ms, self.job_id if self.run is None else self.run.run_id
 
 

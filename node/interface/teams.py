@@ -3,23 +3,32 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Annotated
 
 import msgspec
 
-from statemachine.model.records import Notify, TargetType, Team
+from statemachine.model.fields import doc
+from statemachine.model.job_spec import KeepDays, KeepRuns, Notify
+from statemachine.model.limits import INT_MAX, WEIGHT_MAX
+from statemachine.model.records import Team
+from statemachine.model.targets import TargetType
 
 
 class TeamRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The body of PUT /v1/teams/{team}: what the team may use from now on. Absent fields have the defaults shown."""
+    """A team's settings. Omitted fields are reset to their defaults."""
 
-    max_concurrent: int | None = None
-    weight: int = 1
-    max_jobs: int | None = None
-    notify: Notify | None = None
-    keep_runs: int | None = None
-    keep_days: float | None = None
-    """Defaults of the team's jobs."""
-    target_types: tuple[TargetType, ...] | None = None
+    max_concurrent: Annotated[
+        int | None, doc("Maximum number of runs claimed at once. Unlimited by default.", ge=0, le=INT_MAX)
+    ] = None
+    weight: Annotated[int, doc("Share of contended slots, relative to other teams.", ge=1, le=WEIGHT_MAX)] = 1
+    max_jobs: Annotated[int | None, doc("Maximum number of jobs. Unlimited by default.", ge=0, le=INT_MAX)] = None
+    notify: Annotated[Notify | None, doc("Default notification settings for the team's jobs.")] = None
+    keep_runs: KeepRuns = None
+    keep_days: KeepDays = None
+    target_types: Annotated[
+        tuple[TargetType, ...] | None,
+        doc("Target types allowed besides noop. Defaults to http if tokens are required, otherwise all types."),
+    ] = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -29,10 +29,10 @@ from raftlog.base.interface import Lane, Log, Role
 from statemachine.model.limits import DETAIL_LENGTH_MAX
 from statemachine.model.records import Notification
 from statemachine.model.shared_limits import within_share
+from statemachine.model.targets import host_of
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ReportNotification
 from statemachine.store.keys import parse_run_id
-from statemachine.store.slow_targets import host_of
 
 USER_AGENT = "Horae"
 DELIVER_EVERY_S = 0.5

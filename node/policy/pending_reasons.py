@@ -9,9 +9,10 @@ import msgspec
 
 from statemachine.dispatch.capacity import Capacity, spare_fraction
 from statemachine.model.records import Run, RunState, Session
+from statemachine.model.targets import TARGET_TYPES
 from statemachine.queries.read_view import ReadView
 from statemachine.store.apply_context import NodeState
-from statemachine.store.keys import KIND_MASK, KINDS, LANE_SLOW, kind_of_lane
+from statemachine.store.keys import KIND_MASK, LANE_SLOW, kind_of_lane
 
 UNPLACEABLE_COUNTED_MAX = 10_000
 """The count of unplaceable runs stops here, which bounds the cost of a scrape."""
@@ -90,7 +91,7 @@ def _node_queue(view: ReadView, run: Run) -> str | None:
     """
     session = None if run.node is None else view.session(run.node)
     code = run.lane[1] & KIND_MASK
-    if session is None or not code or spare_fraction(NodeState(session), KINDS[code]) >= 0:
+    if session is None or not code or spare_fraction(NodeState(session), TARGET_TYPES[code]) >= 0:
         return None
     return f"node {run.node} has no slot for team {run.team}; {_HEADROOM}"
 

@@ -10,7 +10,8 @@ from msgspec import structs
 from node.base.views import CalendarSource, JobSource
 from node.policy.excluded_days import ExcludedDays, excluded_days
 from node.policy.misfire import Ticks
-from statemachine.model.records import Job, NoopTarget
+from statemachine.model.records import Job
+from statemachine.model.targets import NoopTarget
 
 PLANS_KEPT_MAX = 50_000
 

@@ -27,8 +27,8 @@ from node.service.core.pages import page_of
 from node.service.core.proposer import Proposing, expect_ok, other_body, seen_afterwards
 from node.service.core.reads import Reads, live_job
 from node.service.core.scans import in_turns
+from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import BACKFILLS_ACTIVE_MAX
-from statemachine.model.records import OverlapPolicy
 from statemachine.protocol.commands import BackfillReply, CancelBackfill, StartBackfill
 from statemachine.queries.read_view import ReadView
 

@@ -20,13 +20,14 @@ from node.interface import (
     TeamRequest,
     TeamView,
 )
-from node.policy.validation import keep_faults, notify_faults
+from node.policy.validation import field_errors, notify_errors
 from node.service.core.cursors import TEAMS
 from node.service.core.pages import page_of
 from node.service.core.proposer import expect_ok, seen_afterwards
 from node.service.core.reads import Reads
 from node.service.jobs import Writes
-from statemachine.model.limits import INT_MAX, TEAMS_MAX, WEIGHT_MAX
+from statemachine.model.fields import limit_errors
+from statemachine.model.limits import TEAMS_MAX
 from statemachine.model.records import Team
 from statemachine.protocol.commands import DeleteTeam, PutTeam
 from statemachine.queries.read_view import ReadView
@@ -99,24 +100,12 @@ class Teams:
 
 def faults_of(team: str, draft: TeamRequest, *, allow_link_local: bool) -> list[FieldError]:
     """What is wrong with a team's name and settings."""
-    ranges = (
-        ("max_concurrent", draft.max_concurrent, 0, INT_MAX),
-        ("weight", draft.weight, 1, WEIGHT_MAX),
-        ("max_jobs", draft.max_jobs, 0, INT_MAX),
-    )
-    faults = [
-        FieldError(
-            path=path, message=f"must be an integer from {least} to {most}" + (", or null" if least == 0 else "")
-        )
-        for path, value, least, most in ranges
-        if value is not None and not least <= value <= most
-    ]
-    faults += notify_faults(draft.notify, allow_link_local=allow_link_local)
-    faults += keep_faults(draft.keep_runs, draft.keep_days)
-    if draft.target_types and len(set(draft.target_types)) != len(draft.target_types):
-        faults.append(FieldError(path="target_types", message="contains a duplicate; list each type once"))
     name_error = identifier_error(team, TEAM_LENGTH_MAX)
-    return faults if name_error is None else [FieldError(path="team", message=name_error), *faults]
+    errors = [] if name_error is None else [("team", name_error)]
+    errors += notify_errors(draft.notify, allow_link_local=allow_link_local)
+    if draft.target_types and len(set(draft.target_types)) != len(draft.target_types):
+        errors.append(("target_types", "contains a duplicate; list each type once"))
+    return field_errors(errors, limit_errors(draft))
 
 
 def _view(snapshot: ReadView, team: str) -> TeamView:

@@ -14,7 +14,8 @@ from node.policy.misfire import next_allowed
 from node.policy.plans import Plan, excluded_days_of
 from node.policy.validation import make_plan
 from node.service.core.scans import in_turns
-from statemachine.model.records import Job, NoopTarget, RunState
+from statemachine.model.records import Job, RunState
+from statemachine.model.targets import NoopTarget
 from statemachine.queries.read_view import ReadView
 
 UPCOMING = "upcoming"

@@ -14,9 +14,9 @@ from node.session.clock_skew import ClockSkews
 from node.session.lease import Open, Opened, OpenFailed, Renew, Renewed, RenewFailed, SessionEvent
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log
+from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import AnyReply, Command, ExpireSession, OpenSession, RenewSession, SessionReply
-from statemachine.store.keys import KINDS
 
 logger = logging.getLogger(__name__)
 
@@ -55,7 +55,7 @@ class SessionClient:
         self._running = running
         self._down = down
         # Offer no slots for unsupported target types, so that such runs wait for another node.
-        self._kind_slots = dict(config.kind_slots) | {kind: 0 for kind in KINDS if kind not in kinds}
+        self._kind_slots = dict(config.kind_slots) | {kind: 0 for kind in TARGET_TYPES if kind not in kinds}
         self._tasks: set[asyncio.Task[None]] = set()
         self._draining = asyncio.Event()
         self._tokens_logged = False

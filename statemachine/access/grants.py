@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from statemachine.model.records import Job, TargetType
+from statemachine.model.records import Job
+from statemachine.model.targets import TargetType
 from statemachine.protocol.codec import decode_team
 from statemachine.store.tables import TOKENS_REQUIRED_KEY, Tables
 

@@ -6,13 +6,13 @@ from collections.abc import Callable
 
 import msgspec
 
+from statemachine.model.fields import limit_errors
 from statemachine.model.limits import INT_MAX, TEAM_LENGTH_MAX, TEAMS_MAX, WEIGHT_MAX
 from statemachine.model.records import Team
-from statemachine.model.validation import is_keep, is_notify
+from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import encode
 from statemachine.protocol.commands import DeleteTeam, PutTeam, TeamReply
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import KINDS
 
 
 def put_team(ctx: ApplyContext, command: PutTeam) -> TeamReply:
@@ -49,7 +49,7 @@ def _validation_error(team: Team) -> str | None:
     for field, is_valid in _CHECKS:
         if not is_valid(team):
             return f"team.{field} is out of range"
-    return None
+    return next((f"team.{path} {message}" for path, message in limit_errors(team)), None)
 
 
 def _is_count(value: int | None) -> bool:
@@ -60,8 +60,6 @@ _CHECKS: tuple[tuple[str, Callable[[Team], bool]], ...] = (
     ("team", lambda team: 1 <= len(team.team) <= TEAM_LENGTH_MAX and "\0" not in team.team),
     ("max_concurrent", lambda team: _is_count(team.max_concurrent)),
     ("weight", lambda team: 1 <= team.weight <= WEIGHT_MAX),
-    ("notify", lambda team: is_notify(team.notify)),
-    ("keep_runs", lambda team: is_keep(team.keep_runs, team.keep_days)),
-    ("target_types", lambda team: len(team.target_types or ()) <= len(KINDS)),
+    ("target_types", lambda team: len(team.target_types or ()) <= len(TARGET_TYPES)),
     ("max_jobs", lambda team: _is_count(team.max_jobs)),
 )

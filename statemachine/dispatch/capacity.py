@@ -10,8 +10,8 @@ from collections.abc import Iterable
 
 from statemachine.model.headroom import admits, headroom
 from statemachine.model.records import Run
+from statemachine.model.targets import TARGET_TYPES
 from statemachine.store.apply_context import ApplyContext, NodeState
-from statemachine.store.keys import KINDS
 from statemachine.store.usage import TeamUse
 
 
@@ -21,11 +21,11 @@ def takes_claims(ctx: ApplyContext, node_state: NodeState) -> bool:
 
 
 class Capacity:
-    """The sessions that can run one target kind, given by its index in KINDS."""
+    """The sessions that can run one target kind, given by its index in TARGET_TYPES."""
 
     def __init__(self, nodes: Iterable[NodeState], code: int) -> None:
         self._code = code
-        self._kind = kind = KINDS[code]
+        self._kind = kind = TARGET_TYPES[code]
         self._nodes = {
             node_state.session.node: node_state
             for node_state in nodes

@@ -16,8 +16,9 @@ from msgspec.structs import replace
 
 from statemachine.history.outbox import enqueue_notification
 from statemachine.jobs.post_run import run_post_run_actions
+from statemachine.model.job_spec import Notify, NotifyEvent
 from statemachine.model.notification_rules import events_of, with_notified
-from statemachine.model.records import Job, JobStats, Notification, Notify, NotifyEvent, RollupEntry, RunState
+from statemachine.model.records import Job, JobStats, Notification, RollupEntry, RunState
 from statemachine.model.stats import with_rollup_entry
 from statemachine.protocol.codec import decode_rollup_entry, decode_stats, encode
 from statemachine.store.apply_context import ApplyContext

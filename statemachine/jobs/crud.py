@@ -9,7 +9,7 @@ from statemachine.jobs.calendars import add_calendar_refs, remove_calendar_refs,
 from statemachine.jobs.versions import archive, replay_idempotent, store_idempotency_key
 from statemachine.model.concurrency import has_concurrency_limit
 from statemachine.model.records import Job
-from statemachine.model.validation import flaw_of
+from statemachine.model.validation import job_error
 from statemachine.protocol.commands import DeleteJob, JobReply, PutJob
 from statemachine.protocol.events import JobDeleted, JobUpdated
 from statemachine.recovery.quarantine import clear_quarantine
@@ -32,7 +32,7 @@ from statemachine.store.schedule_cursor import (
 def put_job(ctx: ApplyContext, command: PutJob) -> JobReply:
     """Create or replace a job."""
     job = command.job
-    error = flaw_of(job)
+    error = job_error(job)
     if error is None and job.version != command.expected_version + 1:
         error = "job.version must be expected_version + 1"
     if error is not None:

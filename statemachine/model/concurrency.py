@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from statemachine.model.records import Job, OverlapPolicy
+from statemachine.model.job_spec import OverlapPolicy
+from statemachine.model.records import Job
 
 
 def has_concurrency_limit(job: Job) -> bool:

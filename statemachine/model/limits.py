@@ -12,6 +12,7 @@ INT_MAX = 2**53
 
 JOB_ID_LENGTH_MAX = 40
 """A ULID has 26 characters."""
+JOB_ID_PATTERN = rf"[0-9A-Za-z_]{{1,{JOB_ID_LENGTH_MAX}}}"
 NONCE_LENGTH_MAX = 64
 RUN_ID_LENGTH_MAX = 12 + 1 + JOB_ID_LENGTH_MAX + 2 + NONCE_LENGTH_MAX
 NAME_LENGTH_MAX = 200
@@ -54,27 +55,12 @@ EXPRESSION_LENGTH_MAX = 512
 WORD_LENGTH_MAX = 64
 """Time zone names, versions and other short strings."""
 URL_LENGTH_MAX = 4096
-NOTIFY_EVENTS_MAX = 5
-HEADERS_MAX = 64
-HEADER_LENGTH_MAX = 8192
-IMAGE_LENGTH_MAX = 512
-NETWORK_LENGTH_MAX = 256
-ARGUMENTS_MAX = 256
-ARGUMENT_LENGTH_MAX = 8192
-VARIABLES_MAX = 256
-"""Of a target's environment."""
-VARIABLE_LENGTH_MAX = 8192
-PATH_LENGTH_MAX = 4096
-RESOURCE_MAX = 2**40
-"""Of a target's own limits (MiB, seconds, files): fits the kernel's 64 bits in bytes."""
-SECRET_LENGTH_MAX = 512
 ARGS_BYTES_MAX = 64 * 1024
 IDEMPOTENCY_KEY_LENGTH_MAX = 256
 DIGEST_BYTES_MAX = 64
 DETAIL_LENGTH_MAX = 1000
 """Longer attempt details are truncated, because rejecting a Finish would leave the run unfinished."""
 
-RETRIES_MAX = 1000
 LOSSES_MAX = 10
 """Lost attempts after which a run is dead, because it is probably crashing its nodes."""
 RESERVED_SCAN_MAX = 128
@@ -82,8 +68,6 @@ RESERVED_SCAN_MAX = 128
 ATTEMPTS_KEPT_MAX = 50
 """The most recent attempts stored in a run."""
 DAY_S = 24 * 3600
-DURATION_S_MAX = 400.0 * DAY_S
-MULTIPLIER_MAX = 100.0
 SLOTS_MAX = 1_000_000
 
 CLOCK_SKEW_MAX_MS = 15_000

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from statemachine.model.records import JobStats, Notify, NotifyEvent, RollupEntry, RunState, SkipReason
+from statemachine.model.job_spec import Notify, NotifyEvent
+from statemachine.model.records import JobStats, RollupEntry, RunState, SkipReason
 
 NOTIFIED_SKIP_REASONS = frozenset(
     reason.value for reason in (SkipReason.OVERLAP, SkipReason.MISFIRE, SkipReason.DEADLINE)

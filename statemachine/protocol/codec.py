@@ -1,4 +1,4 @@
-"""Bytes of commands, replies, events and records: one format-version byte, then msgpack."""
+"""Encoding of commands, replies, events and records: one format version byte, then MessagePack."""
 
 from __future__ import annotations
 
@@ -38,31 +38,30 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 class Undecodable(ValueError):
-    """The bytes are not of a known format version, or not what they should be; the text says where."""
+    """The bytes have an unknown format version or are malformed."""
 
 
 def encode(value: Any) -> bytes:
-    """Any record, command, reply or event as bytes."""
+    """Encode a record, command, reply or event."""
     return _VERSION + _encode(value)
 
 
 def decoder_of(kind: Any) -> Callable[[bytes], Any]:
-    """A function from bytes to a value of the kind; raises Undecodable."""
+    """Return a function that decodes bytes as `kind` and raises Undecodable on failure."""
     decode = msgspec.msgpack.Decoder(kind).decode
 
     def decode_checked(data: bytes) -> Any:
         if data[:1] != _VERSION:
-            raise Undecodable(f"format version {data[:1].hex() or 'missing'}, not {FORMAT_VERSION}")
+            raise Undecodable(f"format version is {data[:1].hex() or 'missing'}, expected {FORMAT_VERSION:02x}")
         try:
             return decode(data[1:])
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise Undecodable(str(error)) from error
 
     return decode_checked
 
 
 def encode_command(command: Command) -> bytes:
-    """A command as the log carries it."""
     return _VERSION + _encode(command)
 
 

@@ -40,7 +40,8 @@ from statemachine.model.limits import (
     TOKEN_ID_LENGTH_MAX,
     WORD_LENGTH_MAX,
 )
-from statemachine.model.records import AttemptOutcome, Calendar, Job, OverlapPolicy, Secret, Team, Token
+from statemachine.model.records import AttemptOutcome, Calendar, Job, Secret, Team, Token
+from statemachine.model.job_spec import OverlapPolicy
 from statemachine.protocol.events import (
     BucketsMoved,
     DueChanged,
@@ -77,11 +78,8 @@ Down = Annotated[tuple[Word, ...], Meta(max_length=KIND_SLOTS_MAX)]
 """Target kinds that the node currently cannot run, regardless of its slots."""
 
 
-class Command(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag=True, forbid_unknown_fields=True):
-    """Base class of commands. `now_ms` is the proposer's wall clock, trusted within limits (model/clock.py).
-
-    Unknown fields are rejected at every depth, so that an older replica never applies part of a newer command.
-    """
+class Command(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag=True):
+    """Base class of commands. `now_ms` is the proposer's wall clock, trusted within limits (model/clock.py)."""
 
     now_ms: TimeMs
 
@@ -100,7 +98,7 @@ class PlainReply(Reply, frozen=True, kw_only=True, tag="plain"):
 # Firing ticks
 
 
-class FireRun(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+class FireRun(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """A tick to create a run for. `release_ms` is its due time plus jitter."""
 
     due_ms: int
@@ -109,7 +107,7 @@ class FireRun(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid
     """True for a missed tick that must run in order (runs/overlap.py)."""
 
 
-class FireSkip(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+class FireSkip(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """A range of skipped ticks, stored as one record. `reason` is a SkipReason, optionally followed by ": detail"."""
 
     from_ms: int
@@ -123,7 +121,7 @@ class FireSkip(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbi
     """Distance from `from_ms` to the first tick without a record. The range is stored under that tick."""
 
 
-class FireItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+class FireItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """One job's advance from the tick `expected_ms` to `next_ms` (None: no further ticks).
 
     The runs and skips must not overlap, must start at `expected_ms` and must end before `next_ms`. An item with neither
@@ -511,7 +509,7 @@ class SessionReply(Reply, frozen=True, kw_only=True, tag="session"):
     remaining: bool = False
 
 
-class BucketMove(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+class BucketMove(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """A new owner for a bucket, or None to leave it unowned."""
 
     bucket: int
@@ -632,7 +630,7 @@ class ReportNotification(Command, frozen=True, kw_only=True, tag="report_notific
     error: Reason | None = None
 
 
-class PruneItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+class PruneItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """The expired records of one job. Ignored unless `version` is the job's latest version."""
 
     job_id: JobId
@@ -669,7 +667,7 @@ RepairTable = Literal[
 """The tables that are scanned for stuck records."""
 
 
-class RepairItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True, forbid_unknown_fields=True):
+class RepairItem(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     """A row that appears stuck or inconsistent: its table and its key."""
 
     table: RepairTable

@@ -31,7 +31,6 @@ from statemachine.runs.supersede import definition_at, is_superseded, supersede
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import KIND_MASK
 from statemachine.store.schedule_cursor import notify_bucket_owner
-from statemachine.store.slow_targets import target_name
 
 OK = PlainReply()
 
@@ -98,7 +97,7 @@ def _score_target(ctx: ApplyContext, run: Run, outcome: AttemptOutcome, took_ms:
     if not (has_timed_out or took_ms >= LONG_ATTEMPT_MS or ctx.targets.has_any()):
         return
     job = ctx.job(run.job_id)
-    name = None if job is None or job.version != run.job_version else target_name(job.target)
+    name = None if job is None or job.version != run.job_version else job.target.destination()
     if job is None or name is None:
         return
     if has_timed_out or took_ms >= max(LONG_ATTEMPT_MS, NEARLY_TIMED_OUT * job.timeout_s * 1000):

@@ -12,10 +12,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from statemachine.model.records import Job, Run
+from statemachine.model.targets import TARGET_TYPES
 from statemachine.store.apply_context import ApplyContext
-from statemachine.store.keys import KIND_MASK, KINDS, LANE_SLOW
+from statemachine.store.keys import KIND_MASK, LANE_SLOW
 
-_CODES = {kind: code for code, kind in enumerate(KINDS)}
+_CODES = {kind: code for code, kind in enumerate(TARGET_TYPES)}
 
 
 def lane_of(ctx: ApplyContext, job: Job) -> bytes:

@@ -12,8 +12,9 @@ from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
 from statemachine.model.concurrency import concurrency_limit, has_concurrency_limit
+from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import OVERLAP_SCAN_MAX, OVERLAP_SCAN_MIN, PARKED_MAX
-from statemachine.model.records import FINAL_STATES, Job, OverlapPolicy, Run, RunState, SkipReason
+from statemachine.model.records import FINAL_STATES, Job, Run, RunState, SkipReason
 from statemachine.model.transitions import Transition
 from statemachine.runs.abort import abort_run
 from statemachine.runs.cancel import stop

@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from hashlib import blake2b
 from struct import Struct
-from typing import NamedTuple, get_args
+from typing import NamedTuple
 from zlib import crc32
 
-from statemachine.model.limits import JOB_ID_LENGTH_MAX, NONCE_LENGTH_MAX, TIME_MS_MAX
-from statemachine.model.records import BUCKETS, RunKind, TargetType
+from statemachine.model.limits import JOB_ID_PATTERN, NONCE_LENGTH_MAX, TIME_MS_MAX
+from statemachine.model.records import BUCKETS, RunKind
+from statemachine.model.targets import TARGET_TYPES
 
-JOB_ID_PATTERN = rf"[0-9A-Za-z_]{{1,{JOB_ID_LENGTH_MAX}}}"
 NONCE_PATTERN = rf"[0-9A-Za-z_-]{{1,{NONCE_LENGTH_MAX}}}"
 _RUN_ID = re.compile(rf"([0-9a-f]{{12}})-({JOB_ID_PATTERN})(?:-([mb])({NONCE_PATTERN}))?", re.ASCII)
 _KIND_OF_LETTER = {"m": RunKind.MANUAL, "b": RunKind.BACKFILL}
@@ -25,8 +25,6 @@ _NEVER = 2**64 - 1
 SEPARATOR = b"\0"
 AFTER_SEPARATOR = b"\x01"
 
-KINDS: tuple[str, ...] = get_args(TargetType)
-"""The kinds of targets, by their codes in a lane. A new one goes to the end; there may be sixteen."""
 KIND_MASK, LANE_SLOW, LANE_TAGGED, LANE_UNMATCHED = 0x0F, 0x10, 0x40, 0x80
 """Bits of a need's first byte: the target kind; the target is slow (slow_targets.py); the digest of a node set follows;
 the digest of a tag that no node had follows (selectors.py).
@@ -130,7 +128,7 @@ def waiting_key(lane: bytes, team: str, release_ms: int, run_id: str) -> bytes:
 
 
 def kind_of_lane(lane: bytes) -> str:
-    return KINDS[lane[1] & KIND_MASK]
+    return TARGET_TYPES[lane[1] & KIND_MASK]
 
 
 def need_of(key: bytes) -> bytes:

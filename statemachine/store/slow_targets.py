@@ -7,33 +7,15 @@ limited share of the slots. Scores are kept per team: a team can make any target
 
 from __future__ import annotations
 
-import re
 from typing import Any
 
 import msgspec
 
 from statemachine.model.limits import SLOW_FROM, SLOW_UNTIL, TARGET_POINTS_MAX, URL_LENGTH_MAX
-from statemachine.model.records import CommandTarget, ContainerTarget, HttpTarget, Job, Target, TargetScore
+from statemachine.model.records import Job, TargetScore
 from statemachine.protocol.codec import decode_target_score, encode
 from statemachine.store.keys import pair_key
 from statemachine.store.tables import Tables
-
-
-def target_name(target: Target) -> str | None:
-    """Return the name under which a target is scored, or None for a target that is never slow."""
-    if isinstance(target, HttpTarget):
-        return f"host {host_of(target.url)}"
-    if isinstance(target, ContainerTarget):
-        return f"image {target.image}"
-    if isinstance(target, CommandTarget):
-        return f"program {''.join(target.argv[:1])}"
-    return None
-
-
-def host_of(url: str) -> str:
-    """Slice `host:port` out of an admitted URL. Never raises, and uses no library: replicas must agree on it."""
-    authority = re.split("[/?#]", url.partition("://")[2], maxsplit=1)[0]
-    return authority.rpartition("@")[2].lower()
 
 
 class Targets:
@@ -54,7 +36,7 @@ class Targets:
 
     def is_slow(self, job: Job) -> bool:
         """Return whether the job's target is slow for the job's team."""
-        name = target_name(job.target) if self.has_any() else None
+        name = job.target.destination() if self.has_any() else None
         return name is not None and self._score(job.team, name).slow
 
     def add(self, team: str, name: str, points: int) -> None:

@@ -11,11 +11,12 @@ from typing import Any
 import msgspec
 
 from statemachine.model.records import Run
+from statemachine.model.targets import TARGET_TYPES
 from statemachine.protocol.codec import decoder_of, encode
-from statemachine.store.keys import KIND_MASK, KINDS, LANE_SLOW, U64
+from statemachine.store.keys import KIND_MASK, LANE_SLOW, U64
 from statemachine.store.tables import TURN_KEY, Tables
 
-_NO_CLAIMS = (0,) * len(KINDS)
+_NO_CLAIMS = (0,) * len(TARGET_TYPES)
 
 
 class TeamUse(msgspec.Struct, array_like=True):
@@ -29,14 +30,14 @@ class TeamUse(msgspec.Struct, array_like=True):
     held_slow: int = 0
     """Claims on slow targets."""
     claims: dict[str, tuple[list[int], list[int]]] = {}
-    """Node → (due claims, claims ahead of time), each indexed like KINDS."""
+    """Node → (due claims, claims ahead of time), each indexed like TARGET_TYPES."""
     turn: int = 0
     """Cluster-wide sequence number of the team's last completed turn. A turn is as many claims as its weight."""
     turn_claims: int = 0
     """Claims made in the current turn."""
 
     def claims_on(self, node: str, ahead: bool) -> Sequence[int]:
-        """Return the team's claims in one pool of a node, indexed like KINDS."""
+        """Return the team's claims in one pool of a node, indexed like TARGET_TYPES."""
         counts = self.claims.get(node)
         return _NO_CLAIMS if counts is None else counts[ahead]
 

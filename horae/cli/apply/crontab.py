@@ -12,7 +12,7 @@ from horae.cli.apply.crontab_parser import Entry, job_name, read_crontab, unique
 from horae.cli.apply.importer import Imported, finish_import
 from horae.cli.support.api import server_option
 from horae.cli.support.output import output_option
-from node.interface.jobs import TIMEOUT_S_MAX
+from statemachine.model.job_spec import TIMEOUT_S_MAX
 
 SYSTEM_FILE = "/etc/crontab"
 SYSTEM_FOLDER = "/etc/cron.d"

@@ -10,7 +10,7 @@ from typing import Any
 
 from horae.cli.apply.importer import Imported
 from horae.cli.support.manifests import Document
-from node.interface.jobs import TIMEOUT_S_MAX
+from statemachine.model.job_spec import TIMEOUT_S_MAX
 
 _JOB = "spec.jobTemplate.spec"
 _POD = f"{_JOB}.template.spec"

@@ -11,8 +11,7 @@ from executor.base.secret_refs import expand
 from executor.http.redirects import RedirectRejected, redirected
 from executor.http.request import build_call
 from executor.http.urls import parse_url, plain_url
-from statemachine.model.records import HttpTarget
-from statemachine.store.slow_targets import target_name
+from statemachine.model.targets import HttpTarget
 from tests.support.executor.servers import assignment
 
 NOISE = st.lists(
@@ -44,7 +43,7 @@ def test_valid_url_is_usable_everywhere(url: str, secret: str, location: str) ->
     if check_target(target):
         return
     call = build_call(assignment(expand(target, lambda name: secret)["url"]))
-    grouped_by = str(target_name(HttpTarget(url=url))).replace("host ", f"{call.url.scheme}://")
+    grouped_by = HttpTarget(url=url).destination().replace("host ", f"{call.url.scheme}://")
     for other in map(parse_url, (url, plain_url(call.url), grouped_by)):
         assert (other.raw_host, other.port) == (call.url.raw_host, call.url.port)
     with suppress(RedirectRejected):

@@ -9,7 +9,8 @@ import pytest
 
 from raftlog.base.errors import OutcomeUnknown
 from raftlog.base.interface import Role
-from statemachine.model.records import Job, NoopTarget
+from statemachine.model.records import Job
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import REAP_SLICE_MAX, PutJob, RenewSession, RunNow
 from tests.support.node.fixtures import LiveNode

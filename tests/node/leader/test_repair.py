@@ -22,7 +22,8 @@ from node.leader.repair import (
 from raftlog.base.errors import OutcomeUnknown
 from raftlog.base.interface import Role
 from statemachine.model.limits import REPAIR_AFTER_MS, REPAIR_ITEMS_MAX
-from statemachine.model.records import BUCKETS, AttemptOutcome, Job, NoopTarget, RunState
+from statemachine.model.records import BUCKETS, AttemptOutcome, Job, RunState
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import decode_command, encode_command
 from statemachine.protocol.commands import (
     AssignBuckets,

@@ -8,9 +8,9 @@ import msgspec
 import pytest
 
 from node.interface import ARGS_BYTES_MAX, HttpTarget, Invalid, JobRequest, NoopTarget, Notify
-from node.interface.jobs import TIMEOUT_S_MAX
 from node.policy.validation import admit, make_plan, parse_args
-from statemachine.model.validation import flaw_of
+from statemachine.model.job_spec import TIMEOUT_S_MAX
+from statemachine.model.validation import job_error
 
 NOW_MS = 1_796_004_000_000  # 2026-11-30T02:00:00Z
 JOB_ID = "01JDAAAAAAAAAAAAAAAAAAAAAA"
@@ -31,7 +31,7 @@ def refused(**fields: Any) -> dict[str, str]:
 def test_a_draft_becomes_a_job_that_the_state_machine_accepts() -> None:
     """(M1)"""
     job = admit(draft(args={"b": [1, "ü"]}, labels={"app": "x"}), job_id=JOB_ID, now_ms=NOW_MS)
-    assert flaw_of(job) is None
+    assert job_error(job) is None
     assert (job.job_id, job.expressions, job.tz, job.version) == (JOB_ID, ("0 2 * * *",), "Europe/Berlin", 1)
     assert (job.created_ms, job.updated_ms) == (NOW_MS, NOW_MS)
     assert job.args == '{"b":[1,"ü"]}'.encode()
@@ -223,4 +223,4 @@ def test_what_cannot_be_told_is_refused(notify: dict[str, Any], path: str, messa
 def test_a_job_may_say_that_nobody_is_told() -> None:
     """So its team's default does not count for it."""
     job = admit(draft(notify=Notify(on=())), job_id=JOB_ID, now_ms=NOW_MS)
-    assert job.notify == Notify(on=()) and flaw_of(job) is None
+    assert job.notify == Notify(on=()) and job_error(job) is None

@@ -15,7 +15,9 @@ from node.cron.schedule import Schedule, ScheduleSpec, compile_schedule
 from node.policy.excluded_days import ExcludedDays, excluded_days
 from node.policy.misfire import CATCH_UP_SLICE_MAX, Account, account_ticks
 from node.policy.validation import make_plan
-from statemachine.model.records import Calendar, Job, MisfirePolicy, NoopTarget, SkipReason
+from statemachine.model.job_spec import MisfirePolicy
+from statemachine.model.records import Calendar, Job, SkipReason
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol.commands import FIRE_RUNS_MAX, FireRun, FireSkip
 from tests.support.line_count import lines_executed
 

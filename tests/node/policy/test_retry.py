@@ -6,7 +6,8 @@ import msgspec
 import pytest
 
 from node.policy.retry import RETRY_AFTER_MAX_S, backoff_s, retry_at_ms
-from statemachine.model.records import Job, NoopTarget
+from statemachine.model.records import Job
+from statemachine.model.targets import NoopTarget
 
 JOB = Job(job_id="j", name="a", team="t", target=NoopTarget(), created_ms=0, updated_ms=0)
 """Default backoff: 10 s, doubling, capped at one hour, with up to 10% jitter."""

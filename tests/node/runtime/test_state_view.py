@@ -5,7 +5,8 @@ from __future__ import annotations
 from node.base.views import DueTick
 from node.scheduling.ticker import BUCKET_AFTER_ALL
 from node.state_view import SnapshotView
-from statemachine.model.records import BUCKETS, Job, NoopTarget
+from statemachine.model.records import BUCKETS, Job
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import PutJob
 from statemachine.store.keys import bucket_of

@@ -29,7 +29,8 @@ from node.scheduling.ticker import (
     TickerStep,
 )
 from statemachine.model.limits import CLOCK_SKEW_MAX_MS
-from statemachine.model.records import Backfill, Job, NoopTarget
+from statemachine.model.records import Backfill, Job
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import FIRE_ITEMS_MAX, Fire
 from statemachine.store.keys import bucket_of, run_id_of

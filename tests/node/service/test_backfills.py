@@ -16,7 +16,8 @@ from node.state_view import SnapshotView
 from node.worker.assignment import AttemptBuilder
 from statemachine.dispatch.dispatcher import claim_event
 from statemachine.model.limits import BACKFILL_OUTSTANDING_MAX
-from statemachine.model.records import Backfill, Calendar, Job, NoopTarget
+from statemachine.model.records import Backfill, Calendar, Job
+from statemachine.model.targets import NoopTarget
 from statemachine.store.keys import bucket_of
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import draft

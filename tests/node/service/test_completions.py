@@ -25,7 +25,8 @@ from node.interface import (
 from node.runlogs.local import LogFolder
 from node.worker.assignment import ClaimedAttempt, Definition
 from node.worker.outcomes import report_of
-from statemachine.model.records import HttpTarget, Job
+from statemachine.model.records import Job
+from statemachine.model.targets import HttpTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import Complete, Detach, OpenSession
 from tests.support.node.fixtures import LiveNode

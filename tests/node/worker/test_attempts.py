@@ -12,7 +12,7 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.noop import NoopExecutor
 from node.worker.assignment import ClaimedAttempt, rfc3339
 from node.worker.attempts import Attempts
-from statemachine.model.records import ContainerTarget, NoopTarget
+from statemachine.model.targets import ContainerTarget, NoopTarget
 from tests.support.node.worker import NO_SECRETS, Clock, GatedExecutor, RecordingSink, claimed, settle
 
 

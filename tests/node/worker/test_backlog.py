@@ -11,7 +11,7 @@ from msgspec.structs import replace as replaced
 from node.worker.assignment import ClaimedAttempt
 from node.worker.backlog import Backlog
 from node.worker.slots import Slots
-from statemachine.model.records import ContainerTarget
+from statemachine.model.targets import ContainerTarget
 from tests.support.node.worker import claimed
 
 

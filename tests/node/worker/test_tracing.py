@@ -28,7 +28,7 @@ from node.worker.assignment import ClaimedAttempt
 from node.worker.attempts import Attempts
 from node.worker.otel_traces import EXPORTER_LOGGER, HEADERS_LOGGER, LOG_EVERY_S, trace_id_of
 from node.worker.tracing import AttemptSpan, open_tracer
-from statemachine.model.records import NoopTarget as KeptNoopTarget
+from statemachine.model.targets import NoopTarget as KeptNoopTarget
 from tests.support.node.fixtures import LiveNode, made_node
 from tests.support.node.worker import NO_SECRETS, Clock, GatedExecutor, RecordingSink, claimed, settle
 

@@ -11,7 +11,8 @@ import pytest
 from raftlog.base.interface import Applier, Proposal
 from raftlog.storage.disk import LmdbDisk
 from statemachine.machine import Machine
-from statemachine.model.records import Job, NoopTarget
+from statemachine.model.records import Job
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import PutJob
 from statemachine.reader import StateReader

@@ -5,16 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from statemachine.model.records import (
-    ANONYMOUS,
-    AttemptOutcome,
-    CommandTarget,
-    ContainerTarget,
-    HttpTarget,
-    NoopTarget,
-    TargetType,
-    Team,
-)
+from statemachine.model.records import ANONYMOUS, AttemptOutcome, Team
+from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, NoopTarget, TargetType
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
 from tests.support.statemachine.driver import NOW_MS, Driver, a_job, open_session, put_job

@@ -6,7 +6,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from statemachine.model.records import AttemptOutcome, HttpTarget, NoopTarget, Run, RunKind, RunState
+from statemachine.model.records import AttemptOutcome, Run, RunKind, RunState
+from statemachine.model.targets import HttpTarget, NoopTarget
 from statemachine.protocol.commands import DeleteJob, Release, RenewSession, Withdraw
 from statemachine.runs.lifecycle import create
 from statemachine.store.apply_context import ApplyContext

@@ -12,15 +12,8 @@ import pytest
 from chaos.fuzz import invariants
 from statemachine.dispatch import dispatcher, queue_scan
 from statemachine.model.limits import REDEFINED_ROWS_MAX, SCAN_SEEKS_MAX
-from statemachine.model.records import (
-    AttemptOutcome,
-    CommandTarget,
-    ContainerTarget,
-    HttpTarget,
-    NoopTarget,
-    RunState,
-    Team,
-)
+from statemachine.model.records import AttemptOutcome, RunState, Team
+from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, NoopTarget
 from statemachine.protocol.commands import Command, DeleteJob, PutTeam, RenewSession
 from statemachine.store.ready_queue import WaitingQueue
 from tests.statemachine.dispatch.test_capacity import HTTP, open_node

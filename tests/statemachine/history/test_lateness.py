@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from chaos.fuzz import invariants
 from statemachine.history import lateness
-from statemachine.model.records import AttemptOutcome, Notification, Notify, RunState, Team
+from statemachine.model.job_spec import Notify
+from statemachine.model.records import AttemptOutcome, Notification, RunState, Team
 from statemachine.protocol import commands as c
 from statemachine.store.tables import LATE_KEY
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, open_session, put_job, tick

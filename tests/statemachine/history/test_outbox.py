@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 
 from statemachine.history import outbox
+from statemachine.model.job_spec import Notify
 from statemachine.model.limits import NOTIFICATION_TRIES_MAX
-from statemachine.model.records import AttemptOutcome, Notification, Notify, Team
+from statemachine.model.records import AttemptOutcome, Notification, Team
 from statemachine.protocol import commands as c
 from statemachine.store.tables import OUTBOX_KEY
 from tests.statemachine.history.test_rollup import renew

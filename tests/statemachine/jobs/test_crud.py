@@ -8,18 +8,11 @@ from typing import Any
 import pytest
 
 from statemachine.model import limits
+from statemachine.model.job_spec import Notify
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS
-from statemachine.model.records import (
-    AttemptOutcome,
-    CommandTarget,
-    ContainerTarget,
-    HttpTarget,
-    Notification,
-    Notify,
-    RunKind,
-    RunState,
-)
-from statemachine.model.validation import flaw_of
+from statemachine.model.records import AttemptOutcome, Notification, RunKind, RunState
+from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget
+from statemachine.model.validation import job_error
 from statemachine.protocol.commands import DeleteJob, Finish, PutJob, Release, RenewSession, RunNow
 from statemachine.protocol.events import DueChanged, JobUpdated
 from statemachine.store.keys import run_id_of
@@ -127,7 +120,7 @@ def test_the_limits_themselves_are_allowed() -> None:
         priority=9,
         first_due_ms=limits.TIME_MS_MAX,
     )
-    assert flaw_of(job) is None
+    assert job_error(job) is None
 
 
 def test_a_target_may_use_all_of_its_limits() -> None:
@@ -141,7 +134,7 @@ def test_a_target_may_use_all_of_its_limits() -> None:
         container(image="x" * limits.IMAGE_LENGTH_MAX, command=words, env=env, cpu=float(most), memory_mb=most),
         command(argv=words, env=env, cwd="x" * limits.PATH_LENGTH_MAX, memory_mb=most, cpu_s=most, open_files=most),
     ):
-        assert flaw_of(a_job("A", target=target)) is None
+        assert job_error(a_job("A", target=target)) is None
 
 
 # --- idempotency keys

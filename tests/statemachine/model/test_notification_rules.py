@@ -11,8 +11,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from statemachine.model.job_spec import Notify
 from statemachine.model.notification_rules import events_of, with_notified
-from statemachine.model.records import JobStats, Notify, RollupEntry, RunState, SkipReason
+from statemachine.model.records import JobStats, RollupEntry, RunState, SkipReason
 from statemachine.model.stats import with_rollup_entry
 
 ALL = ("dead", "failed", "recovered", "late", "skipped")

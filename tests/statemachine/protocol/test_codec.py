@@ -5,7 +5,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from statemachine.model.records import AttemptOutcome, Calendar, HttpTarget, Job, Secret, Team, Token
+from statemachine.model.records import AttemptOutcome, Calendar, Job, Secret, Team, Token
+from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from statemachine.protocol.codec import (

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS
-from statemachine.model.records import Job, NoopTarget
+from statemachine.model.records import Job
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol.commands import PutJob, RunNow, RunReply
 from tests.support.statemachine.driver import NOW_MS, Driver
 

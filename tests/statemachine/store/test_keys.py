@@ -6,8 +6,8 @@ from hypothesis import strategies as st
 
 from statemachine.model.limits import TEAM_LENGTH_MAX, TIME_MS_MAX
 from statemachine.model.records import RunKind
+from statemachine.model.targets import TARGET_TYPES
 from statemachine.store.keys import (
-    KINDS,
     LANE_SLOW,
     LANE_TAGGED,
     LANE_UNMATCHED,
@@ -114,7 +114,7 @@ def lane(class_: int, kind: int, digest: bytes, placed: int, slow: int) -> bytes
 lanes = st.builds(
     lane,
     st.integers(0, 9),
-    st.integers(0, len(KINDS) - 1),
+    st.integers(0, len(TARGET_TYPES) - 1),
     st.one_of(st.just(b""), st.binary(min_size=TAGS_BYTES, max_size=TAGS_BYTES)),
     st.sampled_from((LANE_TAGGED, LANE_UNMATCHED)),
     st.sampled_from((0, LANE_SLOW)),

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from statemachine.model.records import AttemptOutcome, CommandTarget, ContainerTarget, HttpTarget, NoopTarget
+from statemachine.model.records import AttemptOutcome
+from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, NoopTarget
 from statemachine.protocol.commands import DeleteJob, Finish, Release, RenewSession
 from statemachine.store.keys import LANE_SLOW
-from statemachine.store.slow_targets import target_name
 from tests.statemachine.dispatch.test_dispatcher import claims, finish, manual, run_now
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome
 
@@ -28,7 +28,7 @@ SLOW_URL = "http://slow.example/hook"
     ],
 )
 def test_what_the_runs_of_a_target_have_in_common(target: Any, name: str | None) -> None:
-    assert target_name(target) == name
+    assert target.destination() == name
 
 
 def begun(driver: Driver, slots: int = 8) -> Driver:

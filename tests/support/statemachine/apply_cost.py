@@ -16,7 +16,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from statemachine.machine import Machine
-from statemachine.model.records import BUCKETS, AttemptOutcome, Job, NoopTarget
+from statemachine.model.records import BUCKETS, AttemptOutcome, Job
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import decode_event, encode_command
 from statemachine.protocol.commands import (
     AssignBuckets,

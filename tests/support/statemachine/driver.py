@@ -11,7 +11,8 @@ from typing import Any
 import lmdb
 
 from statemachine.machine import Applied, Machine
-from statemachine.model.records import BUCKETS, FORMAT_VERSION, Job, NoopTarget, Run
+from statemachine.model.records import BUCKETS, FORMAT_VERSION, Job, Run
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import decode_event, decode_reply, encode_command
 from statemachine.protocol.commands import (
     AnyEvent,

@@ -13,7 +13,8 @@ import tempfile
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from statemachine.model.records import Job, NoopTarget, Team
+from statemachine.model.records import Job, Team
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol.commands import Command, OpenSession, PutJob, PutTeam, RenewSession, RunNow, Withdraw
 from tests.support.statemachine.apply_cost import START_MS, Bench, finishes, spread
 

@@ -18,7 +18,9 @@ from typing import Any
 
 import msgspec
 
-from statemachine.model.records import AttemptOutcome, Calendar, Job, NoopTarget, Notify, Team
+from statemachine.model.job_spec import Notify
+from statemachine.model.records import AttemptOutcome, Calendar, Job, Team
+from statemachine.model.targets import NoopTarget
 from statemachine.protocol import commands as c
 from statemachine.store.keys import parse_run_id
 

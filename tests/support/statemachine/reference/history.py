@@ -6,7 +6,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from statemachine.model.records import Job, JobStats, Notify, Run, RunState
+from statemachine.model.job_spec import Notify
+from statemachine.model.records import Job, JobStats, Run, RunState
 
 FINAL = (RunState.SUCCEEDED, RunState.DEAD, RunState.CANCELLED, RunState.SKIPPED)
 GONE_WELL = RunState.SUCCEEDED

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from statemachine.model.records import Calendar, HttpTarget, Job, NoopTarget, Notify
+from statemachine.model.job_spec import Notify
+from statemachine.model.records import Calendar, Job
+from statemachine.model.targets import HttpTarget, NoopTarget
 from statemachine.protocol import commands as c
 from tests.support.statemachine.drawn_numbers import JOBS, SECOND, TEAMS, Numbers
 from tests.support.statemachine.reference.model import Model

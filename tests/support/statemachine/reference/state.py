@@ -8,7 +8,8 @@ from zlib import crc32
 
 from msgspec.structs import replace
 
-from statemachine.model.records import HttpTarget, Job, Run, RunKind, RunState, Session, Team
+from statemachine.model.records import Job, Run, RunKind, RunState, Session, Team
+from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from tests.support.statemachine.reference.history import FINAL, Change, ModelHistory

@@ -1,0 +1,269 @@
+"""The job spec: every field that a user can set, with its type, default, limits and description.
+
+A field added to `JobSpec` is validated, stored, returned by the API and documented, and gets a flag in
+`horae job create` and an input in the dashboard. Defaults are part of the stored format: never change one
+(see "Stored formats" in DESIGN.md).
+"""
+
+from typing import Annotated, Any, Literal, get_type_hints
+
+import msgspec
+
+from statemachine.model.fields import doc
+from statemachine.model.limits import (
+    ARGS_BYTES_MAX,
+    CALENDAR_NAME_LENGTH_MAX,
+    DAY_S,
+    JOB_CALENDARS_MAX,
+    JOB_CONCURRENT_MAX,
+    KEEP_RUNS_MAX,
+    LABEL_LENGTH_MAX,
+    LABELS_MAX,
+    NAME_LENGTH_MAX,
+    RUN_ON_MAX,
+    SCHEDULES_MAX,
+    TEAM_LENGTH_MAX,
+)
+from statemachine.model.targets import SigningSecret, Target
+
+TIMEOUT_S_MAX = 24 * 3600.0
+
+OverlapPolicy = Literal["allow", "skip", "queue_one", "queue_all", "replace"]
+MisfirePolicy = Literal["skip", "run_once", "catch_up"]
+DeliveryMode = Literal["at_least_once", "at_most_once"]
+NotifyEvent = Literal["dead", "failed", "recovered", "late", "skipped"]
+"""dead: a run used all its attempts. failed: an attempt failed. recovered: a run succeeded after a failure
+notification. late: a run started late. skipped: a tick was skipped unintentionally."""
+
+KeepRuns = Annotated[
+    int | None,
+    doc(
+        "Number of runs to keep per job. Defaults to the team's setting, or no limit.",
+        "Runs to keep",
+        ge=1,
+        le=KEEP_RUNS_MAX,
+    ),
+]
+KeepDays = Annotated[
+    float | None,
+    doc(
+        "Days to keep finished runs. Defaults to the team's or the cluster's setting.",
+        "Days to keep runs",
+        gt=0,
+        le=400,
+    ),
+]
+
+
+class Notify(msgspec.Struct, frozen=True, kw_only=True):
+    """Webhook notification settings."""
+
+    on: Annotated[tuple[NotifyEvent, ...], doc("Events to send notifications for.", max_items=5)] = (
+        "dead",
+        "recovered",
+    )
+    url: Annotated[str, doc("Webhook URL that receives notifications by POST.", max_length=2048)] = ""
+    threshold: Annotated[
+        int, doc("Consecutive failures before a `dead` or `failed` notification is sent.", ge=1, le=1_000_000)
+    ] = 1
+    silence_s: Annotated[
+        float, doc("Minimum seconds between two notifications for the same event.", ge=0, le=30 * DAY_S)
+    ] = 0.0
+    late_s: Annotated[
+        float, doc("Seconds after its release time at which a run that has not started is late.", ge=0, le=DAY_S)
+    ] = 60.0
+    signing_secret: SigningSecret = None
+
+    def __repr__(self) -> str:
+        """Omit the secret and the URL's credentials and query."""
+        return f"Notify({', '.join(self.on)} to {self.url.partition('?')[0].rpartition('@')[2]})"
+
+
+class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
+    """The fields that the request, the stored job and the response share."""
+
+    name: Annotated[str, doc("Job name, unique within the team.", "Name", min_length=1, max_length=NAME_LENGTH_MAX)]
+    team: Annotated[str, doc("Team that owns the job.", "Team", min_length=1, max_length=TEAM_LENGTH_MAX)] = "default"
+    tz: Annotated[
+        str,
+        doc("IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset.", "Time zone"),
+    ] = "UTC"
+    target: Annotated[Target, doc("Action that each run performs.", "Target")]
+    args: Annotated[
+        bytes, doc(f"JSON value passed to the target, at most {ARGS_BYTES_MAX // 1024} KiB.", "Arguments")
+    ] = b"null"
+    timeout_s: Annotated[
+        float, doc("Timeout for each attempt, in seconds.", "Attempt timeout (s)", ge=0.001, le=TIMEOUT_S_MAX)
+    ] = 60.0
+    delivery: Annotated[
+        DeliveryMode,
+        doc(
+            "Handling of a started attempt whose node is lost: `at_least_once` redelivers it, `at_most_once` marks "
+            "the run dead. A claim that has not started is always redelivered.",
+            "Delivery",
+        ),
+    ] = "at_least_once"
+    max_retries: Annotated[
+        int,
+        doc(
+            "Retries after a failure or timeout. Redeliveries do not count. Defaults to 3, or 0 for `at_most_once`.",
+            "Retries",
+            ge=0,
+            le=100,
+        ),
+    ] = 3
+    backoff_base_s: Annotated[
+        float, doc("Delay before the first retry, in seconds.", "Initial backoff (s)", ge=0, le=7 * DAY_S)
+    ] = 10.0
+    backoff_multiplier: Annotated[
+        float, doc("Factor by which the delay grows after each retry.", "Backoff multiplier", ge=1, le=100)
+    ] = 2.0
+    backoff_max_s: Annotated[
+        float, doc("Maximum delay before a retry, in seconds.", "Maximum backoff (s)", ge=0, le=7 * DAY_S)
+    ] = 3600.0
+    backoff_jitter: Annotated[
+        float,
+        doc("Maximum fraction of the retry delay that is added at random.", "Backoff jitter (0 to 1)", ge=0, le=1),
+    ] = 0.1
+    priority: Annotated[
+        int,
+        doc(
+            "Priority within the team, from 0 to 9 (highest). low is 2, normal is 5, high is 8.",
+            "Priority (0 to 9)",
+            ge=0,
+            le=9,
+        ),
+    ] = 5
+    overlap_policy: Annotated[
+        OverlapPolicy, doc("Handling of a run that is due while an earlier run is unfinished.", "Overlap policy")
+    ] = "allow"
+    max_concurrent: Annotated[
+        int | None,
+        doc(
+            "Maximum number of active runs. Defaults to 1, or no limit if the overlap policy is `allow`.",
+            "Concurrent runs",
+            ge=1,
+            le=JOB_CONCURRENT_MAX,
+        ),
+    ] = None
+    start_deadline_s: Annotated[
+        float | None,
+        doc(
+            "Skip a run that has not started this many seconds after its release time.",
+            "Start deadline (s)",
+            ge=0.001,
+            le=30 * DAY_S,
+        ),
+    ] = None
+    run_timeout_s: Annotated[
+        float | None,
+        doc(
+            "Timeout for a run and all its retries, in seconds from the first claim.",
+            "Run timeout (s)",
+            ge=0.001,
+            le=30 * DAY_S,
+        ),
+    ] = None
+    misfire_policy: Annotated[
+        MisfirePolicy,
+        doc("Handling of missed ticks. Defaults to `skip`, or `run_once` for one-off jobs.", "Misfire policy"),
+    ] = "skip"
+    misfire_grace_s: Annotated[
+        float, doc("Seconds a tick may be late before it counts as missed.", "Misfire grace (s)", ge=0, le=366 * DAY_S)
+    ] = 60.0
+    misfire_window_s: Annotated[
+        float | None,
+        doc("Always skip missed ticks older than this many seconds.", "Misfire window (s)", ge=0, le=366 * DAY_S),
+    ] = None
+    max_runs: Annotated[
+        int | None,
+        doc("Stop after this many ticks have run. Skipped ticks do not count.", "Maximum runs", ge=1, le=1_000_000_000),
+    ] = None
+    jitter_s: Annotated[
+        float,
+        doc("Delay every run by a fixed per-job offset of up to this many seconds.", "Jitter (s)", ge=0, le=DAY_S),
+    ] = 0.0
+    dst_gap: Annotated[
+        Literal["after", "skip"],
+        doc("Handling of a local time that a daylight saving change skips: run after the gap, or skip it.", "DST gap"),
+    ] = "after"
+    dst_fold: Annotated[
+        Literal["default", "first", "both", "last"],
+        doc("Occurrence to run when a daylight saving change repeats a local time.", "DST fold"),
+    ] = "default"
+    exclude_calendars: Annotated[
+        tuple[str, ...],
+        doc(
+            "Skip ticks on the days in these calendars.",
+            "Excluded calendars",
+            max_items=JOB_CALENDARS_MAX,
+            item_length=CALENDAR_NAME_LENGTH_MAX,
+        ),
+    ] = ()
+    labels: Annotated[
+        dict[str, str],
+        doc("Labels for filtering jobs.", "Labels", max_entries=LABELS_MAX, item_length=LABEL_LENGTH_MAX),
+    ] = {}
+    run_on: Annotated[
+        dict[str, str],
+        doc(
+            "Run only on nodes that have these tags (`horae serve --tag`).",
+            "Node tags",
+            max_entries=RUN_ON_MAX,
+            item_length=LABEL_LENGTH_MAX,
+        ),
+    ] = {}
+    notify: Annotated[Notify | None, doc("Notification settings. Defaults to the team's.", "Notifications")] = None
+    pause_on_failure: Annotated[
+        int | None,
+        doc("Pause the job after this many consecutive dead runs.", "Pause after dead runs", ge=1, le=1_000_000),
+    ] = None
+    after_completion: Annotated[
+        Literal["keep", "delete"], doc("Keep or delete the job after its last run finishes.", "After completion")
+    ] = "keep"
+    keep_runs: KeepRuns = None
+    keep_days: KeepDays = None
+
+
+def spec_doc(field: str) -> Any:
+    """Return the annotation of a `JobSpec` field, for a subclass that changes the field's type."""
+    return get_type_hints(JobSpec, include_extras=True)[field].__metadata__[0]
+
+
+class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A job definition. Exactly one of `schedule` and `run_at` is required."""
+
+    # These fields differ from their stored form. node/policy/validation.py converts them.
+    schedule: Annotated[
+        str | list[str] | None,
+        doc(
+            "Cron expression, macro such as `@daily`, or interval such as `@every 90s`. With several schedules, the "
+            "job runs whenever any of them matches.",
+            "Schedule",
+            max_items=SCHEDULES_MAX,
+        ),
+    ] = None
+    run_at: Annotated[
+        str | None,
+        doc("Run once at this time, such as 2030-01-01T09:00:00 (in the job's time zone) or with an offset.", "Run at"),
+    ] = None
+    starts_at: Annotated[str | None, doc("Schedule no ticks before this time.", "Start time")] = None
+    ends_at: Annotated[str | None, doc("Schedule no ticks after this time.", "End time")] = None
+    tz: Annotated[str | None, spec_doc("tz")] = None  # type: ignore[assignment]
+    args: Annotated[Any, spec_doc("args")] = None
+    max_retries: Annotated[int | None, spec_doc("max_retries")] = None  # type: ignore[assignment]
+    priority: Annotated[int | Literal["low", "normal", "high"], spec_doc("priority")] = 5  # type: ignore[assignment]
+    misfire_policy: Annotated[MisfirePolicy | None, spec_doc("misfire_policy")] = None  # type: ignore[assignment]
+    idempotency_key: Annotated[
+        str | None,
+        doc(
+            "Repeating a request with the same key and body within 7 days returns the same job.",
+            min_length=1,
+            max_length=255,
+        ),
+    ] = None
+
+
+_SHOWN_AFTER = {"team": ("schedule", "run_at"), "dst_fold": ("starts_at", "ends_at")}
+DEFINITION_FIELDS = tuple(name for field in JobSpec.__struct_fields__ for name in (field, *_SHOWN_AFTER.get(field, ())))
+"""The fields of a job definition in the API, in display order."""

@@ -1,0 +1,171 @@
+"""Target types. To add one, declare its struct here, add it to `Target`, and register it in executor/registry.py.
+
+The API, the CLI flags, the dashboard's form and docs/jobs.md are derived from these structs. The executors validate
+the content of the fields.
+"""
+
+import re
+from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, get_args
+
+import msgspec
+
+from statemachine.model.fields import doc
+from statemachine.model.limits import DAY_S
+
+_SECRETS = "may contain `${secret:NAME}`"
+_ARGUMENTS = {"max_items": 128, "item_length": 8192}
+_MEMORY_MB_MAX = 16 * 1024 * 1024
+
+Environment = Annotated[
+    dict[str, str],
+    doc(f"Environment variables. Values {_SECRETS}.", "Environment", max_entries=128, item_length=8192),
+]
+SigningSecret = Annotated[
+    str | None,
+    doc(
+        "Key for Standard Webhooks signatures: 16 to 256 characters, `whsec_` and 24 to 64 bytes in base64, or "
+        "`${secret:NAME}`. A literal key is never shown again.",
+        "Signing secret",
+        max_length=512,
+    ),
+]
+
+
+class BaseTarget(msgspec.Struct, frozen=True, kw_only=True, tag_field="type"):
+    """Base of the target types. The tag is the type's name."""
+
+    code: ClassVar[int]
+    """The type's number in stored keys: the next unused one, below 16. Never change or reuse a code."""
+
+    def destination(self) -> str | None:
+        """Return the name under which slow attempts are tracked, or None if the target is never slow."""
+        return None
+
+
+class HttpTarget(BaseTarget, frozen=True, kw_only=True, tag="http"):
+    """An HTTP request."""
+
+    code = 1
+
+    url: Annotated[str, doc(f"URL to call. Its path and query {_SECRETS}.", "URL", max_length=2048)]
+    method: Annotated[str, doc("HTTP method.", "Method", max_length=64)] = "POST"
+    headers: Annotated[
+        dict[str, str], doc(f"Extra request headers. Values {_SECRETS}.", "Headers", max_entries=64, item_length=4096)
+    ] = {}
+    body: Annotated[
+        str | None, doc(f"Request body, which {_SECRETS}. Defaults to `args` as JSON.", "Body", max_length=64 * 1024)
+    ] = None
+    success_codes: Annotated[
+        str, doc("Status codes that count as success, such as 2xx or 200-204,304.", "Success codes", max_length=64)
+    ] = "2xx"
+    verify_tls: Annotated[bool, doc("Verify the server's TLS certificate.", "Verify TLS certificates")] = True
+    follow_redirects: Annotated[
+        bool, doc("Follow up to five redirects. Secrets are not sent to other hosts.", "Follow redirects")
+    ] = False
+    signing_secret: SigningSecret = None
+    heartbeat_s: Annotated[
+        float | None,
+        doc(
+            "Maximum seconds between heartbeats after the target responds with 202. Not checked by default.",
+            "Heartbeat timeout (s)",
+            ge=5,
+            le=DAY_S,
+        ),
+    ] = None
+
+    def destination(self) -> str:
+        return f"host {host_of(self.url)}"
+
+    def __repr__(self) -> str:
+        """Omit the headers, body, secret, credentials and query, which may all be confidential."""
+        return f"HttpTarget({self.method} {self.url.partition('?')[0].rpartition('@')[2]})"
+
+
+class ContainerTarget(BaseTarget, frozen=True, kw_only=True, tag="container"):
+    """A Docker container on a node."""
+
+    code = 2
+
+    image: Annotated[str, doc("Container image to run, with a tag or digest.", "Image", min_length=1, max_length=512)]
+    command: Annotated[
+        tuple[str, ...], doc("Command to run in the container. Defaults to the image's.", "Command", **_ARGUMENTS)
+    ] = ()
+    env: Environment = {}
+    cpu: Annotated[
+        float | None, doc("CPU limit in cores, such as 0.5. Unlimited by default.", "CPU (cores)", ge=0.01, le=1024)
+    ] = None
+    memory_mb: Annotated[
+        int | None, doc("Memory limit in MiB. Unlimited by default.", "Memory (MiB)", ge=6, le=_MEMORY_MB_MAX)
+    ] = None
+    pull: Annotated[Literal["missing", "always", "never"], doc("Image pull policy.", "Pull policy")] = "missing"
+    network: Annotated[
+        str | None, doc("Docker network: none, bridge, host or a network name.", "Network", max_length=128)
+    ] = None
+    entrypoint: Annotated[
+        tuple[str, ...],
+        doc(
+            "Entrypoint. Defaults to the image's. Shares its argument limit with `command`.", "Entrypoint", **_ARGUMENTS
+        ),
+    ] = ()
+
+    def destination(self) -> str:
+        return f"image {self.image}"
+
+
+class CommandTarget(BaseTarget, frozen=True, kw_only=True, tag="command"):
+    """A program on a node that allows commands."""
+
+    code = 3
+
+    argv: Annotated[
+        tuple[str, ...],
+        doc(
+            "Program to run on a node, and its arguments. No shell is used.",
+            "Program and arguments",
+            min_items=1,
+            **_ARGUMENTS,
+        ),
+    ]
+    env: Environment = {}
+    cwd: Annotated[
+        str | None, doc("Absolute path of the working directory. Defaults to /.", "Working directory", max_length=4095)
+    ] = None
+    memory_mb: Annotated[
+        int | None,
+        doc("Address space limit per process in MiB. Unlimited by default.", "Memory (MiB)", ge=16, le=_MEMORY_MB_MAX),
+    ] = None
+    cpu_s: Annotated[
+        int | None,
+        doc("CPU time limit per process in seconds. Unlimited by default.", "CPU time (s)", ge=1, le=30 * DAY_S),
+    ] = None
+    open_files: Annotated[
+        int | None, doc("Open file limit per process. Unlimited by default.", "Open files", ge=8, le=1_000_000)
+    ] = None
+
+    def destination(self) -> str:
+        return f"program {''.join(self.argv[:1])}"
+
+
+class NoopTarget(BaseTarget, frozen=True, kw_only=True, tag="noop"):
+    """A target that does nothing and succeeds, for tests and benchmarks."""
+
+    code = 0
+
+
+Target = HttpTarget | ContainerTarget | CommandTarget | NoopTarget
+
+TARGET_TYPES: tuple[str, ...] = tuple(
+    kind.__struct_config__.tag for kind in sorted(get_args(Target), key=lambda kind: kind.code)
+)
+"""The names of the target types, indexed by code."""
+
+if TYPE_CHECKING:
+    TargetType = str
+else:
+    TargetType = Literal[TARGET_TYPES]
+
+
+def host_of(url: str) -> str:
+    """Return the `host:port` of a URL. Never raises, and uses no library, because all replicas must agree."""
+    authority = re.split("[/?#]", url.partition("://")[2], maxsplit=1)[0]
+    return authority.rpartition("@")[2].lower()
