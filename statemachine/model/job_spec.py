@@ -83,7 +83,7 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     """The fields that the request, the stored job and the response share."""
 
     name: Annotated[str, doc("Job name, unique within the team.", "Name", min_length=1, max_length=NAME_LENGTH_MAX)]
-    team: Annotated[str, doc("Team that owns the job.", "Team", min_length=1, max_length=TEAM_LENGTH_MAX)] = "default"
+    team: Annotated[str, doc("Team that owns the job.", "Team", min_length=1, max_length=TEAM_LENGTH_MAX)]
     tz: Annotated[
         str,
         doc("IANA time zone, such as Europe/Berlin. Optional for `@every` and for times with an offset.", "Time zone"),
@@ -226,12 +226,14 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def spec_doc(field: str) -> Any:
-    """Return the annotation of a `JobSpec` field, for a subclass that changes the field's type."""
+    """Return the annotation of a `JobSpec` field, for a subclass that changes its type or default."""
     return get_type_hints(JobSpec, include_extras=True)[field].__metadata__[0]
 
 
 class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A job definition. Exactly one of `schedule` and `run_at` is required."""
+
+    team: Annotated[str, spec_doc("team")] = "default"
 
     # These fields differ from their stored form. node/policy/validation.py converts them.
     schedule: Annotated[

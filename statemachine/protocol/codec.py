@@ -52,7 +52,9 @@ def decoder_of(kind: Any) -> Callable[[bytes], Any]:
 
     def decode_checked(data: bytes) -> Any:
         if data[:1] != _VERSION:
-            raise Undecodable(f"format version is {data[:1].hex() or 'missing'}, expected {FORMAT_VERSION:02x}")
+            raise Undecodable(
+                f"format version {data[:1].hex() or 'missing'} is not supported; expected {FORMAT_VERSION:02x}"
+            )
         try:
             return decode(data[1:])
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

@@ -119,8 +119,8 @@ class RunsPage(NamedTuple):
     next_key: str | None
 
 
-class NamedJob(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
-    """The leading fields of a Job: enough for sorting, at a tenth of the decoding cost."""
+class NamedJob(msgspec.Struct, frozen=True, kw_only=True):
+    """The fields of a Job that listings sort by. Decoding only these is faster."""
 
     job_id: str
     name: str

@@ -249,7 +249,7 @@ def test_a_detached_run_is_counted_again_if_nothing_of_its_team_is(owned: Driver
 
 def test_a_claim_of_a_definition_that_is_forgotten_has_no_timeout(owned: Driver) -> None:
     """Its job is gone with all its versions, which takes damage: a run keeps its definition."""
-    owned.put(first_due_ms=NOW_MS, timeout_s=300_000)
+    owned.put(first_due_ms=NOW_MS, timeout_s=86_400)
     owned.apply(fire(tick(NOW_MS)))
     run = run_of(owned, RunState.CLAIMED)
     owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="A"))

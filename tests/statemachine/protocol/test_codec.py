@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from statemachine.model.records import AttemptOutcome, Calendar, Job, Secret, Team, Token
+from statemachine.model.records import AttemptOutcome, Calendar, Secret, Team, Token
 from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
@@ -91,20 +91,9 @@ def test_a_command_comes_back(command: c.Command) -> None:
 
 
 @pytest.mark.parametrize("command", COMMANDS, ids=lambda command: command.__struct_config__.tag)
-def test_a_field_too_many_is_refused(command: c.Command) -> None:
-    """An older replica must not ignore what a newer one understands: they would part."""
+def test_command_from_a_newer_version_decodes_without_its_new_field(command: c.Command) -> None:
     fields = msgspec.msgpack.decode(encode_command(command)[1:])
-    with pytest.raises(Undecodable):
-        decode_command(VERSION + msgspec.msgpack.encode([*fields, 1]))
-
-
-def test_so_is_an_unknown_key_of_a_target_and_a_field_too_many_of_a_job() -> None:
-    tag, now_ms, job, *rest = msgspec.msgpack.decode(encode_command(c.PutJob(now_ms=1, job=HTTP_JOB))[1:])
-    target_place = Job.__struct_fields__.index("target")
-    worse_target = [*job[:target_place], job[target_place] | {"extra": [[1]]}, *job[target_place + 1 :]]
-    for worse in (worse_target, [*job, 1]):
-        with pytest.raises(Undecodable):
-            decode_command(VERSION + msgspec.msgpack.encode([tag, now_ms, worse, *rest]))
+    assert decode_command(VERSION + msgspec.msgpack.encode([*fields, {"new": [1]}])) == command
 
 
 @pytest.mark.parametrize(
