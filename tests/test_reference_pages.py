@@ -7,10 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from httpapi.wire.decode import build
-from node.interface import JOB_RANGES, NOTIFY_RANGES, Invalid, JobRequest
-from node.policy.validation import admit
-from tests.support.httpapi.backend import NOW_MS
 from tests.support.reference_pages import PAGES
 
 DOCS = Path(__file__).resolve().parent.parent / "docs"

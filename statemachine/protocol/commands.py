@@ -11,6 +11,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
+from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import (
     ADDRESS_LENGTH_MAX,
     ARGS_BYTES_MAX,
@@ -41,7 +42,6 @@ from statemachine.model.limits import (
     WORD_LENGTH_MAX,
 )
 from statemachine.model.records import AttemptOutcome, Calendar, Job, Secret, Team, Token
-from statemachine.model.job_spec import OverlapPolicy
 from statemachine.protocol.events import (
     BucketsMoved,
     DueChanged,
