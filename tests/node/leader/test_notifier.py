@@ -22,13 +22,8 @@ from node.state_view import ReaderSource
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
 from raftlog.base.interface import Role
 from statemachine.model.records import Notification
-from tests.support.node.fixtures import CONFIG
-from tests.support.node.fixtures import LiveNode
-from tests.support.node.fixtures import made_node
-from tests.support.node.leader import URL
-from tests.support.node.leader import create_dead_runs
-from statemachine.model.job_spec import Notify
-from statemachine.model.targets import NoopTarget
+from tests.support.node.fixtures import CONFIG, LiveNode, made_node
+from tests.support.node.leader import URL, create_dead_runs
 
 SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 

@@ -16,9 +16,7 @@ from node.policy.misfire import last_allowed, next_allowed
 from node.policy.plans import PlanCache
 from node.policy.validation import make_plan
 from node.service.calendars import calendar_of
-from statemachine.model.records import Calendar
-from statemachine.model.records import Job
-from statemachine.model.records import SkipReason
+from statemachine.model.records import Calendar, Job, SkipReason
 from statemachine.model.targets import NoopTarget
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import draft

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from node.leader.loop import LeaderLoop
 from node.state_view import ReaderSource
+from statemachine.model.job_spec import Notify
 from statemachine.model.records import AttemptOutcome, Job
 from statemachine.model.targets import NoopTarget
-from statemachine.model.job_spec import Notify
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import OpenSession

@@ -12,8 +12,8 @@ from node.runlogs.live_files import LiveFiles
 from node.runlogs.live_log import LiveLog
 from node.worker.assignment import ClaimedAttempt, Definition
 from node.worker.target_secrets import TargetSecrets
-from statemachine.model.targets import HttpTarget, Target
 from statemachine.model.records import Job
+from statemachine.model.targets import HttpTarget, Target
 from statemachine.protocol.commands import Start
 from statemachine.protocol.events import RunClaimed
 from tests.support.node.fake_secrets import FakeSecrets
