@@ -1,4 +1,4 @@
-"""What tests of several folders share: how they are shared out among workers (pytest-xdist), and a real engine."""
+"""Fixtures and pytest-xdist scheduling for all tests."""
 
 from __future__ import annotations
 
@@ -12,37 +12,34 @@ import pytest
 from node.base.isolation import error_counts
 from statemachine.recovery.rollback import Recovery, StepFailed
 from tests.support.docker_engine import running_engine
+from tests.support.paths import ROOT
 
 THREAD_EXIT_TIMEOUT_S = 20
-FOLDERS_OF_NODES = {"browser", "cluster"}
-UNTIMED = {
-    "test_api_docs",
-    "test_contract",
-    "test_docs_programs",
-    "test_docs_run",
-    "test_policies_script",
-    "test_secrets",
-}
-"""Files in those folders that look at what comes and not at when: some three minutes of the longest group."""
+UNTIMED = (ROOT / "tests/cluster/docs", ROOT / "tests/cluster/security/test_secrets.py")
+"""Real-cluster tests that make no assertion about timing, and so may run beside another cluster."""
 
 
 def pytest_configure() -> None:
-    """What a shell starts in the background ignores Ctrl-C, and so would every process that a test sends one to."""
+    """Restore SIGINT: a shell ignores it in background jobs, and the processes that tests start would inherit that."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-@pytest.hookimpl(tryfirst=True)  # before pytest-xdist reads the groups
+@pytest.hookimpl(tryfirst=True)  # before -m deselects tests and pytest-xdist reads the groups
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """What measures how late three real nodes are goes one after the other on one worker: two clusters at once are
-    late on two cores. Other tests with real nodes stay together by their file, and those with a real engine
-    altogether, so that one is started; what computes goes wherever there is room."""
+    """Mark the tests that start real nodes, and assign tests to pytest-xdist groups.
+
+    Tests that measure a real cluster's timing share one worker, because two clusters on two cores delay each other.
+    Tests that need Docker share one worker, so that only one engine is started.
+    """
     for item in items:
-        if item.path.parent.name in FOLDERS_OF_NODES:
+        folder = item.path.relative_to(ROOT / "tests").parts[0]
+        if folder in ("browser", "cluster"):
             item.add_marker(pytest.mark.cluster)
-            group = item.path.stem if item.path.stem in UNTIMED else item.path.parent.name
-            item.add_marker(pytest.mark.xdist_group(group))
+            is_untimed = any(item.path.is_relative_to(path) for path in UNTIMED)
+            item.add_marker(pytest.mark.xdist_group(item.path.stem if is_untimed else folder))
         elif "docker_socket" in getattr(item, "fixturenames", ()):
-            item.add_marker(pytest.mark.xdist_group("engine"))
+            item.add_marker(pytest.mark.slow)
+            item.add_marker(pytest.mark.xdist_group("docker"))
         elif item.get_closest_marker("cluster"):
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
 
@@ -55,7 +52,7 @@ def pytest_collection_finish() -> None:
 
 @pytest.fixture(scope="session")
 def docker_socket(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The socket of a real Docker Engine that holds the image `horae-test:1`. Skips where none can run."""
+    """Provide the socket of a real Docker Engine that has the image `horae-test:1`, or skip the test."""
     with running_engine(tmp_path_factory.mktemp("engine")) as path:
         yield path
 

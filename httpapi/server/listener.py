@@ -18,6 +18,8 @@ ACCEPTS_MAX = 64
 """Connections accepted per loop iteration."""
 RETRY_S = 0.5
 TLS_HANDSHAKE_S = 10.0
+TCP_NOTSENT_LOWAT: int = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
+"""Some Python builds (conda-forge's, for example) lack the constant; 25 is its value on Linux."""
 UNSENT_BYTES_MAX = 64 * 1024
 """Unsent data that the kernel buffers per connection. The rest stays in the node, where it counts against a limit."""
 RECEIVE_BUFFER_BYTES = 32 * 1024
@@ -38,7 +40,7 @@ class Listener:
         self._loop = asyncio.get_running_loop()
         self._connecting: set[asyncio.Task[None]] = set()
         listening.setblocking(False)
-        listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
+        listening.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
         listening.listen(BACKLOG)
         self._retry: asyncio.TimerHandle | None = None
