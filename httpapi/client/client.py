@@ -1,14 +1,4 @@
-"""A client of the API for Python programs, and what the `horae` command uses.
-
-    async with Client("http://127.0.0.1:8101,http://127.0.0.1:8102") as client:
-        job = await client.create_job({"name": "hello", "schedule": "@every 5s", "target": {"type": "noop"}})
-        async for run in client.all_runs(job["job_id"]):
-            print(run["state"], run["due_at"])
-
-Answers are the API's JSON as plain values. Failures are `client_errors`: Refused carries the problem document, NoQuorum
-and Unreachable say that no node could answer. Every write may be repeated: creations get an idempotency key when the
-caller gives none, so a lost answer never makes two.
-"""
+"""The asyncio client of the HTTP API, used by Python programs and by the `horae` command."""
 
 from __future__ import annotations
 
@@ -27,272 +17,45 @@ from httpapi.wire.operations import NDJSON
 from httpapi.wire.sse import Event, piece_of, read_events
 from node.interface import LIST_LIMIT_MAX, Consistency, LogPiece, ResumeFrom
 
-Json = dict[str, Any]
-
-
-class Calls:
-    """Base of the parts of Client; each call may raise a ClientError."""
-
-    _transport: Transport
-
-    async def _json(self, method: str, path: str, **request: Any) -> Json:
-        answer = await self._transport.send(method, path, **request)
-        try:
-            body = msgspec.json.decode(answer.body)
-        except msgspec.DecodeError:
-            body = None
-        if not isinstance(body, dict):
-            raise Unreachable([f"{self._transport.address}: what answers there is not Horae"], definite=method == "GET")
-        return body
-
-
-def path_of(kind: str, name: str, rest: str = "") -> str:
-    """/v1/KIND/NAME and what follows; a name may have any characters."""
-    return f"/v1/{kind}/{quote(name, safe='')}{rest}"
-
-
-def query_of(**parameters: str | int | None) -> list[tuple[str, str]]:
-    """Those that are not None."""
-    return [(name, str(value)) for name, value in parameters.items() if value is not None]
-
-
-def if_match(version: int | None) -> dict[str, str]:
-    """The header for a change of what still has this version; None: whatever it has."""
-    return {} if version is None else {"If-Match": f'"{version}"'}
-
-
-async def items_of(page_at: Callable[[str | None], Awaitable[Json]]) -> AsyncIterator[Json]:
-    """The items of a list, page after page. `page_at` asks for the one at a cursor; None: the first."""
-    cursor: str | None = None
-    while True:
-        page = await page_at(cursor)
-        for item in page["items"]:
-            yield item
-        cursor = page["next_cursor"]
-        if cursor is None:
-            return
-
-
-class AuditCalls(Calls):
-    """A part of Client; each may raise a ClientError. `since` and `until` are RFC 3339 times with an offset."""
-
-    async def audit(
-        self,
-        *,
-        team: str | None = None,
-        caller: str | None = None,
-        verb: str | None = None,
-        about: str | None = None,
-        since: str | None = None,
-        until: str | None = None,
-        limit: int | None = None,
-        cursor: str | None = None,
-    ) -> Json:
-        """One page of changes, newest first: items and next_cursor. `caller` is an id, `about` an id or a name."""
-        query = query_of(team=team, caller=caller, verb=verb, about=about, to=until, limit=limit, cursor=cursor)
-        query += [("from", since)] if since is not None else []
-        return await self._json("GET", "/v1/audit", query=query)
-
-    def all_audit(self, **filters: str | None) -> AsyncIterator[Json]:
-        """Every change that `audit` finds, page after page."""
-        return items_of(lambda cursor: self.audit(limit=LIST_LIMIT_MAX, cursor=cursor, **filters))
-
-
-class BackfillCalls(Calls):
-    """A part of Client; each may raise a ClientError. Times are RFC 3339 with an offset."""
-
-    async def plan_backfill(self, job_id: str, *, from_: str, to: str) -> Json:
-        """What a backfill would run: count, first_at, last_at."""
-        body = {"from": from_, "to": to, "dry_run": True}
-        return await self._json("POST", path_of("jobs", job_id, ":backfill"), body=body)
-
-    async def backfill_job(
-        self,
-        job_id: str,
-        *,
-        from_: str,
-        to: str,
-        args: Any = None,
-        overlap_policy: str | None = None,
-        idempotency_key: str | None = None,
-    ) -> Json:
-        """Run a job for its ticks from `from_` to before `to`; answers the backfill, which goes on by itself."""
-        headers = {"Idempotency-Key": idempotency_key or secrets.token_hex(16)}
-        body = {"from": from_, "to": to, "args": args, "overlap_policy": overlap_policy}
-        return await self._json("POST", path_of("jobs", job_id, ":backfill"), headers=headers, body=body)
-
-    async def backfills(self, job_id: str, *, limit: int | None = None, cursor: str | None = None) -> Json:
-        """One page of a job's backfills, oldest first: items and next_cursor."""
-        path = path_of("jobs", job_id, "/backfills")
-        return await self._json("GET", path, query=query_of(limit=limit, cursor=cursor))
-
-    async def cancel_backfill(self, backfill_id: str, *, reason: str | None = None) -> Json:
-        """Make no further runs of a backfill, and end those that are not over."""
-        path = path_of("backfills", backfill_id, ":cancel")
-        return await self._json("POST", path, body={"reason": reason})
-
-
-class BatchCalls(Calls):
-    """A part of Client; each may raise a ClientError."""
-
-    async def create_jobs(
-        self, drafts: Sequence[Mapping[str, Any] | bytes], *, idempotency_key: str | None = None
-    ) -> list[Json]:
-        """Create many jobs in one request, 10,000 and 32 MiB at most; answers a verdict for each, in order: `line`
-        (from 1), `status`, and what `create_job` answers, or the `problem` of one that was refused. Drafts that are
-        bytes are sent as they are, a line each; blank ones have no verdict. The same key and drafts again make no
-        second ones."""
-        lines = [draft if isinstance(draft, bytes) else msgspec.json.encode(draft) for draft in drafts]
-        headers = {"Content-Type": NDJSON, "Idempotency-Key": idempotency_key or secrets.token_hex(16)}
-        answer = await self._transport.send("POST", "/v1/jobs:batch", headers=headers, content=b"\n".join(lines))
-        try:
-            return [dict(msgspec.json.decode(line)) for line in answer.body.splitlines() if line]
-        except (msgspec.DecodeError, TypeError, ValueError):
-            raise Unreachable(["what answers there is not Horae, or it broke off"], definite=False) from None
-
-
-class CalendarCalls(Calls):
-    """A part of Client; each may raise a ClientError."""
-
-    async def calendar(self, name: str) -> Json:
-        return await self._json("GET", path_of("calendars", name))
-
-    async def calendars(self, *, limit: int | None = None, cursor: str | None = None) -> Json:
-        """One page, in order of name: items and next_cursor."""
-        return await self._json("GET", "/v1/calendars", query=query_of(limit=limit, cursor=cursor))
-
-    def all_calendars(self) -> AsyncIterator[Json]:
-        """Every calendar, page after page."""
-        return items_of(lambda cursor: self.calendars(limit=LIST_LIMIT_MAX, cursor=cursor))
-
-    async def put_calendar(
-        self, name: str, days: Sequence[str], *, tz: str | None = None, version: int | None = None
-    ) -> Json:
-        """Set the days of a calendar; with `version`, only if it still has that one (0: there is none yet)."""
-        body = {"days": list(days), "tz": tz}
-        return await self._json("PUT", path_of("calendars", name), headers=if_match(version), body=body)
-
-    async def delete_calendar(self, name: str, *, version: int | None = None) -> None:
-        await self._transport.send("DELETE", path_of("calendars", name), headers=if_match(version))
-
-
-class ClusterCalls(Calls):
-    """A part of Client; each may raise a ClientError."""
-
-    async def cluster(self, *, consistency: str | None = None) -> Json:
-        return await self._json("GET", "/v1/cluster", query=query_of(consistency=consistency))
-
-    async def transfer_leadership(self, *, to: str | None = None) -> Json:
-        """Hand the leadership to that node, or to the one that has most of the log; answers the leader after it."""
-        return await self._json("POST", "/v1/cluster:transfer", body={} if to is None else {"to": to})
-
-    async def drain(self, *, node: str | None = None, undo: bool = False) -> Json:
-        """Let a node (the one that answers, if none is named) take no more claims and buckets, or again; answers it."""
-        return await self._json("POST", "/v1/cluster:drain", body={"node": node, "undo": undo})
-
-    async def add_member(self, node: str, *, raft: str) -> Json:
-        """Give a vote to a node that runs, listens on `raft` and has caught up; answers the `members` then."""
-        return await self._json("POST", "/v1/cluster/members", body={"node": node, "raft": raft})
-
-    async def remove_member(self, node: str) -> Json:
-        """Take the vote from a node, dead or alive; answers the `members` then."""
-        return await self._json("DELETE", "/v1/cluster/members", query=query_of(node=node))
-
-    def backup(self) -> AsyncIterator[bytes]:
-        """The bytes of a backup (`horae cluster backup`)."""
-        return self._transport.stream("/v1/cluster/snapshot")
-
-
-class ListingCalls(Calls):
-    """A part of Client; each may raise a ClientError. `filters`: team, name, q, label, state, target, sort,
-    consistency; those that are None count for nothing."""
-
-    async def jobs(self, *, limit: int | None = None, cursor: str | None = None, **filters: str | None) -> Json:
-        """One page: items and next_cursor."""
-        return await self._json("GET", "/v1/jobs", query=query_of(limit=limit, cursor=cursor, **filters))
-
-    def all_jobs(self, **filters: str | None) -> AsyncIterator[Json]:
-        """Every job, page after page."""
-        return items_of(lambda cursor: self.jobs(limit=LIST_LIMIT_MAX, cursor=cursor, **filters))
-
-
-class SecretCalls(Calls):
-    """A part of Client; each may raise a ClientError."""
-
-    async def put_secret(self, name: str, value: str, *, team: str | None = None, version: int | None = None) -> Json:
-        """Set a secret of a team (None: the token's, or 'default'); with `version`, only if it still has that one (0:
-        there is none yet). Answers all but the value."""
-        body = {"value": value, "team": team}
-        return await self._json("PUT", path_of("secrets", name), headers=if_match(version), body=body)
-
-    async def secret(self, name: str, *, team: str | None = None) -> Json:
-        """All but its value, which nobody is told."""
-        return await self._json("GET", path_of("secrets", name), query=query_of(team=team))
-
-    async def secrets(self, *, team: str | None = None, limit: int | None = None, cursor: str | None = None) -> Json:
-        """One page, in order of team and name: items and next_cursor."""
-        return await self._json("GET", "/v1/secrets", query=query_of(team=team, limit=limit, cursor=cursor))
-
-    def all_secrets(self, *, team: str | None = None) -> AsyncIterator[Json]:
-        """Every secret, page after page."""
-        return items_of(lambda cursor: self.secrets(team=team, limit=LIST_LIMIT_MAX, cursor=cursor))
-
-    async def delete_secret(self, name: str, *, team: str | None = None, version: int | None = None) -> None:
-        """Attempts that refer to it fail from then on."""
-        await self._transport.send(
-            "DELETE", path_of("secrets", name), query=query_of(team=team), headers=if_match(version)
-        )
-
-
-class TokenCalls(Calls):
-    """A part of Client; each may raise a ClientError."""
-
-    async def create_token(
-        self, name: str, *, role: str, team: str | None = None, expires_at: str | None = None
-    ) -> Json:
-        """Let somebody in; answers the token, with its text as `token`: shown this once."""
-        body = {"name": name, "role": role, "team": team, "expires_at": expires_at}
-        return await self._json("POST", "/v1/tokens", body=body)
-
-    async def tokens(self, *, team: str | None = None, limit: int | None = None, cursor: str | None = None) -> Json:
-        """One page, in order of their making: items and next_cursor."""
-        return await self._json("GET", "/v1/tokens", query=query_of(team=team, limit=limit, cursor=cursor))
-
-    def all_tokens(self, *, team: str | None = None) -> AsyncIterator[Json]:
-        """Every token, page after page."""
-        return items_of(lambda cursor: self.tokens(team=team, limit=LIST_LIMIT_MAX, cursor=cursor))
-
-    async def revoke_token(self, token_id: str) -> None:
-        """Let them in no more."""
-        await self._transport.send("DELETE", path_of("tokens", token_id))
-
-
 __all__ = ["BadAddress", "BadHeader", "Client", "ClientError", "LogEvent", "NoQuorum", "Refused", "Unreachable"]
 
-TIMEOUT_S = 30.0
-"""Longer than the longest that a node takes, so that its answer, which knows more, comes first: a delete waits for the
-log (10 s), for a barrier (5 s), and for those that hold claims of the job (12 s)."""
+Json = dict[str, Any]
 
+TIMEOUT_S = 30.0
+"""The default request timeout. It exceeds a node's longest wait, so the node's more specific error arrives first: a
+delete waits for the log (10 s), a read index (5 s) and the job's claim holders (12 s)."""
 RESUMES_MAX = 5
+"""Consecutive connections without an event after which `follow_log` gives up."""
 RESUME_AFTER_S = 0.5
-"""How often a broken stream is taken up again without anything having come, and how long after."""
+NOT_HORAE = "the response is not from a Horae node"
 
 
 class LogEvent(msgspec.Struct, frozen=True, kw_only=True):
-    """What is told of a log that is followed. `piece`: the output of a `log` event."""
+    """An event of a followed run log."""
 
     name: str
     data: Json
     piece: LogPiece | None = None
+    """The output carried by a `log` event."""
     cut_bytes: int = 0
-    """How much before the piece is not kept."""
+    """Bytes of output before this piece that were dropped by truncation."""
 
 
-class Client(BatchCalls, AuditCalls, ListingCalls, ClusterCalls, CalendarCalls, BackfillCalls, TokenCalls, SecretCalls):
-    """Calls any node of a cluster. `addresses`: URLs separated by commas, tried in turn; `timeout_s`: for each try;
-    `token`: shown to each as a bearer token.
+class Client:
+    """A client of a Horae cluster. Use it as an async context manager:
 
-    Every method may raise a ClientError."""
+        async with Client("http://127.0.0.1:8101,http://127.0.0.1:8102") as client:
+            job = await client.create_job({"name": "hello", "schedule": "@every 5s", "target": {"type": "noop"}})
+            async for run in client.all_runs(job["job_id"]):
+                print(run["state"], run["due_at"])
+
+    Methods return the API's JSON as plain values; a page has `items` and `next_cursor`. Times are RFC 3339 strings with
+    an offset. A write with `version` succeeds only if the object still has that version (0: it does not exist yet).
+    Creations get a random idempotency key unless the caller passes one, so a retry never creates a duplicate.
+
+    Every method raises Refused for an error response, NoQuorum if no node can reach a majority, and Unreachable if no
+    node responds.
+    """
 
     def __init__(
         self,
@@ -302,7 +65,11 @@ class Client(BatchCalls, AuditCalls, ListingCalls, ClusterCalls, CalendarCalls, 
         token: str | None = None,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """`tls` says who vouches for nodes at https:// (None: whom the machine knows)."""
+        """Configure the client without connecting. Raises BadAddress or BadHeader.
+
+        `addresses` is a comma-separated list of node URLs, tried in order, and `timeout_s` applies to each try. `token`
+        is sent as a bearer token. `tls` verifies https:// nodes (default: the system's CA certificates).
+        """
         self._transport = Transport(parse_addresses(addresses), timeout_s=timeout_s, token=token, tls=tls)
 
     async def __aenter__(self) -> Client:
@@ -314,35 +81,65 @@ class Client(BatchCalls, AuditCalls, ListingCalls, ClusterCalls, CalendarCalls, 
 
     @property
     def address(self) -> str:
-        """The base URL of the node that answered last."""
+        """The base URL of the node that responded last."""
         return self._transport.address
 
-    # --- jobs
+    # Jobs
 
-    async def create_job(self, draft: Mapping[str, Any], *, idempotency_key: str | None = None) -> Json:
-        """Create a job; answers job_id, next_run_at, version. The same key and draft again answer the first job."""
-        headers = {}
-        if idempotency_key is not None or draft.get("idempotency_key") is None:
-            headers["Idempotency-Key"] = idempotency_key or _new_key()
-        return await self._json("POST", "/v1/jobs", headers=headers, body=draft)
+    async def create_job(self, spec: Mapping[str, Any], *, idempotency_key: str | None = None) -> Json:
+        """Create a job and return `job_id`, `next_run_at` and `version`.
+
+        Repeating the request with the same key and spec returns the original job.
+        """
+        has_own_key = idempotency_key is None and spec.get("idempotency_key") is not None
+        headers = {} if has_own_key else _idempotency_header(idempotency_key)
+        return await self._json("POST", "/v1/jobs", headers=headers, body=spec)
+
+    async def create_jobs(
+        self, specs: Sequence[Mapping[str, Any] | bytes], *, idempotency_key: str | None = None
+    ) -> list[Json]:
+        """Create up to 10,000 jobs (32 MiB) in one request and return one result per job, in order.
+
+        A result has `line` (from 1), `status`, and either the response of `create_job` or a `problem`. A spec given as
+        bytes is sent unchanged as one line; blank lines have no result. Repeating the request with the same key creates
+        no duplicates.
+        """
+        lines = [spec if isinstance(spec, bytes) else msgspec.json.encode(spec) for spec in specs]
+        headers = {"Content-Type": NDJSON} | _idempotency_header(idempotency_key)
+        response = await self._transport.send("POST", "/v1/jobs:batch", headers=headers, content=b"\n".join(lines))
+        try:
+            return [dict(msgspec.json.decode(line)) for line in response.body.splitlines() if line]
+        except (msgspec.DecodeError, TypeError, ValueError):
+            raise Unreachable([f"{self.address}: {NOT_HORAE}, or is incomplete"], definite=False) from None
 
     async def job(self, job_id: str, *, consistency: Consistency | None = None) -> Json:
+        """Return a job."""
         return await self._json("GET", path_of("jobs", job_id), query=query_of(consistency=consistency))
 
-    async def update_job(self, job_id: str, draft: Mapping[str, Any], *, version: int | None = None) -> Json:
-        """Replace the definition whole, if `version` is given only while the job has it; answers the job, and whether
-        the change is `effective`: nothing that the definition before made starts any more."""
-        return await self._change("PUT", job_id, version=version, body=draft)
+    async def jobs(self, *, limit: int | None = None, cursor: str | None = None, **filters: str | None) -> Json:
+        """Return a page of jobs. The filters are team, name, q, label, state, target, sort and consistency."""
+        return await self._json("GET", "/v1/jobs", query=query_of(limit=limit, cursor=cursor, **filters))
+
+    def all_jobs(self, **filters: str | None) -> AsyncIterator[Json]:
+        """Iterate over all jobs that match the filters of `jobs`."""
+        return items_of(lambda cursor: self.jobs(limit=LIST_LIMIT_MAX, cursor=cursor, **filters))
+
+    async def update_job(self, job_id: str, spec: Mapping[str, Any], *, version: int | None = None) -> Json:
+        """Replace a job's definition and return the job.
+
+        `effective` in the response is true once no run of the previous definition can start.
+        """
+        return await self._change("PUT", job_id, version=version, body=spec)
 
     async def patch_job(self, job_id: str, patch: Mapping[str, Any], *, version: int | None = None) -> Json:
-        """Change some fields (RFC 7396: a null takes one back to its default); answers as `update_job` does."""
+        """Apply a JSON merge patch (RFC 7396; null resets a field) and return the job, as `update_job` does."""
         return await self._change("PATCH", job_id, version=version, body=patch)
 
     async def delete_job(self, job_id: str, *, version: int | None = None) -> Json:
-        """Delete a job, if `version` is given only while it has that; answers job_id and `effective`."""
-        answer = await self._transport.send("DELETE", path_of("jobs", job_id), headers=if_match(version))
-        # Without a body, an earlier try of this call had deleted it: what came of that was not heard.
-        return dict(msgspec.json.decode(answer.body)) if answer.body else {"job_id": job_id, "effective": False}
+        """Delete a job and return `job_id` and `effective`."""
+        response = await self._transport.send("DELETE", path_of("jobs", job_id), headers=if_match(version))
+        # An empty body means that an earlier try deleted the job and its response was lost.
+        return dict(msgspec.json.decode(response.body)) if response.body else {"job_id": job_id, "effective": False}
 
     async def pause_job(
         self,
@@ -352,13 +149,9 @@ class Client(BatchCalls, AuditCalls, ListingCalls, ClusterCalls, CalendarCalls, 
         version: int | None = None,
         idempotency_key: str | None = None,
     ) -> Json:
-        """Stop a job's schedule; answers as `update_job` does."""
-        key = {"Idempotency-Key": idempotency_key or _new_key()}
+        """Pause a job's schedule and return the job, as `update_job` does."""
+        key = _idempotency_header(idempotency_key)
         return await self._change("POST", job_id, ":pause", version=version, headers=key, body={"reason": reason})
-
-    async def release_job(self, job_id: str) -> Json:
-        """Release a job from quarantine and return the job. Requires the admin role."""
-        return await self._change("POST", job_id, ":release", version=None, body={})
 
     async def resume_job(
         self,
@@ -368,22 +161,13 @@ class Client(BatchCalls, AuditCalls, ListingCalls, ClusterCalls, CalendarCalls, 
         version: int | None = None,
         idempotency_key: str | None = None,
     ) -> Json:
-        """Let a paused job go on, from `now` or from where it was paused; answers as `update_job` does."""
-        key = {"Idempotency-Key": idempotency_key or _new_key()}
+        """Resume a paused job from "now" or from "paused_at", and return the job, as `update_job` does."""
+        key = _idempotency_header(idempotency_key)
         return await self._change("POST", job_id, ":resume", version=version, headers=key, body={"from": from_})
 
-    async def _change(
-        self,
-        method: str,
-        job_id: str,
-        verb: str = "",
-        *,
-        version: int | None,
-        body: Mapping[str, Any],
-        headers: Mapping[str, str] | None = None,
-    ) -> Json:
-        sent = {**(headers or {}), **if_match(version)}
-        return await self._json(method, path_of("jobs", job_id, verb), headers=sent, body=body)
+    async def release_job(self, job_id: str) -> Json:
+        """Release a job from quarantine and return the job. Requires the admin role."""
+        return await self._change("POST", job_id, ":release", version=None, body={})
 
     async def run_job(
         self,
@@ -393,13 +177,31 @@ class Client(BatchCalls, AuditCalls, ListingCalls, ClusterCalls, CalendarCalls, 
         overlap_policy: str | None = None,
         idempotency_key: str | None = None,
     ) -> Json:
-        """Run a job now; answers the run. `args` and `overlap_policy` take the place of the job's."""
+        """Run a job now and return the run. `args` and `overlap_policy` override the job's."""
         body = {} if args is msgspec.UNSET else {"args": args}
         body |= {} if overlap_policy is None else {"overlap_policy": overlap_policy}
-        headers = {"Idempotency-Key": idempotency_key or _new_key()}
+        headers = _idempotency_header(idempotency_key)
         return await self._json("POST", path_of("jobs", job_id, ":run"), headers=headers, body=body)
 
-    # --- runs
+    async def preview(
+        self,
+        *,
+        schedule: Sequence[str] = (),
+        tz: str | None = None,
+        from_: str | None = None,
+        n: int | None = None,
+        job_id: str | None = None,
+    ) -> Json:
+        """Return the next `n` ticks and a description of the given expressions, or of a job's schedule."""
+        query = [("schedule", expression) for expression in schedule]
+        query += query_of(tz=tz, from_=from_, n=n, job_id=job_id)
+        return await self._json("GET", "/v1/schedules:preview", query=query)
+
+    # Runs
+
+    async def run(self, run_id: str, *, consistency: Consistency | None = None) -> Json:
+        """Return a run."""
+        return await self._json("GET", path_of("runs", run_id), query=query_of(consistency=consistency))
 
     async def runs(
         self,
@@ -412,58 +214,32 @@ class Client(BatchCalls, AuditCalls, ListingCalls, ClusterCalls, CalendarCalls, 
         cursor: str | None = None,
         consistency: Consistency | None = None,
     ) -> Json:
-        """One page of a job's runs, newest first: items and next_cursor. `from_` and `to` are RFC 3339 times."""
-        query = query_of(limit=limit, cursor=cursor, consistency=consistency, to=to, state=",".join(states) or None)
-        query += [("from", from_)] if from_ is not None else []
+        """Return a page of a job's runs that are due from `from_` (inclusive) to `to` (exclusive), newest first."""
+        query = query_of(state=",".join(states) or None, from_=from_, to=to)
+        query += query_of(limit=limit, cursor=cursor, consistency=consistency)
         return await self._json("GET", path_of("jobs", job_id, "/runs"), query=query)
 
     def all_runs(
         self, job_id: str, *, states: Sequence[str] = (), from_: str | None = None, to: str | None = None
     ) -> AsyncIterator[Json]:
-        """Every run of a job, newest first, page after page."""
+        """Iterate over all matching runs of a job, newest first."""
 
         def page_at(cursor: str | None) -> Awaitable[Json]:
             return self.runs(job_id, states=states, from_=from_, to=to, limit=LIST_LIMIT_MAX, cursor=cursor)
 
         return items_of(page_at)
 
-    async def run(self, run_id: str, *, consistency: Consistency | None = None) -> Json:
-        return await self._json("GET", path_of("runs", run_id), query=query_of(consistency=consistency))
-
-    async def dead_runs(
-        self,
-        *,
-        team: str | None = None,
-        job_id: str | None = None,
-        limit: int | None = None,
-        cursor: str | None = None,
-        consistency: Consistency | None = None,
-    ) -> Json:
-        """One page of dead runs, newest first: items and next_cursor."""
-        query = query_of(state="dead", team=team, job_id=job_id, limit=limit, cursor=cursor, consistency=consistency)
-        return await self._json("GET", "/v1/runs", query=query)
-
-    async def redrive_run(self, run_id: str) -> Json:
-        """Try a dead run anew; answers the run."""
-        return await self._json("POST", path_of("runs", run_id, ":redrive"), body={})
-
-    async def redrive_dead(
-        self, *, team: str | None = None, job_id: str | None = None, cursor: str | None = None
-    ) -> Json:
-        """Try the dead runs of a team or a job anew, a thousand at most: redriven, refused, remaining, next_cursor."""
-        given = {"team": team, "job_id": job_id, "cursor": cursor}
-        body = {name: value for name, value in given.items() if value is not None}
-        return await self._json("POST", "/v1/runs:redrive", body=body)
-
-    async def cancel_run(self, run_id: str, *, reason: str | None = None) -> Json:
-        """End a run for good; answers the run, and with `effective` whether its attempt is known to be gone."""
-        body = {} if reason is None else {"reason": reason}
-        return await self._json("POST", path_of("runs", run_id, ":cancel"), body=body)
+    async def run_log(self, run_id: str, *, attempt: int | None = None) -> bytes:
+        """Return the stored output of an attempt (default: the latest), from whichever node has it."""
+        response = await self._transport.send("GET", path_of("runs", run_id, "/log"), query=query_of(attempt=attempt))
+        return response.body
 
     async def follow_log(self, run_id: str, *, attempt: int | None = None) -> AsyncIterator[LogEvent]:
-        """What a run puts out, from the beginning and then as it comes, until the attempt is over, or without a number
-        the run: events `attempt` (one begins), `log` (with a piece of output), `notice` (what keeps the log away) and
-        `end`. A broken connection is resumed where it was, at the next address."""
+        """Yield a run's log from the start and then live, until `attempt` (default: the whole run) has finished.
+
+        The events are `attempt` (an attempt starts), `log` (a piece of output), `notice` (the log is unavailable) and
+        `end`. A broken connection resumes at the same offset, on the next address if necessary.
+        """
         path, query = path_of("runs", run_id, "/log"), query_of(attempt=attempt, follow=1)
         last_id: str | None = None
         left = RESUMES_MAX
@@ -478,10 +254,10 @@ class Client(BatchCalls, AuditCalls, ListingCalls, ClusterCalls, CalendarCalls, 
                     if event.name == "end":
                         return
                 failure: NoQuorum | Unreachable = Unreachable(
-                    [f"{self.address}: the stream ended too early"], definite=True
+                    [f"{self.address}: the log stream ended unexpectedly"], definite=True
                 )
             except ValueError:
-                raise Unreachable([f"{self.address}: what answers there is not Horae"], definite=True) from None
+                raise Unreachable([f"{self.address}: {NOT_HORAE}"], definite=True) from None
             except (NoQuorum, Unreachable) as broken:
                 failure = broken
             left -= 1
@@ -489,10 +265,35 @@ class Client(BatchCalls, AuditCalls, ListingCalls, ClusterCalls, CalendarCalls, 
                 raise failure
             await asyncio.sleep(RESUME_AFTER_S)
 
-    async def run_log(self, run_id: str, *, attempt: int | None = None) -> bytes:
-        """The kept output of one attempt (the last without a number), from whichever node has it."""
-        answer = await self._transport.send("GET", path_of("runs", run_id, "/log"), query=query_of(attempt=attempt))
-        return answer.body
+    async def cancel_run(self, run_id: str, *, reason: str | None = None) -> Json:
+        """Cancel a run and return it. `effective` in the response is true once its attempt is known to have stopped."""
+        return await self._json("POST", path_of("runs", run_id, ":cancel"), body=_without_none(reason=reason))
+
+    async def dead_runs(
+        self,
+        *,
+        team: str | None = None,
+        job_id: str | None = None,
+        limit: int | None = None,
+        cursor: str | None = None,
+        consistency: Consistency | None = None,
+    ) -> Json:
+        """Return a page of dead runs, newest first."""
+        query = query_of(state="dead", team=team, job_id=job_id, limit=limit, cursor=cursor, consistency=consistency)
+        return await self._json("GET", "/v1/runs", query=query)
+
+    async def redrive_run(self, run_id: str) -> Json:
+        """Queue a dead run again and return it."""
+        return await self._json("POST", path_of("runs", run_id, ":redrive"), body={})
+
+    async def redrive_dead(
+        self, *, team: str | None = None, job_id: str | None = None, cursor: str | None = None
+    ) -> Json:
+        """Redrive up to 1,000 dead runs of a team or a job. Return `redriven`, `refused`, `remaining` and
+        `next_cursor`.
+        """
+        body = _without_none(team=team, job_id=job_id, cursor=cursor)
+        return await self._json("POST", "/v1/runs:redrive", body=body)
 
     async def complete_run(
         self,
@@ -503,71 +304,262 @@ class Client(BatchCalls, AuditCalls, ListingCalls, ClusterCalls, CalendarCalls, 
         detail: str | None = None,
         output: str | None = None,
     ) -> Json:
-        """Report the end ('succeeded' or 'failed') of an attempt, as its target; answers the run. `output` becomes the
-        attempt's log. Refused with 409 when the attempt of that token is over."""
-        body: Json = {"fence_token": fence_token, "outcome": outcome}
-        body |= {name: text for name, text in (("detail", detail), ("output", output)) if text is not None}
+        """Report the outcome ("succeeded" or "failed") of an attempt on behalf of its target, and return the run.
+
+        `output` becomes the attempt's log. The request fails with 409 if the fencing token is no longer current.
+        """
+        body = _without_none(fence_token=fence_token, outcome=outcome, detail=detail, output=output)
         return await self._json("POST", path_of("runs", run_id, ":complete"), body=body)
 
     async def heartbeat_run(self, run_id: str, *, fence_token: int, progress: str | None = None) -> Json:
-        """Say, as its target, that an attempt goes on; answers run_id and lease_until. Refused with 409 when the
-        attempt is over."""
-        body = {"fence_token": fence_token} | ({} if progress is None else {"progress": progress})
+        """Extend an attempt's lease on behalf of its target, and return `run_id` and `lease_until`.
+
+        The request fails with 409 if the fencing token is no longer current.
+        """
+        body = _without_none(fence_token=fence_token, progress=progress)
         return await self._json("POST", path_of("runs", run_id, ":heartbeat"), body=body)
 
-    # --- teams
+    # Backfills
+
+    async def plan_backfill(self, job_id: str, *, from_: str, to: str) -> Json:
+        """Return the `count`, `first_at` and `last_at` of the ticks that a backfill would run, without starting it."""
+        body = {"from": from_, "to": to, "dry_run": True}
+        return await self._json("POST", path_of("jobs", job_id, ":backfill"), body=body)
+
+    async def backfill_job(
+        self,
+        job_id: str,
+        *,
+        from_: str,
+        to: str,
+        args: Any = None,
+        overlap_policy: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Json:
+        """Start a backfill of the ticks from `from_` (inclusive) to `to` (exclusive), and return it without waiting."""
+        headers = _idempotency_header(idempotency_key)
+        body = {"from": from_, "to": to, "args": args, "overlap_policy": overlap_policy}
+        return await self._json("POST", path_of("jobs", job_id, ":backfill"), headers=headers, body=body)
+
+    async def backfills(self, job_id: str, *, limit: int | None = None, cursor: str | None = None) -> Json:
+        """Return a page of a job's backfills, oldest first."""
+        path = path_of("jobs", job_id, "/backfills")
+        return await self._json("GET", path, query=query_of(limit=limit, cursor=cursor))
+
+    async def cancel_backfill(self, backfill_id: str, *, reason: str | None = None) -> Json:
+        """Stop a backfill, cancel its unfinished runs and return it."""
+        path = path_of("backfills", backfill_id, ":cancel")
+        return await self._json("POST", path, body={"reason": reason})
+
+    # Calendars
+
+    async def calendar(self, name: str) -> Json:
+        """Return a calendar."""
+        return await self._json("GET", path_of("calendars", name))
+
+    async def calendars(self, *, limit: int | None = None, cursor: str | None = None) -> Json:
+        """Return a page of calendars, ordered by name."""
+        return await self._json("GET", "/v1/calendars", query=query_of(limit=limit, cursor=cursor))
+
+    def all_calendars(self) -> AsyncIterator[Json]:
+        """Iterate over all calendars."""
+        return items_of(lambda cursor: self.calendars(limit=LIST_LIMIT_MAX, cursor=cursor))
+
+    async def put_calendar(
+        self, name: str, days: Sequence[str], *, tz: str | None = None, version: int | None = None
+    ) -> Json:
+        """Create or replace a calendar and return it."""
+        body = {"days": list(days), "tz": tz}
+        return await self._json("PUT", path_of("calendars", name), headers=if_match(version), body=body)
+
+    async def delete_calendar(self, name: str, *, version: int | None = None) -> None:
+        """Delete a calendar. The request fails with 409 while a job refers to it."""
+        await self._transport.send("DELETE", path_of("calendars", name), headers=if_match(version))
+
+    # Teams
 
     async def team(self, team: str, *, consistency: Consistency | None = None) -> Json:
+        """Return a team's settings and usage."""
         return await self._json("GET", path_of("teams", team), query=query_of(consistency=consistency))
 
     async def teams(
         self, *, limit: int | None = None, cursor: str | None = None, consistency: Consistency | None = None
     ) -> Json:
-        """One page: items and next_cursor."""
+        """Return a page of teams, ordered by name."""
         query = query_of(limit=limit, cursor=cursor, consistency=consistency)
         return await self._json("GET", "/v1/teams", query=query)
 
     def all_teams(self) -> AsyncIterator[Json]:
-        """Every team that has settings, jobs or runs under way, page after page."""
+        """Iterate over all teams that have settings, jobs or active runs."""
         return items_of(lambda cursor: self.teams(limit=LIST_LIMIT_MAX, cursor=cursor))
 
     async def put_team(self, team: str, settings: Mapping[str, Any], *, version: int | None = None) -> Json:
-        """Set what a team may use; answers the team. With `version`, only if it still has that one (0: none yet)."""
+        """Replace a team's settings and return the team."""
         return await self._json("PUT", path_of("teams", team), headers=if_match(version), body=settings)
 
     async def delete_team(self, team: str, *, version: int | None = None) -> None:
-        """Give a team the defaults again; with `version`, only if its settings still are that one."""
+        """Reset a team's settings to the defaults."""
         await self._transport.send("DELETE", path_of("teams", team), headers=if_match(version))
 
-    # --- the cluster
+    # Tokens and the audit log
 
-    async def preview(
+    async def create_token(
+        self, name: str, *, role: str, team: str | None = None, expires_at: str | None = None
+    ) -> Json:
+        """Create an API token and return it. Only this response contains the secret text, as `token`."""
+        body = {"name": name, "role": role, "team": team, "expires_at": expires_at}
+        return await self._json("POST", "/v1/tokens", body=body)
+
+    async def tokens(self, *, team: str | None = None, limit: int | None = None, cursor: str | None = None) -> Json:
+        """Return a page of API tokens, oldest first."""
+        return await self._json("GET", "/v1/tokens", query=query_of(team=team, limit=limit, cursor=cursor))
+
+    def all_tokens(self, *, team: str | None = None) -> AsyncIterator[Json]:
+        """Iterate over all API tokens."""
+        return items_of(lambda cursor: self.tokens(team=team, limit=LIST_LIMIT_MAX, cursor=cursor))
+
+    async def revoke_token(self, token_id: str) -> None:
+        """Revoke an API token."""
+        await self._transport.send("DELETE", path_of("tokens", token_id))
+
+    async def audit(
         self,
         *,
-        schedule: Sequence[str] = (),
-        tz: str | None = None,
-        from_: str | None = None,
-        n: int | None = None,
-        job_id: str | None = None,
+        team: str | None = None,
+        caller: str | None = None,
+        verb: str | None = None,
+        about: str | None = None,
+        since: str | None = None,
+        until: str | None = None,
+        limit: int | None = None,
+        cursor: str | None = None,
     ) -> Json:
-        """The next `n` ticks of expressions, or of a job's, and what they mean in words."""
-        query = [("schedule", expression) for expression in schedule] + query_of(tz=tz, n=n, job_id=job_id)
-        query += [("from", from_)] if from_ is not None else []
-        return await self._json("GET", "/v1/schedules:preview", query=query)
+        """Return a page of audit entries, newest first. `caller` is a caller ID; `about` is an object's ID or name."""
+        filters = query_of(team=team, caller=caller, verb=verb, about=about, from_=since, to=until)
+        return await self._json("GET", "/v1/audit", query=filters + query_of(limit=limit, cursor=cursor))
+
+    def all_audit(self, **filters: str | None) -> AsyncIterator[Json]:
+        """Iterate over all audit entries that match the filters of `audit`."""
+        return items_of(lambda cursor: self.audit(limit=LIST_LIMIT_MAX, cursor=cursor, **filters))
+
+    # Secrets
+
+    async def put_secret(self, name: str, value: str, *, team: str | None = None, version: int | None = None) -> Json:
+        """Create or replace a secret and return its metadata. The team defaults to the token's, or to "default"."""
+        body = {"value": value, "team": team}
+        return await self._json("PUT", path_of("secrets", name), headers=if_match(version), body=body)
+
+    async def secret(self, name: str, *, team: str | None = None) -> Json:
+        """Return a secret's metadata. The API never returns the value."""
+        return await self._json("GET", path_of("secrets", name), query=query_of(team=team))
+
+    async def secrets(self, *, team: str | None = None, limit: int | None = None, cursor: str | None = None) -> Json:
+        """Return a page of secret metadata, ordered by team and name."""
+        return await self._json("GET", "/v1/secrets", query=query_of(team=team, limit=limit, cursor=cursor))
+
+    def all_secrets(self, *, team: str | None = None) -> AsyncIterator[Json]:
+        """Iterate over the metadata of all secrets."""
+        return items_of(lambda cursor: self.secrets(team=team, limit=LIST_LIMIT_MAX, cursor=cursor))
+
+    async def delete_secret(self, name: str, *, team: str | None = None, version: int | None = None) -> None:
+        """Delete a secret. Attempts that refer to it fail from then on."""
+        await self._transport.send(
+            "DELETE", path_of("secrets", name), query=query_of(team=team), headers=if_match(version)
+        )
+
+    # Cluster
+
+    async def cluster(self, *, consistency: str | None = None) -> Json:
+        """Return the cluster's leader, term and nodes."""
+        return await self._json("GET", "/v1/cluster", query=query_of(consistency=consistency))
+
+    async def transfer_leadership(self, *, to: str | None = None) -> Json:
+        """Transfer leadership to a node (default: the most up-to-date one) and return the new `leader`."""
+        return await self._json("POST", "/v1/cluster:transfer", body=_without_none(to=to))
+
+    async def drain(self, *, node: str | None = None, undo: bool = False) -> Json:
+        """Drain a node (default: the one that receives the request), or undo the drain, and return the node."""
+        return await self._json("POST", "/v1/cluster:drain", body={"node": node, "undo": undo})
+
+    async def add_member(self, node: str, *, raft: str) -> Json:
+        """Promote a running, caught-up node with the Raft address `raft` to a voter, and return the `members`."""
+        return await self._json("POST", "/v1/cluster/members", body={"node": node, "raft": raft})
+
+    async def remove_member(self, node: str) -> Json:
+        """Remove a voter, whether it is running or not, and return the remaining `members`."""
+        return await self._json("DELETE", "/v1/cluster/members", query=query_of(node=node))
+
+    def backup(self) -> AsyncIterator[bytes]:
+        """Stream a backup of the cluster's state, as `horae cluster backup` does."""
+        return self._transport.stream("/v1/cluster/snapshot")
 
     async def ready(self) -> None:
-        """Returns when a node is ready to work; raises NoQuorum with its reason, or Unreachable, when none is."""
+        """Return if a node is ready. Otherwise raise NoQuorum with the node's reason, or Unreachable."""
         await self._transport.send("GET", "/readyz")
+
+    async def _change(
+        self,
+        method: str,
+        job_id: str,
+        verb: str = "",
+        *,
+        version: int | None,
+        body: Mapping[str, Any],
+        headers: Mapping[str, str] | None = None,
+    ) -> Json:
+        sent = {**(headers or {}), **if_match(version)}
+        return await self._json(method, path_of("jobs", job_id, verb), headers=sent, body=body)
+
+    async def _json(self, method: str, path: str, **request: Any) -> Json:
+        response = await self._transport.send(method, path, **request)
+        try:
+            body = msgspec.json.decode(response.body)
+        except msgspec.DecodeError:
+            body = None
+        if not isinstance(body, dict):
+            raise Unreachable([f"{self.address}: {NOT_HORAE}"], definite=method == "GET")
+        return body
+
+
+def path_of(kind: str, name: str, rest: str = "") -> str:
+    """Return the path /v1/KIND/NAME followed by `rest`, with the name percent-encoded."""
+    return f"/v1/{kind}/{quote(name, safe='')}{rest}"
+
+
+def query_of(**parameters: str | int | None) -> list[tuple[str, str]]:
+    """Return the query parameters that are not None. A trailing underscore is dropped, so `from_` becomes `from`."""
+    return [(name.removesuffix("_"), str(value)) for name, value in parameters.items() if value is not None]
+
+
+def if_match(version: int | None) -> dict[str, str]:
+    """Return the If-Match header for a version, or no header for None."""
+    return {} if version is None else {"If-Match": f'"{version}"'}
+
+
+async def items_of(page_at: Callable[[str | None], Awaitable[Json]]) -> AsyncIterator[Json]:
+    """Yield the items of every page. `page_at` fetches the page at a cursor, or the first page for None."""
+    cursor: str | None = None
+    while True:
+        page = await page_at(cursor)
+        for item in page["items"]:
+            yield item
+        cursor = page["next_cursor"]
+        if cursor is None:
+            return
 
 
 def _log_event(event: Event) -> LogEvent:
-    """Raises ValueError for what is no event of a log."""
+    """Convert a server-sent event. Raises ValueError if it is malformed."""
     if not isinstance(event.data, dict):
-        raise ValueError("an event without values")
+        raise ValueError("the event's data is not an object")
     piece = piece_of(event) if event.name == "log" else None
     cut_bytes = event.data.get("cut_bytes", 0)
     return LogEvent(name=event.name, data=event.data, piece=piece, cut_bytes=cut_bytes)
 
 
-def _new_key() -> str:
-    return secrets.token_hex(16)
+def _idempotency_header(key: str | None) -> dict[str, str]:
+    return {"Idempotency-Key": key or secrets.token_hex(16)}
+
+
+def _without_none(**fields: Any) -> Json:
+    return {name: value for name, value in fields.items() if value is not None}

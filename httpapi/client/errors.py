@@ -1,7 +1,4 @@
-"""What a client of the API can be told: a refusal with its problem document, or silence.
-
-`definite` says what the server's `outcome` says: True, nothing changed, nor will; False, it may have happened.
-"""
+"""Exceptions raised by the client."""
 
 from __future__ import annotations
 
@@ -10,24 +7,25 @@ from typing import Any
 
 
 class ClientError(Exception):
-    """A call of the API did not succeed."""
+    """Base class of all client errors."""
 
     definite = True
+    """True if the request changed nothing and never will. False if a write may have been applied."""
 
 
 class BadAddress(ClientError):
-    """An address of the API is none: write it like http://127.0.0.1:8101."""
+    """A node address is not a valid HTTP or HTTPS URL."""
 
 
 class BadHeader(ClientError):
-    """A token or an idempotency key has a line break or control character in it, so it cannot be sent."""
+    """A token or idempotency key contains a control character and cannot be sent."""
 
 
 class Refused(ClientError):
-    """A node answered with an error. `problem` is its problem document (RFC 9457), `errors` its bad fields."""
+    """A node rejected the request. `problem` is its problem document (RFC 9457); `errors` lists the invalid fields."""
 
     def __init__(self, problem: Mapping[str, Any]) -> None:
-        super().__init__(str(problem.get("detail") or problem.get("title") or "The request was refused."))
+        super().__init__(str(problem.get("detail") or problem.get("title") or "The request was rejected."))
         self.problem = problem
         self.status = int(problem.get("status", 0))
         self.errors: Sequence[Mapping[str, Any]] = problem.get("errors", ())
@@ -35,11 +33,11 @@ class Refused(ClientError):
 
 
 class NoQuorum(Refused):
-    """Nodes answered, but none of them could reach a majority in time (503)."""
+    """Nodes responded, but none could reach a majority in time (503)."""
 
 
 class Unreachable(ClientError):
-    """No node answered. `tries` has one sentence for each address."""
+    """No node responded. `tries` has one error message per address."""
 
     def __init__(self, tries: Sequence[str], *, definite: bool) -> None:
         super().__init__("; ".join(tries))

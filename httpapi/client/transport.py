@@ -1,7 +1,7 @@
-"""One request of the client: tried at each address in turn until a node answers it.
+"""HTTP transport of the client: sends each request to one address after another until a node responds.
 
-Every request may be sent twice: reads change nothing, creations carry an idempotency key, and a delete is done when the
-thing is gone. So an address that fell silent in the middle of a write is no reason to stop.
+Every request is safe to repeat: reads change nothing, creations carry an idempotency key, and a delete has succeeded
+once the object is gone. So the transport also fails over in the middle of a write.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ from httpapi.wire.problem import CONTENT_TYPE, SAFE_METHODS
 
 CONNECT_TIMEOUT_S = 3.0
 STREAM_SILENCE_S = 45.0
-"""A stream in which nothing came for so long, not even a heartbeat, is broken."""
-MAYBE_BY_OURSELVES = (404, 409, 412)
-"""Refusals that an earlier try of the same request may have caused by being done."""
+"""A stream that delivers nothing for this long, not even a heartbeat, counts as broken."""
+RETRY_CONFLICT_STATUSES = (404, 409, 412)
+"""Error statuses that can result from an earlier, successful try of the same request."""
 DETAIL_LENGTH_MAX = 200
-"""Characters of an answer that is no problem document (a proxy's page) that an error repeats."""
+"""Characters of a foreign error response, such as a proxy's page, that are quoted in the exception."""
 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 
 
-class Answer(msgspec.Struct, frozen=True, kw_only=True):
-    """A successful answer."""
+class Response(msgspec.Struct, frozen=True, kw_only=True):
+    """A successful response."""
 
     status: int
     headers: Mapping[str, str]
@@ -39,10 +39,10 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_addresses(text: str) -> tuple[str, ...]:
-    """'http://a:8101,b:8101' → base URLs in order. Raises BadAddress."""
+    """Return the base URLs in a list such as "http://a:8101,b:8101". Raises BadAddress."""
     addresses = tuple(_base_url(part.strip()) for part in text.split(",") if part.strip())
     if not addresses:
-        raise BadAddress("No address of the API is given: write one like http://127.0.0.1:8101")
+        raise BadAddress("No server address was given. Use a URL such as http://127.0.0.1:8101")
     return addresses
 
 
@@ -54,21 +54,23 @@ def _base_url(text: str) -> str:
     except ValueError:
         usable = False
     if not usable:
-        raise BadAddress(f"{text} is not an address of the API: write it like http://127.0.0.1:8101")
+        raise BadAddress(f"{text} is not a valid server address. Use a URL such as http://127.0.0.1:8101")
     return url.rstrip("/")
 
 
-def _sendable(headers: Mapping[str, str]) -> Mapping[str, str]:
-    """The headers as they are. Raises BadHeader."""
+def _check_headers(headers: Mapping[str, str]) -> Mapping[str, str]:
+    """Return the headers unchanged. Raises BadHeader if a value contains a control character."""
     for name, value in headers.items():
         if _CONTROL.search(value):
-            what = "The token" if name == "Authorization" else name
-            raise BadHeader(f"{what} has a line break or control character in it: was it copied whole, and alone?")
+            subject = "The token" if name == "Authorization" else name
+            raise BadHeader(
+                f"{subject} contains a line break or control character. Check that it was copied correctly."
+            )
     return headers
 
 
 class Transport:
-    """Sends requests to the first address that answers, and stays with it. An async context manager."""
+    """A connection pool that fails over between addresses and prefers the one that responded last."""
 
     def __init__(
         self,
@@ -80,14 +82,14 @@ class Transport:
     ) -> None:
         self._addresses = list(addresses)
         self._tls = tls
-        shown = {} if token is None else {"Authorization": f"Bearer {token}"}
-        self._headers = {"User-Agent": "horae", **_sendable(shown)}
+        authorization = {} if token is None else {"Authorization": f"Bearer {token}"}
+        self._headers = {"User-Agent": "horae", **_check_headers(authorization)}
         self._timeout = aiohttp.ClientTimeout(total=timeout_s, sock_connect=min(timeout_s, CONNECT_TIMEOUT_S))
         self._session: aiohttp.ClientSession | None = None
 
     @property
     def address(self) -> str:
-        """The base URL that is asked first: the one that answered last."""
+        """The base URL that is tried first."""
         return self._addresses[0]
 
     async def open(self) -> None:
@@ -113,49 +115,57 @@ class Transport:
         headers: Mapping[str, str] | None = None,
         body: Any = msgspec.UNSET,
         content: bytes | None = None,
-    ) -> Answer:
-        """The first answer that settles the request. `body` is sent as JSON; `content` as it is, and `headers` then say
-        what it is. Raises Refused, NoQuorum, Unreachable or BadHeader."""
+    ) -> Response:
+        """Send a request and return the first conclusive response. Raises Refused, NoQuorum, Unreachable or BadHeader.
+
+        `body` is encoded as JSON. `content` is sent unchanged and needs a Content-Type in `headers`.
+        """
         data = content if body is msgspec.UNSET else msgspec.json.encode(body)
-        sent = _sendable(headers or {})
+        sent = _check_headers(headers or {})
         failures: list[ClientError] = []
         sends: list[str] = []
         for address in tuple(self._addresses):
             try:
-                answer = await self._send_to(address, method, path, query, sent, data, sends)
+                response = await self._send_to(address, method, path, query, sent, data, sends)
             except (NoQuorum, Unreachable) as failure:
                 failures.append(failure)
                 continue
-            except Refused as refusal:
+            except Refused as rejection:
                 self._prefer(address)
-                if refusal.status == 404 and method == "DELETE" and _sent_before(sends, failures):
-                    return Answer(status=204, headers={}, body=b"")  # an earlier try of ours deleted it
-                if refusal.status in MAYBE_BY_OURSELVES and not _safe(method) and _sent_before(sends, failures):
-                    raise Refused({**refusal.problem, "outcome": "indefinite"}) from None
+                if rejection.status == 404 and method == "DELETE" and _sent_before(sends, failures):
+                    return Response(status=204, headers={}, body=b"")  # An earlier try deleted it.
+                if (
+                    rejection.status in RETRY_CONFLICT_STATUSES
+                    and not _is_safe(method)
+                    and _sent_before(sends, failures)
+                ):
+                    raise Refused({**rejection.problem, "outcome": "indefinite"}) from None
                 raise
             self._prefer(address)
-            return answer
-        raise _summary(failures)
+            return response
+        raise _combined_error(failures)
 
     async def stream(
         self, path: str, *, query: Sequence[tuple[str, str]] = (), headers: Mapping[str, str] | None = None
     ) -> AsyncIterator[bytes]:
-        """What the first node that answers sends for as long as it does. Raises Refused, NoQuorum or Unreachable, also
-        when the stream breaks."""
+        """Yield the response body of the first node that responds.
+
+        Raises Refused, NoQuorum or Unreachable. A stream that breaks after its first chunk is not retried.
+        """
         failures: list[ClientError] = []
         for address in tuple(self._addresses):
-            began = False
+            started = False
             try:
                 async for chunk in self._stream_of(address, path, query, headers or {}):
-                    began = True
+                    started = True
                     self._prefer(address)
                     yield chunk
                 return
             except (NoQuorum, Unreachable) as failure:
-                if began:
+                if started:
                     raise
                 failures.append(failure)
-        raise _summary(failures)
+        raise _combined_error(failures)
 
     async def _stream_of(
         self, address: str, path: str, query: Sequence[tuple[str, str]], headers: Mapping[str, str]
@@ -172,13 +182,13 @@ class Transport:
                 trace_request_ctx=[],
             ) as response:
                 if response.status >= 300:
-                    raise _refusal(response, await response.read(), "GET")
+                    raise _response_error(response, await response.read(), "GET")
                 async for chunk in response.content.iter_any():
                     yield chunk
-        except aiohttp.ClientConnectorError as fault:
-            raise Unreachable([f"{address}: {_reason(fault)}"], definite=True) from None
-        except (TimeoutError, aiohttp.ClientError, OSError) as fault:
-            raise Unreachable([f"{address}: {fault or type(fault).__name__}"], definite=True) from None
+        except aiohttp.ClientConnectorError as error:
+            raise Unreachable([f"{address}: {_describe_connect_error(error)}"], definite=True) from None
+        except (TimeoutError, aiohttp.ClientError, OSError) as error:
+            raise Unreachable([f"{address}: {error or type(error).__name__}"], definite=True) from None
 
     def _prefer(self, address: str) -> None:
         self._addresses.remove(address)
@@ -193,7 +203,7 @@ class Transport:
         headers: Mapping[str, str],
         data: bytes | None,
         sends: list[str],
-    ) -> Answer:
+    ) -> Response:
         assert self._session is not None, "use `async with Client(...)`"
         sent = ({} if data is None else {"Content-Type": "application/json"}) | dict(headers)
         sends_before = len(sends)
@@ -208,46 +218,46 @@ class Transport:
                 trace_request_ctx=sends,
             ) as response:
                 content = await response.read()
-        except aiohttp.ClientConnectorError as fault:
-            definite = _safe(method) or len(sends) == sends_before
-            raise Unreachable([f"{address}: {_reason(fault)}"], definite=definite) from None
+        except aiohttp.ClientConnectorError as error:
+            definite = _is_safe(method) or len(sends) == sends_before
+            raise Unreachable([f"{address}: {_describe_connect_error(error)}"], definite=definite) from None
         except TimeoutError:
             limit_s = self._timeout.total
-            raise Unreachable([f"{address}: no answer within {limit_s:g} s"], definite=_safe(method)) from None
-        except (aiohttp.ClientError, OSError) as fault:
-            raise Unreachable([f"{address}: {fault or type(fault).__name__}"], definite=_safe(method)) from None
+            raise Unreachable([f"{address}: no response within {limit_s:g} s"], definite=_is_safe(method)) from None
+        except (aiohttp.ClientError, OSError) as error:
+            raise Unreachable([f"{address}: {error or type(error).__name__}"], definite=_is_safe(method)) from None
         if response.status >= 300:
-            raise _refusal(response, content, method)
-        return Answer(status=response.status, headers=response.headers, body=content)
+            raise _response_error(response, content, method)
+        return Response(status=response.status, headers=response.headers, body=content)
 
 
 async def _count_send(
     session: aiohttp.ClientSession, context: Any, sent: aiohttp.TraceRequestHeadersSentParams
 ) -> None:
-    # aiohttp itself repeats a PUT or DELETE whose connection broke, so the tries are counted where they leave.
+    # aiohttp retries a PUT or DELETE on a broken connection by itself, so count the tries as they are sent.
     context.trace_request_ctx.append(str(sent.url))
 
 
 def _sent_before(sends: Sequence[str], failures: Sequence[ClientError]) -> bool:
-    """Whether an earlier try, of which nothing is known, may have done what this one found done."""
+    """Return whether an earlier try with an unknown outcome may have been applied."""
     settled = sum(isinstance(failure, Refused) and failure.definite for failure in failures)
     return len(sends) - 1 > settled
 
 
-def _safe(method: str) -> bool:
+def _is_safe(method: str) -> bool:
     return method in SAFE_METHODS
 
 
-def _reason(fault: aiohttp.ClientConnectorError) -> str:
-    if isinstance(fault, aiohttp.ClientConnectorCertificateError):
-        why = getattr(fault.certificate_error, "verify_message", "") or str(fault.certificate_error)
-        return f"its certificate is not accepted: {why}"
-    if isinstance(fault, aiohttp.ClientConnectorSSLError):
-        return "it does not speak TLS: is its address http://?"
-    return (fault.os_error.strerror or str(fault.os_error) or "cannot connect").lower()
+def _describe_connect_error(error: aiohttp.ClientConnectorError) -> str:
+    if isinstance(error, aiohttp.ClientConnectorCertificateError):
+        reason = getattr(error.certificate_error, "verify_message", "") or str(error.certificate_error)
+        return f"its certificate is not accepted: {reason}"
+    if isinstance(error, aiohttp.ClientConnectorSSLError):
+        return "TLS handshake failed; if the node does not use TLS, use an http:// address"
+    return (error.os_error.strerror or str(error.os_error) or "cannot connect").lower()
 
 
-def _refusal(response: aiohttp.ClientResponse, content: bytes, method: str) -> Refused:
+def _response_error(response: aiohttp.ClientResponse, content: bytes, method: str) -> Refused:
     problem: Any = None
     if response.content_type == CONTENT_TYPE:
         try:
@@ -260,22 +270,18 @@ def _refusal(response: aiohttp.ClientResponse, content: bytes, method: str) -> R
 
 
 def _foreign_problem(status: int, content: bytes, method: str) -> dict[str, Any]:
-    """What something between us and the node (a proxy) said, in our form. Whether a write happened is then unknown."""
+    """Wrap an error response from a proxy in a problem document. The outcome of a write is then unknown."""
     text = " ".join(content[: DETAIL_LENGTH_MAX * 4].decode("utf-8", "replace").split())[:DETAIL_LENGTH_MAX]
     title = next((known.phrase for known in HTTPStatus if known == status), "Unknown status")
     problem = {"type": "about:blank", "title": title, "detail": f"Status {status}: {text or title}"}
-    return problem if _safe(method) else problem | {"outcome": "indefinite"}
+    return problem if _is_safe(method) else problem | {"outcome": "indefinite"}
 
 
-def _maybe_done(failures: Sequence[ClientError]) -> bool:
-    return any(not failure.definite for failure in failures)
-
-
-def _summary(failures: Sequence[ClientError]) -> ClientError:
-    """One error for all addresses: a node's own words when one spoke, and indefinite when any try was."""
-    spoken = [failure for failure in failures if isinstance(failure, NoQuorum)]
-    if spoken:
-        outcome = "indefinite" if _maybe_done(failures) else "definite"
-        return NoQuorum({**spoken[-1].problem, "outcome": outcome})
-    tries = [sentence for failure in failures if isinstance(failure, Unreachable) for sentence in failure.tries]
-    return Unreachable(tries, definite=not _maybe_done(failures))
+def _combined_error(failures: Sequence[ClientError]) -> ClientError:
+    """Combine the errors of all addresses. Prefer a node's own error; the result is indefinite if any try was."""
+    definite = all(failure.definite for failure in failures)
+    responses = [failure for failure in failures if isinstance(failure, NoQuorum)]
+    if responses:
+        return NoQuorum({**responses[-1].problem, "outcome": "definite" if definite else "indefinite"})
+    tries = [message for failure in failures if isinstance(failure, Unreachable) for message in failure.tries]
+    return Unreachable(tries, definite=definite)

@@ -29,7 +29,7 @@ logger = logging.getLogger("horae.http")
 
 
 class Listener:
-    """Serves a bound socket with `protocol` until `close`, which also closes the socket."""
+    """A listener that serves a bound socket with `protocol`. `close` also closes the socket."""
 
     def __init__(
         self, listening: socket.socket, protocol: Callable[[], asyncio.Protocol], tls: ssl.SSLContext | None

@@ -1,5 +1,8 @@
-"""Serving an application on a socket. Even what is no HTTP at all is answered with a problem document, since whoever
-sent it may be a program of ours behind a broken proxy; and it costs the log one short line, never a traceback."""
+"""The HTTP server that runs the API application on a socket.
+
+Even unparsable requests get a problem document, because the sender may be a Horae client behind a broken proxy. Each is
+logged as one short line, without a traceback.
+"""
 
 from __future__ import annotations
 
@@ -29,16 +32,16 @@ HEAD_BYTES_MAX = 32 * 1024
 """Request lines and headers received between two responses. aiohttp's own limits allow 1 MiB per request."""
 PIPELINED_MAX = 2
 """Requests that may wait on a connection. Beyond it, the connection closes after the next response."""
-ENCODING_UNKNOWN = "The body's Content-Encoding cannot be read: send it as it is, or packed with gzip or deflate."
+UNSUPPORTED_ENCODING = "Unsupported Content-Encoding. Send the body uncompressed, or use gzip or deflate."
 
 logger = logging.getLogger("horae.http")
 
 
 class ProblemHandler(web.RequestHandler):
-    """One connection. Everything that aiohttp would answer by itself leaves as problem+json."""
+    """A connection handler that sends aiohttp's own error responses as problem documents."""
 
     def __init__(self, manager: web.Server, connections: Connections) -> None:
-        no_log: Any = None  # the middleware logs requests; aiohttp's types know no connection without a log
+        no_log: Any = None  # The middleware logs requests, and aiohttp's type hints do not allow None.
         super().__init__(manager, loop=asyncio.get_running_loop(), access_log=no_log, read_bufsize=READ_BUFFER_BYTES)
         self._connections = connections
         self._head_bytes = 0
@@ -78,21 +81,21 @@ class ProblemHandler(web.RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        """The answer to what could not be parsed (400), and to what went wrong outside of every middleware."""
+        """Return the response to an unparsable request (400) or to an error outside the middleware."""
         if request.writer.output_size > 0:
-            raise ConnectionError("the answer has begun; another one cannot follow")
+            raise ConnectionError("cannot send an error: the response has already started")
         if isinstance(exc, UnicodeEncodeError) and not request.headers.get("Expect", "").isascii():
             return _expectation_failed(request)  # aiohttp could not quote the header in its own 417
-        response = _not_http(request, exc, message) if status == 400 else _broken(request, exc)
+        response = _malformed_request(request, exc, message) if status == 400 else _internal_error(request, exc)
         response.force_close()
         harden_headers(response)
         return response
 
     def log_exception(self, *args: Any, **kw: Any) -> None:
-        """What is left of a body is read after the answer; one that cannot be is its sender's fault, not an error."""
-        fault = kw.get("exc_info")
-        if isinstance(fault, web.RequestPayloadError | HttpProcessingError):
-            logger.info("the rest of a request cannot be read: %s", _said(fault))
+        """Log an unreadable remainder of a body, which aiohttp drains after the response, as the client's error."""
+        error = kw.get("exc_info")
+        if isinstance(error, web.RequestPayloadError | HttpProcessingError):
+            logger.info("cannot read the rest of a request body: %s", _one_line(error))
             return
         super().log_exception(*args, **kw)
 
@@ -118,39 +121,39 @@ def _received_bytes(body: StreamReader) -> int:
 
 
 def _expectation_failed(request: web.BaseRequest) -> web.Response:
-    error = ExpectationFailed(f"{ExpectationFailed.__doc__} Leave the Expect header out.")
+    error = ExpectationFailed(f"{ExpectationFailed.__doc__} Omit the Expect header.")
     response = problem_response(error, method=request.method)
     response.force_close()  # the client may or may not send the body
     harden_headers(response)
     return response
 
 
-def _not_http(request: web.BaseRequest, fault: BaseException | None, message: str | None) -> web.Response:
-    if isinstance(fault, ContentEncodingError):
-        logger.info("refused what %s sent: its Content-Encoding is not known", request.remote)
-        return problem_response(Malformed(ENCODING_UNKNOWN), method=request.method)
-    what = f"{type(fault).__name__}: {_said(message or fault)}"
-    logger.info("refused what %s sent: it is not HTTP: %s", request.remote, what)
-    return problem_response(Malformed(f"This is not an HTTP request that can be read. {what}"), method=request.method)
+def _malformed_request(request: web.BaseRequest, error: BaseException | None, message: str | None) -> web.Response:
+    if isinstance(error, ContentEncodingError):
+        logger.info("rejected request from %s: unsupported Content-Encoding", request.remote)
+        return problem_response(Malformed(UNSUPPORTED_ENCODING), method=request.method)
+    reason = f"{type(error).__name__}: {_one_line(message or error)}"
+    logger.info("rejected malformed HTTP request from %s: %s", request.remote, reason)
+    return problem_response(Malformed(f"Malformed HTTP request. {reason}"), method=request.method)
 
 
-def _said(fault: object) -> str:
-    """A library's words about what somebody sent, as one short line."""
-    return shorten(" ".join(str(fault).split()).encode("ascii", "backslashreplace").decode())
+def _one_line(error: object) -> str:
+    """Return a parser's message, which may quote client input, as one short ASCII line."""
+    return shorten(" ".join(str(error).split()).encode("ascii", "backslashreplace").decode())
 
 
-def _broken(request: web.BaseRequest, fault: BaseException | None) -> web.Response:
+def _internal_error(request: web.BaseRequest, error: BaseException | None) -> web.Response:
     occurrence = secrets.token_hex(8)
-    logger.error("request failed before it was routed: id=%s", occurrence, exc_info=fault)
-    error = Unexpected(f"{Unexpected.__doc__} Id: {occurrence}")
-    return problem_response(error, method=request.method, instance=f"urn:horae:occurrence:{occurrence}")
+    logger.error("request failed before it was routed: id=%s", occurrence, exc_info=error)
+    unexpected = Unexpected(f"{Unexpected.__doc__} Id: {occurrence}")
+    return problem_response(unexpected, method=request.method, instance=f"urn:horae:occurrence:{occurrence}")
 
 
 @asynccontextmanager
 async def serving(
     app: web.Application, listening: socket.socket, *, close_s: float, tls: ssl.SSLContext | None = None
 ) -> AsyncIterator[None]:
-    """Answer requests on that socket, which it takes over. At the end requests under way get `close_s` seconds."""
+    """Serve `app` on the socket, taking ownership of it. On exit, requests in progress get `close_s` to finish."""
     runner = web.AppRunner(app, access_log=None, handle_signals=False, shutdown_timeout=close_s)
     await runner.setup()
     manager: Any = runner.server

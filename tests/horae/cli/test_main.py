@@ -97,7 +97,7 @@ def test_the_table_of_commands_leads_to_commands(name: str) -> None:
         (["job", "create", "--name", "a", "--schedule", "@daily", "--noop", "--args", "{"], "--args: this is not JSON"),
         (["job", "create", "--name", "a", "-f", "-"], "leave out --name"),
         (["job", "list", "--limit", "0"], "--limit"),
-        (["job", "list", "--server", "ftp://a"], "is not an address"),
+        (["job", "list", "--server", "ftp://a"], "server address"),
         (["job", "list", "-o", "xml"], "xml"),
         (["run", "list"], "JOB"),
     ],

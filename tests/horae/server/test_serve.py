@@ -233,7 +233,7 @@ def test_what_is_no_http_and_what_is_are_told_in_the_log_as_asked(node: Node) ->
     with socket.create_connection((host, int(port)), timeout=WAIT_S) as raw:
         raw.sendall(b"nonsense\r\n\r\n")
         assert b"Content-Type: application/problem+json" in b"".join(iter(lambda: raw.recv(4096), b""))
-    read_until(process, "it is not HTTP")
+    read_until(process, "malformed HTTP request")
     body = {
         "name": "a",
         "schedule": "0 2 * * *",

@@ -94,7 +94,7 @@ async def test_what_speaks_no_tls_is_told_apart(authority: Authority) -> None:
     server = await asyncio.start_server(answer, "127.0.0.1", 0)
     address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
     async with server, Client(f"https://{address}", tls=client_context(authority.file)) as client:
-        with pytest.raises(Unreachable, match="does not speak TLS"):
+        with pytest.raises(Unreachable, match="TLS handshake"):
             await client.cluster()
 
 

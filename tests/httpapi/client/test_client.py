@@ -246,7 +246,7 @@ async def test_silence_after_a_write_is_indefinite(method: str, definite: bool) 
         return web.Response()
 
     async with foreign(hang) as address, Client(address, timeout_s=0.05) as client:
-        with pytest.raises(Unreachable, match="no answer within") as silence:
+        with pytest.raises(Unreachable, match="0.05 s") as silence:
             await (client.cluster() if method == "GET" else client.create_job(DRAFT))
         release.set()
     assert silence.value.definite is definite

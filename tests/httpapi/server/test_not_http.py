@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from httpapi.server.server import ENCODING_UNKNOWN, serving
+from httpapi.server.server import UNSUPPORTED_ENCODING, serving
 from tests.support.httpapi.backend import Backend
 
 LINE_LENGTH_MAX = 300
@@ -99,7 +99,7 @@ async def test_a_body_that_does_not_unpack_costs_one_line(
 async def test_an_unknown_encoding_is_answered_with_those_that_are_known(port: int) -> None:
     packed = b"Content-Type: application/json\r\nContent-Encoding: br\r\nContent-Length: 2\r\n\r\n{}"
     status, _, body = await exchange(port, b"POST /v1/jobs HTTP/1.1\r\n" + HOST + packed)
-    assert (status, json.loads(body)["detail"]) == (400, ENCODING_UNKNOWN)
+    assert (status, json.loads(body)["detail"]) == (400, UNSUPPORTED_ENCODING)
 
 
 async def test_good_requests_are_served_and_the_connection_is_kept(port: int) -> None:

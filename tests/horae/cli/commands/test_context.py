@@ -101,7 +101,7 @@ def test_a_context_that_is_not_there_is_wrong_usage(run: Run) -> None:
     assert "no context 'zzz'" in run("context", "remove", "zzz", exit_code=2).stderr
     assert "--server" in run("context", "set", "new", exit_code=2).stderr
     assert "is no name" in run("context", "set", "a b", "--server", "a:1", exit_code=2).stderr
-    assert "is not an address" in run("context", "set", "new", "--server", "ftp://a", exit_code=2).stderr
+    assert "server address" in run("context", "set", "new", "--server", "ftp://a", exit_code=2).stderr
 
 
 @pytest.mark.parametrize(
