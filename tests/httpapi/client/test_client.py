@@ -1,4 +1,4 @@
-"""The client: every call, and what it does when nodes refuse, fall silent or are gone."""
+"""The client's methods, and its failover when nodes fail, time out or are down."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ async def foreign(handler: Callable[[web.Request], Awaitable[web.StreamResponse]
         yield f"127.0.0.1:{server.port}"
 
 
-async def test_a_job_from_its_creation_to_its_end(client: Client) -> None:
+async def test_job_lifecycle(client: Client) -> None:
     created = await client.create_job(DRAFT)
     job = await client.job(created["job_id"])
     assert (job["name"], job["version"]) == ("beat", 1)
@@ -70,14 +70,14 @@ async def test_a_job_from_its_creation_to_its_end(client: Client) -> None:
     assert (refusal.value.status, refusal.value.definite) == (404, True)
 
 
-async def test_the_cluster_and_previews(client: Client) -> None:
+async def test_cluster_status_and_preview(client: Client) -> None:
     cluster = await client.cluster(consistency="local")
     assert cluster["nodes"][0]["node"] == cluster["node"]
     preview = await client.preview(schedule=["0 2 * * *"], tz="UTC", from_="2026-12-01T00:00:00+01:00", n=1)
     assert preview["ticks"] == ["2026-12-01T02:00:00.000Z"]
 
 
-async def test_ready_returns_or_says_why_not(backend: Backend) -> None:
+async def test_ready_raises_with_the_nodes_reason(backend: Backend) -> None:
     async with node(backend) as address, Client(address) as client:
         await client.ready()
         backend.not_ready = "scheduling has stalled"
@@ -85,7 +85,7 @@ async def test_ready_returns_or_says_why_not(backend: Backend) -> None:
             await client.ready()
 
 
-async def test_runs_are_filtered_and_paged(backend: Backend, api: TestClient) -> None:
+async def test_runs_are_filtered(backend: Backend, api: TestClient) -> None:
     async with Client(str(api.make_url("/"))) as client:
         job_id = (await client.create_job(DRAFT))["job_id"]
         runs = [backend.fire(job_id) for _ in range(3)]
@@ -96,14 +96,14 @@ async def test_runs_are_filtered_and_paged(backend: Backend, api: TestClient) ->
         assert await client.run_log(runs[1], attempt=1) == b"done\n"
 
 
-async def test_all_pages_are_followed(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_iterators_follow_all_pages(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("httpapi.client.client.LIST_LIMIT_MAX", 2)
     for name in "abcde":
         await client.create_job(DRAFT | {"name": name})
     assert sorted([job["name"] async for job in client.all_jobs()]) == list("abcde")
 
 
-async def test_a_refusal_carries_the_problem(client: Client) -> None:
+async def test_error_carries_the_problem_document(client: Client) -> None:
     with pytest.raises(Refused) as refusal:
         await client.create_job(DRAFT | {"timeout": 3})
     assert refusal.value.status == 422
@@ -111,32 +111,32 @@ async def test_a_refusal_carries_the_problem(client: Client) -> None:
     assert refusal.value.problem["outcome"] == "definite"
 
 
-async def test_the_callers_key_is_kept(client: Client) -> None:
+async def test_create_uses_the_callers_idempotency_key(client: Client) -> None:
     first = await client.create_job(DRAFT, idempotency_key="k")
     assert await client.create_job(DRAFT | {"idempotency_key": "k"}) == first
 
 
-async def test_the_callers_key_of_a_run_is_kept(backend: Backend) -> None:
+async def test_run_uses_the_callers_idempotency_key(backend: Backend) -> None:
     async with node(backend) as address, Client(address) as client:
         job_id = (await client.create_job(DRAFT))["job_id"]
         run = await client.run_job(job_id, idempotency_key="r")
         assert (await client.run_job(job_id, idempotency_key="r"))["run_id"] == run["run_id"]
 
 
-async def test_a_dead_address_is_passed_over_and_then_left_alone(backend: Backend, closed_address: str) -> None:
+async def test_client_fails_over_from_a_dead_address_and_stays(backend: Backend, closed_address: str) -> None:
     async with node(backend) as address, Client(f"{closed_address},{address}") as client:
         await client.create_job(DRAFT)
         assert client.address == f"http://{address}"
 
 
-async def test_a_node_without_a_quorum_is_passed_over(backend: Backend) -> None:
+async def test_client_fails_over_from_a_node_without_a_quorum(backend: Backend) -> None:
     cut_off = backend.add_peer("n2")
     cut_off.fail_with(Unavailable())
     async with node(cut_off) as first, node(backend) as second, Client(f"{first},{second}") as client:
         assert (await client.create_job(DRAFT))["version"] == 1
 
 
-async def test_no_quorum_anywhere_is_one_error(backend: Backend, closed_address: str) -> None:
+async def test_no_quorum_on_any_node_raises_one_error(backend: Backend, closed_address: str) -> None:
     backend.fail_with(Unavailable())
     async with node(backend) as address, Client(f"{closed_address},{address}") as client:
         with pytest.raises(NoQuorum) as refusal:
@@ -145,7 +145,7 @@ async def test_no_quorum_anywhere_is_one_error(backend: Backend, closed_address:
         assert str(refusal.value) == Unavailable.__doc__
 
 
-async def test_nobody_there_is_definite(closed_address: str) -> None:
+async def test_connection_failure_is_definite(closed_address: str) -> None:
     async with Client(closed_address) as client:
         with pytest.raises(Unreachable) as silence:
             await client.create_job(DRAFT)
@@ -153,7 +153,7 @@ async def test_nobody_there_is_definite(closed_address: str) -> None:
     assert closed_address in str(silence.value)
 
 
-async def test_a_lost_answer_is_asked_again_under_the_same_key(backend: Backend) -> None:
+async def test_lost_response_is_retried_with_the_same_key(backend: Backend) -> None:
     async with node(backend) as real:
 
         async def lose_the_answer(request: web.Request) -> web.StreamResponse:
@@ -168,7 +168,7 @@ async def test_a_lost_answer_is_asked_again_under_the_same_key(backend: Backend)
     assert [job.job_id for job in backend.jobs()] == [created["job_id"]]
 
 
-async def test_a_delete_whose_answer_was_lost_is_done(backend: Backend) -> None:
+async def test_delete_with_a_lost_response_succeeds(backend: Backend) -> None:
     async with node(backend) as real:
         async with Client(real) as client:
             job_id = (await client.create_job(DRAFT))["job_id"]
@@ -186,7 +186,7 @@ async def test_a_delete_whose_answer_was_lost_is_done(backend: Backend) -> None:
                 await client.delete_job(job_id)
 
 
-async def test_a_delete_that_the_library_repeats_is_done(backend: Backend) -> None:
+async def test_delete_retried_by_aiohttp_succeeds(backend: Backend) -> None:
     job_id = await backend.create_job()
 
     @web.middleware
@@ -204,15 +204,15 @@ async def test_a_delete_that_the_library_repeats_is_done(backend: Backend) -> No
     assert backend.jobs() == []
 
 
-async def test_a_write_that_the_library_repeats_to_nobody_is_indefinite() -> None:
-    """The first may have been done; that the second was refused a connection says nothing of it."""
+async def test_write_whose_aiohttp_retry_cannot_connect_is_indefinite() -> None:
+    """The first try may have been applied, whatever happens to the second."""
     async with dying_server() as address, Client(address) as client:
         with pytest.raises(Unreachable) as silence:
             await client.update_job("a", DRAFT)
     assert not silence.value.definite
 
 
-async def test_a_version_that_moved_by_an_earlier_try_is_no_definite_refusal(backend: Backend) -> None:
+async def test_version_conflict_caused_by_an_earlier_try_is_indefinite(backend: Backend) -> None:
     job_id = await backend.create_job()
     lost = 0
 
@@ -238,7 +238,7 @@ async def test_a_version_that_moved_by_an_earlier_try_is_no_definite_refusal(bac
 
 
 @pytest.mark.parametrize(("method", "definite"), [("GET", True), ("POST", False)])
-async def test_silence_after_a_write_is_indefinite(method: str, definite: bool) -> None:
+async def test_timeout_is_indefinite_only_for_writes(method: str, definite: bool) -> None:
     release = asyncio.Event()
 
     async def hang(request: web.Request) -> web.StreamResponse:
@@ -246,14 +246,14 @@ async def test_silence_after_a_write_is_indefinite(method: str, definite: bool) 
         return web.Response()
 
     async with foreign(hang) as address, Client(address, timeout_s=0.05) as client:
-        with pytest.raises(Unreachable, match="0.05 s") as silence:
+        with pytest.raises(Unreachable, match=r"0\.05 s") as silence:
             await (client.cluster() if method == "GET" else client.create_job(DRAFT))
         release.set()
     assert silence.value.definite is definite
 
 
 @pytest.mark.parametrize("status", [200, 302, 404, 502, 503, 599])
-async def test_what_is_not_horae_is_an_error_of_ours(status: int) -> None:
+async def test_foreign_response_raises_a_short_client_error(status: int) -> None:
     async def page(request: web.Request) -> web.StreamResponse:
         return web.Response(text="<html>hello</html>" * 100, status=status, content_type="text/html")
 
@@ -265,12 +265,12 @@ async def test_what_is_not_horae_is_an_error_of_ours(status: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["", " , ", "ftp://a", "http://", "http://a:port", "http://a:99999", "http://[x"])
-def test_an_address_that_is_none_is_refused(text: str) -> None:
+def test_invalid_address_is_rejected(text: str) -> None:
     with pytest.raises(BadAddress):
         parse_addresses(text)
 
 
-async def test_what_no_header_can_carry_is_refused_before_anything_is_sent() -> None:
+async def test_control_characters_in_headers_are_rejected_before_sending() -> None:
     with pytest.raises(BadHeader, match="token"):
         Client("http://127.0.0.1:1", token="hor_a\r")
     async with Client("http://127.0.0.1:1") as client:
@@ -278,7 +278,7 @@ async def test_what_no_header_can_carry_is_refused_before_anything_is_sent() -> 
             await client.create_job(DRAFT, idempotency_key="a\nb")
 
 
-def test_addresses_are_read_with_and_without_scheme() -> None:
+def test_addresses_are_parsed_with_or_without_a_scheme() -> None:
     assert parse_addresses("a:8101, https://b/,http://[::1]:8101") == (
         "http://a:8101",
         "https://b",

@@ -1,4 +1,4 @@
-"""The client's batches, members and record of changes."""
+"""The client's batch creation and audit queries."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ async def client(api: TestClient) -> AsyncIterator[Client]:
         yield client
 
 
-async def test_each_draft_has_a_verdict(client: Client) -> None:
+async def test_each_spec_gets_a_result(client: Client) -> None:
     verdicts = await client.create_jobs([DRAFT, b"", b"no json", DRAFT | {"name": "other"}])
     assert [(one["line"], one["status"]) for one in verdicts] == [(1, 201), (3, 400), (4, 201)]
     assert (await client.job(verdicts[0]["job_id"]))["name"] == "beat"
     assert verdicts[1]["problem"]["status"] == 400
 
 
-async def test_the_same_key_makes_no_second_jobs(client: Client) -> None:
+async def test_repeated_batch_creates_no_duplicates(client: Client) -> None:
     first = await client.create_jobs([DRAFT], idempotency_key="k")
     again = await client.create_jobs([DRAFT], idempotency_key="k")
     assert [first[0]["status"], again[0]["status"]] == [201, 200]
     assert first[0]["job_id"] == again[0]["job_id"]
 
 
-async def test_a_node_that_dies_in_the_middle_is_no_reason_to_stop(api: TestClient) -> None:
+async def test_batch_fails_over_when_a_node_dies(api: TestClient) -> None:
     async with dying_server() as dying, Client(f"{dying},{api.make_url('/')}") as client:
         [verdict] = await client.create_jobs([DRAFT])
         assert verdict["status"] == 201
@@ -42,7 +42,7 @@ async def test_a_node_that_dies_in_the_middle_is_no_reason_to_stop(api: TestClie
 
 
 @pytest.mark.parametrize("text", ["<html>", "[1]\n", "7\n"])
-async def test_what_answers_something_else_is_not_believed(text: str) -> None:
+async def test_foreign_batch_response_is_indefinite(text: str) -> None:
     async def answer(request: web.Request) -> web.Response:
         return web.Response(text=text)
 
@@ -52,7 +52,7 @@ async def test_what_answers_something_else_is_not_believed(text: str) -> None:
     assert not silence.value.definite
 
 
-async def test_changes_are_found_page_after_page(backend: Backend) -> None:
+async def test_audit_entries_are_filtered_and_paginated(backend: Backend) -> None:
     for job_id, team in (("A", "red"), ("B", "blue"), ("C", "red")):
         backend.audit_put_job(job_id, team=team)
     async with node(backend) as address, Client(address) as client:

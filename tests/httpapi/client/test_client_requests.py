@@ -1,4 +1,4 @@
-"""What requests of the client's calls are made of."""
+"""The client's helpers for pagination, query strings and headers."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ PAGES: dict[str | None, Json] = {
 }
 
 
-async def test_a_list_is_gone_through_page_after_page_past_an_empty_one() -> None:
+async def test_iteration_continues_past_an_empty_page() -> None:
     asked: list[str | None] = []
 
     async def page_at(cursor: str | None) -> Json:
@@ -22,7 +22,7 @@ async def test_a_list_is_gone_through_page_after_page_past_an_empty_one() -> Non
     assert asked == [None, "a", "b"]
 
 
-async def test_no_page_is_asked_for_before_the_one_before_it_is_used_up() -> None:
+async def test_pages_are_fetched_lazily() -> None:
     asked: list[str | None] = []
 
     async def page_at(cursor: str | None) -> Json:
@@ -34,11 +34,11 @@ async def test_no_page_is_asked_for_before_the_one_before_it_is_used_up() -> Non
     assert asked == [None]
 
 
-def test_a_query_has_what_was_given() -> None:
+def test_query_omits_none_values() -> None:
     assert query_of(limit=2, cursor=None, team="billing") == [("limit", "2"), ("team", "billing")]
 
 
-def test_a_change_names_the_version_that_it_is_of() -> None:
+def test_if_match_quotes_the_version() -> None:
     assert if_match(3) == {"If-Match": '"3"'}
     assert if_match(0) == {"If-Match": '"0"'}
     assert if_match(None) == {}

@@ -1,4 +1,4 @@
-"""The access log: off unless asked for, and structured."""
+"""The structured access log, which is off by default."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from tests.support.httpapi.backend import Backend
 
 
-async def test_requests_are_logged_with_their_values_as_fields(
+async def test_requests_are_logged_with_structured_fields(
     backend: Backend, caplog: pytest.LogCaptureFixture
 ) -> None:
     app = backend.app(access_log=True)
@@ -29,7 +29,7 @@ async def test_requests_are_logged_with_their_values_as_fields(
     assert all(record["duration_ms"] >= 0 for record in records)
 
 
-async def test_nothing_is_logged_by_default(api: TestClient, caplog: pytest.LogCaptureFixture) -> None:
+async def test_access_log_is_off_by_default(api: TestClient, caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.DEBUG, logger="horae"):
         await api.get("/v1/jobs")
     assert [record for record in caplog.records if record.name.startswith("horae")] == []

@@ -1,4 +1,4 @@
-"""Who is let in, and how far, over HTTP: the in-memory scheduler behind the real application."""
+"""Authentication, roles and team isolation."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ ASKING = Access(asks_tokens=True)
 
 @pytest.fixture
 async def api(backend: Backend) -> AsyncIterator[TestClient]:
-    """A node that asks for tokens."""
+    """A client of a node that requires tokens."""
     async with serve(backend, access=ASKING) as client:
         yield client
 
@@ -66,7 +66,7 @@ def revoke(backend: Backend, headers: dict[str, str]) -> None:
     ],
     ids=["nothing", "no token", "wrong token", "password", "as a node", "as a proxy"],
 )
-async def test_every_call_is_refused_without_a_token(api: TestClient, headers: dict[str, str]) -> None:
+async def test_every_endpoint_rejects_requests_without_a_valid_token(api: TestClient, headers: dict[str, str]) -> None:
     for call, need in ROUTE_ROLES.items():
         method, path = call.split(" ")
         if need in ("public", "probe"):
@@ -77,46 +77,46 @@ async def test_every_call_is_refused_without_a_token(api: TestClient, headers: d
         assert (await answer.json())["type"] == "urn:horae:error:unauthorized"
 
 
-async def test_what_is_not_there_is_not_told_to_strangers(api: TestClient, backend: Backend) -> None:
+async def test_unknown_path_returns_401_without_a_token(api: TestClient, backend: Backend) -> None:
     assert (await api.get("/v1/nothing")).status == 401
     assert (await api.get("/v1/nothing", headers=await backend.auth("viewer"))).status == 404
 
 
-async def test_health_and_the_document_need_no_token_but_metrics_do(api: TestClient, backend: Backend) -> None:
+async def test_probes_and_docs_need_no_token_but_metrics_do(api: TestClient, backend: Backend) -> None:
     for path in ("/healthz", "/readyz", "/openapi.json", "/docs"):
         assert (await api.get(path)).status == 200, path
     assert (await api.get("/metrics")).status == 401
     assert (await api.get("/metrics", headers=await backend.auth("viewer"))).status == 200
 
 
-async def test_which_probes_are_open_is_configured(backend: Backend) -> None:
+async def test_open_probes_are_configurable(backend: Backend) -> None:
     access = Access(asks_tokens=True, open_probes=("metrics",))
     async with serve(backend, access=access) as api:
         statuses = [(await api.get(f"/{name}")).status for name in ("metrics", "healthz", "readyz")]
     assert statuses == [200, 401, 401]
 
 
-async def test_a_revoked_token_lets_nobody_in(api: TestClient, backend: Backend) -> None:
+async def test_revoked_token_is_rejected(api: TestClient, backend: Backend) -> None:
     headers = await backend.auth("viewer")
     assert (await api.get("/v1/jobs", headers=headers)).status == 200
     revoke(backend, headers)
     assert (await api.get("/v1/jobs", headers=headers)).status == 401
 
 
-async def test_a_node_that_asks_for_nothing_lets_anybody_do_everything(backend: Backend) -> None:
+async def test_node_without_authentication_allows_everything(backend: Backend) -> None:
     async with serve(backend) as api:
         assert (await api.put("/v1/teams/red", json={"weight": 2})).status == 200
 
 
-async def test_one_connections_callers_are_told_apart(api: TestClient, backend: Backend) -> None:
-    """Requests of a connection share a task."""
+async def test_requests_on_one_connection_are_authenticated_separately(api: TestClient, backend: Backend) -> None:
+    """The requests of a connection share a task, and with it the context variables."""
     headers = await backend.auth("admin")
     for _ in range(2):
         assert (await api.get("/v1/jobs", headers=headers)).status == 200
         assert (await api.get("/v1/jobs")).status == 401
 
 
-async def test_a_stream_ends_when_its_token_is_revoked(
+async def test_stream_ends_when_its_token_is_revoked(
     api: TestClient, backend: Backend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(revocation, "RECHECK_S", 0.001)
@@ -138,7 +138,7 @@ async def test_a_stream_ends_when_its_token_is_revoked(
 
 
 @pytest.mark.parametrize("role", ROLES)
-async def test_each_role_may_do_what_it_is_for_and_no_more(api: TestClient, backend: Backend, role: Any) -> None:
+async def test_each_role_has_exactly_its_permissions(api: TestClient, backend: Backend, role: Any) -> None:
     headers = await backend.auth(role)
     for call, need in ROUTE_ROLES.items():
         method, path = call.split(" ")
@@ -155,7 +155,7 @@ async def test_each_role_may_do_what_it_is_for_and_no_more(api: TestClient, back
 # --- teams
 
 
-async def test_another_teams_things_are_not_there(api: TestClient, backend: Backend) -> None:
+async def test_objects_of_another_team_return_404(api: TestClient, backend: Backend) -> None:
     headers = await backend.auth("admin", team="blue")
     run = await run_of(backend, "red")
     job = f"/v1/jobs/{run.job_id}"
@@ -189,7 +189,7 @@ async def test_another_teams_things_are_not_there(api: TestClient, backend: Back
     assert [job.version for job in backend.jobs()] == [1]
 
 
-async def test_a_deleted_jobs_history_is_its_teams(api: TestClient, backend: Backend) -> None:
+async def test_history_of_a_deleted_job_is_visible_only_to_its_team(api: TestClient, backend: Backend) -> None:
     run = await run_of(backend, "red")
     backend.apply(DeleteJob(now_ms=NOW_MS, job_id=run.job_id))
     for team, status in (("blue", 404), ("red", 200)):
@@ -197,7 +197,7 @@ async def test_a_deleted_jobs_history_is_its_teams(api: TestClient, backend: Bac
         assert (await api.get(f"/v1/jobs/{run.job_id}/runs", headers=headers)).status == status
 
 
-async def test_lists_are_of_the_team_alone(api: TestClient, backend: Backend) -> None:
+async def test_lists_contain_only_the_tokens_team(api: TestClient, backend: Backend) -> None:
     for team in ("red", "blue"):
         await backend.create_job(team=team)
         await backend.auth("viewer", team)
@@ -211,13 +211,12 @@ async def test_lists_are_of_the_team_alone(api: TestClient, backend: Backend) ->
         assert "for team blue" in (await answer.json())["detail"]
 
 
-async def test_a_team_without_anything_has_an_empty_list(api: TestClient, backend: Backend) -> None:
-    """Its settings alone are one that does not exist."""
+async def test_team_list_is_empty_for_a_team_without_jobs_or_settings(api: TestClient, backend: Backend) -> None:
     answer = await api.get("/v1/teams", headers=await backend.auth("viewer", "new"))
     assert (answer.status, await answer.json()) == (200, {"items": [], "next_cursor": None})
 
 
-async def test_what_is_made_belongs_to_the_team(api: TestClient, backend: Backend) -> None:
+async def test_team_token_creates_objects_only_in_its_team(api: TestClient, backend: Backend) -> None:
     headers = await backend.auth("admin", team="blue")
     draft = {"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}}
     statuses = [
@@ -233,7 +232,7 @@ async def test_what_is_made_belongs_to_the_team(api: TestClient, backend: Backen
         assert (await api.post("/v1/tokens", headers=headers, json=body)).status == status
 
 
-async def test_a_batch_is_judged_line_by_line(api: TestClient, backend: Backend) -> None:
+async def test_batch_is_authorized_line_by_line(api: TestClient, backend: Backend) -> None:
     headers = await backend.auth("editor", team="blue") | {"Content-Type": "application/x-ndjson"}
     lines = [
         msgspec.json.encode({"name": "a", "team": team, "schedule": "@every 5s", "target": {"type": "noop"}})
@@ -244,7 +243,7 @@ async def test_a_batch_is_judged_line_by_line(api: TestClient, backend: Backend)
     assert verdicts == [403, 201]
 
 
-async def test_what_belongs_to_no_team_is_changed_by_tokens_of_all_teams(api: TestClient, backend: Backend) -> None:
+async def test_cluster_wide_operations_need_a_token_without_a_team(api: TestClient, backend: Backend) -> None:
     backend.add_peer("n2")
     one, every = await backend.auth("admin", team="blue"), await backend.auth("admin")
     calls: list[tuple[str, str, Any]] = [
@@ -265,7 +264,7 @@ async def test_what_belongs_to_no_team_is_changed_by_tokens_of_all_teams(api: Te
     assert (await api.get("/v1/calendars", headers=one)).status == 200
 
 
-async def test_a_token_is_revoked_by_its_team_or_by_all(api: TestClient, backend: Backend) -> None:
+async def test_token_cannot_be_revoked_by_another_team(api: TestClient, backend: Backend) -> None:
     token_id = token_id_of(await backend.auth("viewer", team="red"))
     statuses = [
         (await api.delete(f"/v1/tokens/{token_id}", headers=await backend.auth("admin", team=team))).status
@@ -274,8 +273,8 @@ async def test_a_token_is_revoked_by_its_team_or_by_all(api: TestClient, backend
     assert statuses == [404, 204]
 
 
-async def test_secrets_are_the_teams(api: TestClient, backend: Backend) -> None:
-    """Of a team's token, its own team is meant unless it says otherwise."""
+async def test_secrets_are_isolated_by_team(api: TestClient, backend: Backend) -> None:
+    """A team token's requests default to its own team."""
     red, blue = await backend.auth("editor", team="red"), await backend.auth("editor", team="blue")
     path, body = "/v1/secrets/key", {"value": "hunter2"}
     assert (await (await api.put(path, headers=red, json=body)).json())["team"] == "red"
@@ -296,7 +295,7 @@ async def test_secrets_are_the_teams(api: TestClient, backend: Backend) -> None:
     assert (await api.delete(path, headers=red)).status == 204
 
 
-async def test_events_are_the_teams(api: TestClient, backend: Backend) -> None:
+async def test_events_are_isolated_by_team(api: TestClient, backend: Backend) -> None:
     headers = await backend.auth("viewer", team="blue")
     async with api.get("/v1/events", headers=headers) as answer:
         await answer.content.readuntil(b"event: start")
@@ -307,7 +306,7 @@ async def test_events_are_the_teams(api: TestClient, backend: Backend) -> None:
     assert b'"team":"red"' not in seen
 
 
-async def test_a_backfill_of_another_team_is_not_cancelled(api: TestClient, backend: Backend) -> None:
+async def test_backfill_cannot_be_cancelled_by_another_team(api: TestClient, backend: Backend) -> None:
     job_id = await backend.create_job(team="red")
     span = {"from": "2026-11-30T00:59:00Z", "to": "2026-11-30T00:59:30Z"}
     started = await api.post(f"/v1/jobs/{job_id}:backfill", headers=await backend.auth(), json=span)
@@ -319,7 +318,7 @@ async def test_a_backfill_of_another_team_is_not_cancelled(api: TestClient, back
 # --- targets that report
 
 
-async def test_a_target_reports_of_its_attempt_with_what_it_was_handed(api: TestClient, backend: Backend) -> None:
+async def test_completion_token_authorizes_only_reports_for_its_attempt(api: TestClient, backend: Backend) -> None:
     run = await run_of(backend, "red")
     backend.claim(backend.finish(run.run_id, outcome="failed"))
     path, body = f"/v1/runs/{run.run_id}:heartbeat", {"fence_token": 2}
@@ -336,8 +335,8 @@ async def test_a_target_reports_of_its_attempt_with_what_it_was_handed(api: Test
 # --- nodes that ask one another, and the client
 
 
-async def test_the_callers_own_token_goes_along_to_another_node(api: TestClient, backend: Backend) -> None:
-    """And is judged there anew: no node takes another's word for who somebody is."""
+async def test_forwarded_request_is_authenticated_again(api: TestClient, backend: Backend) -> None:
+    """A node forwards the caller's own token and does not trust another node's claim about the caller."""
     leader = backend.add_peer("n2")
     backend.log.leader = leader.log.leader = "n2"
     headers = await backend.auth("admin")
@@ -348,7 +347,7 @@ async def test_the_callers_own_token_goes_along_to_another_node(api: TestClient,
     assert (accepted.status, rejected.status) == (200, 401)
 
 
-async def test_the_client_shows_its_token(api: TestClient, backend: Backend) -> None:
+async def test_client_sends_its_token(api: TestClient, backend: Backend) -> None:
     text = await backend.create_token("editor")
     url = str(api.make_url("/"))
     async with Client(url, token=text) as client:

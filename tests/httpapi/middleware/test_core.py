@@ -1,4 +1,4 @@
-"""Whatever a handler raises becomes a problem document: nothing that a request does wrong may end the node."""
+"""Any exception in a handler becomes a problem document and never stops the node."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ JOB: dict[str, Any] = {"name": "a", "schedule": "@every 5s", "target": {"type": 
 @pytest.mark.parametrize(
     "fault", [RuntimeError("a secret"), BaseExceptionGroup("unhandled errors in a TaskGroup", [GeneratorExit()])]
 )
-async def test_what_nobody_expected_stays_with_its_request(
+async def test_unexpected_exception_returns_500_without_details(
     backend: Backend, api: TestClient, fault: BaseException
 ) -> None:
     backend.intercept("create_job", AsyncMock(side_effect=fault))

@@ -1,4 +1,4 @@
-"""Requests a second: a bucket of tokens for each client."""
+"""The per-client token bucket that limits the request rate."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class Clock:
         return self.now_s
 
 
-def test_a_burst_and_then_the_rate() -> None:
+def test_burst_is_allowed_and_then_the_rate_applies() -> None:
     clock = Clock()
     limit = RateLimit(8, clock)
     assert [limit.wait_s("a") for _ in range(16)] == [0.0] * 16
@@ -31,14 +31,14 @@ def test_a_burst_and_then_the_rate() -> None:
     assert limit.wait_s("a") > 0, "a bucket holds no more than a burst"
 
 
-def test_less_than_one_a_second() -> None:
+def test_rate_below_one_per_second() -> None:
     clock = Clock()
     limit = RateLimit(0.1, clock)
     assert limit.wait_s("a") == 0.0
     assert limit.wait_s("a") == pytest.approx(10)
 
 
-def test_the_client_that_was_quiet_for_longest_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_least_recently_seen_client_is_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rate_limit, "CLIENTS_MAX", 2)
     limit = RateLimit(0.5, Clock())
     assert [limit.wait_s(name) for name in "abc"] == [0.0] * 3
@@ -59,11 +59,11 @@ def test_the_client_that_was_quiet_for_longest_is_forgotten(monkeypatch: pytest.
         (None, "unknown"),
     ],
 )
-def test_who_a_client_is(address: str | None, client: str | None) -> None:
+def test_clients_are_identified_by_address_or_ipv6_prefix(address: str | None, client: str | None) -> None:
     assert client_of(address) == client
 
 
-async def test_beyond_it_a_429_says_how_long_to_wait(backend: Backend, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_exceeding_the_rate_returns_429_with_retry_after(backend: Backend, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rate_limit, "client_of", lambda address: "10.0.0.7")
     async with serve(backend, requests_per_s=0.25) as api:
         assert (await api.get("/v1/jobs")).status == 200
@@ -77,6 +77,6 @@ async def test_beyond_it_a_429_says_how_long_to_wait(backend: Backend, monkeypat
 
 
 @pytest.mark.parametrize("per_s", [0.0, 0.25])
-async def test_no_limit_and_the_machines_own(backend: Backend, per_s: float) -> None:
+async def test_loopback_clients_are_not_rate_limited(backend: Backend, per_s: float) -> None:
     async with serve(backend, requests_per_s=per_s) as api:
         assert [(await api.get("/v1/jobs")).status for _ in range(5)] == [200] * 5

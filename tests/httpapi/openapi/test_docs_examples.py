@@ -1,4 +1,4 @@
-"""Each block of JSON, YAML, TOML, SQL or Python in the documentation is accepted by what reads such a thing."""
+"""Every JSON, YAML, TOML, SQL and Python example in the documentation is valid."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def read_python(example: Example) -> None:
 
 
 def read_sql(example: Example) -> None:
-    """Of docs/idempotent-targets.md, on the tables that its program makes."""
+    """Run a statement from docs/idempotent-targets.md against the tables of that page's program."""
     [program] = [text for kind, text in BLOCKS.findall((ROOT / example.page).read_text()) if kind == "python"]
     database = sqlite3.connect(":memory:")
     database.executescript(re.search(r'TABLES = """(.*?)"""', program, re.DOTALL)[1])  # type: ignore[index]
@@ -99,12 +99,12 @@ EXAMPLES = list(examples())
 
 
 @pytest.mark.parametrize("example", EXAMPLES, ids=lambda one: f"{one.page}-{one.kind}")
-def test_an_example_is_accepted(example: Example) -> None:
+def test_example_is_valid(example: Example) -> None:
     assert example.kind in READERS, f"nobody reads {example.kind}: add a reader, or write it as text"
     READERS[example.kind](example)
 
 
-def test_there_are_examples_of_most_kinds() -> None:
+def test_docs_have_json_yaml_and_python_examples() -> None:
     assert {"json", "yaml", "python"} <= {one.kind for one in EXAMPLES}
 
 
@@ -117,6 +117,6 @@ def test_there_are_examples_of_most_kinds() -> None:
         ("python", "def broken(:"),
     ],
 )
-def test_an_example_that_is_wrong_is_noticed(kind: str, text: str) -> None:
+def test_invalid_example_is_detected(kind: str, text: str) -> None:
     with pytest.raises(Exception, match=r"."):
         READERS[kind](Example("docs/x.md", kind, text))

@@ -1,4 +1,4 @@
-"""/docs: the reference as a page that needs nothing from elsewhere."""
+"""The self-contained API reference at /docs."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from httpapi.openapi.docs_page import page_of
 
 
 class Page(html.parser.HTMLParser):
-    """What a page asks for, and where its links lead."""
+    """A parser that collects a page's resources, links and IDs."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -32,7 +32,7 @@ class Page(html.parser.HTMLParser):
             self.ids.append(values["id"] or "")
 
 
-async def test_the_page_asks_for_its_style_only(api: TestClient) -> None:
+async def test_page_loads_only_its_stylesheet(api: TestClient) -> None:
     answer = await api.get("/docs")
     text = await answer.text()
     page = Page()
@@ -47,7 +47,7 @@ async def test_the_page_asks_for_its_style_only(api: TestClient) -> None:
     assert "url(" not in await style.text()
 
 
-async def test_each_call_is_on_it_and_each_link_leads_somewhere(api: TestClient) -> None:
+async def test_page_lists_every_operation_and_has_no_broken_links(api: TestClient) -> None:
     text = await (await api.get("/docs")).text()
     page = Page()
     page.feed(text)
@@ -59,7 +59,7 @@ async def test_each_call_is_on_it_and_each_link_leads_somewhere(api: TestClient)
     assert len(page.ids) == len(set(page.ids))
 
 
-def test_what_stands_in_the_document_is_text() -> None:
+def test_document_text_is_escaped() -> None:
     document = {
         "info": {"title": "<script>", "version": "1", "description": "a & b"},
         "tags": [],

@@ -1,5 +1,4 @@
-"""/openapi.json: every route, nothing else, and what it says is so. (That answers are as described, described.py sees
-to in every test of this folder.)"""
+"""The OpenAPI document. The `api` fixture also checks every response of every test against it."""
 
 from __future__ import annotations
 
@@ -30,7 +29,7 @@ def made(app: web.Application) -> dict[str, Any]:
     return document(described_routes(app), version="1.2.3")
 
 
-def test_every_route_is_in_the_document_and_nothing_else(app: web.Application, made: dict[str, Any]) -> None:
+def test_document_lists_exactly_the_routes(app: web.Application, made: dict[str, Any]) -> None:
     routes = {
         (route.resource.canonical, route.method.lower())
         for route in app.router.routes()
@@ -40,12 +39,12 @@ def test_every_route_is_in_the_document_and_nothing_else(app: web.Application, m
     assert said == routes
 
 
-def test_operations_have_names_of_their_own(made: dict[str, Any]) -> None:
+def test_operation_ids_are_unique(made: dict[str, Any]) -> None:
     names = [operation["operationId"] for operations in made["paths"].values() for operation in operations.values()]
     assert len(names) == len(set(names))
 
 
-def test_each_field_has_words(made: dict[str, Any]) -> None:
+def test_every_field_has_a_description(made: dict[str, Any]) -> None:
     without = [
         f"{name}.{field}"
         for name, schema in made["components"]["schemas"].items()
@@ -55,13 +54,13 @@ def test_each_field_has_words(made: dict[str, Any]) -> None:
     assert without == []
 
 
-def test_each_reference_leads_somewhere(made: dict[str, Any]) -> None:
+def test_every_schema_reference_resolves(made: dict[str, Any]) -> None:
     names = set(re.findall(r"'\$ref': '#/components/schemas/(\w+)'", repr(made)))
     assert names <= set(made["components"]["schemas"])
     assert "Problem" in names
 
 
-def test_bodies_are_the_types_that_requests_are_read_into(made: dict[str, Any]) -> None:
+def test_request_schemas_come_from_the_request_types(made: dict[str, Any]) -> None:
     schema = made["components"]["schemas"]["JobRequest"]
     assert schema["required"] == ["name", "target"]
     assert schema["additionalProperties"] is False
@@ -69,14 +68,14 @@ def test_bodies_are_the_types_that_requests_are_read_into(made: dict[str, Any]) 
     assert schema["properties"]["name"]["maxLength"] == 200
 
 
-def test_a_patch_may_leave_all_out_and_take_all_back(made: dict[str, Any]) -> None:
+def test_patch_schema_makes_every_field_optional_and_nullable(made: dict[str, Any]) -> None:
     patch = _validator(made, {"$ref": "#/components/schemas/JobRequestPatch"})
     assert patch.is_valid({})
     assert patch.is_valid({"timeout_s": None, "target": {"url": "https://a.example"}})
     assert not patch.is_valid({"timeout": 3})
 
 
-def test_examples_are_as_described(made: dict[str, Any]) -> None:
+def test_examples_match_their_schemas(made: dict[str, Any]) -> None:
     found = 0
     for path, method, media in _bodies(made):
         if "example" not in media or media["schema"].get("type") == "string":
@@ -87,11 +86,11 @@ def test_examples_are_as_described(made: dict[str, Any]) -> None:
     assert found > 10
 
 
-def test_each_body_has_an_example(made: dict[str, Any]) -> None:
+def test_every_request_body_has_an_example(made: dict[str, Any]) -> None:
     assert [where for *where, media in _bodies(made) if "example" not in media] == []
 
 
-async def test_the_document_is_served(api: TestClient) -> None:
+async def test_document_is_served(api: TestClient) -> None:
     answer = await api.get("/openapi.json")
     assert answer.status == 200
     assert answer.content_type == "application/json"
@@ -100,7 +99,7 @@ async def test_the_document_is_served(api: TestClient) -> None:
     assert "/v1/jobs/{job_id}:pause" in body["paths"]
 
 
-async def test_only_described_parameters_are_known(api: TestClient) -> None:
+async def test_undocumented_parameter_is_rejected(api: TestClient) -> None:
     answer = await api.get("/v1/jobs?teem=a")
     assert answer.status == 400
     assert (await answer.json())["errors"] == [
@@ -108,7 +107,7 @@ async def test_only_described_parameters_are_known(api: TestClient) -> None:
     ]
 
 
-def test_undescribed_handlers_have_no_description() -> None:
+def test_undecorated_handler_has_no_operation() -> None:
     assert operation_of(lambda request: None) is None
 
 

@@ -1,4 +1,4 @@
-"""docs/security.md: each threat names tests that are there."""
+"""The tests that docs/security.md cites exist."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.support.paths import ROOT
 PAGE = (ROOT / "docs" / "security.md").read_text()
 
 
-def test_each_threat_names_tests_that_are_there() -> None:
+def test_cited_tests_exist() -> None:
     defined = {
         name for path in (ROOT / "tests").rglob("test_*.py") for name in re.findall(r"def (test_\w+)", path.read_text())
     }

@@ -1,4 +1,4 @@
-"""/v1/audit."""
+"""The audit log: GET /v1/audit."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.httpapi.backend import NOW_MS, Backend
 from tests.support.httpapi.fixtures import serve
 
 
-async def test_a_change_over_http_is_somebodys(api: TestClient) -> None:
+async def test_change_is_recorded_with_its_caller(api: TestClient) -> None:
     assert (await api.put("/v1/teams/red", json={"weight": 2})).status == 200
     [one] = (await (await api.get("/v1/audit?verb=put_team&about=red")).json())["items"]
     assert one == {
@@ -35,7 +35,7 @@ async def test_a_change_over_http_is_somebodys(api: TestClient) -> None:
         assert (await (await api.get(f"/v1/audit?{nothing}")).json())["items"] == []
 
 
-async def test_changes_are_the_teams(backend: Backend) -> None:
+async def test_team_token_sees_only_its_teams_entries(backend: Backend) -> None:
     backend.audit_put_job("A", team="red")
     backend.audit_put_job("B", team="blue")
     backend.audit(commands.NoteAction(now_ms=NOW_MS, verb="backup"))
@@ -48,7 +48,7 @@ async def test_changes_are_the_teams(backend: Backend) -> None:
         assert (await api.get("/v1/audit", headers=await backend.auth("editor"))).status == 403
 
 
-async def test_a_misspelt_verb_is_not_answered_with_nobody_did_that(api: TestClient) -> None:
+async def test_unknown_verb_is_rejected_with_a_suggestion(api: TestClient) -> None:
     answer = await api.get("/v1/audit?verb=delete_jobs")
     assert answer.status == 400
     [error] = (await answer.json())["errors"]
@@ -56,7 +56,7 @@ async def test_a_misspelt_verb_is_not_answered_with_nobody_did_that(api: TestCli
     assert error["message"].endswith('did you mean "delete_job"?')
 
 
-async def test_each_command_that_records_tell_about_can_be_asked_for(api: TestClient) -> None:
+async def test_every_audited_command_is_a_valid_verb_filter(api: TestClient) -> None:
     names = set(re.findall(r"\bc\.(\w+)\(\)(?=:| \|)", inspect.getsource(audit))) - {"NoteAction"}
     assert {"PutJob", "PauseJob"} < names
     for name in names:

@@ -1,4 +1,4 @@
-"""Backfills over HTTP."""
+"""The backfill endpoints."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ async def start(api: TestClient, job_id: str, *, key: str | None = None, **chang
     return body
 
 
-async def test_a_dry_run_says_what_would_run_and_changes_nothing(api: TestClient) -> None:
+async def test_dry_run_reports_the_ticks_and_changes_nothing(api: TestClient) -> None:
     job_id = (await create(api, schedule="@every 600s"))["job_id"]
     answer = await api.post(f"/v1/jobs/{job_id}:backfill", json=RANGE | {"dry_run": True})
     assert answer.status == 200
@@ -36,7 +36,7 @@ async def test_a_dry_run_says_what_would_run_and_changes_nothing(api: TestClient
     assert (await (await api.get(f"/v1/jobs/{job_id}/backfills")).json())["items"] == []
 
 
-async def test_a_backfill_is_started_listed_and_cancelled(api: TestClient) -> None:
+async def test_backfill_is_started_listed_and_cancelled(api: TestClient) -> None:
     job_id = (await create(api))["job_id"]
     first = await start(api, job_id, key="k", args={"a": 1})
     assert first["state"] == "running" and first["from"] == first["next_at"] == "2026-11-29T00:00:00.000Z"
@@ -78,7 +78,7 @@ async def test_a_backfill_is_started_listed_and_cancelled(api: TestClient) -> No
         ({"until": "x"}, "until"),
     ],
 )
-async def test_what_is_no_backfill_is_refused(api: TestClient, changes: dict[str, Any], path: str) -> None:
+async def test_invalid_backfill_is_rejected(api: TestClient, changes: dict[str, Any], path: str) -> None:
     job_id = (await create(api))["job_id"]
     for dry_run in (True, False):
         answer = await api.post(f"/v1/jobs/{job_id}:backfill", json=RANGE | changes | {"dry_run": dry_run})
@@ -87,7 +87,7 @@ async def test_what_is_no_backfill_is_refused(api: TestClient, changes: dict[str
     assert (await api.get("/v1/jobs/nothing/backfills")).status == 404
 
 
-async def test_the_client_knows_backfills(api: TestClient) -> None:
+async def test_client_manages_backfills(api: TestClient) -> None:
     job_id = (await create(api))["job_id"]
     async with Client(str(api.make_url("/"))) as client:
         times = {"from_": RANGE["from"], "to": RANGE["to"]}

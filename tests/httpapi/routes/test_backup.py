@@ -1,4 +1,4 @@
-"""GET /v1/cluster/snapshot."""
+"""Backups: GET /v1/cluster/snapshot."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from node.interface import Unavailable
 from tests.support.httpapi.backend import Backend
 
 
-async def test_the_backup_is_streamed(backend: Backend, api: TestClient) -> None:
+async def test_backup_is_streamed(backend: Backend, api: TestClient) -> None:
     await backend.create_job(name="backed-up")
     answer = await api.get("/v1/cluster/snapshot")
     assert (answer.status, answer.content_type) == (200, "application/octet-stream")
@@ -27,7 +27,7 @@ async def test_the_backup_is_streamed(backend: Backend, api: TestClient) -> None
         assert b"".join([part async for part in client.backup()]) == b"onetwo"
 
 
-async def test_what_cannot_be_done_is_a_proper_error(backend: Backend, api: TestClient) -> None:
+async def test_backup_without_a_quorum_returns_503(backend: Backend, api: TestClient) -> None:
     backend.fail_with(Unavailable())
     answer = await api.get("/v1/cluster/snapshot")
     assert (answer.status, answer.content_type) == (503, "application/problem+json")

@@ -1,4 +1,4 @@
-"""POST /v1/jobs:batch: a verdict a line, in order, while lines are still coming."""
+"""POST /v1/jobs:batch, which streams one result per line while it reads the request."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ async def send(api: TestClient, body: Any, **headers: str) -> list[dict[str, Any
     return [json.loads(text) for text in (await answer.text()).splitlines()]
 
 
-async def test_each_line_has_its_own_verdict_in_order(api: TestClient) -> None:
+async def test_each_line_gets_a_result_in_order(api: TestClient) -> None:
     body = "\n".join([line("a"), "", line("b", max_retires=3), "{", line("a"), line("c")])
     verdicts = await send(api, body)
     assert [(one["line"], one["status"]) for one in verdicts] == [(1, 201), (3, 422), (4, 400), (5, 409), (6, 201)]
@@ -50,7 +50,7 @@ async def test_each_line_has_its_own_verdict_in_order(api: TestClient) -> None:
     assert sorted(names) == ["a", "c"]
 
 
-async def test_the_example_works_and_may_be_repeated(api: TestClient) -> None:
+async def test_documented_example_is_idempotent(api: TestClient) -> None:
     first = await send(api, examples.BATCH)
     again = await send(api, examples.BATCH)
     assert [one["status"] for one in first] == [201, 201]
@@ -58,7 +58,7 @@ async def test_the_example_works_and_may_be_repeated(api: TestClient) -> None:
     assert [one["job_id"] for one in first] == [one["job_id"] for one in again]
 
 
-async def test_the_requests_key_counts_for_lines_without_one(api: TestClient) -> None:
+async def test_request_key_applies_to_lines_without_their_own(api: TestClient) -> None:
     body = "\n".join([line("a"), line("b", idempotency_key="mine")])
     first = await send(api, body, **{"Idempotency-Key": "whole"})
     again = await send(api, body, **{"Idempotency-Key": "whole"})
@@ -67,12 +67,12 @@ async def test_the_requests_key_counts_for_lines_without_one(api: TestClient) ->
     assert alone.status == 200
 
 
-async def test_a_bad_key_is_refused_alone(api: TestClient) -> None:
+async def test_invalid_key_fails_only_its_line(api: TestClient) -> None:
     verdicts = await send(api, "\n".join([line("a", idempotency_key=" "), line("b")]))
     assert [one["status"] for one in verdicts] == [422, 201]
 
 
-async def test_verdicts_leave_while_lines_are_still_coming(api: TestClient) -> None:
+async def test_results_are_sent_before_the_request_ends(api: TestClient) -> None:
     seen = asyncio.Event()
 
     async def lines() -> AsyncIterator[bytes]:
@@ -87,8 +87,8 @@ async def test_verdicts_leave_while_lines_are_still_coming(api: TestClient) -> N
     assert [(one["line"], one["status"]) for one in (first, second)] == [(1, 201), (2, 201)]
 
 
-async def test_who_reads_no_verdicts_any_more_ends_the_batch_in_order(backend: Backend) -> None:
-    """What escaped here once was no Exception, and ended the node."""
+async def test_closing_the_result_stream_cancels_pending_lines(backend: Backend) -> None:
+    """Regression test: a BaseException used to escape here and stop the node."""
     begun, cancelled = asyncio.Event(), asyncio.Event()
 
     async def slow(*_: Any, **__: Any) -> JobCreated:
@@ -114,7 +114,7 @@ async def test_who_reads_no_verdicts_any_more_ends_the_batch_in_order(backend: B
     assert asyncio.all_tasks() == before
 
 
-async def test_a_client_that_takes_no_verdicts_is_cut_off_and_sees_that_some_are_missing(
+async def test_client_that_does_not_read_gets_an_incomplete_response(
     api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(httpapi.web.respond, "WRITE_S", 0.1)
@@ -134,21 +134,21 @@ async def test_a_client_that_takes_no_verdicts_is_cut_off_and_sees_that_some_are
             await answer.read()
 
 
-async def test_reading_does_not_wait_for_whoever_takes_the_verdicts(api: TestClient) -> None:
-    """A client that sends all before it reads must not wait for ever."""
+async def test_request_is_read_even_if_results_are_not(api: TestClient) -> None:
+    """A client that sends everything before it reads must not deadlock."""
     body = "\n".join(line(f"job-{number}") for number in range(2_000))
     verdicts = await send(api, body)
     assert [one["line"] for one in verdicts] == list(range(1, 2_001))
 
 
-async def test_too_many_lines_end_it(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_line_limit_ends_the_batch(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(httpapi.web.batch, "BATCH_LINES_MAX", 2)
     verdicts = await send(api, "\n".join(line(name) for name in "abcd"))
     assert [(one["line"], one["status"]) for one in verdicts] == [(1, 201), (2, 201), (3, 413)]
 
 
 @pytest.mark.parametrize("limit", ["BATCH_BYTES_MAX", "LINE_BYTES_MAX"])
-async def test_too_many_bytes_end_it(api: TestClient, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+async def test_byte_limits_end_the_batch(api: TestClient, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
     monkeypatch.setattr(httpapi.web.batch, limit, 200)
 
     async def body() -> AsyncIterator[bytes]:
@@ -159,7 +159,7 @@ async def test_too_many_bytes_end_it(api: TestClient, monkeypatch: pytest.Monkey
     assert [one["status"] for one in verdicts][-1] == 413
 
 
-async def test_a_body_that_says_it_is_too_large_is_refused_at_once(
+async def test_oversized_content_length_is_rejected_at_once(
     api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("httpapi.routes.jobs.BATCH_BYTES_MAX", 10)
@@ -167,12 +167,12 @@ async def test_a_body_that_says_it_is_too_large_is_refused_at_once(
     assert answer.status == 413
 
 
-async def test_other_types_are_refused(api: TestClient) -> None:
+async def test_other_content_types_are_rejected(api: TestClient) -> None:
     answer = await api.post("/v1/jobs:batch", data=line("a"), headers={"Content-Type": "application/json"})
     assert answer.status == 415
 
 
-async def test_a_busy_log_is_waited_for(backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_line_is_retried_while_the_log_is_overloaded(backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(httpapi.web.batch, "OVERLOADED_WAIT_S", 0)
     refusals = 3
 
@@ -187,7 +187,7 @@ async def test_a_busy_log_is_waited_for(backend: Backend, api: TestClient, monke
     assert [one["status"] for one in await send(api, line("a"))] == [201]
 
 
-async def test_a_fault_of_ours_is_one_lines_verdict(backend: Backend, api: TestClient) -> None:
+async def test_internal_error_is_reported_in_its_lines_result(backend: Backend, api: TestClient) -> None:
     backend.intercept("create_job", AsyncMock(side_effect=RuntimeError("a secret of the code")))
     [verdict] = await send(api, line("a"))
     assert verdict["status"] == 500
@@ -196,7 +196,7 @@ async def test_a_fault_of_ours_is_one_lines_verdict(backend: Backend, api: TestC
 
 
 async def lines_read(readany: Callable[[], Awaitable[bytes]]) -> tuple[list[bytes], HoraeError | None]:
-    """The lines of a body whose pieces come from there, and what ended it early."""
+    """Return the lines of a body whose chunks come from `readany`, and the error that ended it early, if any."""
     request: Any = SimpleNamespace(content=SimpleNamespace(readany=readany))
     lines: list[bytes] = []
     try:
@@ -216,21 +216,21 @@ async def pieces_read(*pieces: bytes) -> tuple[list[bytes], HoraeError | None]:
     return await lines_read(readany)
 
 
-async def test_lines_may_come_in_any_pieces() -> None:
+async def test_lines_may_be_split_across_chunks() -> None:
     assert await pieces_read(b"a", b"b\nc", b"\n", b"\nd\ne\nf", b"g") == (
         [b"ab", b"c", b"", b"d", b"e", b"fg"],
         None,
     )
 
 
-async def test_a_long_line_is_refused_also_when_it_comes_whole() -> None:
+async def test_long_line_in_one_chunk_is_rejected() -> None:
     lines, error = await pieces_read(b"a\n" + b"x" * (LINE_BYTES_MAX + 1) + b"\nb\n")
     assert lines == [b"a"]
     assert isinstance(error, TooLarge)
 
 
-async def test_a_line_in_many_pieces_does_not_stop_the_node() -> None:
-    """The cost of a piece must not depend on the length of the line so far, as it does if the line is copied."""
+async def test_reading_a_line_in_many_chunks_takes_linear_time() -> None:
+    """A chunk's cost must not grow with the line's length so far, as it would if the line were copied."""
     pieces = [b"y"] * 2_000
 
     async def cpu_s(length: int) -> float:
@@ -244,8 +244,7 @@ async def test_a_line_in_many_pieces_does_not_stop_the_node() -> None:
 
 
 @pytest.mark.parametrize("fault", [ConnectionResetError(104, "gone"), web.RequestPayloadError("cut")])
-async def test_a_sender_that_goes_is_no_fault_of_ours(fault: Exception) -> None:
-    """And half a line is no line."""
+async def test_client_disconnect_is_malformed_and_drops_the_partial_line(fault: Exception) -> None:
     coming: list[bytes | Exception] = [b"a\nb", fault]
 
     async def readany() -> bytes:
@@ -259,7 +258,7 @@ async def test_a_sender_that_goes_is_no_fault_of_ours(fault: Exception) -> None:
     assert isinstance(error, Malformed)
 
 
-async def test_a_body_that_trickles_is_not_waited_for_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_slow_body_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(httpapi.web.batch, "BATCH_WAIT_S", 0.01)
 
     pieces = [b"a\n", b"b"]

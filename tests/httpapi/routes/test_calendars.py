@@ -1,4 +1,4 @@
-"""Calendars over HTTP."""
+"""The calendar endpoints."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ async def put(api: TestClient, name: str = "x", **changes: Any) -> dict[str, Any
     return body
 
 
-async def test_a_calendar_is_set_and_shown(api: TestClient) -> None:
+async def test_calendar_is_stored_and_returned(api: TestClient) -> None:
     answer = await api.put("/v1/calendars/x", json=DAYS, headers={"If-Match": '"0"'})
     body = await answer.json()
     assert (answer.status, answer.headers["ETag"]) == (200, '"1"')
@@ -37,7 +37,7 @@ async def test_a_calendar_is_set_and_shown(api: TestClient) -> None:
     assert (await put(api, days=[]))["version"] == 2
 
 
-async def test_calendars_are_listed_page_by_page(api: TestClient) -> None:
+async def test_calendars_are_paginated(api: TestClient) -> None:
     for name in "bca":
         await put(api, name)
     first = await (await api.get("/v1/calendars?limit=2")).json()
@@ -46,7 +46,7 @@ async def test_calendars_are_listed_page_by_page(api: TestClient) -> None:
     assert [one["name"] for one in rest["items"]] == ["c"] and rest["next_cursor"] is None
 
 
-async def test_a_calendar_is_deleted_once_no_job_names_it(api: TestClient) -> None:
+async def test_calendar_cannot_be_deleted_while_a_job_uses_it(api: TestClient) -> None:
     await put(api)
     job_id = (await create(api, exclude_calendars=["x"]))["job_id"]
     assert (await (await api.get(f"/v1/jobs/{job_id}")).json())["exclude_calendars"] == ["x"]
@@ -68,17 +68,17 @@ async def test_a_calendar_is_deleted_once_no_job_names_it(api: TestClient) -> No
         ({"days": [], "zone": "UTC"}, "zone"),
     ],
 )
-async def test_what_is_no_calendar_is_refused(api: TestClient, body: dict[str, Any], path: str) -> None:
+async def test_invalid_calendar_is_rejected(api: TestClient, body: dict[str, Any], path: str) -> None:
     answer = await api.put("/v1/calendars/x", json=body)
     assert (answer.status, [error["path"] for error in (await answer.json())["errors"]]) == (422, [path])
 
 
-async def test_a_job_cannot_name_what_does_not_exist(api: TestClient) -> None:
+async def test_job_with_an_unknown_calendar_is_rejected(api: TestClient) -> None:
     answer = await api.post("/v1/jobs", json=NOOP | {"exclude_calendars": ["x"]})
     assert (answer.status, (await answer.json())["errors"][0]["path"]) == (422, "exclude_calendars")
 
 
-async def test_the_client_knows_calendars(api: TestClient) -> None:
+async def test_client_manages_calendars(api: TestClient) -> None:
     async with Client(str(api.make_url("/"))) as client:
         made = await client.put_calendar("x", ["2026-12-25"], tz="UTC", version=0)
         assert await client.calendar("x") == made

@@ -1,4 +1,4 @@
-"""Cancelling a run over HTTP (M4)."""
+"""Cancelling a run."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ async def a_run(api: TestClient) -> str:
     return run_id
 
 
-async def test_a_run_is_cancelled_and_a_repeat_answers_the_same(api: TestClient) -> None:
+async def test_cancel_is_idempotent(api: TestClient) -> None:
     run_id = await a_run(api)
     answer = await api.post(f"/v1/runs/{run_id}:cancel", json={"reason": "typo"}, headers={"Idempotency-Key": "k"})
     body = await answer.json()
@@ -29,7 +29,7 @@ async def test_a_run_is_cancelled_and_a_repeat_answers_the_same(api: TestClient)
     assert (await (await api.get(f"/v1/runs/{run_id}")).json())["state"] == "cancelled"
 
 
-async def test_an_attempt_that_is_not_known_to_be_gone_is_said_to_be_so(backend: Backend, api: TestClient) -> None:
+async def test_cancel_is_not_effective_while_the_attempt_is_running(backend: Backend, api: TestClient) -> None:
     run_id = await a_run(api)
     backend.start(run_id)
     body = await (await api.post(f"/v1/runs/{run_id}:cancel")).json()
@@ -37,7 +37,7 @@ async def test_an_attempt_that_is_not_known_to_be_gone_is_said_to_be_so(backend:
 
 
 @pytest.mark.parametrize("end", [Backend.finish, Backend.exhaust])
-async def test_what_has_ended_otherwise_is_a_conflict(backend: Backend, api: TestClient, end: Any) -> None:
+async def test_cancelling_a_finished_run_is_a_conflict(backend: Backend, api: TestClient, end: Any) -> None:
     run_id = end(backend, await a_run(api))
     assert (await api.post(f"/v1/runs/{run_id}:cancel")).status == 409
 
@@ -46,12 +46,12 @@ async def test_what_has_ended_otherwise_is_a_conflict(backend: Backend, api: Tes
     ("body", "status"),
     [({"reason": 1}, 422), ({"why": "x"}, 422), ([], 422), ({"reason": "x" * 501}, 422), ({"reason": "a\x1b[2J"}, 422)],
 )
-async def test_what_cannot_be_understood_is_refused(api: TestClient, body: Any, status: int) -> None:
+async def test_invalid_cancel_request_is_rejected(api: TestClient, body: Any, status: int) -> None:
     run_id = await a_run(api)
     assert (await api.post(f"/v1/runs/{run_id}:cancel", json=body)).status == status
     assert (await (await api.get(f"/v1/runs/{run_id}")).json())["state"] == "queued"
 
 
-async def test_an_unknown_run_is_not_found(api: TestClient) -> None:
+async def test_cancelling_an_unknown_run_returns_404(api: TestClient) -> None:
     for run_id in ("0193f2000000-01JD0000000000000000000000", "x" * 90, "a%2Fb"):
         assert (await api.post(f"/v1/runs/{run_id}:cancel")).status == 404

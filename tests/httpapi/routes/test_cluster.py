@@ -1,4 +1,4 @@
-"""The cluster's state, previews, probes and metrics."""
+"""Cluster status, schedule previews, health probes and metrics."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from aiohttp.test_utils import TestClient
 from tests.support.httpapi.backend import Backend
 
 
-async def test_the_cluster_has_exactly_the_fields_of_the_example(backend: Backend, api: TestClient) -> None:
+async def test_cluster_response_has_the_documented_fields(backend: Backend, api: TestClient) -> None:
     answer = await api.get("/v1/cluster")
     body = await answer.json()
     assert list(body) == ["cluster_id", "node", "leader", "term", "applied_index", "quorum", "tzdata", "nodes"]
@@ -22,12 +22,12 @@ async def test_the_cluster_has_exactly_the_fields_of_the_example(backend: Backen
 
 
 @pytest.mark.parametrize("consistency", ["linearizable", "local"])
-async def test_the_cluster_is_there_in_both_consistencies(api: TestClient, consistency: str) -> None:
+async def test_cluster_status_supports_both_consistency_levels(api: TestClient, consistency: str) -> None:
     body = await (await api.get("/v1/cluster", params={"consistency": consistency})).json()
     assert body["nodes"][0]["node"] == body["node"]
 
 
-async def test_a_schedule_is_previewed(api: TestClient) -> None:
+async def test_preview_returns_the_next_ticks(api: TestClient) -> None:
     query = {"schedule": "0 2 * * *", "tz": "Europe/Berlin", "from": "2026-12-01T00:00:00Z", "n": "3"}
     body = await (await api.get("/v1/schedules:preview", params=query)).json()
     assert body["ticks"] == ["2026-12-01T01:00:00.000Z", "2026-12-02T01:00:00.000Z", "2026-12-03T01:00:00.000Z"]
@@ -35,19 +35,19 @@ async def test_a_schedule_is_previewed(api: TestClient) -> None:
     assert body["description"]
 
 
-async def test_a_preview_has_ten_ticks_from_now_in_utc(api: TestClient) -> None:
+async def test_preview_defaults_to_ten_ticks_from_now_in_utc(api: TestClient) -> None:
     body = await (await api.get("/v1/schedules:preview?schedule=@every%205s")).json()
     assert len(body["ticks"]) == 10
     assert body["ticks"][0] == "2026-11-30T01:00:05.000Z"
     assert (body["tz"], body["jitter_s"]) == ("UTC", 0.0)
 
 
-async def test_several_schedules_are_previewed_as_their_union(api: TestClient) -> None:
+async def test_preview_of_several_expressions_is_their_union(api: TestClient) -> None:
     answer = await api.get("/v1/schedules:preview?schedule=0+2+*+*+*&schedule=30+1+*+*+*&n=2&tz=UTC")
     assert (await answer.json())["ticks"] == ["2026-11-30T01:30:00.000Z", "2026-11-30T02:00:00.000Z"]
 
 
-async def test_the_schedule_of_a_job_is_previewed(api: TestClient) -> None:
+async def test_preview_uses_the_schedule_of_a_job(api: TestClient) -> None:
     draft = {"name": "a", "schedule": "0 2 * * *", "tz": "Europe/Berlin", "target": {"type": "noop"}}
     job_id = (await (await api.post("/v1/jobs", json=draft)).json())["job_id"]
     body = await (await api.get("/v1/schedules:preview", params={"job_id": job_id, "n": "1"})).json()
@@ -60,25 +60,25 @@ async def test_the_schedule_of_a_job_is_previewed(api: TestClient) -> None:
     ("query", "path"),
     [("schedule=nonsense", "schedule"), ("schedule=0+2+*+*+*&tz=Mars/Olympus", "tz")],
 )
-async def test_a_schedule_that_means_nothing_is_refused_by_field(api: TestClient, query: str, path: str) -> None:
+async def test_invalid_preview_names_the_field(api: TestClient, query: str, path: str) -> None:
     answer = await api.get(f"/v1/schedules:preview?{query}")
     assert answer.status == 422
     assert (await answer.json())["errors"][0]["path"].startswith(path)
 
 
-async def test_the_preview_of_a_one_off_is_its_one_tick(api: TestClient) -> None:
+async def test_preview_of_a_one_off_job_has_one_tick(api: TestClient) -> None:
     draft = {"name": "a", "run_at": "2027-01-01T00:00:00Z", "target": {"type": "noop"}}
     job_id = (await (await api.post("/v1/jobs", json=draft)).json())["job_id"]
     body = await (await api.get(f"/v1/schedules:preview?job_id={job_id}")).json()
     assert (body["ticks"], body["schedule"]) == (["2027-01-01T00:00:00.000Z"], [])
 
 
-async def test_a_node_that_lives_says_so(api: TestClient) -> None:
+async def test_healthz_returns_ok(api: TestClient) -> None:
     answer = await api.get("/healthz")
     assert (answer.status, await answer.json()) == (200, {"status": "ok"})
 
 
-async def test_a_node_is_ready_or_says_why_not(backend: Backend, api: TestClient) -> None:
+async def test_readyz_reports_why_the_node_is_not_ready(backend: Backend, api: TestClient) -> None:
     answer = await api.get("/readyz")
     assert (answer.status, await answer.json()) == (200, {"status": "ready"})
     backend.not_ready = "no quorum for 3.2 s"
@@ -87,12 +87,12 @@ async def test_a_node_is_ready_or_says_why_not(backend: Backend, api: TestClient
     assert (await answer.json())["detail"] == "no quorum for 3.2 s"
 
 
-async def test_metrics_are_passed_as_they_are(backend: Backend, api: TestClient) -> None:
+async def test_metrics_are_returned_unchanged(backend: Backend, api: TestClient) -> None:
     body, content_type = b"horae_raft_term 7.0\n", "text/plain; version=0.0.4; charset=utf-8"
     backend.intercept("metrics_text", lambda _: (body, content_type))
     answer = await api.get("/metrics")
     assert (await answer.read(), answer.headers["Content-Type"]) == (body, content_type)
 
 
-async def test_metrics_are_there(api: TestClient) -> None:
+async def test_metrics_are_not_empty(api: TestClient) -> None:
     assert (await (await api.get("/metrics")).text()).strip()

@@ -1,4 +1,4 @@
-"""Targets that complete attempts themselves, over HTTP: the end, heartbeats, and what is refused."""
+"""Asynchronous completion: targets send heartbeats and report the outcome of an attempt."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ async def post(api: TestClient, path: str, body: dict[str, Any], **headers: str)
     return answer.status, await answer.json()
 
 
-async def test_a_target_completes_its_attempt(backend: Backend, api: TestClient) -> None:
+async def test_target_completes_its_attempt(backend: Backend, api: TestClient) -> None:
     run = await detached(backend)
     body = {"fence_token": 3, "outcome": "succeeded", "detail": "312 rows"}
     status, answer = await post(api, f"/v1/runs/{run.run_id}:complete", body)
@@ -40,14 +40,14 @@ async def test_a_target_completes_its_attempt(backend: Backend, api: TestClient)
     assert again == (200, answer)
 
 
-async def test_what_a_target_says_of_itself_steers_no_terminal(backend: Backend, api: TestClient) -> None:
+async def test_control_characters_in_the_detail_are_replaced(backend: Backend, api: TestClient) -> None:
     run = await detached(backend)
     body = {"fence_token": 3, "outcome": "failed", "detail": "a\x1b[2J\nb\u202e"}
     _, answer = await post(api, f"/v1/runs/{run.run_id}:complete", body)
     assert answer["attempts"][-1]["detail"] == "a [2J b "
 
 
-async def test_what_the_target_put_out_is_its_log(backend: Backend, api: TestClient) -> None:
+async def test_reported_output_becomes_the_attempts_log(backend: Backend, api: TestClient) -> None:
     run = await detached(backend)
     body = {"fence_token": 3, "outcome": "failed", "output": "no disk\nä\n"}
     assert (await post(api, f"/v1/runs/{run.run_id}:complete", body))[0] == 200
@@ -55,8 +55,7 @@ async def test_what_the_target_put_out_is_its_log(backend: Backend, api: TestCli
     assert await log.text() == "no disk\nä\n"
 
 
-async def test_another_outcome_or_token_is_refused_once_it_is_over(backend: Backend, api: TestClient) -> None:
-    """(N18) A zombie's word does not count."""
+async def test_stale_token_or_conflicting_outcome_is_fenced(backend: Backend, api: TestClient) -> None:
     run = await detached(backend)
     path = f"/v1/runs/{run.run_id}"
     for token in (2, 4, -1, 2**70):
@@ -68,7 +67,7 @@ async def test_another_outcome_or_token_is_refused_once_it_is_over(backend: Back
     assert (await post(api, f"{path}:heartbeat", {"fence_token": 3}))[0] == 409
 
 
-async def test_a_heartbeat_says_until_when_the_next_is_due(backend: Backend, api: TestClient) -> None:
+async def test_heartbeat_extends_the_lease(backend: Backend, api: TestClient) -> None:
     run = await detached(backend)
     path = f"/v1/runs/{run.run_id}"
     shown = await (await api.get(path)).json()
@@ -80,7 +79,7 @@ async def test_a_heartbeat_says_until_when_the_next_is_due(backend: Backend, api
     assert (shown["state"], shown["lease_until"], shown["progress"]) == ("running", answer["lease_until"], "half")
 
 
-async def test_before_the_202_was_reported_there_is_no_lease_yet(backend: Backend, api: TestClient) -> None:
+async def test_heartbeat_before_the_attempt_is_detached_returns_no_lease(backend: Backend, api: TestClient) -> None:
     run = backend.claim(backend.fire(await backend.create_job()))
     answer = await post(api, f"/v1/runs/{run.run_id}:heartbeat", {"fence_token": 1})
     assert answer == (200, {"run_id": run.run_id, "lease_until": None})
@@ -88,13 +87,13 @@ async def test_before_the_202_was_reported_there_is_no_lease_yet(backend: Backen
 
 @pytest.mark.parametrize("call", ["complete", "heartbeat"])
 @pytest.mark.parametrize("run_id", ["0193f2000000-01JD0000000000000000000000", "x" * 300, "%00"])
-async def test_an_unknown_run_is_not_found(api: TestClient, call: str, run_id: str) -> None:
+async def test_report_for_an_unknown_run_returns_404(api: TestClient, call: str, run_id: str) -> None:
     body = {"fence_token": 1} | ({"outcome": "failed"} if call == "complete" else {})
     assert (await post(api, f"/v1/runs/{run_id}:{call}", body))[0] == 404
 
 
 @pytest.mark.parametrize("outcome", ["succeeded", "failed"])
-async def test_a_run_that_was_not_started_cannot_be_completed(api: TestClient, outcome: str) -> None:
+async def test_queued_run_cannot_be_completed(api: TestClient, outcome: str) -> None:
     made_run = await (await api.post(f"/v1/jobs/{await made(api)}:run")).json()
     path = f"/v1/runs/{made_run['run_id']}"
     status, answer = await post(api, f"{path}:complete", {"fence_token": 0, "outcome": outcome})
@@ -117,12 +116,12 @@ async def test_a_run_that_was_not_started_cannot_be_completed(api: TestClient, o
         ("heartbeat", {"fence_token": 1, "outcome": "failed"}, "outcome"),
     ],
 )
-async def test_a_wrong_field_is_named(api: TestClient, call: str, body: dict[str, Any], path: str) -> None:
+async def test_invalid_report_names_the_field(api: TestClient, call: str, body: dict[str, Any], path: str) -> None:
     status, answer = await post(api, f"/v1/runs/0193f2000000-01JD:{call}", body)
     assert (status, [error["path"] for error in answer["errors"]]) == (422, [path])
 
 
-async def test_the_client_completes_and_is_told_when_it_is_too_late(backend: Backend, api: TestClient) -> None:
+async def test_client_completes_a_run_and_a_late_heartbeat_is_fenced(backend: Backend, api: TestClient) -> None:
     run = await detached(backend)
     async with Client(str(api.make_url("/"))) as client:
         beat = await client.heartbeat_run(run.run_id, fence_token=3, progress="half")

@@ -1,4 +1,4 @@
-"""Nodes that rest."""
+"""Draining a node."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from tests.support.httpapi.fixtures import Pair
 
 
 @pytest.mark.parametrize("asked", ["n1", "n2"])
-async def test_the_node_that_is_meant_rests(pair: Pair, asked: str) -> None:
+async def test_drain_is_forwarded_to_the_named_node(pair: Pair, asked: str) -> None:
     async with Client(str(pair.clients[asked].make_url("/")).rstrip("/")) as client:
         node = await client.drain(node="n2")
         assert (node["node"], node["draining"], node["buckets"]) == ("n2", True, 0)
         assert not (await client.drain(node="n2", undo=True))["draining"]
 
 
-async def test_without_a_name_the_node_that_is_asked(pair: Pair) -> None:
+async def test_drain_defaults_to_the_receiving_node(pair: Pair) -> None:
     answer = await pair.clients["n2"].post("/v1/cluster:drain")
     assert (await answer.json())["node"] == "n2"
 
 
-async def test_a_node_that_is_none(api: TestClient) -> None:
+async def test_draining_an_unknown_node_returns_404(api: TestClient) -> None:
     answer = await api.post("/v1/cluster:drain", json={"node": "n9"})
     assert answer.status == 404
 
@@ -38,7 +38,7 @@ async def test_a_node_that_is_none(api: TestClient) -> None:
         ("DELETE", "/v1/cluster/members?node=n3", None),
     ],
 )
-async def test_what_was_passed_on_and_not_answered_may_have_been_done(
+async def test_forwarded_write_without_a_response_is_indefinite(
     backend: Backend, api: TestClient, method: str, path: str, body: object
 ) -> None:
     async def hang_up(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -1,4 +1,4 @@
-"""GET /v1/events: what becomes of runs, as server-sent events."""
+"""GET /v1/events, which streams run state changes as server-sent events."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ async def follow(api: TestClient, query: str = "", **headers: str) -> Reader:
     return Reader(await api.get(f"/v1/events{query}", headers=headers))
 
 
-async def test_changes_are_told_as_they_come(feed: Feed, api: TestClient) -> None:
+async def test_run_changes_are_streamed(feed: Feed, api: TestClient) -> None:
     feed.events.put_nowait(EventGap(after=None, place=EventPlace(7, ENTRY_END)))
     reader = await follow(api)
     start = await reader.next()
@@ -97,7 +97,7 @@ async def test_changes_are_told_as_they_come(feed: Feed, api: TestClient) -> Non
 
 
 @pytest.mark.parametrize(("text", "place"), [("8.2", EventPlace(8, 2)), ("7", EventPlace(7, ENTRY_END))])
-async def test_a_reader_comes_back_with_the_last_id(feed: Feed, api: TestClient, text: str, place: EventPlace) -> None:
+async def test_stream_resumes_from_the_last_event_id(feed: Feed, api: TestClient, text: str, place: EventPlace) -> None:
     feed.events.put_nowait(EventGap(after=place, place=EventPlace(90, ENTRY_END)))
     reader = await follow(api, **{"Last-Event-ID": text})
     gap = await reader.next()
@@ -105,7 +105,7 @@ async def test_a_reader_comes_back_with_the_last_id(feed: Feed, api: TestClient,
     assert (gap.name, gap.id, gap.data) == ("gap", "90", {"after": text, "applied_index": 90})
 
 
-async def test_only_what_is_asked_for(feed: Feed, api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_events_are_filtered_by_team_job_and_state(feed: Feed, api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "FILTERED_MAX", 3)
     for event in (
         change(1, team="blue"),
@@ -124,12 +124,12 @@ async def test_only_what_is_asked_for(feed: Feed, api: TestClient, monkeypatch: 
     assert (place.name, place.id) == ("place", "8.1")
 
 
-async def test_what_is_no_id_is_refused(api: TestClient) -> None:
+async def test_invalid_last_event_id_is_rejected(api: TestClient) -> None:
     answer = await api.get("/v1/events", headers={"Last-Event-ID": "x"})
     assert answer.status == 400
 
 
-async def test_the_real_scheduler_tells(api: TestClient) -> None:
+async def test_manual_run_produces_an_event(api: TestClient) -> None:
     made = await api.post("/v1/jobs", json={"name": "a", "schedule": "@every 1h", "target": {"type": "noop"}})
     job_id = (await made.json())["job_id"]
     reader = await follow(api)

@@ -1,4 +1,4 @@
-"""Changes of a job over HTTP: replace, patch, pause, resume, and what each answers."""
+"""Replacing, patching, pausing and resuming a job."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ async def shown(api: TestClient, job_id: str) -> dict[str, Any]:
     return body
 
 
-async def test_a_put_replaces_the_definition_whole(api: TestClient) -> None:
+async def test_put_replaces_the_whole_definition(api: TestClient) -> None:
     job_id = (await create(api, labels={"a": "b"}))["job_id"]
     answer = await api.put(f"/v1/jobs/{job_id}", json=NOOP | {"args": 1}, headers={"If-Match": '"1"'})
     body = await answer.json()
@@ -33,8 +33,7 @@ async def test_a_put_replaces_the_definition_whole(api: TestClient) -> None:
     assert stale.status == 412
 
 
-async def test_what_is_shown_of_a_job_can_be_put_back(api: TestClient) -> None:
-    """Edit what GET answered, and PUT it: the fields of a definition are the body."""
+async def test_definition_from_get_can_be_put_back_unchanged(api: TestClient) -> None:
     created = await (await api.post("/v1/jobs", json=EXAMPLE)).json()
     body = await shown(api, created["job_id"])
     names = set(JobRequest.__struct_fields__) - {"idempotency_key"}
@@ -43,7 +42,7 @@ async def test_what_is_shown_of_a_job_can_be_put_back(api: TestClient) -> None:
     assert (answer.status, answer.headers["ETag"]) == (200, '"1"')
 
 
-async def test_a_put_is_checked_as_a_create_is(api: TestClient) -> None:
+async def test_put_is_validated_like_a_create(api: TestClient) -> None:
     job_id = (await create(api))["job_id"]
     await create(api, name="other")
     for body, status, path in (
@@ -60,7 +59,7 @@ async def test_a_put_is_checked_as_a_create_is(api: TestClient) -> None:
     assert (await api.put("/v1/jobs/nothing", json=NOOP)).status == 404
 
 
-async def test_a_patch_changes_some_fields_and_takes_others_back(api: TestClient) -> None:
+async def test_patch_sets_and_resets_fields(api: TestClient) -> None:
     created = await (await api.post("/v1/jobs", json=EXAMPLE)).json()
     path = f"/v1/jobs/{created['job_id']}"
     patch = {"timeout_s": 5, "max_retries": None, "target": {"headers": {"X-Env": None, "X-B": "c"}}, "args": {"x": 1}}
@@ -75,7 +74,7 @@ async def test_a_patch_changes_some_fields_and_takes_others_back(api: TestClient
     assert (await api.patch(path, json={"timeout_s": 6}, headers={"If-Match": '"2"'})).status == 200
 
 
-async def test_a_patch_may_name_another_kind_of_target(api: TestClient) -> None:
+async def test_patch_can_change_the_target_type(api: TestClient) -> None:
     created = await (await api.post("/v1/jobs", json=EXAMPLE)).json()
     answer = await api.patch(f"/v1/jobs/{created['job_id']}", json={"target": {"type": "noop"}})
     assert (answer.status, (await answer.json())["target"]) == (200, {"type": "noop"})
@@ -85,7 +84,7 @@ async def test_a_patch_may_name_another_kind_of_target(api: TestClient) -> None:
     ("patch", "path"),
     [([], ""), ({"nmae": "x"}, "nmae"), ({"name": None}, "name"), ({"idempotency_key": "k"}, "idempotency_key")],
 )
-async def test_a_patch_that_means_nothing_is_refused(api: TestClient, patch: Any, path: str) -> None:
+async def test_invalid_patch_is_rejected(api: TestClient, patch: Any, path: str) -> None:
     job_id = (await create(api))["job_id"]
     answer = await api.patch(f"/v1/jobs/{job_id}", json=patch)
     assert answer.status == 422
@@ -93,7 +92,7 @@ async def test_a_patch_that_means_nothing_is_refused(api: TestClient, patch: Any
     assert (await shown(api, job_id))["version"] == 1
 
 
-async def test_a_patch_without_a_version_is_merged_anew_if_the_job_changed_meanwhile(
+async def test_patch_without_a_version_is_retried_after_a_concurrent_change(
     backend: Backend, api: TestClient
 ) -> None:
     conflicts = 0
@@ -114,8 +113,8 @@ async def test_a_patch_without_a_version_is_merged_anew_if_the_job_changed_meanw
     assert (await api.patch(path, json={"args": 7}, headers={"If-Match": '"2"'})).status == 412
 
 
-def test_merging_is_that_of_the_rfc() -> None:
-    """The examples of RFC 7396, appendix A, whose target and patch are objects."""
+def test_merge_patch_follows_rfc_7396() -> None:
+    """Check the examples from appendix A whose patch is an object."""
     for target, patch, result in (
         ({"a": "b"}, {"a": "c"}, {"a": "c"}),
         ({"a": "b"}, {"b": "c"}, {"a": "b", "b": "c"}),
@@ -132,8 +131,7 @@ def test_merging_is_that_of_the_rfc() -> None:
         assert merge(target, patch) == result
 
 
-async def test_a_job_is_paused_and_resumed(api: TestClient) -> None:
-    """(M4)"""
+async def test_job_is_paused_and_resumed(api: TestClient) -> None:
     created = await create(api)
     path = f"/v1/jobs/{created['job_id']}"
     before = await shown(api, created["job_id"])
@@ -150,14 +148,14 @@ async def test_a_job_is_paused_and_resumed(api: TestClient) -> None:
     assert (await (await api.post(f"{path}:resume")).json())["version"] == resumed["version"] == 3
 
 
-async def test_an_update_leaves_a_job_paused(api: TestClient) -> None:
+async def test_update_keeps_a_job_paused(api: TestClient) -> None:
     path = f"/v1/jobs/{(await create(api))['job_id']}"
     await api.post(f"{path}:pause", json={"reason": "x"})
     body = await (await api.patch(path, json={"args": 1})).json()
     assert (body["state"], body["pause_reason"], body["next_run_at"]) == ("paused", "x", None)
 
 
-async def test_the_same_key_pauses_once(api: TestClient) -> None:
+async def test_pause_with_the_same_key_is_applied_once(api: TestClient) -> None:
     path, key = f"/v1/jobs/{(await create(api))['job_id']}", {"Idempotency-Key": "k"}
     await api.post(f"{path}:pause", headers=key)
     await api.post(f"{path}:resume")
@@ -176,7 +174,7 @@ async def test_the_same_key_pauses_once(api: TestClient) -> None:
         (":resume", {"since": "now"}, "since"),
     ],
 )
-async def test_what_a_pause_or_resume_cannot_mean_is_refused(
+async def test_invalid_pause_or_resume_is_rejected(
     api: TestClient, verb: str, body: dict[str, str], path: str
 ) -> None:
     job = f"/v1/jobs/{(await create(api))['job_id']}"
@@ -186,7 +184,7 @@ async def test_what_a_pause_or_resume_cannot_mean_is_refused(
     assert (stale.status, (await api.post("/v1/jobs/nothing" + verb)).status) == (412, 404)
 
 
-async def test_a_change_that_is_not_effective_yet_says_so(backend: Backend, api: TestClient) -> None:
+async def test_change_is_not_effective_while_an_old_claim_is_held(backend: Backend, api: TestClient) -> None:
     job_id = await backend.create_job()
     backend.claim(backend.fire(job_id))
     path = f"/v1/jobs/{job_id}"

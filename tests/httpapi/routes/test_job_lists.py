@@ -1,4 +1,4 @@
-"""GET /v1/jobs: filters, orders, and cursors that stay valid while rows change."""
+"""GET /v1/jobs: filters, sort orders and cursors."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ JOBS: list[dict[str, Any]] = [
 
 @pytest.fixture
 async def jobs(api: TestClient) -> dict[str, str]:
-    """Ids by name."""
+    """Create JOBS and return their IDs by name."""
     made = {}
     for changes in JOBS:
         answer = await api.post("/v1/jobs", json=NOOP | changes)
@@ -50,30 +50,30 @@ async def names(api: TestClient, query: str) -> list[str]:
         ("state=paused", set()),
     ],
 )
-async def test_filters(api: TestClient, jobs: dict[str, str], query: str, expected: set[str]) -> None:
+async def test_jobs_are_filtered(api: TestClient, jobs: dict[str, str], query: str, expected: set[str]) -> None:
     assert set(await names(api, query)) == expected
 
 
-async def test_paused_jobs_are_found_by_their_state(api: TestClient, jobs: dict[str, str]) -> None:
+async def test_state_filter_finds_paused_jobs(api: TestClient, jobs: dict[str, str]) -> None:
     await api.post(f"/v1/jobs/{jobs['beat']}:pause")
     assert await names(api, "state=paused") == ["beat"]
     assert "beat" not in await names(api, "state=active")
 
 
-async def test_by_name(api: TestClient, jobs: dict[str, str]) -> None:
+async def test_jobs_are_sorted_by_name(api: TestClient, jobs: dict[str, str]) -> None:
     assert await names(api, "sort=name") == ["Nightly report", "beat", "daily report", "hourly"]
     assert await names(api, "sort=name&team=red") == ["Nightly report", "hourly"]
     assert await names(api, "sort=name&q=report") == ["Nightly report", "daily report"]
 
 
-async def test_by_next_tick_with_those_that_have_none_at_the_end(api: TestClient, jobs: dict[str, str]) -> None:
+async def test_sorting_by_next_run_puts_jobs_without_one_last(api: TestClient, jobs: dict[str, str]) -> None:
     await api.post(f"/v1/jobs/{jobs['beat']}:pause")
     assert await names(api, "sort=next_run_at") == ["Nightly report", "hourly", "daily report", "beat"]
     assert await names(api, "sort=next_run_at&team=blue") == ["daily report", "beat"]
 
 
 @pytest.mark.parametrize("sort", ["", "sort=name&", "sort=next_run_at&"])
-async def test_pages_show_each_job_once_while_rows_change(api: TestClient, jobs: dict[str, str], sort: str) -> None:
+async def test_pages_list_each_job_once_despite_deletions(api: TestClient, jobs: dict[str, str], sort: str) -> None:
     await api.post(f"/v1/jobs/{jobs['hourly']}:pause")
     whole = await names(api, sort)
     shown: list[str] = []
@@ -90,7 +90,7 @@ async def test_pages_show_each_job_once_while_rows_change(api: TestClient, jobs:
     assert shown == whole
 
 
-async def test_a_cursor_belongs_to_its_order(api: TestClient) -> None:
+async def test_cursor_of_another_sort_order_is_rejected(api: TestClient) -> None:
     for changes in JOBS:
         await api.post("/v1/jobs", json=NOOP | changes)
     page = await (await api.get("/v1/jobs?sort=name&limit=1")).json()
@@ -109,7 +109,7 @@ async def test_a_cursor_belongs_to_its_order(api: TestClient) -> None:
         ("lable=env", "lable", 'unknown parameter; did you mean "label"?'),
     ],
 )
-async def test_what_is_wrong_is_named(api: TestClient, query: str, path: str, message: str) -> None:
+async def test_invalid_filter_names_the_parameter_and_suggests_a_value(api: TestClient, query: str, path: str, message: str) -> None:
     answer = await api.get(f"/v1/jobs?{query}")
     assert answer.status == 400
     assert {"path": path, "message": message} in (await answer.json())["errors"]

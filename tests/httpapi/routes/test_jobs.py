@@ -1,4 +1,4 @@
-"""Jobs over HTTP: every field in, every field out."""
+"""Creating, reading, running and deleting jobs."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ async def create(api: TestClient, **changes: Any) -> dict[str, Any]:
     return created
 
 
-async def test_the_example_is_created(api: TestClient) -> None:
+async def test_create_returns_the_id_next_run_and_version(api: TestClient) -> None:
     answer = await api.post("/v1/jobs", json=EXAMPLE)
     assert answer.status == 201
     body = await answer.json()
@@ -44,7 +44,7 @@ async def test_the_example_is_created(api: TestClient) -> None:
     assert answer.content_type == "application/json"
 
 
-async def test_the_same_key_and_body_answer_the_first_job(api: TestClient) -> None:
+async def test_same_key_and_body_return_the_original_job(api: TestClient) -> None:
     first = await api.post("/v1/jobs", json=EXAMPLE)
     again = await api.post("/v1/jobs", json=EXAMPLE)
     assert (first.status, again.status) == (201, 200)
@@ -52,7 +52,7 @@ async def test_the_same_key_and_body_answer_the_first_job(api: TestClient) -> No
     assert again.headers["Location"] == first.headers["Location"]
 
 
-async def test_the_same_key_and_another_body_are_a_conflict(api: TestClient) -> None:
+async def test_same_key_with_another_body_is_a_conflict(api: TestClient) -> None:
     await api.post("/v1/jobs", json=EXAMPLE)
     answer = await api.post("/v1/jobs", json=EXAMPLE | {"timeout_s": 601})
     assert answer.status == 409
@@ -61,13 +61,13 @@ async def test_the_same_key_and_another_body_are_a_conflict(api: TestClient) -> 
     assert "idempotency key" in problem["detail"].lower()
 
 
-async def test_the_key_is_scoped_to_the_team(api: TestClient) -> None:
+async def test_idempotency_key_is_scoped_to_the_team(api: TestClient) -> None:
     first = await create(api, idempotency_key="k")
     other = await create(api, idempotency_key="k", team="other")
     assert first["job_id"] != other["job_id"]
 
 
-async def test_the_header_is_the_same_key_as_the_field(api: TestClient) -> None:
+async def test_key_header_is_equivalent_to_the_key_field(api: TestClient) -> None:
     first = await api.post("/v1/jobs", json=NOOP, headers={"Idempotency-Key": "abc"})
     again = await api.post("/v1/jobs", json=NOOP | {"idempotency_key": "abc"})
     quoted = await api.post("/v1/jobs", json=NOOP, headers={"Idempotency-Key": '"abc"'})
@@ -75,20 +75,20 @@ async def test_the_header_is_the_same_key_as_the_field(api: TestClient) -> None:
     assert (await first.json())["job_id"] == (await again.json())["job_id"] == (await quoted.json())["job_id"]
 
 
-async def test_header_and_field_must_agree(api: TestClient) -> None:
+async def test_key_header_and_key_field_must_match(api: TestClient) -> None:
     answer = await api.post("/v1/jobs", json=NOOP | {"idempotency_key": "a"}, headers={"Idempotency-Key": "b"})
     assert answer.status == 422
     assert (await answer.json())["errors"][0]["path"] == "idempotency_key"
 
 
 @pytest.mark.parametrize("key", ["", " a", "a ", "ä", "a\nb", "x" * 256])
-async def test_an_unusable_key_is_refused(api: TestClient, key: str) -> None:
+async def test_invalid_idempotency_key_is_rejected(api: TestClient, key: str) -> None:
     answer = await api.post("/v1/jobs", json=NOOP | {"idempotency_key": key})
     assert answer.status == 422
     assert (await answer.json())["errors"][0]["path"] == "idempotency_key"
 
 
-async def test_a_name_is_taken_within_its_team_only(api: TestClient) -> None:
+async def test_job_names_are_unique_per_team(api: TestClient) -> None:
     await create(api)
     answer = await api.post("/v1/jobs", json=NOOP)
     assert answer.status == 409
@@ -96,7 +96,7 @@ async def test_a_name_is_taken_within_its_team_only(api: TestClient) -> None:
     await create(api, team="other")
 
 
-async def test_a_job_is_shown_with_all_its_fields(api: TestClient) -> None:
+async def test_job_response_has_all_fields(api: TestClient) -> None:
     created = await (await api.post("/v1/jobs", json=EXAMPLE)).json()
     answer = await api.get(f"/v1/jobs/{created['job_id']}")
     assert answer.status == 200
@@ -113,7 +113,7 @@ async def test_a_job_is_shown_with_all_its_fields(api: TestClient) -> None:
     assert body["created_at"] == body["updated_at"] == "2026-11-30T01:00:00.000Z"
 
 
-async def test_a_job_shows_its_history_added_up(backend: Backend, api: TestClient) -> None:
+async def test_job_response_includes_run_stats(backend: Backend, api: TestClient) -> None:
     created = await create(api)
     job_id, nothing = created["job_id"], {"succeeded": 0, "dead": 0, "cancelled": 0, "skipped": 0}
     stats = (await (await api.get(f"/v1/jobs/{job_id}")).json())["stats"]
@@ -129,7 +129,7 @@ async def test_a_job_shows_its_history_added_up(backend: Backend, api: TestClien
     assert (stats["consecutive_failures"], stats["attempts_retried"], stats["ticks_skipped"]) == (0, 0, 0)
 
 
-async def test_limits_on_ticks_are_shown_as_they_were_set(api: TestClient) -> None:
+async def test_tick_limits_are_returned_as_set(api: TestClient) -> None:
     limits = {"max_runs": 3, "misfire_window_s": 3600.0}
     body = await (await api.get(f"/v1/jobs/{(await create(api, **limits))['job_id']}")).json()
     assert {name: body[name] for name in limits} == limits
@@ -137,14 +137,14 @@ async def test_limits_on_ticks_are_shown_as_they_were_set(api: TestClient) -> No
     assert plain["max_runs"] is plain["misfire_window_s"] is None
 
 
-async def test_what_follows_a_jobs_runs_is_shown(api: TestClient) -> None:
+async def test_retention_and_post_run_settings_are_returned(api: TestClient) -> None:
     created = await create(api, keep_runs=10, keep_days=0.5, after_completion="delete", pause_on_failure=3)
     body = await (await api.get(f"/v1/jobs/{created['job_id']}")).json()
     assert (body["keep_runs"], body["keep_days"]) == (10, 0.5)
     assert (body["after_completion"], body["pause_on_failure"]) == ("delete", 3)
 
 
-async def test_whom_a_job_tells_is_shown_with_its_defaults(api: TestClient) -> None:
+async def test_notify_settings_are_returned_with_defaults(api: TestClient) -> None:
     created = await create(api, notify={"url": "https://alerts.example/x", "threshold": 2})
     body = await (await api.get(f"/v1/jobs/{created['job_id']}")).json()
     assert body["notify"] == {
@@ -159,14 +159,14 @@ async def test_whom_a_job_tells_is_shown_with_its_defaults(api: TestClient) -> N
     assert (await (await api.get(f"/v1/jobs/{other['job_id']}")).json())["notify"] is None
 
 
-async def test_a_list_of_schedules_stays_a_list(api: TestClient) -> None:
+async def test_list_of_schedules_is_returned_as_a_list(api: TestClient) -> None:
     created = await create(api, schedule=["0 2 * * *", "30 14 * * *"], tz="UTC")
     assert created["next_run_at"] == "2026-11-30T02:00:00.000Z"
     body = await (await api.get(f"/v1/jobs/{created['job_id']}")).json()
     assert body["schedule"] == ["0 2 * * *", "30 14 * * *"]
 
 
-async def test_a_one_off_is_read_in_its_zone_and_shown_in_utc(api: TestClient) -> None:
+async def test_run_at_is_parsed_in_the_jobs_zone_and_returned_in_utc(api: TestClient) -> None:
     created = await create(api, schedule=None, run_at="2026-12-24T18:00:00", tz="Europe/Berlin")
     assert created["next_run_at"] == "2026-12-24T17:00:00.000Z"
     body = await (await api.get(f"/v1/jobs/{created['job_id']}")).json()
@@ -174,20 +174,20 @@ async def test_a_one_off_is_read_in_its_zone_and_shown_in_utc(api: TestClient) -
     assert body["misfire_policy"] == "run_once"
 
 
-async def test_a_named_priority_is_shown_as_its_number(api: TestClient) -> None:
+async def test_named_priority_is_returned_as_a_number(api: TestClient) -> None:
     created = await create(api, priority="high")
     assert (await (await api.get(f"/v1/jobs/{created['job_id']}")).json())["priority"] == 8
 
 
 @pytest.mark.parametrize("job_id", ["01JD0000000000000000000000", "x" * 300, "a%20b", "%F0%9F%92%A5", "a.b"])
-async def test_an_unknown_job_is_not_found(api: TestClient, job_id: str) -> None:
+async def test_unknown_job_returns_404(api: TestClient, job_id: str) -> None:
     for method, path in (("GET", ""), ("DELETE", ""), ("GET", "/runs"), ("POST", ":run")):
         answer = await api.request(method, f"/v1/jobs/{job_id}{path}")
         assert answer.status == 404, (method, path)
         assert answer.content_type == "application/problem+json"
 
 
-async def test_delete_is_a_compare_and_set_with_if_match(api: TestClient) -> None:
+async def test_delete_honours_if_match(api: TestClient) -> None:
     path = f"/v1/jobs/{(await create(api))['job_id']}"
     assert (await api.delete(path, headers={"If-Match": '"7"'})).status == 412
     assert (await api.delete(path, headers={"If-Match": 'W/"1"'})).status == 412
@@ -200,19 +200,19 @@ async def test_delete_is_a_compare_and_set_with_if_match(api: TestClient) -> Non
 
 
 @pytest.mark.parametrize("headers", [{}, {"If-Match": "*"}, {"If-Match": "1"}])
-async def test_delete_without_a_version_deletes_any(api: TestClient, headers: dict[str, str]) -> None:
+async def test_delete_accepts_a_missing_wildcard_or_unquoted_if_match(api: TestClient, headers: dict[str, str]) -> None:
     path = f"/v1/jobs/{(await create(api))['job_id']}"
     assert (await api.delete(path, headers=headers)).status == 200
     assert (await api.delete(path)).status == 404
 
 
-async def test_a_deleted_jobs_name_is_free_again(api: TestClient) -> None:
+async def test_name_of_a_deleted_job_can_be_reused(api: TestClient) -> None:
     first = await create(api)
     await api.delete(f"/v1/jobs/{first['job_id']}")
     assert (await create(api))["job_id"] != first["job_id"]
 
 
-async def test_jobs_are_listed_page_by_page(api: TestClient) -> None:
+async def test_jobs_are_paginated(api: TestClient) -> None:
     for name in ("e", "b", "d", "a", "c"):
         await create(api, name=name)
     seen: list[str] = []
@@ -227,7 +227,7 @@ async def test_jobs_are_listed_page_by_page(api: TestClient) -> None:
     assert sorted(seen) == ["a", "b", "c", "d", "e"]
 
 
-async def test_a_cursor_stays_valid_while_rows_change(api: TestClient) -> None:
+async def test_cursor_stays_valid_after_deletions(api: TestClient) -> None:
     ids = {name: (await create(api, name=name))["job_id"] for name in ("a", "b", "c", "d")}
     page = await (await api.get("/v1/jobs?limit=2")).json()
     for job in page["items"]:
@@ -248,7 +248,7 @@ async def test_jobs_are_filtered_by_team_and_name(api: TestClient) -> None:
     assert (await (await api.get("/v1/jobs?team=nobody")).json()) == {"items": [], "next_cursor": None}
 
 
-async def test_run_now_makes_a_manual_run(api: TestClient) -> None:
+async def test_run_now_creates_a_manual_run(api: TestClient) -> None:
     job_id = (await create(api))["job_id"]
     answer = await api.post(f"/v1/jobs/{job_id}:run")
     assert answer.status == 201
@@ -259,7 +259,7 @@ async def test_run_now_makes_a_manual_run(api: TestClient) -> None:
     assert (await (await api.get(answer.headers["Location"])).json())["run_id"] == run["run_id"]
 
 
-async def test_run_now_repeats_to_the_same_run_under_one_key(api: TestClient) -> None:
+async def test_run_now_with_the_same_key_returns_the_same_run(api: TestClient) -> None:
     path = f"/v1/jobs/{(await create(api))['job_id']}:run"
     runs = [
         (await (await api.post(path, json={"args": 1}, headers={"Idempotency-Key": key})).json())["run_id"]
@@ -270,7 +270,7 @@ async def test_run_now_repeats_to_the_same_run_under_one_key(api: TestClient) ->
     assert (other.status, (await other.json())["outcome"]) == (409, "definite")
 
 
-async def test_run_now_takes_args_and_a_policy_of_its_own_and_nothing_else(api: TestClient) -> None:
+async def test_run_now_accepts_only_args_and_an_overlap_policy(api: TestClient) -> None:
     path = f"/v1/jobs/{(await create(api))['job_id']}:run"
     assert (await api.post(path, json={"args": {"day": 3}})).status == 201
     wrong = await api.post(path, json={"arg": 1})

@@ -1,4 +1,4 @@
-"""The log of an attempt: from this node, from another one, and never round in circles."""
+"""Reading the log of an attempt, locally or by forwarding to the node that ran it."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ async def run_on_n2(pair: Pair, output: bytes = b"") -> str:
 
 
 @pytest.mark.parametrize("asked", ["n1", "n2"])
-async def test_any_node_shows_the_log(pair: Pair, asked: str) -> None:
+async def test_any_node_returns_the_log(pair: Pair, asked: str) -> None:
     run_id = await run_on_n2(pair, "grüße\n".encode() * 200_000)
     for query in ("", "?attempt=1"):
         answer = await pair.clients[asked].get(f"/v1/runs/{run_id}/log{query}")
@@ -33,14 +33,14 @@ async def test_any_node_shows_the_log(pair: Pair, asked: str) -> None:
         assert answer.headers["X-Content-Type-Options"] == "nosniff"
 
 
-async def test_output_that_is_no_text_is_passed_as_it_is(pair: Pair) -> None:
+async def test_binary_output_is_returned_unchanged(pair: Pair) -> None:
     output = bytes(range(256)) * 256
     run_id = await run_on_n2(pair, output)
     assert await (await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")).read() == output
 
 
 @pytest.mark.parametrize("asked", ["n1", "n2"])
-async def test_an_attempt_without_output_has_an_empty_log(pair: Pair, asked: str) -> None:
+async def test_attempt_without_output_has_an_empty_log(pair: Pair, asked: str) -> None:
     run_id = await run_on_n2(pair)
     for query in ("", "?attempt=1"):
         answer = await pair.clients[asked].get(f"/v1/runs/{run_id}/log{query}")
@@ -49,7 +49,7 @@ async def test_an_attempt_without_output_has_an_empty_log(pair: Pair, asked: str
 
 
 @pytest.mark.parametrize("asked", ["n1", "n2"])
-async def test_only_what_never_was_is_not_found(pair: Pair, asked: str) -> None:
+async def test_log_of_an_unknown_attempt_or_run_returns_404(pair: Pair, asked: str) -> None:
     run_id = await run_on_n2(pair)
     for path in (f"/v1/runs/{run_id}/log?attempt=9", "/v1/runs/0193f2c00000-01JDAAAAAAAAAAAAAAAAAAAAAA/log"):
         answer = await pair.clients[asked].get(path)
@@ -57,14 +57,14 @@ async def test_only_what_never_was_is_not_found(pair: Pair, asked: str) -> None:
         assert "attempt 9" in (await answer.json())["detail"] or "run" in (await answer.json())["detail"]
 
 
-async def test_the_log_of_an_attempt_under_way_is_asked_of_its_node(pair: Pair) -> None:
+async def test_log_of_a_running_attempt_is_fetched_from_its_node(pair: Pair) -> None:
     run_id = await pair.queued_run()
     pair.n2.start(run_id)
     answer = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log?attempt=1")
     assert (answer.status, await answer.read()) == (200, b"")
 
 
-async def test_two_nodes_that_point_at_each_other_do_not_loop(pair: Pair) -> None:
+async def test_forwarding_does_not_loop(pair: Pair) -> None:
     run_id = await run_on_n2(pair)
     # n2 believes that n1 has it, as after a botched restore.
     pair.n2.intercept("run_log", AsyncMock(side_effect=LogElsewhere("The log is on n1.", node="n1")))
@@ -72,7 +72,7 @@ async def test_two_nodes_that_point_at_each_other_do_not_loop(pair: Pair) -> Non
     assert answer.status == 404
 
 
-async def test_a_node_that_has_gone_is_named(pair: Pair) -> None:
+async def test_error_names_a_node_whose_session_expired(pair: Pair) -> None:
     run_id = await run_on_n2(pair)
     pair.n2.expire_session()
     answer = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
@@ -80,7 +80,7 @@ async def test_a_node_that_has_gone_is_named(pair: Pair) -> None:
     assert "n2" in (await answer.json())["detail"]
 
 
-async def test_a_node_that_does_not_answer_is_named(pair: Pair) -> None:
+async def test_error_names_an_unreachable_node(pair: Pair) -> None:
     run_id = await run_on_n2(pair)
     with socket.create_server(("127.0.0.1", 0)) as closed:
         pair.n2.open_session(f"127.0.0.1:{closed.getsockname()[1]}")
@@ -89,7 +89,7 @@ async def test_a_node_that_does_not_answer_is_named(pair: Pair) -> None:
     assert "n2" in (await answer.json())["detail"]
 
 
-async def test_an_endless_answer_of_a_node_is_cut_off(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_oversized_response_from_a_peer_returns_502(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("httpapi.web.forwarding.PEER_BYTES_MAX", 1000)
     run_id = await run_on_n2(pair)
     app = web.Application()
@@ -105,7 +105,7 @@ async def test_an_endless_answer_of_a_node_is_cut_off(pair: Pair, monkeypatch: p
 
 
 @pytest.mark.parametrize("asked", ["n1", "n2"])
-async def test_a_tenant_loads_only_its_share_of_logs_at_once(
+async def test_concurrent_log_reads_are_limited_to_the_tenants_share(
     pair: Pair, asked: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(shared_limit, "QUEUE_TIMEOUT_S", 0.01)

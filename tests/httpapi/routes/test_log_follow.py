@@ -1,4 +1,4 @@
-"""Following the log of a run: live, through retries and nodes, with readers that come back or never read (M4, M20)."""
+"""Following a run's log across retries and nodes, with readers that reconnect or stall."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def names_of(events: list[Event]) -> list[str]:
 
 
 @pytest.mark.parametrize("asked", ["n1", "n2"])
-async def test_any_node_follows_from_the_beginning_then_live_until_the_end(pair: Pair, asked: str) -> None:
+async def test_any_node_streams_the_log_from_the_start_to_the_end(pair: Pair, asked: str) -> None:
     run_id = await pair.queued_run()
     live = pair.n2.start(run_id, "grüße\n".encode())
     reader = await follow(pair.clients[asked], run_id)
@@ -82,14 +82,14 @@ async def test_any_node_follows_from_the_beginning_then_live_until_the_end(pair:
 
 
 @pytest.mark.parametrize("asked", ["n1", "n2"])
-async def test_the_log_of_a_run_that_is_over_is_told_at_once(pair: Pair, asked: str) -> None:
+async def test_log_of_a_finished_run_is_sent_at_once(pair: Pair, asked: str) -> None:
     run_id = pair.n2.finish(await pair.queued_run(), b"\xff\x00 done")
     told = await (await follow(pair.clients[asked], run_id)).until("end")
     assert names_of(told) == ["attempt", "log", "end"]
     assert told[1].data["base64"] == "/wAgZG9uZQ=="
 
 
-async def test_a_run_that_has_not_begun_is_waited_for_with_heartbeats(backend: Backend, api: TestClient) -> None:
+async def test_heartbeats_are_sent_until_the_run_starts(backend: Backend, api: TestClient) -> None:
     run_id = await queued(backend)
     answer = await api.get(f"/v1/runs/{run_id}/log?follow=1")
     async with asyncio.timeout(WAIT_S):
@@ -99,7 +99,7 @@ async def test_a_run_that_has_not_begun_is_waited_for_with_heartbeats(backend: B
     assert (names_of(told), text_of(told)) == (["attempt", "log", "end"], "hello")
 
 
-async def test_following_a_run_goes_on_through_its_retries(backend: Backend, api: TestClient) -> None:
+async def test_following_a_run_continues_through_retries(backend: Backend, api: TestClient) -> None:
     run_id = await queued(backend)
     backend.start(run_id).write(b"first")
     reader = await follow(api, run_id)
@@ -111,7 +111,7 @@ async def test_following_a_run_goes_on_through_its_retries(backend: Backend, api
     assert text_of(told) == "second"
 
 
-async def test_following_an_attempt_ends_with_it(backend: Backend, api: TestClient) -> None:
+async def test_following_one_attempt_ends_with_that_attempt(backend: Backend, api: TestClient) -> None:
     run_id = await queued(backend)
     backend.finish(run_id, b"first", outcome="failed")
     told = await (await follow(api, run_id, "&attempt=1")).until("end")
@@ -119,7 +119,7 @@ async def test_following_an_attempt_ends_with_it(backend: Backend, api: TestClie
     assert told[-1].data == {"state": "retrying", "attempt": 1, "outcome": "failed", "reason": None}
 
 
-async def test_a_skipped_run_has_an_end_and_no_output(backend: Backend, api: TestClient) -> None:
+async def test_skipped_run_sends_only_the_end_event(backend: Backend, api: TestClient) -> None:
     run_id = await queued(backend)
     backend.skip(run_id, "overlap")
     told = await (await follow(api, run_id)).until("end")
@@ -127,7 +127,7 @@ async def test_a_skipped_run_has_an_end_and_no_output(backend: Backend, api: Tes
 
 
 @pytest.mark.parametrize(("query", "position"), [("", "1:3"), ("&attempt=1", "3"), ("&attempt=1", "1:3")])
-async def test_a_reader_that_was_cut_off_goes_on_where_it_was(
+async def test_log_stream_resumes_from_the_last_event_id(
     backend: Backend, api: TestClient, query: str, position: str
 ) -> None:
     run_id = await queued(backend)
@@ -137,7 +137,7 @@ async def test_a_reader_that_was_cut_off_goes_on_where_it_was(
 
 
 @pytest.mark.parametrize("offset", [6, 7, 10**14])
-async def test_beyond_the_end_there_is_nothing_but_the_end(backend: Backend, api: TestClient, offset: int) -> None:
+async def test_offset_past_the_end_sends_only_the_end_event(backend: Backend, api: TestClient, offset: int) -> None:
     run_id = await queued(backend)
     backend.finish(run_id, b"abcdef")
     reader = await follow(api, run_id, **{"Last-Event-ID": f"1:{offset}"})
@@ -159,7 +159,7 @@ async def test_beyond_the_end_there_is_nothing_but_the_end(backend: Backend, api
     ],
 )
 @pytest.mark.usefixtures("late_headers")
-async def test_what_cannot_be_followed_is_refused_before_anything_is_told(
+async def test_invalid_follow_request_is_rejected_before_streaming(
     backend: Backend, api: TestClient, query: str, headers: dict[str, str], status: int
 ) -> None:
     run_id = await queued(backend)
@@ -169,13 +169,13 @@ async def test_what_cannot_be_followed_is_refused_before_anything_is_told(
 
 @pytest.mark.parametrize("run_id", ["0193f2c00000-01JDAAAAAAAAAAAAAAAAAAAAAA", "..%2F..%2Fetc%2Fpasswd"])
 @pytest.mark.usefixtures("late_headers")
-async def test_what_is_no_run_is_not_found(api: TestClient, run_id: str) -> None:
+async def test_following_an_unknown_run_returns_404(api: TestClient, run_id: str) -> None:
     answer = await api.get(f"/v1/runs/{run_id}/log?follow=1")
     assert (answer.status, answer.content_type) == (404, "application/problem+json")
 
 
 @pytest.mark.usefixtures("late_headers")
-async def test_a_node_that_has_gone_is_named(pair: Pair) -> None:
+async def test_follow_error_names_a_node_whose_session_expired(pair: Pair) -> None:
     run_id = pair.n2.finish(await pair.queued_run())
     pair.n2.expire_session()
     answer = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log?follow=1")
@@ -184,7 +184,7 @@ async def test_a_node_that_has_gone_is_named(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize("query", ["", "&attempt=1"])
-async def test_what_a_node_had_that_has_gone_is_told_by_the_log_store(pair: Pair, query: str) -> None:
+async def test_log_of_a_lost_node_is_read_from_the_log_store(pair: Pair, query: str) -> None:
     run_id = pair.n2.finish(await pair.queued_run(), b"stored")
     await pair.n2.archive_logs()
     pair.n2.expire_session()
@@ -194,7 +194,7 @@ async def test_what_a_node_had_that_has_gone_is_told_by_the_log_store(pair: Pair
     assert (answer.status, await answer.read()) == (200, b"stored")
 
 
-async def test_a_node_that_dies_while_it_is_followed_is_told_and_the_next_attempt_is_followed_elsewhere(
+async def test_node_failure_sends_a_notice_and_the_next_attempt_is_followed(
     pair: Pair,
 ) -> None:
     run_id = await pair.queued_run()
@@ -209,7 +209,7 @@ async def test_a_node_that_dies_while_it_is_followed_is_told_and_the_next_attemp
     assert (text_of(told), told[-1].data["attempt"]) == ("after", 2)
 
 
-async def test_a_reader_that_does_not_read_costs_no_memory_and_is_cut_off(
+async def test_stalled_reader_is_disconnected_without_buffering(
     backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(respond, "WRITE_S", 0.1)
@@ -240,7 +240,7 @@ def one_stream(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("one_stream")
-async def test_there_are_no_more_streams_than_a_node_can_bear(backend: Backend, api: TestClient) -> None:
+async def test_number_of_streams_is_limited(backend: Backend, api: TestClient) -> None:
     run_id = await queued(backend)
     first = await api.get(f"/v1/runs/{run_id}/log?follow=1")
     assert (await api.get(f"/v1/runs/{run_id}/log?follow=1")).status == 429
@@ -251,7 +251,7 @@ async def test_there_are_no_more_streams_than_a_node_can_bear(backend: Backend, 
     again.close()
 
 
-async def test_the_client_takes_a_broken_stream_up_again_at_another_node(pair: Pair) -> None:
+async def test_client_resumes_a_broken_stream_on_another_node(pair: Pair) -> None:
     run_id = await pair.queued_run()
     pair.n2.start(run_id, b"one ")
     urls = ",".join(str(pair.clients[node].make_url("")) for node in ("n1", "n2"))
@@ -266,7 +266,7 @@ async def test_the_client_takes_a_broken_stream_up_again_at_another_node(pair: P
 
 
 @pytest.mark.usefixtures("late_headers")
-async def test_the_client_says_what_was_refused(pair: Pair) -> None:
+async def test_client_raises_when_following_an_unknown_run(pair: Pair) -> None:
     async with Client(str(pair.clients["n1"].make_url(""))) as client:
         with pytest.raises(Refused) as refused:
             await anext(client.follow_log("0193f2c00000-01JDAAAAAAAAAAAAAAAAAAAAAA"))

@@ -1,4 +1,4 @@
-"""Dead runs over HTTP: listed over all jobs, and tried anew one by one or in bulk (M18)."""
+"""Listing dead runs and redriving them, one at a time or in bulk."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ async def test_dead_runs_are_listed_newest_first_by_team_or_job(backend: Backend
     ("query", "field"),
     [("", "state"), ("state=queued", "state"), ("state=dead,queued", "state"), ("state=dead&team=a&job_id=b", "team")],
 )
-async def test_other_lists_are_refused(api: TestClient, query: str, field: str) -> None:
+async def test_listing_runs_of_all_jobs_requires_state_dead(api: TestClient, query: str, field: str) -> None:
     answer = await api.get(f"/v1/runs?{query}")
     assert (answer.status, (await answer.json())["errors"][0]["path"]) == (400, field)
 
 
-async def test_a_dead_run_is_redriven_and_no_other(backend: Backend, api: TestClient) -> None:
+async def test_only_a_dead_run_can_be_redriven(backend: Backend, api: TestClient) -> None:
     [run_id] = await dead_runs(backend, 1)
     answer = await api.post(f"/v1/runs/{run_id}:redrive", headers={"Idempotency-Key": "k"})
     body = await answer.json()
@@ -53,7 +53,7 @@ async def test_a_dead_run_is_redriven_and_no_other(backend: Backend, api: TestCl
     assert await listed(api) == []
 
 
-async def test_all_of_a_team_or_a_job_are_redriven(backend: Backend, api: TestClient) -> None:
+async def test_bulk_redrive_by_team_or_job(backend: Backend, api: TestClient) -> None:
     await dead_runs(backend, 3)
     [other] = await dead_runs(backend, 1, team="billing")
     answer = await api.post("/v1/runs:redrive", json={"team": "default"})
@@ -63,7 +63,7 @@ async def test_all_of_a_team_or_a_job_are_redriven(backend: Backend, api: TestCl
     assert (await answer.json())["redriven"] == 1
 
 
-async def test_a_cursor_goes_on_behind_what_was_looked_at(
+async def test_bulk_redrive_continues_from_its_cursor(
     backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.service.runs.REDRIVE_MAX", 2)
@@ -80,9 +80,9 @@ async def test_a_cursor_goes_on_behind_what_was_looked_at(
 
 
 @pytest.mark.parametrize("body", [{}, {"team": "a", "job_id": "b"}, {"all": True}])
-async def test_whose_they_are_has_to_be_said(api: TestClient, body: Any) -> None:
+async def test_bulk_redrive_requires_either_team_or_job(api: TestClient, body: Any) -> None:
     assert (await api.post("/v1/runs:redrive", json=body)).status == 422
 
 
-async def test_an_unknown_run_is_not_found(api: TestClient) -> None:
+async def test_redriving_an_unknown_run_returns_404(api: TestClient) -> None:
     assert (await api.post("/v1/runs/0193f2000000-01JD0000000000000000000000:redrive")).status == 404

@@ -1,4 +1,4 @@
-"""Runs over HTTP: the history of a job, single runs, and where a read stood."""
+"""Reading runs and job history, and the consistency headers of reads."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ async def items(api: TestClient, path: str, **query: str) -> list[dict[str, Any]
     return found
 
 
-async def test_a_run_has_exactly_the_fields_of_the_example(backend: Backend, api: TestClient) -> None:
+async def test_run_response_has_the_documented_fields(backend: Backend, api: TestClient) -> None:
     job_id = await beat(api)
     run_id = backend.finish(backend.fire(job_id))
     answer = await api.get(f"/v1/runs/{run_id}")
@@ -62,7 +62,7 @@ async def test_a_run_has_exactly_the_fields_of_the_example(backend: Backend, api
     ]
 
 
-async def test_what_only_some_runs_have_follows_the_example(backend: Backend, api: TestClient) -> None:
+async def test_retrying_run_shows_its_retry_time_and_lost_attempt(backend: Backend, api: TestClient) -> None:
     run_id = backend.fire(await beat(api))
     peer = backend.add_peer("n2")
     peer.start(run_id)
@@ -75,7 +75,7 @@ async def test_what_only_some_runs_have_follows_the_example(backend: Backend, ap
     assert "n2" in lost["detail"]
 
 
-async def test_a_range_of_skipped_ticks_is_one_run(backend: Backend, api: TestClient) -> None:
+async def test_range_of_skipped_ticks_is_one_run(backend: Backend, api: TestClient) -> None:
     job_id = await beat(api)
     backend.misfire(job_id, 12)
     body = (await items(api, f"/v1/jobs/{job_id}/runs"))[0]
@@ -83,15 +83,15 @@ async def test_a_range_of_skipped_ticks_is_one_run(backend: Backend, api: TestCl
     assert (body["until_at"], body["count"]) == ("2026-11-30T01:01:00.000Z", 12)
 
 
-async def test_an_unknown_run_is_not_found(api: TestClient) -> None:
+async def test_unknown_run_returns_404(api: TestClient) -> None:
     for run_id in ("0193f2000000-01JD0000000000000000000000", "x" * 300, "a%2Fb", "%00"):
         for path in ("", "/log"):
             answer = await api.get(f"/v1/runs/{run_id}{path}")
             assert (answer.status, answer.content_type) == (404, "application/problem+json")
 
 
-async def test_runs_are_listed_newest_first_page_by_page(backend: Backend, api: TestClient) -> None:
-    """(dkron#547)"""
+async def test_runs_are_paginated_newest_first(backend: Backend, api: TestClient) -> None:
+    """New runs must not shift later pages (dkron#547)."""
     job_id = await beat(api)
     for _ in range(5):
         backend.fire(job_id)
@@ -102,8 +102,7 @@ async def test_runs_are_listed_newest_first_page_by_page(backend: Backend, api: 
     assert due == ["25", "20", "15", "10", "05"]
 
 
-async def test_a_page_past_the_end_is_empty(backend: Backend, api: TestClient) -> None:
-    """(a page past the end is no 500)"""
+async def test_page_past_the_end_is_empty(backend: Backend, api: TestClient) -> None:
     job_id = await beat(api)
     fired = [backend.fire(job_id) for _ in range(3)]
     page = await (await api.get(f"/v1/jobs/{job_id}/runs?limit=2&state=queued")).json()
@@ -133,7 +132,7 @@ async def test_runs_are_filtered_by_state(backend: Backend, api: TestClient) -> 
         ("from=1960-01-01T00:00:00Z&to=1961-01-01T00:00:00Z", []),
     ],
 )
-async def test_from_is_inclusive_and_to_is_not(
+async def test_from_is_inclusive_and_to_is_exclusive(
     backend: Backend, api: TestClient, query: str, seconds: list[str]
 ) -> None:
     job_id = await beat(api)
@@ -143,13 +142,13 @@ async def test_from_is_inclusive_and_to_is_not(
     assert [run["due_at"][17:19] for run in (await answer.json())["items"]] == seconds
 
 
-async def test_manual_runs_are_part_of_the_history(api: TestClient) -> None:
+async def test_history_includes_manual_runs(api: TestClient) -> None:
     job_id = await beat(api)
     made = await (await api.post(f"/v1/jobs/{job_id}:run")).json()
     assert [run["run_id"] for run in await items(api, f"/v1/jobs/{job_id}/runs")] == [made["run_id"]]
 
 
-async def test_the_history_of_a_deleted_job_stays(api: TestClient) -> None:
+async def test_history_of_a_deleted_job_stays_readable(api: TestClient) -> None:
     job_id = await beat(api)
     made = await (await api.post(f"/v1/jobs/{job_id}:run")).json()
     await api.delete(f"/v1/jobs/{job_id}")
@@ -157,7 +156,7 @@ async def test_the_history_of_a_deleted_job_stays(api: TestClient) -> None:
     assert (await api.get(f"/v1/runs/{made['run_id']}")).status == 200
 
 
-async def test_reads_say_where_they_stood(api: TestClient) -> None:
+async def test_reads_report_their_applied_index_and_staleness(api: TestClient) -> None:
     job_id = await beat(api)
     run_id = (await (await api.post(f"/v1/jobs/{job_id}:run")).json())["run_id"]
     for path in ("/v1/jobs", f"/v1/jobs/{job_id}", f"/v1/jobs/{job_id}/runs", f"/v1/runs/{run_id}"):
@@ -169,7 +168,7 @@ async def test_reads_say_where_they_stood(api: TestClient) -> None:
         assert await local.json() == await linearizable.json()
 
 
-async def test_a_local_read_says_how_stale_it_may_be(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_local_read_reports_its_maximum_staleness(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(QuorumProbe, "stale_s", 0.25)
     answer = await api.get("/v1/jobs?consistency=local")
     assert answer.headers["Horae-Stale-Seconds"] == "0.250"

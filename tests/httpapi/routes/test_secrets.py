@@ -1,4 +1,4 @@
-"""A target's signing secret goes in and never comes out again."""
+"""Signing secrets are write-only: responses show a mask instead."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def draft(**target: Any) -> dict[str, Any]:
     return {"name": "a", "schedule": "@every 5s", "target": TARGET | target}
 
 
-async def test_no_answer_shows_it(api: TestClient) -> None:
+async def test_no_response_contains_the_signing_secret(api: TestClient) -> None:
     created = await api.post("/v1/jobs", json=draft())
     assert created.status == 201, await created.text()
     job_id = (await created.json())["job_id"]
@@ -33,12 +33,12 @@ async def test_no_answer_shows_it(api: TestClient) -> None:
     assert SECRET not in await again.text()
 
 
-async def test_a_target_without_one_says_so(api: TestClient) -> None:
+async def test_missing_signing_secret_is_null(api: TestClient) -> None:
     job_id = (await (await api.post("/v1/jobs", json=draft(signing_secret=None))).json())["job_id"]
     assert (await (await api.get(f"/v1/jobs/{job_id}")).json())["target"]["signing_secret"] is None
 
 
-async def test_a_patch_of_something_else_keeps_it(backend: Backend, api: TestClient) -> None:
+async def test_patching_other_fields_keeps_the_signing_secret(backend: Backend, api: TestClient) -> None:
     job_id = (await (await api.post("/v1/jobs", json=draft())).json())["job_id"]
     for patch in ({"priority": 9}, {"target": {"url": "https://b.example"}}):
         changed = await api.patch(f"/v1/jobs/{job_id}", json=patch)
@@ -51,7 +51,7 @@ async def test_a_patch_of_something_else_keeps_it(backend: Backend, api: TestCli
 
 
 @pytest.mark.parametrize("secret", ["whsec_!s3cret", "s3cret", 7, ["s3cret"], "whsec_********"])
-async def test_no_refusal_repeats_it(api: TestClient, secret: Any) -> None:
+async def test_validation_errors_do_not_echo_the_signing_secret(api: TestClient, secret: Any) -> None:
     answer = await api.post("/v1/jobs", json=draft(signing_secret=secret))
     assert answer.status == 422
     assert (await answer.json())["errors"][0]["path"] == "target.signing_secret"
@@ -61,7 +61,7 @@ async def test_no_refusal_repeats_it(api: TestClient, secret: Any) -> None:
 NOTIFY = {"url": "https://a.example/alerts", "signing_secret": SECRET}
 
 
-async def test_the_secret_of_what_is_told_never_comes_out_again_either(backend: Backend, api: TestClient) -> None:
+async def test_notify_signing_secret_is_masked_and_kept(backend: Backend, api: TestClient) -> None:
     created = await api.post("/v1/jobs", json=draft() | {"notify": NOTIFY})
     assert created.status == 201, await created.text()
     job_id = (await created.json())["job_id"]
@@ -73,8 +73,8 @@ async def test_the_secret_of_what_is_told_never_comes_out_again_either(backend: 
     assert notify is not None and (notify.signing_secret, notify.threshold) == (SECRET, 2)
 
 
-async def test_a_teams_settings_are_written_back_with_the_mask_of_the_secret(api: TestClient) -> None:
-    """They are written whole, so whoever changes one of them sends what was shown of the others."""
+async def test_team_settings_can_be_put_back_with_the_masked_secret(api: TestClient) -> None:
+    """A PUT replaces all settings, so a client that changes one sends the others as it read them."""
     masked = {"notify": NOTIFY | {"signing_secret": "whsec_********"}}
     refused = await api.put("/v1/teams/red", json=masked)
     assert (refused.status, (await refused.json())["errors"][0]["path"]) == (422, "notify.signing_secret")

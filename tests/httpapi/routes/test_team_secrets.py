@@ -1,4 +1,4 @@
-"""/v1/secrets, on the in-memory scheduler and on the real one."""
+"""The secret endpoints."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ async def put(api: TestClient, name: str = "key", *, match: str | None = None, *
     return await api.put(f"/v1/secrets/{name}", json={"value": VALUE} | body, headers=headers)
 
 
-async def test_a_secret_is_set_shown_and_deleted_and_no_answer_holds_its_value(api: TestClient) -> None:
+async def test_secret_is_set_read_and_deleted_without_exposing_its_value(api: TestClient) -> None:
     answers = [await put(api), await put(api, value=f"{VALUE}!", team="default")]
     assert [(answer.status, answer.headers["ETag"]) for answer in answers] == [(200, '"1"'), (200, '"2"')]
     answers += [await api.get("/v1/secrets/key"), await api.get("/v1/secrets"), await api.get("/v1/secrets?team=red")]
@@ -32,7 +32,7 @@ async def test_a_secret_is_set_shown_and_deleted_and_no_answer_holds_its_value(a
     assert not [text for text in [await answer.text() for answer in (*answers, *gone)] if "hunter2" in text]
 
 
-async def test_teams_have_secrets_of_their_own(api: TestClient) -> None:
+async def test_secrets_are_scoped_to_their_team(api: TestClient) -> None:
     assert (await put(api, team="red")).status == 200
     assert (await api.get("/v1/secrets/key")).status == 404
     assert (await (await api.get("/v1/secrets/key?team=red")).json())["team"] == "red"
@@ -40,14 +40,14 @@ async def test_teams_have_secrets_of_their_own(api: TestClient) -> None:
     assert (await api.delete("/v1/secrets/key?team=red")).status == 204
 
 
-async def test_changes_are_compared_and_set(api: TestClient) -> None:
+async def test_secret_changes_honour_if_match(api: TestClient) -> None:
     statuses = [(await put(api, match=match)).status for match in ("1", "0", "0", "1", "1")]
     assert statuses == [412, 200, 412, 200, 412]
     assert (await api.delete("/v1/secrets/key", headers={"If-Match": '"1"'})).status == 412
     assert (await api.delete("/v1/secrets/key", headers={"If-Match": '"2"'})).status == 204
 
 
-async def test_they_are_listed_page_after_page_by_team_and_name(api: TestClient) -> None:
+async def test_secrets_are_paginated_by_team_and_name(api: TestClient) -> None:
     for team, name in itertools.product(("red", "blue"), ("b", "a")):
         await put(api, name, team=team)
 
@@ -79,7 +79,7 @@ async def test_they_are_listed_page_after_page_by_team_and_name(api: TestClient)
         ("key", {"valeu": "hunter2"}, "valeu"),
     ],
 )
-async def test_what_is_wrong_is_named_and_no_refusal_repeats_the_value(
+async def test_invalid_secret_names_the_field_without_echoing_the_value(
     api: TestClient, name: str, body: dict[str, Any], path: str
 ) -> None:
     answer = await put(api, name, **body)
@@ -88,18 +88,18 @@ async def test_what_is_wrong_is_named_and_no_refusal_repeats_the_value(
     assert "hunter2" not in await answer.text()
 
 
-async def test_the_longest_value_is_kept(api: TestClient) -> None:
+async def test_name_and_value_of_maximum_length_are_accepted(api: TestClient) -> None:
     assert (await put(api, "x" * 63, value="\u00e9" * 8192)).status == 200
 
 
-async def test_a_name_that_no_secret_can_have_is_not_found(api: TestClient) -> None:
+async def test_invalid_secret_name_returns_404(api: TestClient) -> None:
     for name in ("x" * 300, "Key"):
         statuses = [(await api.request(method, f"/v1/secrets/{name}")).status for method in ("GET", "DELETE")]
         assert statuses == [404, 404]
 
 
-async def test_a_signing_secret_that_refers_to_one_is_shown(api: TestClient) -> None:
-    """So what was read can be written back; one that stands there itself is masked (test_secrets.py)."""
+async def test_signing_secret_that_is_a_reference_is_not_masked(api: TestClient) -> None:
+    """A reference reveals nothing, and showing it lets a client write back what it read."""
     target = {"type": "http", "url": "https://a.example", "signing_secret": "${secret:key}"}
     draft = {"name": "a", "schedule": "@every 5s", "target": target}
     created = await api.post("/v1/jobs", json=draft)
@@ -111,7 +111,7 @@ async def test_a_signing_secret_that_refers_to_one_is_shown(api: TestClient) -> 
     assert (await patched.json())["target"] == shown["target"] | {"url": "https://b.example/${secret:key}"}
 
 
-async def test_a_misspelt_reference_is_refused_where_it_stands(api: TestClient) -> None:
+async def test_malformed_reference_names_its_field(api: TestClient) -> None:
     target = {"type": "http", "url": "https://a.example", "headers": {"X-Key": "${secrets:key}"}}
     answer = await api.post("/v1/jobs", json={"name": "a", "schedule": "@every 5s", "target": target})
     assert answer.status == 422

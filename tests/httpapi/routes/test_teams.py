@@ -1,4 +1,4 @@
-"""Teams over HTTP: settings with a version, and a limit on jobs."""
+"""The team endpoints: versioned settings and the job limit."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ async def put(api: TestClient, settings: Any, *, team: str = "billing", **header
     return await api.put(f"/v1/teams/{team}", json=settings, headers=headers)
 
 
-async def test_settings_are_put_and_shown(api: TestClient) -> None:
+async def test_team_settings_are_stored_and_returned(api: TestClient) -> None:
     answer = await put(api, {"max_concurrent": 10, "weight": 3, "max_jobs": 500})
     assert answer.status == 200, await answer.text()
     body = await answer.json()
@@ -44,13 +44,13 @@ async def test_settings_are_put_and_shown(api: TestClient) -> None:
     assert "Horae-Applied-Index" in shown.headers
 
 
-async def test_what_is_left_out_goes_back_to_its_default(api: TestClient) -> None:
+async def test_omitted_settings_are_reset_to_their_defaults(api: TestClient) -> None:
     await put(api, {"max_concurrent": 10, "weight": 3})
     body = await (await put(api, {"weight": 5})).json()
     assert (body["max_concurrent"], body["weight"], body["version"]) == (None, 5, 2)
 
 
-async def test_if_match_makes_changes_compare_and_sets(api: TestClient) -> None:
+async def test_team_changes_honour_if_match(api: TestClient) -> None:
     assert (await put(api, {}, **{"If-Match": '"1"'})).status == 412
     assert (await put(api, {}, **{"If-Match": '"0"'})).status == 200
     assert (await put(api, {}, **{"If-Match": '"0"'})).status == 412
@@ -59,14 +59,14 @@ async def test_if_match_makes_changes_compare_and_sets(api: TestClient) -> None:
     assert (await api.delete("/v1/teams/billing")).status == 404
 
 
-async def test_a_team_with_jobs_alone_has_the_defaults(api: TestClient) -> None:
+async def test_team_with_jobs_but_no_settings_has_the_defaults(api: TestClient) -> None:
     assert (await api.get("/v1/teams/billing")).status == 404
     assert (await api.post("/v1/jobs", json=NOOP)).status == 201
     body = await (await api.get("/v1/teams/billing")).json()
     assert (body["jobs"], body["version"], body["weight"], body["updated_at"]) == (1, 0, 1, None)
 
 
-async def test_teams_are_listed_page_after_page(api: TestClient) -> None:
+async def test_teams_are_paginated(api: TestClient) -> None:
     await api.post("/v1/jobs", json=NOOP)
     for team in ("analytics", "zoo"):
         await put(api, {}, team=team)
@@ -78,8 +78,7 @@ async def test_teams_are_listed_page_after_page(api: TestClient) -> None:
     assert (await api.get("/v1/teams?team=a")).status == 400
 
 
-async def test_max_jobs_refuses_a_create_and_names_the_limit(api: TestClient) -> None:
-    """(M9) A repeat of a create that was accepted is still answered."""
+async def test_max_jobs_rejects_new_jobs_but_not_idempotent_repeats(api: TestClient) -> None:
     await put(api, {"max_jobs": 1})
     assert (await api.post("/v1/jobs", json=NOOP | {"idempotency_key": "k"})).status == 201
     refused = await api.post("/v1/jobs", json=NOOP | {"name": "second"})
@@ -105,19 +104,19 @@ async def test_max_jobs_refuses_a_create_and_names_the_limit(api: TestClient) ->
         ({"notify": {"urls": "http://a"}}, "notify.urls"),
     ],
 )
-async def test_a_field_that_cannot_be_accepted_is_named(api: TestClient, settings: Any, path: str) -> None:
+async def test_invalid_setting_names_the_field(api: TestClient, settings: Any, path: str) -> None:
     answer = await put(api, settings)
     assert (answer.status, (await answer.json())["errors"][0]["path"]) == (422, path)
 
 
-async def test_what_jobs_do_that_say_nothing_themselves_is_kept_with_the_team(api: TestClient) -> None:
+async def test_team_stores_defaults_for_its_jobs(api: TestClient) -> None:
     settings = {"notify": {"url": "https://alerts.example/"}, "keep_runs": 100, "keep_days": 30}
     body = await (await put(api, settings)).json()
     assert body["notify"]["on"] == ["dead", "recovered"]
     assert (body["keep_runs"], body["keep_days"]) == (100, 30)
 
 
-async def test_a_name_that_no_team_can_have(api: TestClient) -> None:
+async def test_invalid_team_name_is_rejected(api: TestClient) -> None:
     answer = await put(api, {}, team="-red")
     assert (answer.status, (await answer.json())["errors"][0]["path"]) == (422, "team")
     for path in ("/v1/teams/%20", f"/v1/teams/{'x' * 300}"):
@@ -125,7 +124,7 @@ async def test_a_name_that_no_team_can_have(api: TestClient) -> None:
         assert (await api.delete(path)).status == 404
 
 
-async def test_the_client(api: TestClient) -> None:
+async def test_client_manages_teams(api: TestClient) -> None:
     async with Client(str(api.make_url("/"))) as client:
         assert (await client.put_team("red", {"weight": 2}, version=0))["version"] == 1
         await client.put_team("blue", {})

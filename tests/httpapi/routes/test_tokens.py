@@ -1,4 +1,4 @@
-"""/v1/tokens, on the in-memory scheduler and on the real one."""
+"""The API token endpoints."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ async def create(api: TestClient, name: str = "ci", **fields: object) -> tuple[i
     return answer.status, await answer.json()
 
 
-async def test_the_text_is_shown_once_and_only_then(api: TestClient) -> None:
+async def test_token_text_is_returned_only_on_creation(api: TestClient) -> None:
     status, made = await create(api, role="editor", team="billing")
     assert status == 201
     text = str(made.pop("token"))
@@ -20,20 +20,20 @@ async def test_the_text_is_shown_once_and_only_then(api: TestClient) -> None:
     assert text.removeprefix(f"hor_{made['token_id']}_") not in await listing.text()
 
 
-async def test_a_name_is_taken_once(api: TestClient) -> None:
+async def test_token_names_are_unique(api: TestClient) -> None:
     assert (await create(api))[0] == 201
     status, problem = await create(api)
     assert (status, problem["errors"]) == (409, [{"path": "name", "message": "another token has this name"}])
 
 
-async def test_a_revoked_token_is_gone(api: TestClient) -> None:
+async def test_revoked_token_is_no_longer_listed(api: TestClient) -> None:
     _, made = await create(api)
     path = f"/v1/tokens/{made['token_id']}"
     assert [(await api.delete(path)).status for _ in range(2)] == [204, 404]
     assert (await (await api.get("/v1/tokens")).json())["items"] == []
 
 
-async def test_tokens_are_listed_page_after_page_and_by_team(api: TestClient) -> None:
+async def test_tokens_are_paginated_and_filtered_by_team(api: TestClient) -> None:
     for name, team in (("a", "red"), ("b", None), ("c", "red")):
         await create(api, name, team=team)
     names, query = [], "limit=1&team=red"
@@ -46,7 +46,7 @@ async def test_tokens_are_listed_page_after_page_and_by_team(api: TestClient) ->
     assert names == ["a", "c"]
 
 
-async def test_a_role_that_is_none_is_refused(api: TestClient) -> None:
+async def test_unknown_role_is_rejected(api: TestClient) -> None:
     status, problem = await create(api, role="root")
     assert status == 422
     assert problem["errors"][0]["path"] == "role"  # type: ignore[index]

@@ -1,4 +1,4 @@
-"""The leadership is handed over by the node that has it, whichever node was asked."""
+"""Leadership transfer, which any node forwards to the leader."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from tests.support.httpapi.fixtures import Pair
 
 @pytest.mark.parametrize("asked", ["n1", "n2"])
 @pytest.mark.parametrize("body", [None, {}, {"to": "n2"}])
-async def test_any_node_passes_the_wish_on_to_the_leader(pair: Pair, asked: str, body: object) -> None:
+async def test_transfer_is_forwarded_to_the_leader(pair: Pair, asked: str, body: object) -> None:
     answer = await pair.clients[asked].post("/v1/cluster:transfer", json=body)
     assert (answer.status, await answer.json()) == (200, {"leader": "n2"})
     assert pair.n1.log.leader == "n2"
 
 
-async def test_a_wish_that_was_passed_on_once_goes_no_further(pair: Pair) -> None:
-    """Each believes that the other one leads, as for a moment after an election."""
+async def test_transfer_is_forwarded_only_once(pair: Pair) -> None:
+    """Each node takes the other for the leader, as can happen briefly after an election."""
     pair.n1.log.leader = "n2"
     answer = await pair.clients["n1"].post("/v1/cluster:transfer")
     assert (answer.status, (await answer.json())["outcome"]) == (503, "definite")
@@ -26,13 +26,13 @@ async def test_a_wish_that_was_passed_on_once_goes_no_further(pair: Pair) -> Non
     assert direct.status == 503
 
 
-async def test_a_leader_that_has_gone_is_named_and_nothing_happens(pair: Pair) -> None:
+async def test_transfer_fails_definitely_if_the_leaders_session_expired(pair: Pair) -> None:
     pair.n1.expire_session()
     answer = await pair.clients["n2"].post("/v1/cluster:transfer")
     assert (answer.status, (await answer.json())["outcome"]) == (503, "definite")
 
 
-async def test_whoever_is_no_member_cannot_lead(api: TestClient) -> None:
+async def test_transfer_to_a_non_member_is_rejected(api: TestClient) -> None:
     answer = await api.post("/v1/cluster:transfer", json={"to": "n9"})
     assert answer.status == 422
     (error,) = (await answer.json())["errors"]

@@ -1,5 +1,4 @@
-"""/ui: one page at each of its addresses, with all that it asks for, and nothing from elsewhere. (What it does is
-tested in a browser: tests/browser.)"""
+"""Serving the dashboard and its assets. Its behaviour is tested in tests/browser."""
 
 from __future__ import annotations
 
@@ -23,7 +22,7 @@ NOT_ASKED_FOR = ("http://www.w3.org/2000/svg",)
 
 
 class Page(html.parser.HTMLParser):
-    """What the page asks for."""
+    """A parser that collects the resources that a page loads."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -40,7 +39,7 @@ class Page(html.parser.HTMLParser):
 
 
 @pytest.mark.parametrize("path", PAGE_PATHS)
-async def test_each_address_is_the_page(api: TestClient, path: str) -> None:
+async def test_every_dashboard_path_serves_the_page(api: TestClient, path: str) -> None:
     answer = await api.get(path.format(job_id="01JD", run_id="0193f2-01JD"))
     assert (answer.status, answer.content_type) == (200, "text/html")
     policy = answer.headers["Content-Security-Policy"]
@@ -54,7 +53,7 @@ async def test_each_address_is_the_page(api: TestClient, path: str) -> None:
         assert (await api.get(source)).status == 200, source
 
 
-async def test_the_addresses_are_those_that_the_scripts_know() -> None:
+async def test_server_paths_match_the_script_routes() -> None:
     patterns = re.findall(r"\[/\^(.*?)\$/, ", (FOLDER / "routes.js").read_text())
     known = [re.compile(pattern.replace("\\/", "/") + r"\Z") for pattern in patterns]
     examples = [path.format(job_id="01JD", run_id="0193f2-01JD") for path in PAGE_PATHS]
@@ -62,7 +61,7 @@ async def test_the_addresses_are_those_that_the_scripts_know() -> None:
     assert [pattern.pattern for pattern in known if not any(pattern.match(path) for path in examples)] == []
 
 
-async def test_what_a_script_imports_is_there_and_is_no_more_than_needed(api: TestClient) -> None:
+async def test_every_script_import_exists_and_every_script_is_imported(api: TestClient) -> None:
     imported = {"main.js"}
     for script in FOLDER.glob("*.js"):
         for name in re.findall(r'from "\./([a-z_]+\.js)"', script.read_text()):
@@ -73,7 +72,7 @@ async def test_what_a_script_imports_is_there_and_is_no_more_than_needed(api: Te
     assert answer.content_type == "text/javascript"
 
 
-async def test_a_browser_that_has_a_file_is_told_so(api: TestClient) -> None:
+async def test_cached_asset_returns_304(api: TestClient) -> None:
     first = await api.get("/ui/assets/theme.css")
     assert first.headers["Cache-Control"] == "no-cache"
     again = await api.get("/ui/assets/theme.css", headers={"If-None-Match": first.headers["ETag"]})
@@ -83,12 +82,12 @@ async def test_a_browser_that_has_a_file_is_told_so(api: TestClient) -> None:
 @pytest.mark.parametrize(
     "path", ["/ui/nothing", "/ui/assets/nothing.js", "/ui/assets/index.html", "/ui/assets/..%2fapp.py"]
 )
-async def test_what_is_not_there_is_404(api: TestClient, path: str) -> None:
+async def test_unknown_page_or_asset_returns_404(api: TestClient, path: str) -> None:
     answer = await api.get(path)
     assert (answer.status, answer.content_type) == (404, "application/problem+json")
 
 
-def test_no_text_becomes_markup_and_nothing_is_asked_of_another_origin() -> None:
+def test_scripts_use_no_html_injection_and_no_other_origin() -> None:
     for file in FOLDER.iterdir():
         text = file.read_text()
         for harmless in NOT_ASKED_FOR:
@@ -97,14 +96,14 @@ def test_no_text_becomes_markup_and_nothing_is_asked_of_another_origin() -> None
         assert not ELSEWHERE.search(text), file.name
 
 
-def test_the_files_go_with_the_package() -> None:
+def test_assets_are_package_data() -> None:
     settings = tomllib.loads((FOLDER.parent.parent / "pyproject.toml").read_text())
     patterns = settings["tool"]["setuptools"]["package-data"]["httpapi"]
     found = {path for pattern in patterns for path in FOLDER.parent.glob(pattern)}
     assert {path for path in FOLDER.iterdir() if path.suffix[1:] in CONTENT_TYPES} <= found
 
 
-async def test_the_address_of_a_node_leads_to_the_page_without_a_token(backend: Backend) -> None:
+async def test_root_redirects_to_the_dashboard_without_a_token(backend: Backend) -> None:
     async with serve(backend, access=Access(asks_tokens=True)) as api:
         answer = await api.get("/")
         assert (answer.status, answer.url.path) == (200, "/ui")

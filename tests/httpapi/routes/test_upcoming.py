@@ -1,4 +1,4 @@
-"""GET /v1/upcoming."""
+"""Upcoming ticks: GET /v1/upcoming."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from aiohttp.test_utils import TestClient
 NOOP = {"schedule": "@every 600s", "target": {"type": "noop"}}
 
 
-async def test_what_will_start_is_listed(api: TestClient) -> None:
+async def test_upcoming_ticks_are_listed(api: TestClient) -> None:
     made = await (await api.post("/v1/jobs", json=NOOP | {"name": "a", "team": "red"})).json()
     answer = await api.get("/v1/upcoming?within=15m&team=red")
     assert answer.status == 200
@@ -27,7 +27,7 @@ async def test_what_will_start_is_listed(api: TestClient) -> None:
 
 
 @pytest.mark.parametrize("within", ["0", "8d", "1w", "-1", "h"])
-async def test_a_time_that_is_none_is_refused(api: TestClient, within: str) -> None:
+async def test_invalid_window_is_rejected(api: TestClient, within: str) -> None:
     answer = await api.get(f"/v1/upcoming?within={within}")
     assert answer.status == 400
     assert (await answer.json())["errors"][0] == {
@@ -37,7 +37,7 @@ async def test_a_time_that_is_none_is_refused(api: TestClient, within: str) -> N
 
 
 @pytest.mark.parametrize(("within", "count"), [("1200", 2), ("1200s", 2), ("20m", 2), ("1h", 6), ("", 6)])
-async def test_how_far_to_look(api: TestClient, within: str, count: int) -> None:
+async def test_window_limits_the_ticks(api: TestClient, within: str, count: int) -> None:
     await api.post("/v1/jobs", json=NOOP | {"name": "a"})
     answer = await api.get(f"/v1/upcoming?within={within}" if within else "/v1/upcoming")
     assert len((await answer.json())["items"]) == count

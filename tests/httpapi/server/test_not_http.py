@@ -1,5 +1,4 @@
-"""What is no HTTP, over a real socket: answered as a problem document all the same, one bounded line in the log, and no
-traceback anywhere."""
+"""Malformed HTTP on a real socket gets a problem document and one short log line without a traceback."""
 
 from __future__ import annotations
 
@@ -49,7 +48,7 @@ async def port(backend: Backend) -> AsyncIterator[int]:
 
 
 async def exchange(port: int, sent: bytes) -> tuple[int, dict[str, str], bytes]:
-    """Status, headers (lower case) and body of the first answer, which a node must end by closing the connection."""
+    """Send bytes and read until the node closes the connection. Return the status, lower-case headers and body."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
         writer.write(sent)
@@ -64,7 +63,7 @@ async def exchange(port: int, sent: bytes) -> tuple[int, dict[str, str], bytes]:
 
 
 @pytest.mark.parametrize("what", NOT_HTTP)
-async def test_it_is_answered_as_a_problem(port: int, what: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_malformed_request_gets_a_problem_document(port: int, what: str, caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.INFO):
         status, headers, body = await exchange(port, NOT_HTTP[what])
     assert status in (400, 417)
@@ -84,10 +83,10 @@ async def test_it_is_answered_as_a_problem(port: int, what: str, caplog: pytest.
 
 
 @pytest.mark.parametrize("path", ["/v1/jobs", "/v1/nowhere"])
-async def test_a_body_that_does_not_unpack_costs_one_line(
+async def test_undecodable_body_logs_one_line(
     port: int, path: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """What is left of it is read after the answer, with or without a token."""
+    """aiohttp reads the rest of the body after the response, even for unauthenticated requests."""
     packed = b"Content-Type: application/json\r\nContent-Encoding: gzip\r\nContent-Length: 2\r\n\r\n{}"
     with caplog.at_level(logging.INFO):
         status, _, body = await exchange(port, f"POST {path} HTTP/1.1\r\n".encode() + HOST + packed)
@@ -96,13 +95,13 @@ async def test_a_body_that_does_not_unpack_costs_one_line(
     assert [(record.levelno, record.exc_info) for record in caplog.records] == [(logging.INFO, None)]
 
 
-async def test_an_unknown_encoding_is_answered_with_those_that_are_known(port: int) -> None:
+async def test_unknown_content_encoding_lists_the_supported_ones(port: int) -> None:
     packed = b"Content-Type: application/json\r\nContent-Encoding: br\r\nContent-Length: 2\r\n\r\n{}"
     status, _, body = await exchange(port, b"POST /v1/jobs HTTP/1.1\r\n" + HOST + packed)
     assert (status, json.loads(body)["detail"]) == (400, UNSUPPORTED_ENCODING)
 
 
-async def test_good_requests_are_served_and_the_connection_is_kept(port: int) -> None:
+async def test_connection_is_kept_alive_after_a_valid_request(port: int) -> None:
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     for _ in range(2):
         writer.write(b"GET /v1/jobs HTTP/1.1\r\n" + HOST + b"\r\n")
@@ -113,7 +112,7 @@ async def test_good_requests_are_served_and_the_connection_is_kept(port: int) ->
     writer.close()
 
 
-async def test_garbage_after_a_good_request_is_answered_too(port: int) -> None:
+async def test_garbage_after_a_valid_request_gets_a_problem_document(port: int) -> None:
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(b"GET /v1/nowhere HTTP/1.1\r\n" + HOST + b"\r\n")
     assert b" 404 " in await reader.readuntil(b"\r\n\r\n")
@@ -123,7 +122,7 @@ async def test_garbage_after_a_good_request_is_answered_too(port: int) -> None:
     assert b" 400 Bad Request\r\nContent-Type: application/problem+json" in rest
 
 
-async def test_serving_ends_with_its_connections(backend: Backend) -> None:
+async def test_shutdown_closes_connections_and_the_socket(backend: Backend) -> None:
     listening = socket.create_server(("127.0.0.1", 0))
     port = listening.getsockname()[1]
     async with serving(backend.app(), listening, close_s=1.0):

@@ -1,4 +1,4 @@
-"""Bodies that do not come whole. What they say is tried in test_refusals.py."""
+"""Reading an incomplete request body."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from httpapi.web.parsing import read_body
 from node.interface import Malformed
 
 
-async def test_a_sender_that_goes_is_no_fault_of_ours() -> None:
+async def test_client_disconnect_is_a_malformed_request() -> None:
     async def pieces() -> AsyncIterator[bytes]:
         yield b'{"name"'
         raise ConnectionResetError(104, "Connection reset by peer")

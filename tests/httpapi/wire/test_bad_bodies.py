@@ -1,4 +1,4 @@
-"""Bodies that are refused: no JSON, too long, too deep, too slow, said twice."""
+"""Request bodies that are not JSON, too large, too deeply nested, too slow or have duplicate keys."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from tests.support.httpapi.refused import GOOD, JSON, problem_of
 
 
 @pytest.mark.parametrize("text", [b"", b"{", b"nope", b'{"name": "\xff"}', b"[" * 200_000, b'"\\ud800"', b"NaN"])
-async def test_a_body_that_is_no_json_is_malformed(api: TestClient, text: bytes) -> None:
+async def test_invalid_json_is_malformed(api: TestClient, text: bytes) -> None:
     await problem_of(await api.post("/v1/jobs", data=text, headers=JSON), 400)
 
 
 @pytest.mark.parametrize("text", [b"[]", b"3", b"null", b'"x"'])
-async def test_a_body_that_is_no_object_is_refused(api: TestClient, text: bytes) -> None:
+async def test_body_that_is_not_an_object_is_rejected(api: TestClient, text: bytes) -> None:
     await problem_of(await api.post("/v1/jobs", data=text, headers=JSON), 422)
 
 
-async def test_a_body_that_one_request_could_read_and_another_not_show_is_refused(api: TestClient) -> None:
+async def test_nesting_depth_is_limited(api: TestClient) -> None:
     deep: Any = 0
     for _ in range(NESTING_MAX - 1):
         deep = [deep]
@@ -40,31 +40,31 @@ async def test_a_body_that_one_request_could_read_and_another_not_show_is_refuse
 @pytest.mark.parametrize(
     "more", ['"timeout_s": 60, "timeout_s": 600', '"args": [{"a": 1, "a": 2}]', '"labels": {"a": "x", "\\u0061": "y"}']
 )
-async def test_a_name_that_is_there_twice_is_refused(api: TestClient, more: str) -> None:
+async def test_duplicate_key_is_rejected(api: TestClient, more: str) -> None:
     text = json.dumps(GOOD).replace("{", "{" + more + ", ", 1)
     body = await problem_of(await api.post("/v1/jobs", data=text, headers=JSON), 400)
     assert "twice" in body["detail"]
 
 
-async def test_a_number_that_no_float_holds_is_refused(api: TestClient) -> None:
+async def test_number_beyond_the_float_range_is_rejected(api: TestClient) -> None:
     text = json.dumps(GOOD).replace("}", ', "x": 1e999}', 1).encode()
     assert (await api.post("/v1/jobs", data=text, headers=JSON)).status in (400, 422)
 
 
 @pytest.mark.parametrize("field", ["timeout_s", "max_retries", "priority", "jitter_s"])
 @pytest.mark.parametrize("digits", [400, 5000])
-async def test_an_integer_of_any_size_is_refused(api: TestClient, field: str, digits: int) -> None:
+async def test_huge_integer_is_rejected(api: TestClient, field: str, digits: int) -> None:
     text = json.dumps(GOOD).replace("{", f'{{"{field}": 1{"0" * digits}, ', 1)
     assert (await api.post("/v1/jobs", data=text, headers=JSON)).status in (400, 422)
 
 
 @pytest.mark.parametrize("kind", ["text/plain", "application/x-www-form-urlencoded", "application/xml", "*/*"])
-async def test_another_content_type_is_refused(api: TestClient, kind: str) -> None:
+async def test_other_content_type_is_rejected(api: TestClient, kind: str) -> None:
     answer = await api.post("/v1/jobs", data=json.dumps(GOOD), headers={"Content-Type": kind})
     assert "application/json" in (await problem_of(answer, 415))["detail"]
 
 
-async def test_a_missing_content_type_is_refused(api: TestClient) -> None:
+async def test_missing_content_type_is_rejected(api: TestClient) -> None:
     answer = await api.post("/v1/jobs", data=b"{}", skip_auto_headers=["Content-Type"])
     await problem_of(answer, 415)
 
@@ -79,25 +79,25 @@ async def chunks(size: int) -> AsyncIterator[bytes]:
         yield b" " * 1024
 
 
-async def test_a_body_over_the_limit_is_refused(api: TestClient) -> None:
+async def test_oversized_body_is_rejected(api: TestClient) -> None:
     declared = await api.post("/v1/jobs", data=io.BytesIO(b" " * (BODY_BYTES_MAX + 1)), headers=JSON)
     await problem_of(declared, 413)
     undeclared = await api.post("/v1/jobs", data=chunks(BODY_BYTES_MAX + 4096), headers=JSON)
     await problem_of(undeclared, 413)
 
 
-async def test_a_small_body_that_unpacks_over_the_limit_is_refused(api: TestClient) -> None:
+async def test_body_that_decompresses_beyond_the_limit_is_rejected(api: TestClient) -> None:
     packed = gzip.compress(b" " * (BODY_BYTES_MAX * 8))
     answer = await api.post("/v1/jobs", data=packed, headers=JSON | {"Content-Encoding": "gzip"})
     await problem_of(answer, 413)
 
 
-async def test_a_body_that_does_not_unpack_is_malformed(api: TestClient) -> None:
+async def test_corrupt_gzip_body_is_malformed(api: TestClient) -> None:
     answer = await api.post("/v1/jobs", data=b"no gzip", headers=JSON | {"Content-Encoding": "gzip"})
     await problem_of(answer, 400)
 
 
-async def test_a_body_that_does_not_arrive_is_given_up(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_stalled_body_times_out(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("httpapi.web.parsing.BODY_TIMEOUT_S", 0.02)
     never = asyncio.Event()
 
@@ -108,7 +108,7 @@ async def test_a_body_that_does_not_arrive_is_given_up(api: TestClient, monkeypa
     await problem_of(await api.post("/v1/jobs", data=slow(), headers=JSON), 408)
 
 
-async def test_a_client_that_leaves_is_no_error_of_ours(api: TestClient, caplog: pytest.LogCaptureFixture) -> None:
+async def test_client_disconnect_is_not_logged(api: TestClient, caplog: pytest.LogCaptureFixture) -> None:
     _, writer = await asyncio.open_connection(api.host, api.port)
     writer.write(b"POST /v1/jobs HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n")
     writer.write(b"Content-Length: 100\r\n\r\n{")
@@ -120,7 +120,7 @@ async def test_a_client_that_leaves_is_no_error_of_ours(api: TestClient, caplog:
     assert caplog.records == []
 
 
-async def test_a_body_at_the_limit_is_read(api: TestClient) -> None:
+async def test_body_of_maximum_size_is_accepted(api: TestClient) -> None:
     text = json.dumps(GOOD).encode()
     padded = io.BytesIO(text + b" " * (BODY_BYTES_MAX - len(text)))
     answer = await api.post("/v1/jobs", data=padded, headers=JSON)

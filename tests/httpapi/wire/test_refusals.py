@@ -1,4 +1,4 @@
-"""Every refusal: its status, the field that it names, and that it is problem+json."""
+"""Error responses: status, field paths and the problem document format."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ BAD_FIELDS = [
 
 
 @pytest.mark.parametrize(("change", "path", "message"), BAD_FIELDS)
-async def test_a_bad_field_is_named(api: TestClient, change: dict[str, Any], path: str, message: str) -> None:
+async def test_invalid_field_is_named(api: TestClient, change: dict[str, Any], path: str, message: str) -> None:
     body = await problem_of(await api.post("/v1/jobs", json=GOOD | change), 422)
     assert body["outcome"] == "definite"
     found = {error["path"]: error["message"] for error in body["errors"]}
@@ -93,17 +93,17 @@ async def test_a_bad_field_is_named(api: TestClient, change: dict[str, Any], pat
     "path",
     ["jobs?", "runs?state=dead&", "upcoming?", "events?", "audit?", "tokens?", "secrets?", "secrets/a?"],
 )
-async def test_a_team_that_cannot_be_is_no_empty_list(api: TestClient, path: str) -> None:
+async def test_invalid_team_filter_is_rejected(api: TestClient, path: str) -> None:
     body = await problem_of(await api.get(f"/v1/{path}team=bill%20ing"), 400)
     assert [error["path"] for error in body["errors"]] == ["team"]
 
 
-async def test_dead_runs_of_a_team_that_cannot_be_are_not_redriven(api: TestClient) -> None:
+async def test_redrive_with_an_invalid_team_is_rejected(api: TestClient) -> None:
     body = await problem_of(await api.post("/v1/runs:redrive", json={"team": "bill ing"}), 422)
     assert [error["path"] for error in body["errors"]] == ["team"]
 
 
-async def test_a_time_that_ends_before_it_begins_is_no_empty_list(api: TestClient) -> None:
+async def test_reversed_time_range_is_rejected(api: TestClient) -> None:
     span = "from=2027-01-01T00:00:00Z&to=2026-01-01T00:00:00Z"
     job_id = (await (await api.post("/v1/jobs", json=GOOD)).json())["job_id"]
     for path in ("/v1/audit", f"/v1/jobs/{job_id}/runs"):
@@ -111,18 +111,18 @@ async def test_a_time_that_ends_before_it_begins_is_no_empty_list(api: TestClien
         assert [error["path"] for error in body["errors"]] == ["to"]
 
 
-async def test_all_bad_fields_are_named_at_once(api: TestClient) -> None:
+async def test_all_invalid_fields_are_reported_at_once(api: TestClient) -> None:
     body = await problem_of(await api.post("/v1/jobs", json={"nmae": "x", "max_retries": "3"}), 422)
     assert [error["path"] for error in body["errors"]] == ["nmae", "name", "target", "max_retries"]
 
 
-async def test_the_errors_of_one_answer_are_bounded(api: TestClient) -> None:
+async def test_field_errors_are_limited_in_number_and_length(api: TestClient) -> None:
     body = await problem_of(await api.post("/v1/jobs", json={f"{n}" + "x" * 500: n for n in range(1000)}), 422)
     assert len(body["errors"]) == 32
     assert all(len(error["path"]) <= 64 for error in body["errors"])
 
 
-async def test_a_past_run_at_is_accepted_within_the_grace_only(api: TestClient) -> None:
+async def test_past_run_at_is_accepted_only_within_the_misfire_grace(api: TestClient) -> None:
     one_off = {"name": "once", "target": {"type": "noop"}, "tz": "UTC"}
     late = one_off | {"run_at": "2026-11-30T00:58:00Z"}
     body = await problem_of(await api.post("/v1/jobs", json=late), 422)
@@ -162,19 +162,19 @@ BAD_QUERIES = [
 
 
 @pytest.mark.parametrize(("path", "parameter"), BAD_QUERIES)
-async def test_a_bad_query_parameter_is_named(api: TestClient, path: str, parameter: str) -> None:
+async def test_invalid_query_parameter_is_named(api: TestClient, path: str, parameter: str) -> None:
     body = await problem_of(await api.get(path), 400)
     assert [error["path"] for error in body["errors"]] == [parameter]
 
 
-async def test_a_write_takes_no_query(api: TestClient) -> None:
+async def test_write_rejects_query_parameters(api: TestClient) -> None:
     await problem_of(await api.post("/v1/jobs?dry_run=1", json=GOOD), 400)
 
 
 @pytest.mark.parametrize(
     "path", ["/jobs", "/v1", "/v1/jobs/", "/v1/job", "/v1/jobs/a:fly", "/v1/jobs/a/runs/b", "/v2/jobs"]
 )
-async def test_an_unknown_path_is_not_found(api: TestClient, path: str) -> None:
+async def test_unknown_path_returns_404(api: TestClient, path: str) -> None:
     await problem_of(await api.get(path), 404)
 
 
@@ -188,13 +188,13 @@ async def test_an_unknown_path_is_not_found(api: TestClient, path: str) -> None:
         ("PATCH", "/metrics", "GET, HEAD"),
     ],
 )
-async def test_a_wrong_method_is_told_the_right_ones(api: TestClient, method: str, path: str, allow: str) -> None:
+async def test_wrong_method_returns_405_with_allow(api: TestClient, method: str, path: str, allow: str) -> None:
     answer = await api.request(method, path)
     await problem_of(answer, 405)
     assert answer.headers["Allow"] == allow
 
 
-async def test_no_traceback_reaches_a_user(backend: Backend, api: TestClient, caplog: pytest.LogCaptureFixture) -> None:
+async def test_internal_error_is_logged_but_not_exposed(backend: Backend, api: TestClient, caplog: pytest.LogCaptureFixture) -> None:
     backend.fail_with(RuntimeError("a secret of the inside"))
     with caplog.at_level(logging.ERROR, logger="horae.http"):
         answer = await api.post("/v1/jobs", json=GOOD)
@@ -212,7 +212,7 @@ async def test_no_traceback_reaches_a_user(backend: Backend, api: TestClient, ca
     ("error", "status", "outcome"),
     [(Unavailable(), 503, "definite"), (OutcomeUnknown(), 503, "indefinite"), (Overloaded(), 429, "definite")],
 )
-async def test_a_failed_write_says_whether_it_may_have_happened(
+async def test_failed_write_reports_whether_it_may_have_been_applied(
     backend: Backend, api: TestClient, error: Exception, status: int, outcome: str
 ) -> None:
     backend.fail_with(error)
@@ -221,13 +221,13 @@ async def test_a_failed_write_says_whether_it_may_have_happened(
     assert answer.headers["Retry-After"] == "1"
 
 
-async def test_too_many_requests_at_once_are_told_to_come_back(backend: Backend) -> None:
+async def test_too_many_concurrent_requests_return_429(backend: Backend) -> None:
     async with serve(backend, requests_max=0) as client:
         await problem_of(await client.get("/v1/jobs"), 429)
         assert (await client.get("/healthz")).status == 200
 
 
-async def test_too_many_writes_at_once_are_told_to_come_back_and_reads_are_not(backend: Backend) -> None:
+async def test_too_many_concurrent_writes_return_429_but_reads_succeed(backend: Backend) -> None:
     begun, go_on = asyncio.Event(), asyncio.Event()
 
     async def slow_create(create_job: Any, *args: Any, **options: Any) -> JobCreated:
@@ -248,7 +248,7 @@ async def test_too_many_writes_at_once_are_told_to_come_back_and_reads_are_not(b
         assert (await client.post("/v1/jobs", json={**GOOD, "name": "another"})).status == 201
 
 
-async def test_no_answer_gives_the_server_away_or_is_cached(api: TestClient) -> None:
+async def test_responses_have_hardening_headers(api: TestClient) -> None:
     for path in ("/v1/jobs", "/nowhere"):
         answer = await api.get(path)
         assert answer.headers["Server"] == "horae"
@@ -256,8 +256,8 @@ async def test_no_answer_gives_the_server_away_or_is_cached(api: TestClient) -> 
         assert answer.headers["Cache-Control"] == "no-store"
 
 
-async def test_two_idempotency_keys_are_refused(api: TestClient) -> None:
-    """Which of them a proxy in between would keep is anybody's guess."""
+async def test_two_idempotency_key_headers_are_rejected(api: TestClient) -> None:
+    """A proxy might keep either of them."""
     keys = [("Idempotency-Key", "a"), ("Idempotency-Key", "b")]
     body = await problem_of(await api.post("/v1/jobs", json=GOOD, headers=keys), 422)
     assert body["errors"][0]["path"] == "Idempotency-Key"
@@ -277,11 +277,11 @@ CHANGES_BY_NAME = [
 
 
 @pytest.mark.parametrize("length", [26, 64, 65, 200, 201])
-async def test_what_no_id_or_name_can_be_does_not_exist(api: TestClient, length: int) -> None:
+async def test_overlong_id_or_name_returns_404(api: TestClient, length: int) -> None:
     for method, path in CHANGES_BY_NAME:
         await problem_of(await api.request(method, path.format("a" * length)), 404)
 
 
-async def test_a_new_name_that_is_too_long_is_named(api: TestClient) -> None:
+async def test_creating_with_an_overlong_name_is_rejected(api: TestClient) -> None:
     body = await problem_of(await api.put(f"/v1/calendars/{'a' * 201}", json={"days": []}), 422)
     assert body["errors"] == [{"path": "name", "message": "is longer than 64 characters"}]

@@ -1,4 +1,4 @@
-"""Pieces of output as events, and back: nothing is lost or torn, whatever bytes and pieces there are."""
+"""Encoding log output as server-sent events and decoding it, for any bytes and chunk boundaries."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ async def decoded(stream: bytes, chunk: int = 7) -> list[Event | None]:
 @given(output=st.one_of(st.binary(max_size=60), st.text(max_size=30).map(str.encode)), places=st.lists(st.integers(0)))
 @example(output=TEXT, places=list(range(len(TEXT))))
 @example(output=b"\xf0\x9f", places=[1])
-def test_nothing_is_lost_on_the_way(output: bytes, places: list[int]) -> None:
+def test_output_survives_a_round_trip(output: bytes, places: list[int]) -> None:
     sent = events_of(cut_into(output, places))
     received = asyncio.run(decoded(b"".join(encoded(event) for event in sent)))
     assert received == sent
@@ -57,11 +57,11 @@ def test_nothing_is_lost_on_the_way(output: bytes, places: list[int]) -> None:
 
 
 @given(places=st.lists(st.integers(0, len(TEXT))))
-def test_text_stays_text_wherever_it_is_cut(places: list[int]) -> None:
+def test_utf8_split_at_any_offset_stays_text(places: list[int]) -> None:
     assert "".join(event.data["text"] for event in events_of(cut_into(TEXT, places))) == TEXT.decode()
 
 
-def test_what_is_no_text_comes_as_base64_and_a_gap_is_counted() -> None:
+def test_binary_output_is_base64_and_gaps_are_counted() -> None:
     told = events_of([LogPiece(offset=10, data=b"a\xff"), LogPiece(offset=20, data=b"b\xc3")], offset=10)
     assert [event.data for event in told] == [
         {"attempt": 1, "offset": 10, "base64": "Yf8="},
@@ -71,22 +71,22 @@ def test_what_is_no_text_comes_as_base64_and_a_gap_is_counted() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "x", "-1", "1:", ":1", "1:2:3", "1:-2", "9" * 16, "1\n"])
-def test_what_is_no_position_is_none(text: str) -> None:
+def test_invalid_position_parses_as_none(text: str) -> None:
     assert parse_position(text) is None
 
 
-def test_a_position_names_an_attempt_or_not() -> None:
+def test_attempt_is_optional_in_a_position() -> None:
     assert parse_position("2:70") == Position(attempt=2, offset=70)
     assert parse_position("70") == Position(offset=70)
 
 
-async def test_heartbeats_are_told_as_nothing() -> None:
+async def test_heartbeat_decodes_as_none() -> None:
     end = Event(name="end", data={"a": 1})
     assert await decoded(HEARTBEAT + encoded(end)) == [None, end]
 
 
 @pytest.mark.parametrize("stream", [b"event: log\ndata: {\n\n", b"\xff\n\n", b"x" * 2_000_000])
-async def test_what_is_no_stream_of_ours_is_refused(stream: bytes) -> None:
+async def test_malformed_stream_is_rejected(stream: bytes) -> None:
     with pytest.raises(ValueError):
         await decoded(stream, chunk=100_000)
 
@@ -94,6 +94,6 @@ async def test_what_is_no_stream_of_ours_is_refused(stream: bytes) -> None:
 @pytest.mark.parametrize(
     "data", [None, [], {}, {"offset": 0}, {"offset": "x", "text": "a"}, {"offset": 0, "base64": "!"}]
 )
-def test_an_event_without_output_is_refused(data: object) -> None:
+def test_log_event_without_valid_output_is_rejected(data: object) -> None:
     with pytest.raises(ValueError):
         piece_of(Event(name="log", data=data))

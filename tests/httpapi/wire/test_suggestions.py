@@ -1,4 +1,4 @@
-"""What was probably meant: in fields, in values, in parameters and in paths."""
+"""Suggestions for misspelt fields, values and paths."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ CONTAINER = {"type": "container", "image": "x"}
         ({"timeout": 3}, "timeout", 'unknown field; did you mean "timeout_s"?'),
     ],
 )
-async def test_fields_and_values(api: TestClient, changes: dict[str, Any], path: str, message: str) -> None:
+async def test_misspelt_field_or_value_gets_a_suggestion(api: TestClient, changes: dict[str, Any], path: str, message: str) -> None:
     answer = await api.post("/v1/jobs", json=NOOP | changes)
     assert answer.status == 422
     assert (await answer.json())["errors"] == [{"path": path, "message": message}]
@@ -48,7 +48,7 @@ async def test_fields_and_values(api: TestClient, changes: dict[str, Any], path:
         ("/nowhere/at/all", "Unknown path /nowhere/at/all; see /docs."),
     ],
 )
-async def test_paths(api: TestClient, asked: str, detail: str) -> None:
+async def test_unknown_path_gets_a_suggestion(api: TestClient, asked: str, detail: str) -> None:
     answer = await api.get(asked)
     assert answer.status == 404
     assert (await answer.json())["detail"] == detail

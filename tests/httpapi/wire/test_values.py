@@ -1,4 +1,4 @@
-"""Times, fields and parameters as values, without a server."""
+"""Parsing and formatting of times and request bodies, without a server."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ YEAR_10000_MS = 253_402_300_800_000
 
 
 @given(st.integers(YEAR_1_MS, YEAR_10000_MS - 1))
-def test_an_instant_survives_its_text(unix_ms: int) -> None:
+def test_timestamp_survives_a_round_trip(unix_ms: int) -> None:
     text = instant(unix_ms)
     assert parse_instant_ms(text) == unix_ms
     assert len(text) == len("2026-11-30T01:00:00.000Z")
@@ -30,7 +30,7 @@ def test_an_instant_survives_its_text(unix_ms: int) -> None:
 
 
 @given(st.integers(0, 4_000_000_000_000), st.integers(-14 * 60, 14 * 60))
-def test_any_offset_means_the_same_instant(unix_ms: int, offset_minutes: int) -> None:
+def test_any_utc_offset_parses_to_the_same_time(unix_ms: int, offset_minutes: int) -> None:
     zone = datetime.timezone(datetime.timedelta(minutes=offset_minutes))
     moment = datetime.datetime.fromtimestamp(unix_ms / 1000, zone)
     text = moment.isoformat(timespec="milliseconds")
@@ -40,15 +40,15 @@ def test_any_offset_means_the_same_instant(unix_ms: int, offset_minutes: int) ->
 
 
 @given(st.text(max_size=40))
-def test_any_other_text_is_refused_in_a_sentence(text: str) -> None:
+def test_arbitrary_text_raises_only_value_error_with_our_message(text: str) -> None:
     try:
         parse_instant_ms(text)
     except ValueError as fault:
         assert str(fault).startswith(("must", "is not a time"))
 
 
-def test_a_body_full_of_unknown_names_is_not_gone_through() -> None:
-    """Each name costs a search among those that are known: a megabyte of them took half a minute."""
+def test_unknown_field_search_stops_at_the_error_limit() -> None:
+    """Each unknown name costs a fuzzy search; a megabyte of them used to take half a minute."""
     body = {f"schedul{number}": 1 for number in range(2000)}
     assert len(unknown_names(body, JobRequest.__struct_fields__, "")) == ERRORS_MAX
 
@@ -66,7 +66,7 @@ Bodies = st.dictionaries(st.sampled_from(JobRequest.__struct_fields__) | st.text
 
 
 @given(Bodies)
-def test_any_json_becomes_a_draft_or_named_faults(body: dict[str, Any]) -> None:
+def test_any_json_yields_a_request_or_field_errors(body: dict[str, Any]) -> None:
     try:
         draft = build(JobRequest, body)
     except Invalid as refusal:
@@ -77,7 +77,7 @@ def test_any_json_becomes_a_draft_or_named_faults(body: dict[str, Any]) -> None:
 
 
 @given(Bodies)
-def test_a_draft_is_accepted_exactly_when_its_strict_decoder_accepts_it(body: dict[str, Any]) -> None:
+def test_build_accepts_exactly_what_msgspec_accepts(body: dict[str, Any]) -> None:
     # The field-by-field way exists for its messages; what it accepts must be what msgspec accepts in one piece.
     try:
         expected = msgspec.convert(body, JobRequest)
@@ -101,5 +101,5 @@ def test_any_bytes_are_json_or_malformed(body: bytes) -> None:
         assert refusal.status == 400
 
 
-def test_each_class_of_error_has_a_name_for_programs() -> None:
+def test_problem_type_is_derived_from_the_error_class() -> None:
     assert problem_type(OutcomeUnknown()) == "urn:horae:error:outcome-unknown"
