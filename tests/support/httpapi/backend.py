@@ -182,15 +182,15 @@ class Backend:
 
     def jobs(self) -> list[Job]:
         """Return the stored jobs, without deleted ones."""
-        with self.reader.snapshot() as view:
+        with self.reader.read_view() as view:
             return [view.job(one.job_id) for one in view.named_jobs()]
 
     def run(self, run_id: str) -> Run:
-        with self.reader.snapshot() as view:
+        with self.reader.read_view() as view:
             return view.run(run_id)
 
     def secret_value(self, team: str, name: str) -> str:
-        with self.reader.snapshot() as view:
+        with self.reader.read_view() as view:
             return SecretCipher(CLUSTER_SECRET).decrypt(view.secret(team, name))
 
     # The node's session
@@ -294,7 +294,7 @@ class Backend:
 
     def end_backfills(self, state: str) -> None:
         """Bring every running backfill to the state "completed" or "cancelled"."""
-        with self.reader.snapshot() as view:
+        with self.reader.read_view() as view:
             backfills = list(view.active_backfills())
         for backfill in backfills:
             common = {"now_ms": self.clock.now_ms, "backfill_id": backfill.backfill_id}
@@ -315,16 +315,16 @@ class Backend:
         return {"now_ms": self.clock.now_ms, "run_id": run.run_id, "token": run.token}
 
     def _claims(self) -> set[tuple[str, int]]:
-        with self.reader.snapshot() as view:
+        with self.reader.read_view() as view:
             return set(view.claims_of(self.name, self._incarnation))
 
     def _next_tick_ms(self, job_id: str) -> int:
-        with self.reader.snapshot() as view:
+        with self.reader.read_view() as view:
             return view.next_run_ms(job_id)
 
     def _fire(self, job_id: str, first_ms: int, last_ms: int, **ticks: Any) -> None:
         self.set_time(max(self.clock.now_ms, last_ms))
-        with self.reader.snapshot() as view:
+        with self.reader.read_view() as view:
             version = view.job(job_id).version
         epoch = self._own_bucket(job_id)
         item = c.FireItem(
@@ -335,7 +335,7 @@ class Backend:
     def _own_bucket(self, job_id: str) -> int:
         """Assign the job's bucket to this node and return the bucket's new epoch."""
         bucket = bucket_of(job_id)
-        with self.reader.snapshot() as view:
+        with self.reader.read_view() as view:
             epoch = view.buckets()[bucket].epoch
         move = c.BucketMove(bucket=bucket, expected_epoch=epoch, node=self.name)
         self.apply(c.AssignBuckets(now_ms=self.clock.now_ms, moves=(move,)))

@@ -123,7 +123,7 @@ async def test_the_sample_jobs_are_accepted_and_are_of_several_kinds() -> None:
     with open_backend() as backend:
         for draft in drafts:
             job_id = await backend.create_job(**draft)
-            with backend.reader.snapshot() as view:
+            with backend.reader.read_view() as view:
                 assert view.next_run_ms(job_id) is not None
     assert {draft["target"]["type"] for draft in drafts} == {"http", "noop"}
     assert any(draft["schedule"] == "@every 2s" for draft in drafts)
