@@ -1,84 +1,120 @@
-"""Signing secrets are write-only: responses show a mask instead."""
+"""The secret endpoints."""
 
 from __future__ import annotations
 
+import itertools
 from typing import Any
 
 import pytest
 from aiohttp.test_utils import TestClient
 
-from node.interface import HttpTarget
-from tests.support.httpapi.backend import Backend
-
-SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
-TARGET = {"type": "http", "url": "https://a.example/hook", "signing_secret": SECRET}
+VALUE = "hunter2-and-more"
 
 
-def draft(**target: Any) -> dict[str, Any]:
-    return {"name": "a", "schedule": "@every 5s", "target": TARGET | target}
+async def put(api: TestClient, name: str = "key", *, match: str | None = None, **body: Any) -> Any:
+    headers = {} if match is None else {"If-Match": f'"{match}"'}
+    return await api.put(f"/v1/secrets/{name}", json={"value": VALUE} | body, headers=headers)
 
 
-async def test_no_response_contains_the_signing_secret(api: TestClient) -> None:
-    created = await api.post("/v1/jobs", json=draft())
-    assert created.status == 201, await created.text()
-    job_id = (await created.json())["job_id"]
-    made = await (await api.post(f"/v1/jobs/{job_id}:run")).json()
-    paths = ["/v1/jobs", f"/v1/jobs/{job_id}", f"/v1/jobs/{job_id}/runs", f"/v1/runs/{made['run_id']}", "/v1/cluster"]
-    texts = [await (await api.get(path)).text() for path in (*paths, "/metrics")] + [await created.text()]
-    assert not [text for text in texts if SECRET.removeprefix("whsec_") in text]
-    job = await (await api.get(f"/v1/jobs/{job_id}")).json()
-    assert job["target"]["signing_secret"] == "whsec_********"
-    again = await api.post("/v1/jobs", json=draft(url="https://b.example"))
-    assert again.status == 409
-    assert SECRET not in await again.text()
+async def test_secret_is_set_read_and_deleted_without_exposing_its_value(api: TestClient) -> None:
+    answers = [await put(api), await put(api, value=f"{VALUE}!", team="default")]
+    assert [(answer.status, answer.headers["ETag"]) for answer in answers] == [(200, '"1"'), (200, '"2"')]
+    answers += [await api.get("/v1/secrets/key"), await api.get("/v1/secrets"), await api.get("/v1/secrets?team=red")]
+    told = [await answer.json() for answer in answers]
+    fields = {"name": "key", "team": "default"}
+    assert told[0] == fields | {key: told[0][key] for key in ("created_at", "updated_at")} | {"version": 1}
+    assert told[1] == told[2] == told[0] | {"version": 2}
+    assert told[3] == {"items": [told[2]], "next_cursor": None}
+    assert told[4]["items"] == []
+    assert (await api.delete("/v1/secrets/key")).status == 204
+    gone = [await api.get("/v1/secrets/key"), await api.delete("/v1/secrets/key")]
+    assert [answer.status for answer in gone] == [404, 404]
+    assert not [text for text in [await answer.text() for answer in (*answers, *gone)] if "hunter2" in text]
 
 
-async def test_missing_signing_secret_is_null(api: TestClient) -> None:
-    job_id = (await (await api.post("/v1/jobs", json=draft(signing_secret=None))).json())["job_id"]
-    assert (await (await api.get(f"/v1/jobs/{job_id}")).json())["target"]["signing_secret"] is None
+async def test_secrets_are_scoped_to_their_team(api: TestClient) -> None:
+    assert (await put(api, team="red")).status == 200
+    assert (await api.get("/v1/secrets/key")).status == 404
+    assert (await (await api.get("/v1/secrets/key?team=red")).json())["team"] == "red"
+    assert (await api.delete("/v1/secrets/key?team=blue")).status == 404
+    assert (await api.delete("/v1/secrets/key?team=red")).status == 204
 
 
-async def test_patching_other_fields_keeps_the_signing_secret(backend: Backend, api: TestClient) -> None:
-    job_id = (await (await api.post("/v1/jobs", json=draft())).json())["job_id"]
-    for patch in ({"priority": 9}, {"target": {"url": "https://b.example"}}):
-        changed = await api.patch(f"/v1/jobs/{job_id}", json=patch)
-        assert changed.status == 200, await changed.text()
-        assert (await changed.json())["target"]["signing_secret"] == "whsec_********"
-        target = backend.jobs()[0].target
-        assert isinstance(target, HttpTarget) and target.signing_secret == SECRET
-    removed = await api.patch(f"/v1/jobs/{job_id}", json={"target": {"signing_secret": None}})
-    assert (await removed.json())["target"]["signing_secret"] is None
+async def test_secret_changes_honour_if_match(api: TestClient) -> None:
+    statuses = [(await put(api, match=match)).status for match in ("1", "0", "0", "1", "1")]
+    assert statuses == [412, 200, 412, 200, 412]
+    assert (await api.delete("/v1/secrets/key", headers={"If-Match": '"1"'})).status == 412
+    assert (await api.delete("/v1/secrets/key", headers={"If-Match": '"2"'})).status == 204
 
 
-@pytest.mark.parametrize("secret", ["whsec_!s3cret", "s3cret", 7, ["s3cret"], "whsec_********"])
-async def test_validation_errors_do_not_echo_the_signing_secret(api: TestClient, secret: Any) -> None:
-    answer = await api.post("/v1/jobs", json=draft(signing_secret=secret))
+async def test_secrets_are_paginated_by_team_and_name(api: TestClient) -> None:
+    for team, name in itertools.product(("red", "blue"), ("b", "a")):
+        await put(api, name, team=team)
+
+    async def listed(where: str) -> list[str]:
+        found, cursor = [], ""
+        while True:
+            page = await (await api.get(f"/v1/secrets?limit=1{where}{cursor}")).json()
+            found += [f"{one['team']}/{one['name']}" for one in page["items"]]
+            if page["next_cursor"] is None:
+                return found
+            cursor = f"&cursor={page['next_cursor']}"
+
+    assert await listed("") == ["blue/a", "blue/b", "red/a", "red/b"]
+    assert await listed("&team=red") == ["red/a", "red/b"]
+
+
+@pytest.mark.parametrize(
+    ("name", "body", "path"),
+    [
+        ("Key", {}, "name"),
+        ("-key", {}, "name"),
+        ("x" * 64, {}, "name"),
+        ("key", {"team": "a b"}, "team"),
+        ("key", {"team": ""}, "team"),
+        ("key", {"value": "abc"}, "value"),
+        ("key", {"value": "hunter2" + "\u00e9" * 8192}, "value"),
+        ("key", {"value": ["hunter2"]}, "value"),
+        ("key", {"value": None}, "value"),
+        ("key", {"valeu": "hunter2"}, "valeu"),
+    ],
+)
+async def test_invalid_secret_names_the_field_without_echoing_the_value(
+    api: TestClient, name: str, body: dict[str, Any], path: str
+) -> None:
+    answer = await put(api, name, **body)
     assert answer.status == 422
-    assert (await answer.json())["errors"][0]["path"] == "target.signing_secret"
-    assert "s3cret" not in await answer.text()
+    assert [error["path"] for error in (await answer.json())["errors"]] == [path]
+    assert "hunter2" not in await answer.text()
 
 
-NOTIFY = {"url": "https://a.example/alerts", "signing_secret": SECRET}
+async def test_name_and_value_of_maximum_length_are_accepted(api: TestClient) -> None:
+    assert (await put(api, "x" * 63, value="\u00e9" * 8192)).status == 200
 
 
-async def test_notify_signing_secret_is_masked_and_kept(backend: Backend, api: TestClient) -> None:
-    created = await api.post("/v1/jobs", json=draft() | {"notify": NOTIFY})
+async def test_invalid_secret_name_returns_404(api: TestClient) -> None:
+    for name in ("x" * 300, "Key"):
+        statuses = [(await api.request(method, f"/v1/secrets/{name}")).status for method in ("GET", "DELETE")]
+        assert statuses == [404, 404]
+
+
+async def test_signing_secret_that_is_a_reference_is_not_masked(api: TestClient) -> None:
+    """A reference reveals nothing, and showing it lets a client write back what it read."""
+    target = {"type": "http", "url": "https://a.example", "signing_secret": "${secret:key}"}
+    draft = {"name": "a", "schedule": "@every 5s", "target": target}
+    created = await api.post("/v1/jobs", json=draft)
     assert created.status == 201, await created.text()
-    job_id = (await created.json())["job_id"]
-    shown = await (await api.get(f"/v1/jobs/{job_id}")).json()
-    assert shown["notify"]["signing_secret"] == "whsec_********"
-    changed = await api.patch(f"/v1/jobs/{job_id}", json={"notify": {"threshold": 2}})
-    assert (await changed.json())["notify"]["signing_secret"] == "whsec_********"
-    notify = backend.jobs()[0].notify
-    assert notify is not None and (notify.signing_secret, notify.threshold) == (SECRET, 2)
+    path = f"/v1/jobs/{(await created.json())['job_id']}"
+    shown = await (await api.get(path)).json()
+    assert shown["target"]["signing_secret"] == "${secret:key}"
+    patched = await api.patch(path, json={"target": {"url": "https://b.example/${secret:key}"}})
+    assert (await patched.json())["target"] == shown["target"] | {"url": "https://b.example/${secret:key}"}
 
 
-async def test_team_settings_can_be_put_back_with_the_masked_secret(api: TestClient) -> None:
-    """A PUT replaces all settings, so a client that changes one sends the others as it read them."""
-    masked = {"notify": NOTIFY | {"signing_secret": "whsec_********"}}
-    refused = await api.put("/v1/teams/red", json=masked)
-    assert (refused.status, (await refused.json())["errors"][0]["path"]) == (422, "notify.signing_secret")
-    made = await api.put("/v1/teams/red", json={"notify": NOTIFY})
-    assert (await made.json())["notify"]["signing_secret"] == "whsec_********"
-    changed = await api.put("/v1/teams/red", json=masked | {"weight": 2})
-    assert (changed.status, (await changed.json())["weight"]) == (200, 2)
+async def test_malformed_reference_names_its_field(api: TestClient) -> None:
+    target = {"type": "http", "url": "https://a.example", "headers": {"X-Key": "${secrets:key}"}}
+    answer = await api.post("/v1/jobs", json={"name": "a", "schedule": "@every 5s", "target": target})
+    assert answer.status == 422
+    [error] = (await answer.json())["errors"]
+    assert error["path"] == "target.headers.X-Key"
+    assert "write ${secret:NAME}" in error["message"]
