@@ -10,9 +10,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from tests.support.httpapi.backend import Backend
 
 
-async def test_requests_are_logged_with_structured_fields(
-    backend: Backend, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_requests_are_logged_with_structured_fields(backend: Backend, caplog: pytest.LogCaptureFixture) -> None:
     app = backend.app(access_log=True)
     with caplog.at_level(logging.INFO, logger="horae.http.access"):
         async with TestClient(TestServer(app)) as client:

@@ -27,7 +27,9 @@ async def test_loopback_hosts_are_accepted_on_any_port(api: TestClient, host: st
     ("address", "host", "status"),
     [("10.0.0.8:8101", "horae.example", 200), ("0.0.0.0:8101", "x", 200), ("localhost:8101", "x", 403)],
 )
-async def test_host_is_checked_only_on_loopback_listeners(backend: Backend, address: str, host: str, status: int) -> None:
+async def test_host_is_checked_only_on_loopback_listeners(
+    backend: Backend, address: str, host: str, status: int
+) -> None:
     async with serve(backend, address=address) as client:
         assert (await client.get("/v1/jobs", headers={"Host": host})).status == status
 

@@ -63,7 +63,9 @@ def test_clients_are_identified_by_address_or_ipv6_prefix(address: str | None, c
     assert client_of(address) == client
 
 
-async def test_exceeding_the_rate_returns_429_with_retry_after(backend: Backend, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_exceeding_the_rate_returns_429_with_retry_after(
+    backend: Backend, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(rate_limit, "client_of", lambda address: "10.0.0.7")
     async with serve(backend, requests_per_s=0.25) as api:
         assert (await api.get("/v1/jobs")).status == 200

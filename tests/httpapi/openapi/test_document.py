@@ -13,7 +13,7 @@ from aiohttp.test_utils import TestClient
 from httpapi.openapi.document import described_routes, document
 from httpapi.wire.operations import operation_of
 from tests.support.httpapi.backend import Backend
-from tests.support.httpapi.described import DIALECT
+from tests.support.httpapi.openapi_check import DIALECT
 
 FOR_BROWSERS = re.compile(r"/$|/docs/|/ui\b")
 """Paths that serve pages and what belongs to them."""

@@ -8,7 +8,7 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from httpapi.client.client import Client, Refused
-from tests.httpapi.routes.test_jobs import create
+from tests.httpapi.routes.jobs.test_jobs import create
 
 RANGE = {"from": "2026-11-29T00:00:00Z", "to": "2026-11-29T01:00:00+00:00"}
 

@@ -8,7 +8,7 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from httpapi.client.client import Client, Refused
-from tests.httpapi.routes.test_jobs import NOOP, create
+from tests.httpapi.routes.jobs.test_jobs import NOOP, create
 
 DAYS = {"days": ["2026-12-31/2027-01-01", "2026-12-25"], "tz": "Europe/Berlin"}
 

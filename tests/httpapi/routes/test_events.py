@@ -105,7 +105,9 @@ async def test_stream_resumes_from_the_last_event_id(feed: Feed, api: TestClient
     assert (gap.name, gap.id, gap.data) == ("gap", "90", {"after": text, "applied_index": 90})
 
 
-async def test_events_are_filtered_by_team_job_and_state(feed: Feed, api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_events_are_filtered_by_team_job_and_state(
+    feed: Feed, api: TestClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(events, "FILTERED_MAX", 3)
     for event in (
         change(1, team="blue"),

@@ -63,7 +63,9 @@ async def exchange(port: int, sent: bytes) -> tuple[int, dict[str, str], bytes]:
 
 
 @pytest.mark.parametrize("what", NOT_HTTP)
-async def test_malformed_request_gets_a_problem_document(port: int, what: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_malformed_request_gets_a_problem_document(
+    port: int, what: str, caplog: pytest.LogCaptureFixture
+) -> None:
     with caplog.at_level(logging.INFO):
         status, headers, body = await exchange(port, NOT_HTTP[what])
     assert status in (400, 417)
@@ -83,9 +85,7 @@ async def test_malformed_request_gets_a_problem_document(port: int, what: str, c
 
 
 @pytest.mark.parametrize("path", ["/v1/jobs", "/v1/nowhere"])
-async def test_undecodable_body_logs_one_line(
-    port: int, path: str, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_undecodable_body_logs_one_line(port: int, path: str, caplog: pytest.LogCaptureFixture) -> None:
     """aiohttp reads the rest of the body after the response, even for unauthenticated requests."""
     packed = b"Content-Type: application/json\r\nContent-Encoding: gzip\r\nContent-Length: 2\r\n\r\n{}"
     with caplog.at_level(logging.INFO):

@@ -13,7 +13,7 @@ from aiohttp.test_utils import TestClient
 from node.interface import JobCreated, OutcomeUnknown, Overloaded, Unavailable
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.fixtures import serve
-from tests.support.httpapi.refused import GOOD, problem_of
+from tests.support.httpapi.problems import GOOD, problem_of
 
 BAD_FIELDS = [
     ({"nmae": "b"}, "nmae", 'did you mean "name"?'),
@@ -194,7 +194,9 @@ async def test_wrong_method_returns_405_with_allow(api: TestClient, method: str,
     assert answer.headers["Allow"] == allow
 
 
-async def test_internal_error_is_logged_but_not_exposed(backend: Backend, api: TestClient, caplog: pytest.LogCaptureFixture) -> None:
+async def test_internal_error_is_logged_but_not_exposed(
+    backend: Backend, api: TestClient, caplog: pytest.LogCaptureFixture
+) -> None:
     backend.fail_with(RuntimeError("a secret of the inside"))
     with caplog.at_level(logging.ERROR, logger="horae.http"):
         answer = await api.post("/v1/jobs", json=GOOD)

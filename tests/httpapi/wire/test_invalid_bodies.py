@@ -13,7 +13,7 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from httpapi.web.parsing import BODY_BYTES_MAX, NESTING_MAX
-from tests.support.httpapi.refused import GOOD, JSON, problem_of
+from tests.support.httpapi.problems import GOOD, JSON, problem_of
 
 
 @pytest.mark.parametrize("text", [b"", b"{", b"nope", b'{"name": "\xff"}', b"[" * 200_000, b'"\\ud800"', b"NaN"])

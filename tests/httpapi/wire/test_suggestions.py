@@ -34,7 +34,9 @@ CONTAINER = {"type": "container", "image": "x"}
         ({"timeout": 3}, "timeout", 'unknown field; did you mean "timeout_s"?'),
     ],
 )
-async def test_misspelt_field_or_value_gets_a_suggestion(api: TestClient, changes: dict[str, Any], path: str, message: str) -> None:
+async def test_misspelt_field_or_value_gets_a_suggestion(
+    api: TestClient, changes: dict[str, Any], path: str, message: str
+) -> None:
     answer = await api.post("/v1/jobs", json=NOOP | changes)
     assert answer.status == 422
     assert (await answer.json())["errors"] == [{"path": path, "message": message}]

@@ -11,7 +11,7 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
 from tests.support.httpapi.backend import JOB, Backend, open_backend
-from tests.support.httpapi.described import held_to_its_description
+from tests.support.httpapi.openapi_check import held_to_its_description
 
 
 @asynccontextmanager

@@ -159,9 +159,7 @@ async def test_byte_limits_end_the_batch(api: TestClient, monkeypatch: pytest.Mo
     assert [one["status"] for one in verdicts][-1] == 413
 
 
-async def test_oversized_content_length_is_rejected_at_once(
-    api: TestClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_oversized_content_length_is_rejected_at_once(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("httpapi.routes.jobs.BATCH_BYTES_MAX", 10)
     answer = await api.post("/v1/jobs:batch", data=line("a"), headers=NDJSON)
     assert answer.status == 413
@@ -172,7 +170,9 @@ async def test_other_content_types_are_rejected(api: TestClient) -> None:
     assert answer.status == 415
 
 
-async def test_line_is_retried_while_the_log_is_overloaded(backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_line_is_retried_while_the_log_is_overloaded(
+    backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(httpapi.web.batch, "OVERLOADED_WAIT_S", 0)
     refusals = 3
 

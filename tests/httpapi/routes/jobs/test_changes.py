@@ -10,7 +10,7 @@ from aiohttp.test_utils import TestClient
 from httpapi.routes.jobs import PATCH_TRIES_MAX
 from httpapi.wire.merge_patch import merge
 from node.interface import JobChanged, JobRequest, PreconditionFailed
-from tests.httpapi.routes.test_jobs import EXAMPLE, NOOP, create
+from tests.httpapi.routes.jobs.test_jobs import EXAMPLE, NOOP, create
 from tests.support.httpapi.backend import Backend
 
 
@@ -92,9 +92,7 @@ async def test_invalid_patch_is_rejected(api: TestClient, patch: Any, path: str)
     assert (await shown(api, job_id))["version"] == 1
 
 
-async def test_patch_without_a_version_is_retried_after_a_concurrent_change(
-    backend: Backend, api: TestClient
-) -> None:
+async def test_patch_without_a_version_is_retried_after_a_concurrent_change(backend: Backend, api: TestClient) -> None:
     conflicts = 0
 
     async def conflicting(update_job: Any, *args: Any, **options: Any) -> JobChanged:
@@ -174,9 +172,7 @@ async def test_pause_with_the_same_key_is_applied_once(api: TestClient) -> None:
         (":resume", {"since": "now"}, "since"),
     ],
 )
-async def test_invalid_pause_or_resume_is_rejected(
-    api: TestClient, verb: str, body: dict[str, str], path: str
-) -> None:
+async def test_invalid_pause_or_resume_is_rejected(api: TestClient, verb: str, body: dict[str, str], path: str) -> None:
     job = f"/v1/jobs/{(await create(api))['job_id']}"
     answer = await api.post(job + verb, json=body)
     assert (answer.status, [error["path"] for error in (await answer.json())["errors"]]) == (422, [path])

@@ -109,7 +109,9 @@ async def test_cursor_of_another_sort_order_is_rejected(api: TestClient) -> None
         ("lable=env", "lable", 'unknown parameter; did you mean "label"?'),
     ],
 )
-async def test_invalid_filter_names_the_parameter_and_suggests_a_value(api: TestClient, query: str, path: str, message: str) -> None:
+async def test_invalid_filter_names_the_parameter_and_suggests_a_value(
+    api: TestClient, query: str, path: str, message: str
+) -> None:
     answer = await api.get(f"/v1/jobs?{query}")
     assert answer.status == 400
     assert {"path": path, "message": message} in (await answer.json())["errors"]
