@@ -19,8 +19,8 @@ from click.testing import CliRunner
 
 from horae.cli.main import main
 from node.base.config import NodeConfig
-from tests.horae.cli.test_examples import understand
-from tests.horae.cli.test_processes import dev
+from tests.support.horae.commands import parse_command_line
+from tests.support.horae.processes import dev
 
 __all__ = ["dev"]
 
@@ -97,7 +97,7 @@ def test_image_includes_all_packages_and_runs_as_non_root() -> None:
     command = [*json.loads(instructions["ENTRYPOINT"]), *json.loads(instructions["CMD"])]
     assert command[0] == "horae"
     with pytest.raises(Exception, match="cannot be read"):  # there is no such file here; all else is understood
-        understand(command[1:])
+        parse_command_line(command[1:])
 
 
 # --- prometheus and grafana

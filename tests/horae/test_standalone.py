@@ -1,4 +1,4 @@
-"""Where dist/horae begins, run by an interpreter: what it is to the processes that it starts, and what it tidies up."""
+"""Tests for the standalone binary's entry point, run under a regular interpreter."""
 
 from __future__ import annotations
 
@@ -22,17 +22,16 @@ def printed(*arguments: str) -> str:
     return done.stdout
 
 
-def test_it_is_the_command() -> None:
+def test_entry_point_runs_the_cli() -> None:
     assert printed("--version").startswith("horae, version ")
 
 
-def test_it_is_the_interpreter_of_what_it_starts() -> None:
+def test_entry_point_acts_as_an_interpreter() -> None:
     assert printed("-m", "horae", "--version").startswith("horae, version ")
     assert printed("-c", "import sys; print(__name__, sys.argv[1:])", "a", "b") == "__main__ ['a', 'b']\n"
 
 
-def test_it_ends_with_whoever_started_it() -> None:
-    """The parent is killed while its child, another one of the file, would go on for a minute."""
+def test_subprocess_dies_with_its_parent() -> None:
     child = "import os, time; print(os.getpid(), flush=True); time.sleep(60)"
     start = f"import subprocess, sys; subprocess.Popen([*{BEGIN!r}, '-m', 'horae.standalone', '-c', {child!r}]).wait()"
     with subprocess.Popen([sys.executable, "-c", start], stdout=subprocess.PIPE, text=True) as parent:
@@ -43,8 +42,8 @@ def test_it_ends_with_whoever_started_it() -> None:
     os.close(ended)
 
 
-def test_a_process_knows_whether_its_parent_is_another_one_of_the_file() -> None:
-    """One whose parent has ended is the child of the system's first process, or of a supervisor."""
+def test_orphan_is_not_a_child_of_the_same_binary() -> None:
+    """An orphan is adopted by PID 1 or by a subreaper."""
     look = "import os\nfrom horae.standalone import is_child_of_same_binary\n"
     own = f"{look}print(is_child_of_same_binary())"
     start = f"import subprocess, sys; subprocess.run([sys.executable, '-c', {own!r}])"
@@ -55,7 +54,7 @@ def test_a_process_knows_whether_its_parent_is_another_one_of_the_file() -> None
     assert subprocess.check_output(command, text=True, timeout=30) == "False\n"
 
 
-def test_what_killed_processes_left_is_removed_and_nothing_else(tmp_path: Path) -> None:
+def test_only_abandoned_unpack_directories_are_removed(tmp_path: Path) -> None:
     names = ("own", "left", "in use", "in use, not marked yet", "of another program")
     for name in names:
         (tmp_path / f"_MEI {name}").mkdir()
@@ -68,24 +67,24 @@ def test_what_killed_processes_left_is_removed_and_nothing_else(tmp_path: Path) 
         *("_MEI in use", "_MEI in use, not marked yet", "_MEI link", "_MEI of another program", "_MEI own")
     ]
     remove_leftovers(tmp_path / "_MEI own")
-    assert not (tmp_path / "_MEI in use").exists(), "whoever used it is gone"
+    assert not (tmp_path / "_MEI in use").exists(), "its process has exited"
 
 
 @contextlib.contextmanager
 def in_use(folder: Path) -> Iterator[None]:
-    """Kept by another process, which ends without a chance to tidy up."""
+    """Lock `folder` from another process, and kill that process on exit."""
     program = (
-        f"from pathlib import Path; from horae.standalone import keep; keep(Path({str(folder)!r})); print(flush=True)"
+        "import pathlib, signal; from horae.standalone import lock_directory; "
+        f"lock_directory(pathlib.Path({str(folder)!r})); print(flush=True); signal.pause()"
     )
-    bootloader = [sys.executable, "-c", f"{program}; import signal; signal.pause()"]
-    with subprocess.Popen(bootloader, stdout=subprocess.PIPE, text=True) as user:
+    with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE, text=True) as user:
         assert user.stdout is not None
         user.stdout.readline()
         yield
         user.kill()
 
 
-def test_the_watchdog_is_answered_by_the_node_and_not_by_what_waits_for_it() -> None:
+def test_watchdog_pid_moves_from_the_bootloader_to_the_node() -> None:
     for before, after in (("7", "8"), ("6", "6")):
         environment = {"WATCHDOG_PID": before, "WATCHDOG_USEC": "1"}
         take_over_watchdog(environment, bootloader=7, pid=8)

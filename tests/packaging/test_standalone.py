@@ -1,4 +1,4 @@
-"""dist/horae alone in an empty folder, with no Python on the PATH: three nodes, a job, and a leader that is killed."""
+"""Tests for the standalone binary, run in an empty directory with no Python on the PATH."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ TICKS = 6
 RUN = "run"
 LASTS = f"/bin/sleep {random.randint(300, 900)}.{os.getpid()}"
 LATE_MAX_S = 12.0
-"""Of a tick that the killed leader had claimed: another node must first know that it is gone."""
+"""Maximum delay of a tick claimed by the killed leader, which other nodes must first detect as dead."""
 
 pytestmark = pytest.mark.dist
 
 
 class OneFile:
-    """A copy of the file in `folder`, and the cluster that it makes there. Use `start` and `kill`."""
+    """A copy of the binary in `folder`, and the processes started from it."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -70,7 +70,7 @@ class OneFile:
         self._start(node, command)
 
     def run(self, script: str) -> None:
-        """A process named RUN, by a shell; `$0` is the program."""
+        """Start a shell script as the process named RUN. `$0` is the binary."""
         self._start(RUN, ["/bin/sh", "-c", script, str(self.program)])
 
     def _start(self, name: str, command: list[str]) -> None:
@@ -80,13 +80,13 @@ class OneFile:
             )
 
     def kill(self, node: str) -> None:
-        """The process that was started, and no other."""
+        """Send SIGKILL to the bootloader process only."""
         process = self.processes.pop(node)
         process.send_signal(signal.SIGKILL)
         process.wait()
 
     def horae(self, *arguments: str) -> Any:
-        """What a command prints."""
+        """Run a command and return its output."""
         done = subprocess.run(
             [str(self.program), *arguments],
             env=self.environment,
@@ -100,7 +100,7 @@ class OneFile:
         return done.stdout
 
     def wait_until(self, what: str, holds: Callable[[], bool]) -> None:
-        """There is no signal to wait for in another process: look again and again."""
+        """Poll until `holds` returns True, or fail after WAIT_S."""
         deadline = time.monotonic() + WAIT_S
         while not holds():
             assert time.monotonic() < deadline, f"not within {WAIT_S} s: {what}\n{self.processes_left()}\n{self.logs()}"
@@ -112,7 +112,7 @@ class OneFile:
         return False
 
     def processes_left(self) -> list[str]:
-        """Command lines of this file's processes, whoever started them, that are no zombies."""
+        """Return the command lines of all live processes that run this binary."""
         return [line for program, line in processes() if program == self.program]
 
     def logs(self) -> str:
@@ -148,7 +148,7 @@ def test_three_nodes_lose_no_tick_when_the_leader_is_killed(one_file: OneFile) -
         with urllib.request.urlopen(one_file.urls["n1"] + page, timeout=10) as answer:
             assert answer.status == 200
     one_file.horae("job", "create", "--name", "beat", "--schedule", "@every 1s", "--noop")
-    one_file.wait_until("it ticks", lambda: len(succeeded(one_file)) >= TICKS)
+    one_file.wait_until("the job has run", lambda: len(succeeded(one_file)) >= TICKS)
 
     status = json.loads(one_file.horae("cluster", "status"))
     leader = status["leader"]
@@ -156,46 +156,45 @@ def test_three_nodes_lose_no_tick_when_the_leader_is_killed(one_file: OneFile) -
         "job", "create", "--name", "lasting", "--schedule", "@every 1d", "--run-on", f"is={leader}", "--command", LASTS
     )
     run_id = json.loads(one_file.horae("job", "run", "lasting"))["run_id"]
-    one_file.wait_until("it runs", lambda: state_of(one_file, run_id) == "running")
+    one_file.wait_until("the command is running", lambda: state_of(one_file, run_id) == "running")
     assert any(LASTS in line for _, line in processes())
     one_file.kill(leader)
     killed_at_s = time.time()
-    one_file.wait_until(f"nothing of {leader} is left", lambda: not of_node(one_file, leader))
-    one_file.wait_until("nor of what it ran", lambda: not any(LASTS in line for _, line in processes()))
-    one_file.wait_until("it goes on", lambda: time.time() > killed_at_s + LATE_MAX_S)
+    one_file.wait_until(f"the processes of {leader} have exited", lambda: not of_node(one_file, leader))
+    one_file.wait_until("its command has exited", lambda: not any(LASTS in line for _, line in processes()))
+    one_file.wait_until("the failover window has passed", lambda: time.time() > killed_at_s + LATE_MAX_S)
 
     due_s = sorted(succeeded(one_file))
     assert due_s[-1] > killed_at_s
-    assert due_s == [due_s[0] + number for number in range(len(due_s))], "a tick is missing, or is there twice"
+    assert due_s == [due_s[0] + number for number in range(len(due_s))], "a tick is missing or duplicated"
     assert json.loads(one_file.horae("cluster", "status"))["leader"] not in (None, leader)
 
     one_file.start(leader)
-    one_file.wait_until("it is back", lambda: one_file.is_ready(leader))
+    one_file.wait_until("the old leader is ready", lambda: one_file.is_ready(leader))
     unpacked = len(list((one_file.folder / "temporary").glob("_MEI*")))
-    assert unpacked == len(NODES), "what the killed one had unpacked is still there"
+    assert unpacked == len(NODES), "the killed node's unpack directory was not removed"
     one_file.horae("run", "cancel", run_id)
     one_file.stop()
-    one_file.wait_until("all is gone", lambda: one_file.processes_left() == [])
+    one_file.wait_until("all processes have exited", lambda: one_file.processes_left() == [])
     assert list((one_file.folder / "temporary").glob("_MEI*")) == []
 
 
-def test_the_demo_needs_nothing_else(one_file: OneFile) -> None:
+def test_demo_runs_without_python(one_file: OneFile) -> None:
     shown = one_file.horae("demo", "--duration", "4")
     assert re.search(r"hello +succeeded  on n[123]", shown)
     assert one_file.processes_left() == []
 
 
-def test_what_it_is_made_of_is_in_it(one_file: OneFile) -> None:
-    """Parts that are loaded only when they are asked for."""
+def test_lazily_imported_modules_are_bundled(one_file: OneFile) -> None:
     one_file.horae(
         "-c", "import obstore.store, node.worker.otel_traces as traces; traces.sender_to('http://127.0.0.1:1')"
     )
     assert re.match(r"horae, version \d", one_file.horae("--version"))
-    assert "1 of 1 seeds kept" in one_file.horae("chaos", "sim", "--seeds", "1", "--steps", "0", "--jobs", "2")
+    assert "passed: 1 of 1 seeds" in one_file.horae("chaos", "sim", "--seeds", "1", "--steps", "0", "--jobs", "2")
 
 
-def test_a_supervisor_hears_the_node_and_so_does_its_watchdog(one_file: OneFile) -> None:
-    """systemd's watchdog means the process that it started, which only waits for the node."""
+def test_supervisor_receives_readiness_and_watchdog_pings(one_file: OneFile) -> None:
+    """systemd sets WATCHDOG_PID to the bootloader, not to the node."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
         receiver.bind(str(one_file.folder / "notify"))
         receiver.settimeout(WAIT_S)
@@ -211,26 +210,26 @@ def test_a_supervisor_hears_the_node_and_so_does_its_watchdog(one_file: OneFile)
 
 
 @pytest.mark.parametrize("after_s", [0.05, 0.2, 0.3, 0.4, 0.5, 0.7, 1.0])
-def test_nothing_outlives_the_process_that_was_started_whenever_that_is_killed(
+def test_killing_the_bootloader_at_any_time_kills_all_processes(
     one_file: OneFile, after_s: float
 ) -> None:
     one_file.run(f'exec "$0" dev --data-dir data --http {one_file.urls["n1"].removeprefix("http://")}')
     time.sleep(after_s)
     one_file.kill(RUN)
-    one_file.wait_until("nothing is left", lambda: one_file.processes_left() == [])
+    one_file.wait_until("all processes have exited", lambda: one_file.processes_left() == [])
 
 
-@pytest.mark.parametrize("begun", [2, 3], ids=["the node", "its log process"])
-def test_nor_does_a_process_that_has_begun_and_is_not_yet_bound_to_its_parent(one_file: OneFile, begun: int) -> None:
-    """It comes to itself as a child of the system's first process, whose program it may not be allowed to see."""
+@pytest.mark.parametrize("begun", [2, 3], ids=["node", "raft-process"])
+def test_process_orphaned_before_binding_to_its_parent_exits(one_file: OneFile, begun: int) -> None:
+    """The process is adopted by PID 1, whose executable path may be hidden from it."""
     one_file.run(f'exec "$0" dev --data-dir data --http {one_file.urls["n1"].removeprefix("http://")}')
-    one_file.wait_until("it has begun", lambda: len(one_file.processes_left()) >= begun)
+    one_file.wait_until("the process has started", lambda: len(one_file.processes_left()) >= begun)
     one_file.kill(RUN)
-    one_file.wait_until("nothing is left", lambda: one_file.processes_left() == [])
+    one_file.wait_until("all processes have exited", lambda: one_file.processes_left() == [])
 
 
 def processes() -> Iterator[tuple[Path, str]]:
-    """Program and command line of every process that is no zombie."""
+    """Yield the executable and command line of every live process."""
     for entry in Path("/proc").iterdir():
         with contextlib.suppress(OSError):
             if entry.name.isdigit():
@@ -238,7 +237,7 @@ def processes() -> Iterator[tuple[Path, str]]:
 
 
 def succeeded(one_file: OneFile) -> list[int]:
-    """Due times of the runs of `beat` that are over, in seconds."""
+    """Return the due times of the succeeded runs of `beat`, in Unix seconds."""
     runs = json.loads(one_file.horae("run", "list", "beat", "--state", "succeeded", "--limit", "200"))["items"]
     return [int(unix_s(run["due_at"])) for run in runs]
 
@@ -248,5 +247,5 @@ def state_of(one_file: OneFile, run_id: str) -> str:
 
 
 def of_node(one_file: OneFile, node: str) -> list[str]:
-    """What serves it, and its log process."""
+    """Return the command lines of a node's processes."""
     return [line for line in one_file.processes_left() if str(one_file.folder / node) in line]

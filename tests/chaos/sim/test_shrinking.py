@@ -102,9 +102,9 @@ def test_the_command_line_says_what_a_failure_takes(failing: SeedVerdict) -> Non
     told = CliRunner().invoke(sim, failing.replay.split()[3:])
     assert told.exit_code == 1
     assert f"seed {failing.seed}: FAILED" in told.output
-    assert f"  again: {failing.replay}\n" in told.output
-    assert f"seed {failing.seed}: it takes 1 of {STEPS} faults" in told.output
-    assert f"  again: {failing.replay} --only " in told.output
+    assert f"  reproduce: {failing.replay}\n" in told.output
+    assert f"seed {failing.seed}: needs 1 of {STEPS} faults" in told.output
+    assert f"  reproduce: {failing.replay} --only " in told.output
     again = told.output.splitlines()[-2].split()[4:]
     assert CliRunner().invoke(sim, [*again, "--no-shrink"]).exit_code == 1
     assert CliRunner().invoke(sim, [*failing.replay.split()[3:], "--only", "none"]).exit_code == 0

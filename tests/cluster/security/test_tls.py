@@ -152,8 +152,8 @@ def shown_by(address: str) -> str:
 @pytest.mark.parametrize(
     ("flags", "says"),
     [
-        (("--tls-cert", "/c.pem"), "tls-key: goes with --tls-cert; give both, or neither"),
-        (("--tls-ca", "/c.pem"), "tls-ca: vouches for nodes that speak TLS; it needs --tls-cert and --tls-key"),
+        (("--tls-cert", "/c.pem"), "tls-key: required when --tls-cert"),
+        (("--tls-ca", "/c.pem"), "tls-ca: requires --tls-cert and --tls-key"),
         (("--tls-cert", "/none.pem", "--tls-key", "/none.key"), "tls-cert /none.pem: No such file"),
         (("--raft-tls-cert", "/c.pem", "--raft-tls-ca", "/a.pem"), "raft-tls-key: --raft-tls-cert, --raft-tls-key and"),
         (

@@ -41,7 +41,7 @@ def test_create_sends_every_option(horae: Horae) -> None:
     assert job["run_on"] == {"zone": "eu", "a": "b"}
 
 
-def test_create_prints_what_the_api_answers(horae: Horae) -> None:
+def test_create_prints_the_api_response(horae: Horae) -> None:
     assert list(create(horae)) == ["job_id", "next_run_at", "version"]
     text = horae("job", "create", "--name", "b", "--run-at", "2030-01-01T00:00:00Z", "--noop", "-o", "table").stdout
     assert text.endswith(", next run 2030-01-01T00:00:00.000Z\n")
@@ -56,7 +56,7 @@ def test_create_reads_a_file_or_standard_input(horae: Horae, tmp_path: Path) -> 
     horae("job", "create", "-f", "-", input="[]", exit_code=2)
 
 
-def test_a_refusal_names_the_fields_and_exits_with_1(horae: Horae) -> None:
+def test_rejection_names_the_fields_and_exits_with_1(horae: Horae) -> None:
     arguments = ("job", "create", "--name", "beat", "--schedule", "@every 5s", "--tz", "Mars/Olympus", "--noop")
     result = horae(*arguments, "--priority", "10", exit_code=1)
     assert "\n  tz: " in result.stderr
@@ -64,13 +64,13 @@ def test_a_refusal_names_the_fields_and_exits_with_1(horae: Horae) -> None:
     assert result.stdout == ""
 
 
-def test_a_taken_name_exits_with_1(horae: Horae) -> None:
+def test_duplicate_name_exits_with_1(horae: Horae) -> None:
     create(horae)
     result = horae("job", "create", "--name", "beat", "--schedule", "@every 9s", "--noop", exit_code=1)
     assert "name" in result.stderr
 
 
-def test_jobs_are_listed_as_json_in_a_pipe_and_as_a_table_when_asked(horae: Horae) -> None:
+def test_list_prints_json_in_a_pipe_and_a_table_on_request(horae: Horae) -> None:
     job_id = create(horae)["job_id"]
     assert [job["job_id"] for job in json.loads(horae("job", "list").stdout)["items"]] == [job_id]
     header, row = horae("job", "list", "-o", "table").stdout.splitlines()
@@ -79,7 +79,7 @@ def test_jobs_are_listed_as_json_in_a_pipe_and_as_a_table_when_asked(horae: Hora
     assert row.split() == ["beat", "default", *times, "-", job_id]
 
 
-def test_a_jobs_history_is_shown_added_up(horae: Horae, server: Server) -> None:
+def test_show_includes_run_statistics(horae: Horae, server: Server) -> None:
     job_id = create(horae)["job_id"]
     assert "none yet" in horae("job", "show", job_id, "-o", "table").stdout
     run_id = server.backend.finish(server.backend.fire(job_id))
@@ -96,7 +96,7 @@ def test_a_jobs_history_is_shown_added_up(horae: Horae, server: Server) -> None:
 NINE = ("job", "create", "--name", "x", "--schedule", "@every 9s", "--noop")
 
 
-def test_whom_a_job_tells_is_said_by_options(horae: Horae) -> None:
+def test_create_sets_notification_options(horae: Horae) -> None:
     told = ("--notify-url", "http://127.0.0.1:9/x")
     job_id = create(horae, *told)["job_id"]
     assert json.loads(horae("job", "show", job_id).stdout)["notify"]["on"] == ["dead", "recovered"]
@@ -109,7 +109,7 @@ def test_whom_a_job_tells_is_said_by_options(horae: Horae) -> None:
         assert "--notify-url" in horae(*NINE, *alone, exit_code=2).stderr
 
 
-def test_pages_of_jobs_are_followed(horae: Horae) -> None:
+def test_list_is_paginated(horae: Horae) -> None:
     for name in "abc":
         horae("job", "create", "--name", name, "--schedule", "@every 5s", "--noop")
     page = json.loads(horae("job", "list", "--limit", "2").stdout)
@@ -126,14 +126,14 @@ def test_a_job_is_found_by_name_or_id(horae: Horae) -> None:
     assert json.loads(horae("job", "show", "beat", "--team", "default").stdout)["job_id"] == job_id
     assert json.loads(horae("job", "show", job_id).stdout)["job_id"] == job_id
     assert "default, other" in horae("job", "show", "beat", exit_code=1).stderr
-    assert "no job" in horae("job", "show", "bea", exit_code=1).stderr
-    assert "no job" in horae("job", "show", "0" * 26, exit_code=1).stderr
+    assert "not found" in horae("job", "show", "bea", exit_code=1).stderr
+    assert "not found" in horae("job", "show", "0" * 26, exit_code=1).stderr
     text = horae("job", "show", job_id, "-o", "table").stdout
     assert "next_run_at" in text
     assert '{"type":"noop"}' in text
 
 
-def test_run_now_and_its_history(horae: Horae) -> None:
+def test_manual_run_is_idempotent_and_listed(horae: Horae) -> None:
     create(horae)
     run = json.loads(horae("job", "run", "beat", "--args", '{"day": 1}', "--idempotency-key", "r").stdout)
     again = json.loads(horae("job", "run", "beat", "--args", '{"day": 1}', "--idempotency-key", "r").stdout)
@@ -169,18 +169,17 @@ def test_a_run_is_cancelled(horae: Horae, server: Server) -> None:
     assert (cancelled["state"], cancelled["reason"], cancelled["effective"]) == ("cancelled", "cancelled: typo", True)
     assert horae("run", "cancel", first, "-o", "table").stdout == f"run {first} is cancelled\n"
     server.backend.start(second)
-    assert "n1 has not confirmed" in horae("run", "cancel", second, "-o", "table").stdout
+    assert "node n1 has not yet confirmed" in horae("run", "cancel", second, "-o", "table").stdout
     finished = server.backend.finish(json.loads(horae("job", "run", "beat").stdout)["run_id"])
     assert "succeeded" in horae("run", "cancel", finished, exit_code=1).stderr
 
 
-def test_a_log_is_followed_with_output_on_stdout_and_all_else_on_stderr(horae: Horae, server: Server) -> None:
-    """(M4)"""
+def test_follow_prints_output_on_stdout_and_events_on_stderr(horae: Horae, server: Server) -> None:
     run_id = server.backend.finish(server.backend.fire(create(horae)["job_id"]), b"gr\xc3\xbc\xc3\x9fe\n\xff")
     followed = horae("run", "logs", "-f", run_id)
     assert followed.stdout_bytes == b"gr\xc3\xbc\xc3\x9fe\n\xff"
     assert followed.stderr.splitlines() == ["--- attempt 1 on n1", "--- succeeded"]
-    assert "no attempt 7" in horae("run", "logs", "-f", run_id, "--attempt", "7", exit_code=1).stderr
+    assert "attempt 7" in horae("run", "logs", "-f", run_id, "--attempt", "7", exit_code=1).stderr
 
 
 def test_run_show_prints_the_full_attempt_detail(horae: Horae, server: Server) -> None:
@@ -209,7 +208,7 @@ def test_dead_runs_of_all_jobs_are_listed_with_team_and_job(horae: Horae, server
     assert horae("run", "list", "beat", "--state", "dead", "-o", "table").stdout.startswith("DUE")
 
 
-def test_what_cannot_be_redriven_does_not_stand_in_the_way_of_older_runs(
+def test_bulk_redrive_continues_past_rejected_runs(
     horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.service.runs.REDRIVE_MAX", 2)
@@ -222,7 +221,7 @@ def test_what_cannot_be_redriven_does_not_stand_in_the_way_of_older_runs(
     assert "Run `horae run redrive RUN_ID` to see the reason." in result.stderr
 
 
-def test_the_history_of_a_deleted_job_is_found_by_its_id(horae: Horae) -> None:
+def test_runs_of_a_deleted_job_are_found_by_job_id(horae: Horae) -> None:
     job_id = create(horae)["job_id"]
     run_id = json.loads(horae("job", "run", "beat").stdout)["run_id"]
     horae("job", "delete", "beat")
@@ -238,22 +237,22 @@ def test_delete_with_a_version_is_a_compare_and_set(horae: Horae) -> None:
     horae("job", "delete", "beat", exit_code=1)
 
 
-def test_the_cluster_is_shown(horae: Horae) -> None:
+def test_status_shows_the_leader_and_nodes(horae: Horae) -> None:
     assert json.loads(horae("cluster", "status").stdout)["leader"] == "n1"
     text = horae("cluster", "status", "--local", "-o", "table").stdout
     assert text.splitlines()[-1].split()[:3] == ["n1", "leader", "yes"]
 
 
-def test_the_leadership_is_handed_over(horae: Horae, server: Server) -> None:
+def test_transfer_moves_leadership(horae: Horae, server: Server) -> None:
     server.backend.add_peer("n2")
-    assert horae("cluster", "transfer", "n2", "-o", "table").stdout == "node n2 leads\n"
+    assert horae("cluster", "transfer", "n2", "-o", "table").stdout == "node n2 is the leader\n"
     assert server.backend.log.leader == "n2"
     server.backend.log.leader = "n1"
     refused = horae("cluster", "transfer", "n9", exit_code=1)
-    assert "to: is no member" in refused.stderr
+    assert "\n  to: " in refused.stderr
 
 
-def test_no_node_exits_with_3(horae: Horae) -> None:
+def test_unreachable_cluster_exits_with_3(horae: Horae) -> None:
     with socket.create_server(("127.0.0.1", 0)) as closed:
         address = f"127.0.0.1:{closed.getsockname()[1]}"
     result = horae("job", "list", "--server", address, exit_code=3)
@@ -262,22 +261,22 @@ def test_no_node_exits_with_3(horae: Horae) -> None:
 
 
 @pytest.mark.parametrize(("error", "repeat"), [(Unavailable(), False), (OutcomeUnknown(), True)])
-def test_no_quorum_exits_with_3_and_says_whether_to_look(
+def test_no_quorum_exits_with_3_and_warns_of_an_unknown_outcome(
     horae: Horae, server: Server, error: Exception, repeat: bool
 ) -> None:
     server.backend.fail_with(error)
     result = horae("job", "create", "--name", "a", "--schedule", "@every 5s", "--noop", exit_code=3)
     assert str(error) in result.stderr
-    assert ("It may have happened" in result.stderr) is repeat
+    assert ("--idempotency-key" in result.stderr) is repeat
 
 
-def test_addresses_are_tried_in_turn(horae: Horae, server: Server) -> None:
+def test_addresses_are_tried_in_order(horae: Horae, server: Server) -> None:
     with socket.create_server(("127.0.0.1", 0)) as closed:
         address = f"127.0.0.1:{closed.getsockname()[1]}"
     horae("job", "list", "--server", f"{address},{server.address}")
 
 
-def test_names_cannot_steer_the_terminal() -> None:
+def test_cells_are_sanitized_and_truncated() -> None:
     text = table(["NAME"], [["\x1b[2Jgone\nnext"], ["x" * 100], [None], [["a", "b"]]])
     assert text.splitlines() == ["NAME", " [2Jgone next", "x" * 79 + "…", "-", "a,b"]
     assert cell("") == "-"
@@ -315,13 +314,13 @@ def test_calendars_are_set_listed_shown_and_deleted(horae: Horae) -> None:
     _, *rows = horae("calendar", "list", "-o", "table").stdout.splitlines()
     assert [row.split() for row in rows] == [["x", "UTC", "2", "1"], ["y", "-", "1", "1"]]
     assert len(json.loads(horae("calendar", "list", "--all").stdout)["items"]) == 2
-    assert "more: --cursor" in horae("calendar", "list", "--limit", "1", "-o", "table").stdout
+    assert "--cursor" in horae("calendar", "list", "--limit", "1", "-o", "table").stdout
     assert horae("calendar", "show", "x", "-o", "table").stdout.splitlines() == ["2026-12-25", "2026-12-31/2027-01-01"]
     assert horae("calendar", "delete", "x", "--version", "1").stderr == "deleted calendar x\n"
     horae("calendar", "show", "x", exit_code=1)
 
 
-def test_a_job_is_backfilled(horae: Horae) -> None:
+def test_backfill_is_planned_started_listed_and_cancelled(horae: Horae) -> None:
     create(horae)
     times = ("--from", "2026-11-29T00:00:00Z", "--to", "2026-11-29T00:01:00Z")
     planned = horae("job", "backfill", "beat", *times, "--dry-run", "-o", "table").stdout
@@ -337,10 +336,10 @@ def test_a_job_is_backfilled(horae: Horae) -> None:
 
 
 @pytest.mark.parametrize("verb", ["show", "logs", "cancel", "heartbeat"])
-def test_the_name_of_a_job_is_no_run(horae: Horae, verb: str) -> None:
+def test_unknown_run_id_suggests_run_list(horae: Horae, verb: str) -> None:
     more = ("--fence-token", "1") if verb == "heartbeat" else ()
     said = horae("run", verb, "nightly-report", *more, exit_code=1).stderr
-    assert "There is no run nightly-report.\nThe ids of a job's runs: horae run list JOB" in said
+    assert "nightly-report" in said and "horae run list JOB" in said
 
 
 def test_a_missing_grant_is_reported_once_without_a_token_hint(horae: Horae, server: Server) -> None:

@@ -1,4 +1,4 @@
-"""Every command has an example in its --help, and every example is a command line that is understood."""
+"""Check that the example commands in help texts and documentation parse."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ import click
 import pytest
 
 from horae.cli.main import main
-from tests.horae.cli.test_main import commands
+from tests.support.horae.commands import commands, parse_command_line
 from tests.support.paths import ROOT
 
 ASSIGNMENT = re.compile(r"[A-Z_]+=")
-"""Stands before a command, for it alone."""
+"""A variable assignment that prefixes a command."""
 SEPARATORS = frozenset({"|", "&&", "||", ";", ">", ">>", "<"})
 
 
 def examples_of(help_text: str) -> list[str]:
-    """The command lines after 'Example', with those that go on over several lines joined."""
+    """Return the command lines after 'Example', with continuation lines joined."""
     _, _, after = help_text.partition("Example")
     text = re.sub(r"\\\\?\n\s*", " ", after)
     text = re.sub(r"\|\n\s*", "| ", text)
@@ -29,7 +29,7 @@ def examples_of(help_text: str) -> list[str]:
 
 
 def invocations(line: str) -> Iterator[list[str]]:
-    """The words of each `horae` in a line of shell, those in $( ) first."""
+    """Yield the arguments of each `horae` call in a shell line, command substitutions first."""
     for inner in re.findall(r"\$\((.*?)\)", line):
         yield from invocations(inner)
     line = re.sub(r"\$\(.*?\)", "x", line)
@@ -47,22 +47,9 @@ def invocations(line: str) -> Iterator[list[str]]:
             part.append(word)
 
 
-def understand(words: list[str]) -> click.Command:
-    """Parse a command line down to its command, without running it. Raises UsageError."""
-    context = main.make_context("horae", list(words))
-    command: click.Command = main
-    while isinstance(command, click.Group):
-        rest = [*context._protected_args, *context.args]
-        name, found, rest = command.resolve_command(context, rest)
-        assert found is not None and name is not None
-        context = found.make_context(name, rest, parent=context)
-        command = found
-    return command
-
-
 @pytest.fixture(autouse=True)
-def _files_are_not_there(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """The files, folders and contexts of an example are the reader's."""
+def _stub_example_files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Stub out the files, directories and contexts that examples refer to."""
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     for variable in ("HORAE_URL", "HORAE_CONTEXT"):
         monkeypatch.delenv(variable, raising=False)
@@ -89,11 +76,11 @@ ALL = [((), main), *commands(main)]
 
 
 @pytest.mark.parametrize(("path", "command"), ALL, ids=[" ".join(path) or "horae" for path, _ in ALL])
-def test_every_command_has_examples_that_are_understood(path: tuple[str, ...], command: click.Command) -> None:
+def test_every_command_has_examples_that_parse(path: tuple[str, ...], command: click.Command) -> None:
     context = click.Context(command, info_name=" ".join(("horae", *path)))
     examples = examples_of(command.help or "")
     assert examples, "has no example"
-    found = [understand(words) for line in examples for words in invocations(line)]
+    found = [parse_command_line(words) for line in examples for words in invocations(line)]
     assert found
     assert context.command is command
 
@@ -102,7 +89,7 @@ TEXTS = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
 
 
 @pytest.mark.parametrize("text", TEXTS, ids=lambda path: path.name)
-def test_every_command_line_of_the_documentation_is_understood(text: Path) -> None:
+def test_documentation_commands_parse(text: Path) -> None:
     for kind, block in re.findall(r"^```(\w*)\n(.*?)^```$", text.read_text(), re.DOTALL | re.MULTILINE):
         if kind not in ("", "sh", "bash"):
             continue
@@ -113,13 +100,13 @@ def test_every_command_line_of_the_documentation_is_understood(text: Path) -> No
                 continue
             for words in invocations(line):
                 if "…" not in words:
-                    understand([word for word in words if word != "$@"])
+                    parse_command_line([word for word in words if word != "$@"])
 
 
-def test_an_example_that_is_wrong_is_noticed() -> None:
+def test_invalid_example_is_detected() -> None:
     [words] = invocations("horae job list --nonsense | jq .")
     with pytest.raises(click.UsageError):
-        understand(words)
+        parse_command_line(words)
     assert [
         words
         for line in examples_of("x\nExample:\n  a | horae b \\\n    c && horae d\n")

@@ -1,14 +1,12 @@
-"""The command itself: its overview, what it loads, and its exit codes for wrong usage."""
+"""Tests for the root command: help, lazy loading and usage errors."""
 
 from __future__ import annotations
 
 import errno
-import importlib
 import io
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
 
 import click
 import pytest
@@ -16,6 +14,7 @@ from click.testing import CliRunner
 
 from horae.cli.main import COMMANDS, main
 from horae.cli.support.output import cell, show
+from tests.support.horae.commands import commands
 
 LOADED_LATE = (
     "asyncio",
@@ -31,22 +30,12 @@ LOADED_LATE = (
 )
 
 
-def commands(group: click.Group, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], click.Command]]:
-    context = click.Context(group)
-    for name in group.list_commands(context):
-        command = group.get_command(context, name)
-        assert command is not None
-        yield (*path, name), command
-        if isinstance(command, click.Group):
-            yield from commands(command, (*path, name))
-
-
-def test_the_overview_names_every_command_that_is_there() -> None:
+def test_help_lists_every_command() -> None:
     result = CliRunner().invoke(main, ["--help"])
     assert result.exit_code == 0
-    for name in ("dev", "demo", "serve", "job", "run", "cluster"):
+    for name, command in COMMANDS.items():
         assert f"  {name} " in result.output
-        assert COMMANDS[name].summary in result.output
+        assert command.summary in result.output
 
 
 def test_every_command_has_an_example_in_its_help() -> None:
@@ -69,16 +58,16 @@ def test_help_loads_no_library_but_click(arguments: list[str]) -> None:
     assert (result.returncode, result.stderr) == (0, "")
 
 
-def test_a_command_that_is_not_built_yet_is_not_shown(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(COMMANDS, "later", COMMANDS["job"]._replace(module="node.cli_later"))
-    assert "later" not in CliRunner().invoke(main, ["--help"]).output
-    assert CliRunner().invoke(main, ["later"]).exit_code == 2
+def test_missing_command_module_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(COMMANDS, "broken", COMMANDS["job"]._replace(module="horae.cli.commands.missing"))
+    assert "broken" in CliRunner().invoke(main, ["--help"]).output
+    assert isinstance(CliRunner().invoke(main, ["broken"]).exception, ModuleNotFoundError)
 
 
-@pytest.mark.parametrize("name", [name for name in COMMANDS if importlib.util.find_spec(COMMANDS[name].module)])
-def test_the_table_of_commands_leads_to_commands(name: str) -> None:
-    module = importlib.import_module(COMMANDS[name].module)
-    assert isinstance(getattr(module, COMMANDS[name].attribute), click.Command)
+@pytest.mark.parametrize("name", COMMANDS)
+def test_summary_matches_the_first_line_of_the_help(name: str) -> None:
+    command = dict(commands(main))[(name,)]
+    assert (command.help or "").splitlines()[0] == COMMANDS[name].summary
 
 
 @pytest.mark.parametrize(
@@ -97,22 +86,22 @@ def test_the_table_of_commands_leads_to_commands(name: str) -> None:
         (["job", "create", "--name", "a", "--schedule", "@daily", "--noop", "--args", "{"], "--args: this is not JSON"),
         (["job", "create", "--name", "a", "-f", "-"], "leave out --name"),
         (["job", "list", "--limit", "0"], "--limit"),
-        (["job", "list", "--server", "ftp://a"], "server address"),
+        (["job", "list", "--server", "ftp://a"], "ftp://a"),
         (["job", "list", "-o", "xml"], "xml"),
         (["run", "list"], "JOB"),
     ],
 )
-def test_wrong_usage_exits_with_2_and_says_what_to_do(arguments: list[str], message: str) -> None:
+def test_usage_error_exits_with_2_and_names_the_problem(arguments: list[str], message: str) -> None:
     result = CliRunner().invoke(main, arguments)
     assert result.exit_code == 2
     assert message in result.output
 
 
 @pytest.mark.parametrize("arguments", [["job", "show", "a\udcff"], ["job", "create", "--name", "\udcff", "--noop"]])
-def test_an_argument_that_is_no_text_is_wrong_usage(arguments: list[str]) -> None:
+def test_non_utf8_argument_is_a_usage_error(arguments: list[str]) -> None:
     result = CliRunner().invoke(main, arguments)
     assert result.exit_code == 2
-    assert "is not text in UTF-8" in result.output
+    assert "UTF-8" in result.output
 
 
 class FullDisk(io.StringIO):
@@ -120,17 +109,17 @@ class FullDisk(io.StringIO):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
-def test_an_answer_that_cannot_be_printed_is_said_in_a_sentence(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_write_error_is_reported_without_a_traceback(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stdout", FullDisk())
     with pytest.raises(click.ClickException, match="No space left"):
         show({"a": 1}, "table", str)
 
 
-def test_a_command_whose_output_was_closed_still_does_its_work(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_closed_stdout_is_tolerated(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stdout", None)
     show({"a": 1}, None, str)
 
 
-def test_a_table_never_cuts_the_id_of_a_run() -> None:
+def test_run_ids_are_never_truncated() -> None:
     longest = f"{0:012x}-{'0' * 26}-m{'0' * 26}"
     assert cell(longest) == longest

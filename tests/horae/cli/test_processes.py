@@ -1,4 +1,4 @@
-"""`horae dev` and `horae demo` as people start them: real processes, real nodes."""
+"""End-to-end tests of `horae dev` and `horae demo` with real processes."""
 
 from __future__ import annotations
 
@@ -14,69 +14,12 @@ from pathlib import Path
 import pytest
 
 from horae.cli.commands.dev import free_port
-
-HORAE = [sys.executable, "-m", "horae"]
-READY_S = 30
-DRAIN_S = 15
+from tests.support.horae.processes import HORAE, READY_S, Dev
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
-
-
-class Dev:
-    """A running `horae dev`."""
-
-    def __init__(self, directory: Path) -> None:
-        self.process = subprocess.Popen(
-            [*HORAE, "dev", "--data-dir", str(directory), "--http", f"127.0.0.1:{free_port(0)}"],
-            stdout=subprocess.PIPE,
-            text=True,
-            start_new_session=True,
-        )
-        assert self.process.stdout is not None
-        self.address = self.process.stdout.readline().split()[1]
-
-    def horae(self, *arguments: str) -> str:
-        """What a command prints once the node is ready for it."""
-        environment = os.environ | {"HORAE_URL": self.address}
-        while True:
-            done = subprocess.run(
-                [*HORAE, *arguments], env=environment, capture_output=True, text=True, timeout=READY_S, check=False
-            )
-            if done.returncode != 3:
-                assert done.returncode == 0, done.stderr
-                return done.stdout
-            assert self.process.poll() is None, "the node ended"
-
-    def stop(self) -> int:
-        self.process.send_signal(signal.SIGTERM)
-        with self.process:
-            return self.process.wait(DRAIN_S)
-
-
-@pytest.fixture
-def dev(tmp_path: Path) -> Iterator[Dev]:
-    dev = Dev(tmp_path)
-    yield dev
-    if dev.process.poll() is None:
-        os.killpg(dev.process.pid, signal.SIGKILL)
-    with dev.process:  # waits, and closes the pipe
-        pass
-
-
 def test_dev_keeps_its_jobs_over_a_restart(dev: Dev, tmp_path: Path) -> None:
-    create = (
-        "job",
-        "create",
-        "--name",
-        "hello",
-        "--schedule",
-        "@daily",
-        "--tz",
-        "UTC",
-        "--noop",
-        "--idempotency-key",
-        "k",
-    )
+    create = ("job", "create", "--name", "hello", "--schedule", "@daily", "--tz", "UTC", "--noop")
+    create += ("--idempotency-key", "k")
     created = json.loads(dev.horae(*create))
     run_id = json.loads(dev.horae("job", "run", "hello"))["run_id"]
     assert dev.stop() == 0
@@ -89,7 +32,7 @@ def test_dev_keeps_its_jobs_over_a_restart(dev: Dev, tmp_path: Path) -> None:
         assert again.stop() == 0
 
 
-def test_jobs_are_applied_as_they_are_shown(dev: Dev, tmp_path: Path) -> None:
+def test_apply_round_trips_on_a_real_node(dev: Dev, tmp_path: Path) -> None:
     file = tmp_path / "jobs.yaml"
     file.write_text(
         "name: paused\nschedule: '@every 1s'\ntarget: {type: noop}\nstate: paused\n---\n"
@@ -108,14 +51,14 @@ def test_jobs_are_applied_as_they_are_shown(dev: Dev, tmp_path: Path) -> None:
     assert counts == {"created": 1, "updated": 1, "pruned": 1}
 
 
-def test_a_backfill_is_waited_for(dev: Dev) -> None:
+def test_backfill_wait_completes_on_a_real_node(dev: Dev) -> None:
     dev.horae("job", "create", "--name", "beat", "--schedule", "@every 1m", "--noop")
     times = ("--from", "2026-11-29T00:00:00Z", "--to", "2026-11-29T01:00:00Z")
     done = json.loads(dev.horae("job", "backfill", "beat", *times, "--wait"))
     assert (done["state"], done["made"], done["outstanding"]) == ("completed", 60, 0)
 
 
-def test_a_second_dev_on_the_same_data_says_why_it_cannot_start(dev: Dev, tmp_path: Path) -> None:
+def test_second_dev_on_the_same_directory_reports_the_lock(dev: Dev, tmp_path: Path) -> None:
     dev.horae("cluster", "status")
     second = subprocess.run(
         [*HORAE, "dev", "--data-dir", str(tmp_path), "--http", f"127.0.0.1:{free_port(0)}"],
@@ -144,7 +87,7 @@ def test_the_demo_shows_runs_and_leaves_nothing_behind(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_the_demo_ends_at_ctrl_c(tmp_path: Path) -> None:
+def test_demo_stops_on_ctrl_c(tmp_path: Path) -> None:
     environment = os.environ | {"TMPDIR": str(tmp_path)}
     with subprocess.Popen([*HORAE, "demo"], env=environment, stdout=subprocess.PIPE, text=True) as demo:
         assert demo.stdout is not None

@@ -1,4 +1,4 @@
-"""docs/cli.md and docs/config.md say what the commands say of themselves."""
+"""Check that the generated pages docs/cli.md and docs/config.md are up to date."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import os
 import click
 
 from horae.cli.main import main
-from tests.horae.cli.test_main import commands
+from tests.support.horae.commands import commands
 from tests.support.cli_reference import reference
 from tests.support.config_reference import config_page
 from tests.support.paths import ROOT
@@ -15,7 +15,7 @@ from tests.support.paths import ROOT
 PAGE = ROOT / "docs" / "cli.md"
 
 
-def test_the_page_is_as_the_commands_are() -> None:
+def test_cli_reference_is_up_to_date() -> None:
     assert isinstance(main, click.Group)
     made = reference(main)
     if os.environ.get("HORAE_REWRITE"):
@@ -23,7 +23,7 @@ def test_the_page_is_as_the_commands_are() -> None:
     assert PAGE.read_text() == made, "rewrite it: HORAE_REWRITE=1 pytest tests/horae/cli/test_reference.py"
 
 
-def test_the_page_of_settings_is_as_they_are() -> None:
+def test_config_reference_is_up_to_date() -> None:
     page, made = PAGE.with_name("config.md"), config_page()
     if os.environ.get("HORAE_REWRITE"):
         page.write_text(made)

@@ -7,7 +7,7 @@ import pytest
 
 from horae.cli.main import main
 from horae.cli.support.output import fields, table
-from tests.horae.cli.test_main import commands
+from tests.support.horae.commands import commands
 from tests.support.horae.cli import Horae
 
 VERBS = {
@@ -25,16 +25,13 @@ VERBS = {
 }
 
 
-def test_every_verb_is_there() -> None:
+def test_all_public_commands_exist() -> None:
     found = {" ".join(path) for path, _ in commands(main)}
     wanted = {f"{group} {verb}".strip() for group, verbs in VERBS.items() for verb in verbs.split()}
     assert wanted - found == set()
 
 
-# --- colours
-
-
-def test_states_are_coloured_where_they_are_states() -> None:
+def test_only_state_columns_are_coloured() -> None:
     text = table(["NAME", "STATE", "LIVE"], [["dead", "dead", "yes"], ["paused", "paused", "no"]])
     red, green, yellow = (click.style(word, fg=word).partition(word)[0] for word in ("red", "green", "yellow"))
     head, first, second = text.splitlines()
@@ -44,7 +41,7 @@ def test_states_are_coloured_where_they_are_states() -> None:
     assert fields([("name", "dead"), ("state", "dead")]) == f"name   dead\nstate  {red}dead\x1b[0m"
 
 
-def test_pipes_and_those_who_want_none_get_no_colours(horae: Horae, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_colours_are_omitted_in_pipes_and_with_no_color(horae: Horae, monkeypatch: pytest.MonkeyPatch) -> None:
     horae("job", "create", "--name", "beat", "--schedule", "@every 5s", "--noop")
     colored = horae("job", "list", "-o", "table", color=True).stdout
     assert "\x1b[32mactive" in colored

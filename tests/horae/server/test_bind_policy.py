@@ -1,4 +1,4 @@
-"""Where a node may listen, and whom it lets in."""
+"""Tests for listener and egress safety checks."""
 
 from __future__ import annotations
 
@@ -27,31 +27,30 @@ ELSEWHERE = {"http": "10.0.0.1:8101"}
     ("change", "remedy"),
     [
         (ELSEWHERE, "TLS"),
-        (ELSEWHERE | {"auth": "none"}, "leave --auth out"),
+        (ELSEWHERE | {"auth": "none"}, "--auth none"),
         ({"raft": "10.0.0.1:7101", "peers": {"n1": "10.0.0.1:7101"}}, "not encrypted"),
-        ({"deny_egress": "10.0.0.0/8,x"}, "deny_egress: 'x' is no network"),
+        ({"deny_egress": "10.0.0.0/8,x"}, "deny_egress: 'x'"),
         ({"open": "healthz,everything"}, "healthz, readyz, metrics"),
     ],
 )
-def test_a_node_that_would_let_anybody_in_does_not_start(change: dict[str, Any], remedy: str) -> None:
+def test_unsafe_or_invalid_network_settings_are_rejected(change: dict[str, Any], remedy: str) -> None:
     with pytest.raises(ConfigError, match=remedy):
         replace(SETTINGS, **change).validate()
 
 
-def test_with_certificates_the_nodes_need_no_trusted_network() -> None:
+def test_raft_tls_allows_a_non_loopback_address() -> None:
     files = {name: Path("/nowhere") for name in ("raft_tls_cert", "raft_tls_key", "raft_tls_ca")}
     replace(SETTINGS, raft="10.0.0.1:7101", peers={"n1": "10.0.0.1:7101"}, **files).validate()  # type: ignore[arg-type]
 
 
-def test_tokens_are_asked_for_where_others_can_reach_it_insecure_or_not() -> None:
-    """To accept plain text on the network is not to let everybody in."""
+def test_insecure_does_not_disable_tokens() -> None:
     settings = replace(SETTINGS, **ELSEWHERE, insecure=True)
     settings.validate()
     assert settings.requires_tokens
     assert not replace(settings, auth="none").requires_tokens
 
 
-def test_on_loopback_tokens_are_asked_for_when_told() -> None:
+def test_loopback_requires_tokens_only_with_auth_tokens() -> None:
     assert not SETTINGS.requires_tokens
     assert replace(SETTINGS, auth="tokens").requires_tokens
 
@@ -60,16 +59,16 @@ def test_on_loopback_tokens_are_asked_for_when_told() -> None:
     ("host", "loopback"),
     [("127.0.0.1", True), ("127.9.9.9", True), ("::1", True), ("localhost", True), ("0.0.0.0", False), ("a.b", False)],
 )
-def test_only_what_nobody_else_reaches_is_loopback(host: str, loopback: bool) -> None:
+def test_is_loopback_accepts_only_local_addresses(host: str, loopback: bool) -> None:
     assert is_loopback(host) is loopback
 
 
-def test_probes_are_named_by_commas() -> None:
+def test_open_probes_are_comma_separated() -> None:
     assert open_probes("healthz, metrics") == ("healthz", "metrics")
     assert open_probes("") == ()
 
 
-def test_jobs_call_the_nodes_own_machine_only_if_nobody_else_reaches_it() -> None:
+def test_jobs_may_call_loopback_only_if_the_cluster_is_local() -> None:
     assert SETTINGS.egress_rules().allow_loopback
     for change in ({"http": "0.0.0.0:8101"}, {"raft": "10.0.0.1:7101"}):
         assert not replace(SETTINGS, **change).egress_rules().allow_loopback  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""N24: a node that callers have left without file descriptors neither spins nor dies, and takes callers again."""
+"""A node that runs out of file descriptors neither spins nor exits, and later accepts connections again."""
 
 from __future__ import annotations
 
@@ -12,25 +12,16 @@ from typing import Any
 
 import pytest
 
-from tests.horae.server.test_serve import Node, child_of, free_address
+from tests.support.horae.processes import Node, child_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 SPARE = 6
-"""Descriptors left to the process: enough to work, few enough to be taken."""
+"""Descriptors left to the process: enough to keep working, few enough for clients to exhaust."""
 CALLERS = 40
 QUIET_S = 3
 CPU_SHARE_MAX = 0.5
 WAIT_S = 10.0
-
-
-@pytest.fixture
-def node(tmp_path: Path) -> Iterator[Node]:
-    made = Node(tmp_path, free_address(), free_address())
-    yield made
-    for process in made.started:
-        process.kill()
-        process.communicate()
 
 
 def leave_few_descriptors(process_id: int) -> None:
@@ -45,17 +36,17 @@ def cpu_s(process_id: int) -> float:
 
 
 def soon_answered(node: Node, path: str) -> Any:
-    """The node may still be closing what its callers have left; until then it sheds new ones."""
+    """Retry a request while the node is still closing old connections and shedding new ones."""
     deadline_s = time.monotonic() + WAIT_S
     while True:
         try:
             return node.call("GET", path)
         except OSError:
-            assert time.monotonic() < deadline_s, "it answers nobody any more"
+            assert time.monotonic() < deadline_s, "the node no longer responds"
 
 
 @pytest.mark.parametrize("door", ["api", "raft"])
-def test_callers_without_end_cost_neither_the_node_nor_its_cpu(node: Node, door: str) -> None:
+def test_node_survives_descriptor_exhaustion_without_spinning(node: Node, door: str) -> None:
     process = node.start_up()
     node.call("POST", "/v1/jobs", {"name": "a", "schedule": "@every 1s", "target": {"type": "noop"}})
     victim = process.pid if door == "api" else child_of(process)
@@ -66,10 +57,10 @@ def test_callers_without_end_cost_neither_the_node_nor_its_cpu(node: Node, door:
         for _ in range(CALLERS):
             callers.enter_context(socket.create_connection((host, int(port)), timeout=QUIET_S))
         before_s = cpu_s(victim)
-        with pytest.raises(TimeoutError):  # one that was accepted; nobody says anything on it
+        with pytest.raises(TimeoutError):  # an accepted connection that stays idle
             first.recv(1)
         assert cpu_s(victim) - before_s < QUIET_S * CPU_SHARE_MAX
         assert process.poll() is None
     assert soon_answered(node, "/readyz")["status"] == "ready"
     runs = node.call("GET", f"/v1/jobs/{node.call('GET', '/v1/jobs')['items'][0]['job_id']}/runs")["items"]
-    assert [run for run in runs if run["state"] == "succeeded"], "it has gone on ticking"
+    assert [run for run in runs if run["state"] == "succeeded"], "the job stopped running"

@@ -1,4 +1,4 @@
-"""What `serve` is told reaches the log process, and nothing secret does on the way."""
+"""Tests for starting the Raft process."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def settings_of(folder: Path) -> ServeSettings:
     )
 
 
-def test_the_settings_of_serve_reach_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_settings_reach_the_raft_process_without_the_secret_in_arguments(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     told: list[RaftProcessSettings] = []
 
     def run(settings: RaftProcessSettings, applier_factory: Any, *, monotonic: Any) -> int:
@@ -51,8 +51,8 @@ def test_the_settings_of_serve_reach_the_log(tmp_path: Path, monkeypatch: pytest
     assert log.raft.log_keep_bytes == 2 * 1024 * 1024
 
 
-def test_it_ends_when_its_node_has_ended_before_it_came_to_itself(tmp_path: Path) -> None:
-    """It then has another parent than the one that it was told of."""
+def test_raft_process_exits_if_its_node_died_during_start_up(tmp_path: Path) -> None:
+    """Its actual parent then differs from the PID in its settings."""
     another = "import subprocess, sys; print(subprocess.run(sys.argv[1:], stdout=subprocess.PIPE))"
     command = [sys.executable, "-c", another, *raft_process.command_line(settings_of(tmp_path))]
     done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=True)

@@ -1,4 +1,4 @@
-"""What a node tells whoever supervises it (sd_notify)."""
+"""Tests for sd_notify notifications."""
 
 from __future__ import annotations
 
@@ -31,25 +31,25 @@ def heard(receiver: socket.socket) -> list[str]:
     return receiver.recv(4096).decode().splitlines()
 
 
-def test_what_is_told_arrives(listening: socket.socket) -> None:
+def test_states_are_sent_to_the_socket(listening: socket.socket) -> None:
     Notifier(listening.getsockname()).notify("A=1", "B=2")
     assert heard(listening) == ["A=1", "B=2"]
 
 
-def test_an_abstract_address_is_spoken_to() -> None:
+def test_abstract_socket_address_is_supported() -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
         receiver.bind(f"\0horae-test-{os.getpid()}")
         Notifier(f"@horae-test-{os.getpid()}").notify("READY=1")
         assert heard(receiver) == ["READY=1"]
 
 
-def test_nobody_is_told_when_nobody_asked(caplog: pytest.LogCaptureFixture, tmp_path: Path) -> None:
+def test_missing_supervisor_is_not_an_error(caplog: pytest.LogCaptureFixture, tmp_path: Path) -> None:
     nobody = Notifier.from_environment({}, pid=1)
     nobody.notify("READY=1")
     assert not nobody.is_enabled
     with caplog.at_level(logging.WARNING):
         Notifier(str(tmp_path / "gone")).notify("READY=1")
-    assert "cannot be told" in caplog.text
+    assert str(tmp_path / "gone") in caplog.text
 
 
 @pytest.mark.parametrize(
@@ -63,16 +63,16 @@ def test_nobody_is_told_when_nobody_asked(caplog: pytest.LogCaptureFixture, tmp_
         ({"WATCHDOG_USEC": "soon"}, 5.0, False),
     ],
 )
-def test_the_environment_says_who_listens_and_is_cleaned(
+def test_settings_are_read_and_removed_from_the_environment(
     more: dict[str, str], every_s: float, is_watched: bool
 ) -> None:
     environment = {"NOTIFY_SOCKET": "/run/x", "PATH": "/bin"} | more
-    child = Notifier.from_environment(environment, pid=7)
+    notifier = Notifier.from_environment(environment, pid=7)
     assert environment == {"PATH": "/bin"}
-    assert (child._every_s, child._wants_watchdog) == (every_s, is_watched)
+    assert (notifier._every_s, notifier._wants_watchdog) == (every_s, is_watched)
 
 
-async def test_it_goes_on_telling_that_the_loop_turns_and_what_is_wrong(
+async def test_run_sends_watchdog_pings_and_status_changes(
     listening: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     turned = asyncio.Queue[None]()
@@ -83,8 +83,8 @@ async def test_it_goes_on_telling_that_the_loop_turns_and_what_is_wrong(
 
     monkeypatch.setattr(module.asyncio, "sleep", next_turn)
     reason: list[str | None] = ["no quorum\nyet"]
-    child = Notifier(listening.getsockname(), watchdog_s=0.1)
-    task = asyncio.create_task(child.run(lambda: reason[0]))
+    notifier = Notifier(listening.getsockname(), watchdog_s=0.1)
+    task = asyncio.create_task(notifier.run(lambda: reason[0]))
 
     async def after_a_turn() -> list[str]:
         turned.put_nowait(None)
@@ -94,7 +94,7 @@ async def test_it_goes_on_telling_that_the_loop_turns_and_what_is_wrong(
     assert await after_a_turn() == ["WATCHDOG=1"]
     reason[0] = None
     assert await after_a_turn() == ["WATCHDOG=1", "STATUS=ready"]
-    child.notify_stopping()
+    notifier.notify_stopping()
     assert (await asyncio.to_thread(heard, listening))[0] == "STOPPING=1"
     reason[0] = "draining"
     assert await after_a_turn() == ["WATCHDOG=1"]
@@ -102,13 +102,13 @@ async def test_it_goes_on_telling_that_the_loop_turns_and_what_is_wrong(
     assert status_of("a\nb") == "STATUS=a b"
 
 
-async def test_without_a_supervisor_there_is_nothing_to_do() -> None:
+async def test_run_returns_without_a_supervisor() -> None:
     await Notifier(None).run(lambda: None)
 
 
 @pytest.mark.cluster
 @pytest.mark.slow
-def test_a_node_tells_that_it_is_up_alive_and_leaving(listening: socket.socket, tmp_path: Path) -> None:
+def test_node_sends_ready_watchdog_and_stopping(listening: socket.socket, tmp_path: Path) -> None:
     environment = os.environ | {"NOTIFY_SOCKET": listening.getsockname(), "WATCHDOG_USEC": "1000000"}
     address = f"127.0.0.1:{free_port(0)}"
     command = [sys.executable, "-m", "horae", "dev", "--data-dir", str(tmp_path / "data"), "--http", address]
@@ -117,9 +117,9 @@ def test_a_node_tells_that_it_is_up_alive_and_leaving(listening: socket.socket, 
             assert heard(listening)[:2] == ["READY=1", f"MAINPID={dev.pid}"]
             assert "WATCHDOG=1" in heard(listening)
             dev.send_signal(signal.SIGTERM)
-            child: list[str] = []
-            while "STOPPING=1" not in child:
-                child = heard(listening)
+            states: list[str] = []
+            while "STOPPING=1" not in states:
+                states = heard(listening)
             assert dev.wait(15) == 0
         finally:
             if dev.poll() is None:

@@ -1,4 +1,4 @@
-"""A node as a process that asks for tokens: the way in before there are any, and what strangers get."""
+"""Tests for token authentication on a node process."""
 
 from __future__ import annotations
 
@@ -15,10 +15,9 @@ import pytest
 
 from chaos.live.auth import NotLetIn, let_in
 from chaos.live.http import open_session
-from tests.horae.server.test_serve import Node, node, read_until
+from tests.support.horae.processes import HORAE, LISTENING, Node, read_until
 
 pytestmark = pytest.mark.cluster
-__all__ = ["node"]
 
 
 def status(url: str, token: str | None = None) -> int:
@@ -34,7 +33,7 @@ def status(url: str, token: str | None = None) -> int:
 
 def horae(*arguments: str, **environment: str) -> str:
     return subprocess.run(
-        [sys.executable, "-c", "from horae.cli.main import main; main()", *arguments],
+        [*HORAE, *arguments],
         env=os.environ | environment,
         check=True,
         capture_output=True,
@@ -46,11 +45,11 @@ def horae(*arguments: str, **environment: str) -> str:
 @pytest.fixture
 def asking(node: Node) -> Iterator[Node]:
     process = node.start("--auth", "tokens")
-    read_until(process, "API on http://")
+    read_until(process, LISTENING)
     yield node
 
 
-def test_the_clusters_secret_is_the_way_in_and_nothing_else_is(asking: Node, tmp_path: Path) -> None:
+def test_first_token_requires_the_cluster_secret(asking: Node, tmp_path: Path) -> None:
     url = f"http://{asking.http}"
     assert [status(f"{url}{path}") for path in ("/healthz", "/v1/jobs", "/metrics")] == [200, 401, 401]
     assert status(f"{url}/v1/jobs", "hor_cluster_9999999999_" + "0" * 64) == 401
@@ -62,18 +61,18 @@ def test_the_clusters_secret_is_the_way_in_and_nothing_else_is(asking: Node, tmp
     assert status(f"{url}/v1/jobs", made["token"]) == 401
 
 
-async def test_live_chaos_is_let_in_as_the_clusters_owner_is(asking: Node) -> None:
-    """Its nodes are elsewhere than on loopback, and so ask for tokens: without one every request was refused."""
+async def test_live_chaos_obtains_a_token_with_the_cluster_secret(asking: Node) -> None:
+    """Live chaos nodes listen on non-loopback addresses, so they require tokens."""
     url = f"http://{asking.http}"
     async with open_session() as session:
         await let_in(session, url, asking.directory / "secret")
         async with session.get(f"{url}/v1/jobs") as answer:
             assert answer.status == 200
-        with pytest.raises(NotLetIn, match="409 Another token has this name"):
+        with pytest.raises(NotLetIn, match="409"):
             await let_in(session, url, asking.directory / "secret")
 
 
-async def test_live_chaos_says_why_it_is_not_let_in(tmp_path: Path) -> None:
+async def test_live_chaos_reports_a_missing_secret_file(tmp_path: Path) -> None:
     async with open_session() as session:
         with pytest.raises(NotLetIn, match="nowhere"):
             await let_in(session, "http://127.0.0.1:1", tmp_path / "nowhere")

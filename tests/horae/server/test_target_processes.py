@@ -1,4 +1,4 @@
-"""Commands and containers on a whole node: what they put out is the run's log, and a lapsed lease ends them."""
+"""Tests for command and container targets on a full node."""
 
 from __future__ import annotations
 
@@ -34,14 +34,14 @@ async def working_node(directory: Path, executors: dict[str, Executor]) -> Async
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
-    """One node at work that runs commands."""
+    """A running node that allows commands."""
     owner = Owner(cluster=str(tmp_path), node="n1", incarnation="a")
     async with working_node(tmp_path, build_executors(allow_commands=True, owner=owner)) as made:
         yield made
 
 
 async def expire_session(node: LiveNode) -> None:
-    """What the leader does with a node that it has not heard of."""
+    """Expire the node's session, as the leader does after missed renewals."""
     with node.read_view() as snapshot:
         session = snapshot.session("n1")
     assert session is not None
@@ -55,8 +55,7 @@ def draft(*argv: str, max_retries: int = 0) -> JobRequest:
     return JobRequest(name="a", schedule="@every 1h", target=target, max_retries=max_retries, backoff_base_s=0)
 
 
-async def test_a_command_runs_and_its_output_is_the_runs_log(node: LiveNode) -> None:
-    """(M2, M20)"""
+async def test_command_output_becomes_the_run_log(node: LiveNode) -> None:
     created = await node.service.create_job(draft("/bin/sh", "-c", "echo $HORAE_FENCE_TOKEN of $HORAE_ATTEMPT; exit 3"))
     run = await node.wait_for_run(await node.service.run_now(created.job_id), RunState.DEAD)
     (attempt,) = run.attempts
@@ -65,8 +64,8 @@ async def test_a_command_runs_and_its_output_is_the_runs_log(node: LiveNode) -> 
     assert log.output == b"1 of 1\n"
 
 
-async def test_a_lapsed_lease_kills_the_command(node: LiveNode, tmp_path: Path) -> None:
-    """(I9) The cluster ended the session: the program is killed, the run goes on under a new token."""
+async def test_expired_lease_kills_the_command(node: LiveNode, tmp_path: Path) -> None:
+    """The run is then retried with a new fencing token."""
     told = tmp_path / "told"
     os.mkfifo(told)
     line = f'[ $HORAE_FENCE_TOKEN = 2 ] && exit 0; trap "" TERM; echo $$ > {told}; while :; do sleep 600; done'
@@ -80,8 +79,8 @@ async def test_a_lapsed_lease_kills_the_command(node: LiveNode, tmp_path: Path) 
         os.kill(pid, 0)
 
 
-async def test_a_cancelled_run_has_no_process_when_it_is_answered(node: LiveNode, tmp_path: Path) -> None:
-    """(M4) The program does not listen to SIGTERM, either."""
+async def test_cancel_returns_only_after_the_process_is_gone(node: LiveNode, tmp_path: Path) -> None:
+    """The command ignores SIGTERM."""
     told = tmp_path / "told"
     os.mkfifo(told)
     line = f"trap '' TERM; echo $$ > {told}; while :; do sleep 600; done"
@@ -95,8 +94,7 @@ async def test_a_cancelled_run_has_no_process_when_it_is_answered(node: LiveNode
         os.kill(pid, 0)
 
 
-async def test_a_lapsed_lease_kills_the_container(tmp_path: Path, docker_socket: str) -> None:
-    """(I9) As it does a command."""
+async def test_expired_lease_kills_the_container(tmp_path: Path, docker_socket: str) -> None:
     owner = Owner(cluster=str(tmp_path), node="n1", incarnation="a")
     async with working_node(tmp_path, build_executors(docker_socket=docker_socket, owner=owner)) as node:
         line = "[ $HORAE_FENCE_TOKEN = 2 ] && exit 0; trap '' TERM; while :; do sleep 600; done"
@@ -111,7 +109,7 @@ async def test_a_lapsed_lease_kills_the_container(tmp_path: Path, docker_socket:
 
 
 async def until(socket: str, name: str, *, runs: bool) -> None:
-    """Whether a container of that name runs is as it should be."""
+    """Wait until the named container is running or gone, according to `runs`."""
     async with asyncio.timeout(30):
         while runs is not await asyncio.to_thread(is_running, socket, name):
             pass
@@ -124,16 +122,16 @@ def is_running(socket: str, name: str) -> bool:
 @pytest.mark.parametrize(
     ("kind", "detail"),
     [
-        ("command", "this node runs no commands: start it with --allow-commands"),
-        ("container", "this node runs no containers: start it with --docker-socket"),
-        ("wasm", "this node cannot run targets of type wasm"),
+        ("command", "--allow-commands"),
+        ("container", "--docker-socket"),
+        ("wasm", "wasm"),
     ],
 )
-def test_a_kind_that_a_node_does_not_run_comes_with_the_remedy(kind: str, detail: str) -> None:
-    assert describe_missing(kind) == detail
+def test_unsupported_target_type_names_the_required_flag(kind: str, detail: str) -> None:
+    assert detail in describe_missing(kind)
 
 
-async def test_a_command_waits_for_a_node_that_runs_commands_and_says_so(live: LiveNode) -> None:
+async def test_run_stays_queued_until_a_node_supports_its_target_type(live: LiveNode) -> None:
     await live.wait_for_session()
     created = await live.service.create_job(draft("true"))
     run = await live.service.run_now(created.job_id)

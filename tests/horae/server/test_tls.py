@@ -1,4 +1,4 @@
-"""Certificates: which files are refused, and what becomes of new ones while a node runs."""
+"""Tests for loading, verifying and reloading certificates."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def authority(tmp_path: Path) -> Authority:
 
 @asynccontextmanager
 async def node_with(context: ssl.SSLContext) -> AsyncIterator[str]:
-    """The 'host:port' of something that answers there."""
+    """Serve a stub API over TLS and yield its 'host:port'."""
 
     async def answer(request: web.Request) -> web.Response:
         return web.json_response({"scheme": request.scheme, "from": request.headers.get("Horae-Forwarded-By")})
@@ -45,7 +45,7 @@ async def node_with(context: ssl.SSLContext) -> AsyncIterator[str]:
 
 
 async def shown_by(address: str, ca: Path) -> bytes:
-    """The certificate that a new connection is shown."""
+    """Return the certificate presented to a new connection."""
     host, port = address.split(":")
 
     def connect() -> bytes:
@@ -58,7 +58,7 @@ async def shown_by(address: str, ca: Path) -> bytes:
     return await asyncio.to_thread(connect)
 
 
-async def test_whoever_trusts_the_authority_is_answered(authority: Authority, tmp_path: Path) -> None:
+async def test_client_that_trusts_the_ca_connects(authority: Authority, tmp_path: Path) -> None:
     async with node_with(server_context(*authority.issue("n1"))) as address:
         async with Client(f"https://{address}", tls=client_context(authority.file)) as client:
             assert (await client.cluster())["scheme"] == "https"
@@ -66,26 +66,26 @@ async def test_whoever_trusts_the_authority_is_answered(authority: Authority, tm
         assert b'"from": "n2"' in (answer.body or b"")  # type: ignore[operator]
 
 
-async def test_nobody_else_is_and_is_told_why(authority: Authority, tmp_path: Path) -> None:
+async def test_certificate_from_an_untrusted_ca_is_rejected(authority: Authority, tmp_path: Path) -> None:
     other = Authority(tmp_path, "another")
     async with node_with(server_context(*authority.issue("n1"))) as address:
         async with Client(f"https://{address}", tls=client_context(other.file)) as client:
-            with pytest.raises(Unreachable, match="its certificate is not accepted"):
+            with pytest.raises(Unreachable, match="certificate"):
                 await client.cluster()
-        with pytest.raises(PeerUnreachable, match=r"no answer: its certificate is not accepted here \(--tls-ca\)"):
+        with pytest.raises(PeerUnreachable, match=r"certificate.*--tls-ca"):
             await Peers("n2", client_context(other.file)).ask("GET", address, "/v1/cluster", unreachable="no answer.")
 
 
-async def test_a_certificate_for_another_address_is_refused(authority: Authority) -> None:
+async def test_certificate_for_another_address_is_rejected(authority: Authority) -> None:
     async with (
         node_with(server_context(*authority.issue("n1", "10.0.0.1"))) as address,
         Client(f"https://{address}", tls=client_context(authority.file)) as client,
     ):
-        with pytest.raises(Unreachable, match=r"not accepted: IP address mismatch.*127\.0\.0\.1"):
+        with pytest.raises(Unreachable, match=r"IP address mismatch.*127\.0\.0\.1"):
             await client.cluster()
 
 
-async def test_what_speaks_no_tls_is_told_apart(authority: Authority) -> None:
+async def test_plaintext_server_is_reported(authority: Authority) -> None:
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
         writer.close()
@@ -98,7 +98,7 @@ async def test_what_speaks_no_tls_is_told_apart(authority: Authority) -> None:
             await client.cluster()
 
 
-async def test_a_new_certificate_is_shown_without_a_restart(authority: Authority, tmp_path: Path) -> None:
+async def test_renewed_certificate_is_used_without_a_restart(authority: Authority, tmp_path: Path) -> None:
     certificate, key = authority.issue("n1")
     tls = tls_of(tmp_path, tls_cert=certificate, tls_key=key)
     [watched] = tls.watched
@@ -114,12 +114,12 @@ async def test_a_new_certificate_is_shown_without_a_restart(authority: Authority
                 pass
         looking.cancel()
 
-        certificate.write_text("half written")  # and the key that goes with it is not there yet
+        certificate.write_text("half written")  # simulate a renewal in progress
         assert not watched.reload()
         assert await shown_by(address, authority.file) == second
 
 
-def test_a_pair_that_cannot_be_used_is_logged_once_and_named(
+def test_mismatched_key_is_logged_once(
     authority: Authority, caplog: pytest.LogCaptureFixture
 ) -> None:
     certificate, key = authority.issue("n1")
@@ -131,7 +131,7 @@ def test_a_pair_that_cannot_be_used_is_logged_once_and_named(
     assert f"{certificate}, tls-key {key}: the key is not that of the certificate" in record.getMessage()
 
 
-def test_what_changes_while_it_is_read_is_read_again(tmp_path: Path) -> None:
+def test_file_changed_during_a_load_is_reloaded(tmp_path: Path) -> None:
     file, read = tmp_path / "file", []
 
     def load() -> None:
@@ -144,7 +144,7 @@ def test_what_changes_while_it_is_read_is_read_again(tmp_path: Path) -> None:
     assert (watched.reload(), read) == (True, ["the older", "the newer one"])
 
 
-def test_files_that_cannot_be_used_are_named(authority: Authority, tmp_path: Path) -> None:
+def test_error_names_the_unusable_file(authority: Authority, tmp_path: Path) -> None:
     certificate, key = authority.issue("n1")
     nothing, text = tmp_path / "none", tmp_path / "text"
     text.write_text("not PEM")
@@ -164,7 +164,7 @@ def test_files_that_cannot_be_used_are_named(authority: Authority, tmp_path: Pat
         client_context(text)
 
 
-def test_a_key_with_a_password_is_refused_and_asks_nobody(authority: Authority, tmp_path: Path) -> None:
+def test_encrypted_key_is_rejected_without_a_prompt(authority: Authority, tmp_path: Path) -> None:
     from cryptography.hazmat.primitives import serialization
 
     certificate, key = authority.issue("n1")

@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from horae.cli.main import main
+from horae.server.settings import ServeSettings
 from tests.support.httpapi.threaded import Server, serve_in_thread
 
 Horae = Callable[..., Result]
@@ -36,3 +37,17 @@ def horae(server: Server) -> Horae:
 def create(horae: Horae, *more: str) -> dict[str, Any]:
     """Create the job "beat", which has a tick every 5 seconds, and return the response."""
     return json.loads(horae("job", "create", "--name", "beat", "--schedule", "@every 5s", "--noop", *more).stdout)
+
+
+@pytest.fixture
+def served(monkeypatch: pytest.MonkeyPatch) -> list[ServeSettings]:
+    """Replace the node with a stub that validates and records its settings, then exits with 7."""
+    settings_seen: list[ServeSettings] = []
+
+    def run_node(settings: ServeSettings) -> int:
+        settings.validate()
+        settings_seen.append(settings)
+        return 7
+
+    monkeypatch.setattr("horae.server.serve.run_node", run_node)
+    return settings_seen

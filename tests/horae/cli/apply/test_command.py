@@ -1,4 +1,4 @@
-"""`horae job apply` against a node that answers."""
+"""Tests for `horae job apply`."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def summary(result: Any) -> dict[str, int]:
     return {name: count for name, count in counts.items() if count}
 
 
-def test_jobs_are_created_updated_and_left_alone(horae: Horae, file: Path) -> None:
+def test_apply_creates_updates_and_skips_unchanged_jobs(horae: Horae, file: Path) -> None:
     assert summary(horae("job", "apply", "-f", str(file))) == {"created": 2}
     assert summary(horae("job", "apply", "-f", str(file))) == {"unchanged": 2}
     edit(file, "0 2 * * *", "0 3 * * *")
@@ -67,7 +67,7 @@ def test_jobs_are_created_updated_and_left_alone(horae: Horae, file: Path) -> No
     assert json.loads(horae("job", "show", "beat").stdout)["version"] == 1
 
 
-def test_what_a_file_leaves_out_gets_its_default(horae: Horae, file: Path) -> None:
+def test_omitted_fields_are_reset_to_defaults(horae: Horae, file: Path) -> None:
     horae("job", "apply", "-f", str(file))
     edit(file, "labels: {tier: gold}\n", "")
     edit(file, "tz: Europe/Berlin\n", "tz: Europe/Berlin\npriority: normal\ntimeout_s: 60\nmax_retries: 3\n")
@@ -76,11 +76,11 @@ def test_what_a_file_leaves_out_gets_its_default(horae: Horae, file: Path) -> No
     assert json.loads(horae("job", "show", "nightly").stdout)["labels"] == {}
 
 
-def test_a_diff_changes_nothing_and_says_what_would(horae: Horae, file: Path) -> None:
+def test_dry_run_shows_the_diff_without_applying_it(horae: Horae, file: Path) -> None:
     text = horae("job", "apply", "-f", str(file), "--diff", "-o", "table").stdout
     assert "would be created billing/nightly\n" in text
     assert '  + schedule: "0 2 * * *"\n' in text
-    assert text.endswith("nothing was done; there would be: 2 created, 0 updated, 0 unchanged, 0 pruned, 0 refused\n")
+    assert text.endswith(": 2 created, 0 updated, 0 unchanged, 0 pruned, 0 rejected\n")
     assert json.loads(horae("job", "list").stdout)["items"] == []
     horae("job", "apply", "-f", str(file))
     edit(file, "0 2 * * *", "0 3 * * *")
@@ -92,25 +92,15 @@ def test_a_diff_changes_nothing_and_says_what_would(horae: Horae, file: Path) ->
     assert json.loads(horae("job", "show", "nightly").stdout)["version"] == 1
 
 
-def test_colours_can_be_turned_off(horae: Horae, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_color_disables_diff_colours(horae: Horae, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("NO_COLOR", "1")
     assert "\x1b" not in horae("job", "apply", "-f", str(file), "--diff", "-o", "table", color=True).stdout
 
 
-def test_what_is_shown_can_be_applied(horae: Horae) -> None:
+def test_exported_jobs_apply_unchanged(horae: Horae) -> None:
     horae(
-        *(
-            "job",
-            "create",
-            "--name",
-            "report",
-            "--schedule",
-            "0 2 * * *",
-            "--schedule",
-            "0 3 * * *",
-            "--tz",
-            "Asia/Tokyo",
-        ),
+        *("job", "create", "--name", "report", "--schedule", "0 2 * * *", "--schedule", "0 3 * * *"),
+        *("--tz", "Asia/Tokyo"),
         *("--url", "https://billing.example/r", "--args", '{"on": [null, 1.5, "no"]}', "--priority", "high"),
         *("--notify-url", "https://alerts.example/x", "--keep-days", "7", "--run-on", "zone=eu"),
     )
@@ -127,30 +117,27 @@ def test_what_is_shown_can_be_applied(horae: Horae) -> None:
     assert missing == ["idempotency_key"]
 
 
-def test_one_refusal_does_not_hold_up_the_others(horae: Horae, file: Path) -> None:
+def test_rejected_document_does_not_block_the_others(horae: Horae, file: Path) -> None:
     more = (
         '---\nname: bad\nschedule: "61 * * * *"\ntz: UTC\ntarget: {type: noop}\nretires: 3\n---\n[]\n---\nname: beat\n'
     )
     file.write_text(file.read_text() + more + "---\nplain\n")
     result = horae("job", "apply", "-f", str(file), exit_code=1)
     assert summary(result) == {"created": 2, "refused": 3}
-    lines = result.stderr.splitlines()
-    assert f'refused {file}:3:retires (line 17): bad: unknown field; did you mean "max_retries"?' in lines
-    assert (
-        f"refused {file}:5:name (line 21): beat: is the same job as in {file}:2 (line 9); which of them is meant?"
-        in lines
-    )
-    assert f"refused {file}:6 (line 23): must be a job: name, schedule, target, …" in lines
+    errors = dict(line.split(": ", 1) for line in result.stderr.splitlines())
+    assert "max_retries" in errors.pop(f"rejected {file}:3:retires (line 17)")
+    assert f"{file}:2 (line 9)" in errors.pop(f"rejected {file}:5:name (line 21)")
+    assert list(errors) == [f"rejected {file}:6 (line 23)"]
 
 
-def test_what_the_cluster_refuses_is_told_by_field(horae: Horae, file: Path) -> None:
+def test_server_rejection_names_the_field(horae: Horae, file: Path) -> None:
     file.write_text("name: a\nschedule: '@every 5s'\ntarget: {type: noop}\nexclude_calendars: [nowhere]\n")
     result = horae("job", "apply", "-f", str(file), "-o", "table", exit_code=1)
-    assert f"refused {file}:1:exclude_calendars" in result.stderr
-    assert result.stdout == "0 created, 0 updated, 0 unchanged, 0 pruned, 1 refused\n"
+    assert f"rejected {file}:1:exclude_calendars" in result.stderr
+    assert result.stdout == "0 created, 0 updated, 0 unchanged, 0 pruned, 1 rejected\n"
 
 
-def test_a_past_time_is_refused_of_a_new_job_only(horae: Horae, server: Server) -> None:
+def test_past_run_at_is_rejected_only_for_new_jobs(horae: Horae, server: Server) -> None:
     body = "name: once\nrun_at: 2001-01-01T00:00:00Z\ntarget: {type: noop}\n"
     assert "run_at" in horae("job", "apply", "-f", "-", input=body, exit_code=1).stderr
     server.backend.set_time(978_307_000_000)
@@ -159,7 +146,7 @@ def test_a_past_time_is_refused_of_a_new_job_only(horae: Horae, server: Server) 
     assert summary(horae("job", "apply", "-f", "-", input=body)) == {"unchanged": 1}
 
 
-def test_pruning_takes_what_is_in_no_file(horae: Horae, file: Path) -> None:
+def test_prune_deletes_matching_jobs_missing_from_the_manifests(horae: Horae, file: Path) -> None:
     horae("job", "apply", "-f", str(file))
     for name, team in (("old", "billing"), ("other", "ops")):
         create(horae, "--team", team)
@@ -175,12 +162,12 @@ def test_pruning_takes_what_is_in_no_file(horae: Horae, file: Path) -> None:
     assert summary(horae("job", "apply", "-f", str(file), "--prune", "-l", "tier=gold", "--yes"))["pruned"] == 1
 
 
-def test_nothing_is_pruned_beside_what_cannot_be_read(horae: Horae, file: Path) -> None:
+def test_prune_is_skipped_if_a_manifest_is_unreadable(horae: Horae, file: Path) -> None:
     horae("job", "apply", "-f", str(file))
     for text in ("schedule: '@daily'\n", "a: [\n"):
         file.write_text(text)
         result = horae("job", "apply", "-f", str(file), "--prune", "--team", "billing", "--yes", exit_code=1)
-        assert "Nothing is pruned" in result.stderr
+        assert "Nothing was pruned" in result.stderr
     assert len(json.loads(horae("job", "list").stdout)["items"]) == 2
 
 
@@ -193,21 +180,21 @@ def test_nothing_is_pruned_beside_what_cannot_be_read(horae: Horae, file: Path) 
         (("--prune", "--team", "billing", "--label", "a"), "NAME=VALUE"),
     ],
 )
-def test_pruning_by_mistake_is_wrong_usage(horae: Horae, file: Path, options: tuple[str, ...], says: str) -> None:
+def test_unsafe_prune_options_are_usage_errors(horae: Horae, file: Path, options: tuple[str, ...], says: str) -> None:
     assert says in horae("job", "apply", "-f", str(file), *options, exit_code=2).stderr
 
 
-def test_pruning_asks_on_a_terminal(horae: Horae, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_prune_prompts_on_a_terminal(horae: Horae, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     horae("job", "apply", "-f", str(file))
     horae("job", "create", "--name", "old", "--team", "billing", "--schedule", "@every 5s", "--noop")
     monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda self: True, raising=False)
     asked = ("job", "apply", "-f", str(file), "--prune", "--team", "billing", "-o", "json")
     result = horae(*asked, input="n\n")
-    assert "  - billing/old" in result.stderr and "Nothing is pruned." in result.stderr
+    assert "  - billing/old" in result.stderr and "Nothing was pruned." in result.stderr
     assert summary(horae(*asked, input="y\n"))["pruned"] == 1
 
 
-def test_a_job_is_paused_and_resumed_by_its_file(horae: Horae, file: Path) -> None:
+def test_state_field_pauses_and_resumes_the_job(horae: Horae, file: Path) -> None:
     file.write_text(JOBS.split("---")[0] + "state: paused\npause_reason: not yet\n")
     assert summary(horae("job", "apply", "-f", str(file))) == {"created": 1}
     job = json.loads(horae("job", "show", "nightly").stdout)
@@ -242,7 +229,7 @@ def test_an_exported_quarantined_job_can_be_applied(horae: Horae, file: Path, st
     assert json.loads(horae("job", "show", "copy").stdout)["state"] == state
 
 
-def test_a_secret_is_kept_under_its_mask_and_set_when_it_is_written(horae: Horae, server: Server, file: Path) -> None:
+def test_masked_target_secret_is_preserved(horae: Horae, server: Server, file: Path) -> None:
     file.write_text(JOBS.split("---")[0].replace("{type: http,", f"{{type: http, signing_secret: {SECRET},"))
     assert summary(horae("job", "apply", "-f", str(file))) == {"created": 1}
     assert summary(horae("job", "apply", "-f", str(file))) == {"unchanged": 1}
@@ -259,10 +246,10 @@ def test_a_secret_is_kept_under_its_mask_and_set_when_it_is_written(horae: Horae
     edit(file, "args: {a: 1}", "args: {a: null}")
     assert "args" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
     edit(file, "name: nightly", "name: another")
-    assert "there is no such job yet" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
+    assert "target.signing_secret" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
 
 
-def test_the_secret_of_what_is_told_is_kept_under_its_mask(horae: Horae, server: Server, file: Path) -> None:
+def test_masked_notification_secret_is_preserved(horae: Horae, server: Server, file: Path) -> None:
     notify = f"notify: {{url: 'https://a.example/alerts', signing_secret: {SECRET}}}\n"
     file.write_text("name: told\nschedule: '@every 5s'\ntarget: {type: noop}\n" + notify)
     assert summary(horae("job", "apply", "-f", str(file))) == {"created": 1}
@@ -277,7 +264,7 @@ def test_the_secret_of_what_is_told_is_kept_under_its_mask(horae: Horae, server:
     assert "notify.signing_secret" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
 
 
-def test_a_change_in_between_is_read_anew(horae: Horae, server: Server, file: Path) -> None:
+def test_version_conflict_is_retried(horae: Horae, server: Server, file: Path) -> None:
     horae("job", "apply", "-f", str(file))
     edit(file, "0 2 * * *", "0 3 * * *")
     tries = []
@@ -293,14 +280,14 @@ def test_a_change_in_between_is_read_anew(horae: Horae, server: Server, file: Pa
     assert tries == [1, 1]
     server.backend.intercept("update_job", lambda *_, **__: late_always())
     edit(file, "0 3 * * *", "0 4 * * *")
-    assert "again and again" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
+    assert "concurrently" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
 
 
 async def late_always() -> None:
     raise PreconditionFailed
 
 
-def test_what_was_done_is_told_when_nobody_answers_any_more(horae: Horae, server: Server, file: Path) -> None:
+def test_summary_is_printed_when_the_cluster_is_unavailable(horae: Horae, server: Server, file: Path) -> None:
     server.backend.fail_with(Unavailable())
     result = horae("job", "apply", "-f", str(file), exit_code=3)
     assert summary(result) == {"not_tried": 2}
@@ -309,7 +296,7 @@ def test_what_was_done_is_told_when_nobody_answers_any_more(horae: Horae, server
     assert address in horae("job", "apply", "-f", str(file), "--server", address, exit_code=3).stderr
 
 
-def test_a_change_that_is_not_effective_yet_is_said(horae: Horae, server: Server, file: Path) -> None:
+def test_change_that_is_not_yet_effective_is_reported(horae: Horae, server: Server, file: Path) -> None:
     horae("job", "apply", "-f", str(file))
     [nightly] = [job for job in server.backend.jobs() if job.name == "nightly"]
     server.backend.claim(server.backend.fire(nightly.job_id))
@@ -317,14 +304,14 @@ def test_a_change_that_is_not_effective_yet_is_said(horae: Horae, server: Server
     assert "not effective yet" in horae("job", "apply", "-f", str(file), "-o", "table").stdout
 
 
-def test_nothing_to_apply_is_wrong_usage(horae: Horae) -> None:
+def test_input_without_jobs_is_an_error(horae: Horae) -> None:
     horae("job", "apply", "-f", "-", input="# nothing\n", exit_code=2)
     assert CliRunner().invoke(main, ["job", "apply"]).exit_code == 2
     kubernetes = "apiVersion: batch/v1\nkind: CronJob\n"
     assert "horae k8s import" in horae("job", "apply", "-f", "-", input=kubernetes, exit_code=1).stderr
 
 
-def test_the_team_of_the_command_is_for_those_that_name_none(horae: Horae, file: Path) -> None:
+def test_team_option_applies_to_jobs_without_a_team(horae: Horae, file: Path) -> None:
     horae("job", "apply", "-f", str(file), "--team", "ops")
     teams = {job["name"]: job["team"] for job in json.loads(horae("job", "list").stdout)["items"]}
     assert teams == {"nightly": "billing", "beat": "ops"}

@@ -1,4 +1,4 @@
-"""Names for shell commands."""
+"""Tests for deriving job names from shell commands."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from horae.cli.apply.crontab_parser import NAME_LENGTH_MAX, job_name, unique_nam
         ("/a/" + "b" * 200, "b" * NAME_LENGTH_MAX),
     ],
 )
-def test_a_name_says_what_runs(command: str, name: str) -> None:
+def test_job_is_named_after_the_main_program(command: str, name: str) -> None:
     assert job_name(command) == name
 
 
@@ -40,7 +40,7 @@ def test_every_command_has_a_name(command: str) -> None:
 
 
 @given(st.lists(st.sampled_from(["a", "a-2", "a-3", "b"])))
-def test_names_are_made_unique_and_the_first_keeps_its_own(names: list[str]) -> None:
+def test_unique_names_keeps_first_occurrences(names: list[str]) -> None:
     unique = unique_names(names)
     assert len(set(unique)) == len(unique) == len(names)
     for index, name in enumerate(names):
@@ -48,5 +48,5 @@ def test_names_are_made_unique_and_the_first_keeps_its_own(names: list[str]) -> 
             assert unique[index] == name
 
 
-def test_the_second_of_a_name_is_numbered() -> None:
+def test_duplicate_names_are_numbered() -> None:
     assert unique_names(["a", "b", "a", "a-2", "a"]) == ["a", "b", "a-3", "a-2", "a-4"]

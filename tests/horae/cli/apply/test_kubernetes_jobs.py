@@ -1,4 +1,4 @@
-"""What the fields of a CronJob become, and what is said of those that become nothing."""
+"""Tests for converting CronJob fields."""
 
 from __future__ import annotations
 
@@ -9,17 +9,9 @@ import pytest
 from horae.cli.apply.importer import Imported
 from horae.cli.apply.k8s_convert import HARMLESS, IGNORED, UNSUPPORTED, convert_cronjob, is_harmless
 from horae.cli.support.manifests import Document
+from tests.support.horae.kubernetes import cron_job
 
 POD = "spec.jobTemplate.spec.template.spec"
-
-
-def cron_job(**spec: Any) -> dict[str, Any]:
-    container = {"name": "main", "image": "a:1"} | spec.pop("container", {})
-    pod = {"restartPolicy": "Never", "containers": [container]} | spec.pop("pod", {})
-    work = {"template": {"spec": pod}} | spec.pop("work", {})
-    metadata = {"name": "a"} | spec.pop("metadata", {})
-    body = {"schedule": "@daily", "timeZone": "UTC", "jobTemplate": {"spec": work}} | spec
-    return {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": metadata, "spec": body}
 
 
 def read(body: Any, **options: Any) -> Imported:
@@ -36,7 +28,7 @@ def job(body: Any, **options: Any) -> dict[str, Any]:
     return imported.body
 
 
-def test_the_least_of_a_cron_job() -> None:
+def test_minimal_cronjob_is_converted() -> None:
     assert job(cron_job()) == {
         "name": "a",
         "schedule": "@daily",
@@ -50,7 +42,7 @@ def test_the_least_of_a_cron_job() -> None:
     }
 
 
-def test_what_is_carried_over() -> None:
+def test_cronjob_fields_are_converted() -> None:
     made = job(
         cron_job(
             metadata={"name": "report", "namespace": "billing", "labels": {"app": "x"}},
@@ -77,7 +69,7 @@ def test_what_is_carried_over() -> None:
     assert job(cron_job(), team="ops")["team"] == "ops"
 
 
-def test_the_container_is_carried_over() -> None:
+def test_container_fields_are_converted() -> None:
     container = {
         "command": ["sh", "-c"],
         "args": ["run $(REGION) $$(date) $(OTHER)"],
@@ -101,31 +93,31 @@ def test_the_container_is_carried_over() -> None:
     ("image", "pull"),
     [("a", "always"), ("a:latest", "always"), ("h:5000/a", "always"), ("a:1", "missing"), ("h:5000/a:1", "missing")],
 )
-def test_an_image_without_a_version_is_pulled_each_time(image: str, pull: str) -> None:
+def test_default_pull_policy_depends_on_the_image_tag(image: str, pull: str) -> None:
     assert job(cron_job(container={"image": image}))["target"]["pull"] == pull
 
 
-def test_the_deadline_of_the_pod_is_that_of_an_attempt() -> None:
+def test_pod_deadline_becomes_the_attempt_timeout() -> None:
     made = job(cron_job(work={"activeDeadlineSeconds": 600}, pod={"activeDeadlineSeconds": 60}))
     assert (made["timeout_s"], made["run_timeout_s"]) == (60.0, 600.0)
 
 
-def test_nodes_are_chosen_by_their_tags() -> None:
+def test_node_selector_becomes_run_on() -> None:
     imported = read(cron_job(pod={"nodeSelector": {"kubernetes.io/os": "linux", "disk": "ssd"}, "hostNetwork": True}))
     assert imported.body is not None
     assert (imported.body["run_on"], imported.body["target"]["network"]) == ({"disk": "ssd"}, "host")
     assert any("--tag disk=ssd" in note for note in imported.notes)
 
 
-def test_a_missing_zone_is_told() -> None:
+def test_missing_time_zone_is_noted() -> None:
     body = cron_job()
     del body["spec"]["timeZone"]
-    assert any("UTC is taken" in note for note in read(body).notes)
+    assert any(note.startswith("spec.timeZone:") for note in read(body).notes)
     assert job(body, tz="Asia/Tokyo")["tz"] == "Asia/Tokyo"
 
 
 def placed(path: str, value: Any) -> dict[str, Any]:
-    """A CronJob with that member, other than the ones that `cron_job` has."""
+    """Return a minimal CronJob with `value` set at `path`."""
     body = cron_job()
     at: Any = body
     *above, name = path.split(".")
@@ -136,24 +128,24 @@ def placed(path: str, value: Any) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("path", sorted(UNSUPPORTED))
-def test_what_would_be_missed_is_refused_or_with_lossy_named(path: str) -> None:
+def test_unsupported_field_is_rejected_or_noted_with_lossy(path: str) -> None:
     body = placed(path, {"some": "thing"})
     [refusal] = read(body).errors
-    assert refusal.startswith(f"{path}: cannot be carried over ({UNSUPPORTED[path]})")
+    assert refusal.startswith(f"{path}: unsupported ({UNSUPPORTED[path]})")
     lossy = read(body, is_lossy=True)
     assert lossy.errors == []
-    assert f"{path}: is lost: {UNSUPPORTED[path]}" in lossy.notes
+    assert f"{path}: dropped: {UNSUPPORTED[path]}" in lossy.notes
 
 
 @pytest.mark.parametrize("path", sorted(set(IGNORED) - {f"{POD}.containers[0].name", "metadata.creationTimestamp"}))
-def test_what_counts_for_nothing_is_named(path: str) -> None:
+def test_ignored_field_is_noted(path: str) -> None:
     imported = read(placed(path, {"some": "thing"}))
     assert imported.errors == []
-    assert f"{path}: {IGNORED[path]}" in imported.notes
+    assert f"{path}: ignored: {IGNORED[path]}" in imported.notes
 
 
 @pytest.mark.parametrize("path", sorted(HARMLESS))
-def test_what_kubernetes_fills_in_is_not_told(path: str) -> None:
+def test_harmless_value_is_dropped_silently(path: str) -> None:
     known = HARMLESS[path]
     value = "x" if known is str else known[0] if isinstance(known, tuple) else known
     assert is_harmless(path, value)
@@ -161,17 +153,17 @@ def test_what_kubernetes_fills_in_is_not_told(path: str) -> None:
     assert not [line for line in imported.notes + imported.errors if line.startswith(path)]
 
 
-def test_every_field_that_is_harmless_is_otherwise_named() -> None:
+def test_every_harmless_field_is_also_unsupported_or_ignored() -> None:
     assert set(HARMLESS) <= set(UNSUPPORTED) | set(IGNORED)
 
 
 @pytest.mark.parametrize(
     ("body", "refusal"),
     [
-        (cron_job(scheduel="@daily"), "spec.scheduel: is not known here"),
+        (cron_job(scheduel="@daily"), "spec.scheduel: unknown"),
         (cron_job(schedule=None), "spec.schedule: is required"),
-        (cron_job(schedule=5), "spec.schedule: is 5"),
-        (cron_job(startingDeadlineSeconds=True), "spec.startingDeadlineSeconds: is True"),
+        (cron_job(schedule=5), "spec.schedule: value 5"),
+        (cron_job(startingDeadlineSeconds=True), "spec.startingDeadlineSeconds: value True"),
         (cron_job(concurrencyPolicy="Never"), "spec.concurrencyPolicy: must be one of"),
         (cron_job(jobTemplate=[]), "spec.jobTemplate: must be an object"),
         (cron_job(metadata={"name": None}), "metadata.name: is required"),
@@ -188,11 +180,11 @@ def test_every_field_that_is_harmless_is_otherwise_named() -> None:
         (cron_job() | {"apiVersion": "batch/v2"}, "apiVersion: must be batch/v1"),
     ],
 )
-def test_what_is_wrong_is_refused_by_its_path(body: Any, refusal: str) -> None:
+def test_invalid_field_is_rejected_with_its_path(body: Any, refusal: str) -> None:
     assert any(one.startswith(refusal) for one in read(body).errors), read(body).errors
 
 
-def test_secrets_and_devices_are_lost_by_name() -> None:
+def test_secret_references_and_device_limits_are_unsupported() -> None:
     secret = {"name": "P", "valueFrom": {"secretKeyRef": {"name": "s", "key": "k"}}}
     container = {"env": [secret], "resources": {"limits": {"nvidia.com/gpu": 1}}}
     errors = read(cron_job(container=container)).errors
@@ -203,6 +195,6 @@ def test_secrets_and_devices_are_lost_by_name() -> None:
     assert "secretKeyRef" in errors[0] and "${secret:NAME}" in errors[0]
 
 
-def test_what_is_no_cron_job_is_none() -> None:
+def test_other_kinds_are_not_converted() -> None:
     for body in ({"kind": "ConfigMap"}, [], None):
         assert convert_cronjob(Document(file="x", place="1", body=body), tz=None, team=None, is_lossy=False) is None

@@ -1,4 +1,4 @@
-"""Quantities and references of Kubernetes manifests."""
+"""Tests for Kubernetes quantities and variable references."""
 
 from __future__ import annotations
 
@@ -26,18 +26,18 @@ from horae.cli.apply.k8s_convert import expand_variables, mebibytes, quantity
         (".5", "0.5"),
     ],
 )
-def test_quantities(text: Any, value: str) -> None:
+def test_quantity_is_parsed(text: Any, value: str) -> None:
     assert quantity(text) == Decimal(value)
 
 
 @pytest.mark.parametrize("text", ["", "1 Gi", "1K", "1mi", "m", "1ki", True, None, "1e", "0x1"])
-def test_what_is_no_quantity_is_refused(text: Any) -> None:
-    with pytest.raises(ValueError, match="no quantity"):
+def test_invalid_quantity_is_rejected(text: Any) -> None:
+    with pytest.raises(ValueError, match="not a valid quantity"):
         quantity(text)
 
 
 @pytest.mark.parametrize(("text", "value"), [("1Gi", 1024), ("128Mi", 128), ("100M", 96), (1, 1), ("1Mi", 1)])
-def test_memory_is_never_less_than_was_asked_for(text: Any, value: int) -> None:
+def test_memory_is_rounded_up(text: Any, value: int) -> None:
     assert mebibytes(text) == value
 
 
@@ -45,17 +45,17 @@ def test_memory_is_never_less_than_was_asked_for(text: Any, value: int) -> None:
     ("text", "value"),
     [("$(A)-$(B)", "1-$(B)"), ("$$(A)", "$(A)"), ("$A", "$A"), ("$(A", "$(A"), ("a$$b", "a$b"), ("$(A)$(A)", "11")],
 )
-def test_references_to_variables(text: str, value: str) -> None:
+def test_variable_references_are_expanded(text: str, value: str) -> None:
     assert expand_variables(text, {"A": "1"}) == value
 
 
 @given(st.text())
-def test_any_text_is_a_quantity_or_refused(text: str) -> None:
+def test_quantity_raises_only_value_error(text: str) -> None:
     with contextlib.suppress(ValueError):
         quantity(text)
 
 
 @pytest.mark.parametrize("text", ["1e99", "99E", "1e999999999", "1e99999999999999999999"])
-def test_more_than_there_can_be_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match="more than any machine has"):
+def test_oversized_quantity_is_rejected(text: str) -> None:
+    with pytest.raises(ValueError, match="too large"):
         mebibytes(text)

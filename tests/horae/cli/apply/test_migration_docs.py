@@ -1,4 +1,4 @@
-"""The examples of docs/migrate-from-*.md do what they say: files are applied, commands run, and both mean the same."""
+"""Run the examples in docs/migrate-from-*.md."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def jobs(horae: Horae) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("page", ["migrate-from-dkron.md", "migrate-from-celery-beat.md"])
-def test_files_and_commands_make_the_same_jobs(horae: Horae, page: str) -> None:
+def test_manifests_and_commands_create_the_same_jobs(horae: Horae, page: str) -> None:
     [text] = blocks(page, "yaml")
     horae("job", "apply", "-f", "-", input=text)
     applied = jobs(horae)
@@ -40,7 +40,7 @@ def test_files_and_commands_make_the_same_jobs(horae: Horae, page: str) -> None:
     assert jobs(horae) == applied
 
 
-def test_the_crontab_page_imports_what_it_shows(horae: Horae) -> None:
+def test_crontab_guide_examples_import_a_job(horae: Horae) -> None:
     [commands] = blocks("migrate-from-crontab.md", "")
     for line in commands.splitlines():
         _, _, after = line.rpartition("horae ")
@@ -50,7 +50,7 @@ def test_the_crontab_page_imports_what_it_shows(horae: Horae) -> None:
     assert list(jobs(horae)) == ["backup"]
 
 
-def test_the_kubernetes_page_imports_what_it_shows(horae: Horae) -> None:
+def test_kubernetes_guide_examples_import_a_job(horae: Horae) -> None:
     [commands] = blocks("migrate-from-kubernetes.md", "")
     container = {"image": "a:1", "envFrom": [{"secretRef": {"name": "x"}}]}
     pod = {"template": {"spec": {"containers": [container]}}}

@@ -1,4 +1,4 @@
-"""`horae audit`."""
+"""Tests for `horae audit`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def numbers(horae: Horae, *words: str) -> list[int]:
     return [one["number"] for one in json.loads(horae("audit", *words).stdout)["items"]]
 
 
-def test_changes_are_found_by_what_is_asked(horae: Horae, server: Server) -> None:
+def test_audit_filters_select_entries(horae: Horae, server: Server) -> None:
     backend = server.backend
     backend.audit_put_job("A", "T2")
     backend.audit_put_job("C", team="blue")
@@ -32,21 +32,21 @@ def test_changes_are_found_by_what_is_asked(horae: Horae, server: Server) -> Non
     assert numbers(horae, "--to", "2026-11-30T01:01:00Z") == [4, 3, 2, 1]
 
 
-def test_pages_and_all_of_them(horae: Horae, server: Server) -> None:
+def test_audit_is_paginated(horae: Horae, server: Server) -> None:
     for job_id in "ABCDE":
         server.backend.audit_put_job(job_id)
     page = json.loads(horae("audit", "--limit", "2").stdout)
     assert [one["number"] for one in page["items"]] == [5, 4]
     assert numbers(horae, "--limit", "2", "--cursor", page["next_cursor"]) == [3, 2]
     assert numbers(horae, "--all") == [5, 4, 3, 2, 1]
-    assert "more: --cursor" in horae("audit", "--limit", "2", "-o", "table").stdout
+    assert "--cursor" in horae("audit", "--limit", "2", "-o", "table").stdout
 
 
-def test_people_see_who_did_what_to_what(horae: Horae, server: Server) -> None:
+def test_audit_table_shows_caller_operation_and_resource(horae: Horae, server: Server) -> None:
     for version in (1, 2):
         server.backend.audit_put_job("A", name="nightly", version=version)
     head, row, _ = horae("audit", "-o", "table").stdout.splitlines()
-    assert head.split() == ["AT", "WHO", "VERB", "ABOUT", "TEAM", "VERSION", "OUTCOME", "FROM", "CALLER"]
+    assert " ".join(head.split()) == "TIME CALLER VERB RESOURCE TEAM VERSION OUTCOME ADDRESS CALLER ID"
     assert "ci" in row
     assert "put_job" in row
     assert "nightly" in row

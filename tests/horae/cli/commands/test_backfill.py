@@ -1,4 +1,4 @@
-"""`horae job backfill --wait` against a node that answers."""
+"""Tests for `horae job backfill` and `horae backfill`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ TIMES = ("--from", "2026-11-29T00:00:00Z", "--to", "2026-11-29T00:01:00Z")
 
 
 def pause_then(monkeypatch: pytest.MonkeyPatch, server: Server, state: str) -> None:
-    """While it is waited for, the backfill comes to that state."""
+    """Move the backfill to `state` during the first poll interval."""
 
     async def pause() -> None:
         server.backend.end_backfills(state)
@@ -22,7 +22,7 @@ def pause_then(monkeypatch: pytest.MonkeyPatch, server: Server, state: str) -> N
     monkeypatch.setattr(cli_backfill, "pause", pause)
 
 
-def test_it_is_waited_for(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wait_returns_the_completed_backfill(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     create(horae)
     pause_then(monkeypatch, server, "completed")
     answer = json.loads(horae("job", "backfill", "beat", *TIMES, "--wait").stdout)
@@ -31,7 +31,7 @@ def test_it_is_waited_for(horae: Horae, server: Server, monkeypatch: pytest.Monk
     assert answer.endswith(" is completed\n")
 
 
-def test_one_that_is_cancelled_meanwhile_exits_with_1(
+def test_wait_exits_with_1_if_the_backfill_is_cancelled(
     horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     create(horae)
@@ -39,6 +39,6 @@ def test_one_that_is_cancelled_meanwhile_exits_with_1(
     assert json.loads(horae("job", "backfill", "beat", *TIMES, "--wait", exit_code=1).stdout)["state"] == "cancelled"
 
 
-def test_nothing_is_waited_for_in_a_dry_run(horae: Horae) -> None:
+def test_wait_and_dry_run_are_mutually_exclusive(horae: Horae) -> None:
     create(horae)
     assert "--wait" in horae("job", "backfill", "beat", *TIMES, "--dry-run", "--wait", exit_code=2).stderr

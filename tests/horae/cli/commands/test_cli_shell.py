@@ -1,4 +1,4 @@
-"""`horae completion`."""
+"""Tests for `horae completion`."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from horae.cli.main import main
 
 
 @pytest.mark.parametrize("shell", SHELLS)
-def test_what_a_shell_reads_is_printed(shell: str) -> None:
+def test_completion_script_is_printed(shell: str) -> None:
     result = CliRunner().invoke(main, ["completion", shell])
     assert result.exit_code == 0
     assert f"_HORAE_COMPLETE={shell}_complete" in result.output
 
 
-def test_bash_accepts_it() -> None:
+def test_bash_loads_the_completion_script() -> None:
     bash = shutil.which("bash")
     assert bash is not None
     script = CliRunner().invoke(main, ["completion", "bash"]).output
@@ -30,5 +30,5 @@ def test_bash_accepts_it() -> None:
     assert done.stdout.strip().endswith(" horae")
 
 
-def test_another_shell_is_wrong_usage() -> None:
+def test_unknown_shell_is_a_usage_error() -> None:
     assert CliRunner().invoke(main, ["completion", "tcsh"]).exit_code == 2

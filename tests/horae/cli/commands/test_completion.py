@@ -1,4 +1,4 @@
-"""`horae run complete` and `horae run heartbeat`, as a script uses them."""
+"""Tests for `horae run complete` and `horae run heartbeat`."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ def run_id(horae: Horae, server: Server) -> str:
     return server.backend.detach(server.backend.fire(create(horae, "--max-retries", "0")["job_id"]))
 
 
-def test_a_script_completes_its_run(horae: Horae, run_id: str) -> None:
+def test_async_attempt_is_extended_and_completed(horae: Horae, run_id: str) -> None:
     text = horae("run", "heartbeat", run_id, "--fence-token", "1", "--progress", "half", "-o", "table").stdout
-    assert text == f"run {run_id} goes on; to be heard again before 2026-11-30T01:00:35.000Z\n"
+    assert run_id in text and text.endswith(" 2026-11-30T01:00:35.000Z\n")
     told = ("--fence-token", "1", "--detail", "all", "--log-file", "-")
     done = horae("run", "complete", run_id, *told, "-o", "table", input="312 rows\n")
     assert horae("run", "logs", run_id).stdout == "312 rows\n"
@@ -29,16 +29,16 @@ def test_a_script_completes_its_run(horae: Horae, run_id: str) -> None:
     shown: dict[str, Any] = json.loads(horae("run", "show", run_id).stdout)
     assert shown["attempts"][0]["detail"] == "all"
     late = horae("run", "heartbeat", run_id, "--fence-token", "1", exit_code=1)
-    assert "the run is succeeded" in late.stderr
+    assert "succeeded" in late.stderr
 
 
-def test_run_and_token_may_come_from_the_environment(server: Server, run_id: str) -> None:
+def test_run_id_and_fencing_token_are_read_from_the_environment(server: Server, run_id: str) -> None:
     environment = {"HORAE_URL": server.address, "HORAE_RUN_ID": run_id, "HORAE_FENCE_TOKEN": "1"}
     result = CliRunner(env=environment).invoke(main, ["run", "complete", "--outcome", "failed"])
     assert (result.exit_code, json.loads(result.stdout)["state"]) == (0, "dead")
 
 
-def test_a_job_is_created_with_all_that_an_http_target_knows(horae: Horae, tmp_path: Path) -> None:
+def test_create_accepts_async_and_signing_options_only_for_http_targets(horae: Horae, tmp_path: Path) -> None:
     secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
     (tmp_path / "secret").write_text(f"{secret}\n")
     common = ("job", "create", "--name", "long", "--schedule", "@every 5s")

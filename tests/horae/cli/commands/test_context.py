@@ -1,4 +1,4 @@
-"""`horae context`, and which cluster a command goes to."""
+"""Tests for `horae context` and server selection."""
 
 from __future__ import annotations
 
@@ -50,15 +50,15 @@ def test_contexts_are_set_used_listed_and_removed(run: Run, tmp_path: Path) -> N
     run("context", "set", "test", "--token-file", "")
     run("context", "set", "test", "--ca-file", "")
     header, _, test = run("context", "list", "-o", "table").stdout.splitlines()
-    assert header.split() == ["IN", "USE", "NAME", "SERVERS", "TOKEN", "FILE"]
+    assert header.split() == ["CURRENT", "NAME", "SERVERS", "TOKEN", "FILE"]
     assert test.split() == ["*", "test", "http://t:1", "-"]
-    assert "none is in use now" in run("context", "remove", "test").stderr
+    assert "no current context" in run("context", "remove", "test").stderr
     run("context", "set", "x", "--server", "a:1")
     run("context", "use", "prod")
-    assert run("context", "remove", "x").stderr == "context x is forgotten\n"
+    assert run("context", "remove", "x").stderr == "removed context x\n"
 
 
-def test_flags_go_before_the_environment_before_the_contexts(run: Run, server: Server, nobody: str) -> None:
+def test_server_precedence_is_flags_then_environment_then_context(run: Run, server: Server, nobody: str) -> None:
     here = server.address
     run("context", "set", "good", "--server", here)
     run("context", "set", "bad", "--server", nobody)
@@ -73,61 +73,62 @@ def test_flags_go_before_the_environment_before_the_contexts(run: Run, server: S
     run("--context", "bad", "cluster", "status", "--server", here, HORAE_URL=nobody)
     run("context", "use", "bad")
     failure = run("cluster", "status", exit_code=3).stderr
-    assert "The addresses are from context bad of " in failure
+    assert "from context bad in " in failure
     assert "by HORAE_CONTEXT" in run("cluster", "status", HORAE_CONTEXT="bad", exit_code=3).stderr
     assert "from HORAE_URL" in run("cluster", "status", HORAE_URL=nobody, exit_code=3).stderr
 
 
-def test_the_next_server_of_a_context_is_asked_when_one_is_unreachable(run: Run, server: Server, nobody: str) -> None:
+def test_next_server_is_tried_if_one_is_unreachable(run: Run, server: Server, nobody: str) -> None:
     run("context", "set", "prod", "--server", nobody, "--server", server.address)
     assert json.loads(run("cluster", "status").stdout)["node"] == "n1"
 
 
-def test_without_a_context_it_is_this_machine(run: Run, nobody: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_default_server_is_used_without_a_context(run: Run, nobody: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("horae.cli.support.connection.DEFAULT_SERVER", nobody)
-    assert "`horae context` say where they are" in run("cluster", "status", exit_code=3).stderr
+    failure = run("cluster", "status", exit_code=3).stderr
+    assert nobody.removeprefix("http://") in failure and "`horae context`" in failure
 
 
-def test_the_file_is_where_the_user_keeps_settings(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_contexts_file_defaults_to_the_xdg_location(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("XDG_CONFIG_HOME", raising=False)
     monkeypatch.setenv("HOME", "/home/me")
     assert contexts_path() == Path("/home/me/.config/horae/contexts.toml")
 
 
-def test_a_context_that_is_not_there_is_wrong_usage(run: Run) -> None:
+def test_unknown_or_invalid_context_is_a_usage_error(run: Run) -> None:
     run("context", "set", "prod", "--server", "a:1")
     assert "did you mean 'prod'" in run("--context", "prd", "job", "list", exit_code=2).stderr
     assert "context list" in run("context", "use", "zzz", exit_code=2).stderr
-    assert "no context 'zzz'" in run("context", "remove", "zzz", exit_code=2).stderr
+    assert "Unknown context 'zzz'" in run("context", "remove", "zzz", exit_code=2).stderr
     assert "--server" in run("context", "set", "new", exit_code=2).stderr
-    assert "is no name" in run("context", "set", "a b", "--server", "a:1", exit_code=2).stderr
-    assert "server address" in run("context", "set", "new", "--server", "ftp://a", exit_code=2).stderr
+    assert "'a b'" in run("context", "set", "a b", "--server", "a:1", exit_code=2).stderr
+    assert "ftp://a" in run("context", "set", "new", "--server", "ftp://a", exit_code=2).stderr
 
 
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("current = [", "this is not TOML"),
-        ("curent = 'a'", "curent is not known; did you mean 'current'?"),
-        ("zzz = 'a'", "zzz is not known; known are current, contexts"),
-        ("current = 'a'", "there is no such context"),
+        ("current = [", "invalid TOML"),
+        ("curent = 'a'", "key curent; did you mean 'current'?"),
+        ("zzz = 'a'", "key zzz; valid keys are current, contexts"),
+        ("current = 'a'", "'a' is not defined"),
         ("contexts = 1", "must be tables"),
         ("[contexts]\na = 1", "must be tables"),
-        ("[contexts.a]\nserver = ['x']", "contexts.a.server is not known; did you mean 'servers'?"),
+        ("[contexts.a]\nserver = ['x']", "contexts.a.server; did you mean 'servers'?"),
         ("[contexts.a]\nservers = 'x'", "contexts.a.servers must be a list"),
         ("[contexts.a]\nservers = []", "contexts.a.servers must be a list"),
         ("[contexts.a]\nservers = ['x']\ntoken_file = 1", "token_file must be a path"),
         ("[contexts.a]\nservers = ['x']\nca_file = 1", "ca_file must be a path"),
-        ("\xff", "cannot be read"),
+        ("\xff", "cannot read"),
     ],
 )
-def test_a_file_that_is_wrong_says_where(run: Run, tmp_path: Path, text: str, says: str) -> None:
+def test_invalid_contexts_file_is_a_usage_error(run: Run, tmp_path: Path, text: str, says: str) -> None:
     (tmp_path / "horae").mkdir()
     (tmp_path / "horae" / "contexts.toml").write_bytes(text.encode("latin-1"))
     assert says in run("job", "list", exit_code=2).stderr
 
 
-def test_what_is_written_is_read(tmp_path: Path) -> None:
+def test_contexts_file_round_trips(tmp_path: Path) -> None:
     path = tmp_path / "new" / "contexts.toml"
     odd = 'x"\\\n\x7fé'
     context = Context(name="a.b", servers=("http://a", odd), token_file=odd, ca_file=odd)
@@ -138,24 +139,24 @@ def test_what_is_written_is_read(tmp_path: Path) -> None:
     assert list(path.parent.iterdir()) == [path]
 
 
-def test_a_file_that_cannot_be_written_is_said(run: Run, tmp_path: Path) -> None:
+def test_inaccessible_contexts_file_is_a_usage_error(run: Run, tmp_path: Path) -> None:
     (tmp_path / "horae").write_text("a file where the folder would be")
-    assert "cannot be" in run("context", "set", "a", "--server", "b:1", exit_code=2).stderr
+    assert "contexts.toml: cannot" in run("context", "set", "a", "--server", "b:1", exit_code=2).stderr
 
 
 class Unauthorized(HoraeError):
-    """The token is not known here."""
+    """The token is unknown."""
 
     status = 401
 
 
 class Forbidden(HoraeError):
-    """The token may not do that."""
+    """The token lacks permission."""
 
     status = 403
 
 
-def test_a_token_goes_to_the_servers_of_its_context_only(
+def test_context_token_is_sent_only_to_its_servers(
     run: Run, server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     seen: list[dict[str, str]] = []
@@ -176,22 +177,22 @@ def test_a_token_goes_to_the_servers_of_its_context_only(
     run("cluster", "status", HORAE_TOKEN="xyz")
     assert [headers.get("Authorization") for headers in seen] == ["Bearer abc", None, None, "Bearer xyz"]
     (tmp_path / "token").unlink()
-    assert "The token of context prod cannot be read" in run("cluster", "status", exit_code=2).stderr
+    assert "token file of context prod" in run("cluster", "status", exit_code=2).stderr
 
 
-def test_a_token_that_is_not_accepted_is_told_with_its_origin(run: Run, server: Server) -> None:
+def test_rejected_token_error_names_its_source(run: Run, server: Server) -> None:
     server.backend.fail_with(Unauthorized())
     url = server.address
-    assert "set HORAE_TOKEN" in run("job", "list", HORAE_URL=url, exit_code=1).stderr
+    assert "Set HORAE_TOKEN" in run("job", "list", HORAE_URL=url, exit_code=1).stderr
     expired = run("job", "list", HORAE_URL=url, HORAE_TOKEN="t", exit_code=1).stderr
-    assert "The token from HORAE_TOKEN is not accepted: it may have expired" in expired
+    assert "from HORAE_TOKEN was rejected" in expired
     server.backend.fail_with(Forbidden())
-    assert "HORAE_TOKEN does not allow it" in run("job", "list", HORAE_URL=url, HORAE_TOKEN="t", exit_code=1).stderr
+    assert "HORAE_TOKEN does not permit" in run("job", "list", HORAE_URL=url, HORAE_TOKEN="t", exit_code=1).stderr
 
 
-def test_who_vouches_for_the_nodes_must_be_readable(run: Run, tmp_path: Path) -> None:
+def test_unusable_ca_file_is_a_usage_error(run: Run, tmp_path: Path) -> None:
     run("context", "set", "prod", "--server", "https://127.0.0.1:1", "--ca-file", str(tmp_path / "none.pem"))
     said = run("cluster", "status", exit_code=2).stderr
-    assert f"{tmp_path / 'none.pem'}, which says who vouches for the nodes: No such file" in said
+    assert f"{tmp_path / 'none.pem'}: No such file" in said
     (tmp_path / "none.pem").write_text("text")
-    assert "holds no certificates in PEM" in run("cluster", "status", exit_code=2).stderr
+    assert "no PEM certificates" in run("cluster", "status", exit_code=2).stderr

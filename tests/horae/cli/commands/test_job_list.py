@@ -1,4 +1,4 @@
-"""`horae job list`: its filters."""
+"""Tests for the `horae job` commands."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ def names(horae: Horae, *options: str) -> list[str]:
     return [job["name"] for job in json.loads(horae("job", "list", *options).stdout)["items"]]
 
 
-def test_each_filter_reaches_the_cluster(horae: Horae) -> None:
+def test_list_filters_select_jobs(horae: Horae) -> None:
     body = {"name": "nightly-report", "schedule": "@every 9s", "target": {"type": "noop"}, "labels": {"tier": "gold"}}
     horae("job", "apply", "-f", "-", input=json.dumps(body))
     horae(

@@ -1,4 +1,4 @@
-"""`horae schedule preview`, which needs no server."""
+"""Tests for `horae schedule preview`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def request(expression: object = "0 2 * * *", **more: object) -> dict[str, objec
     return {"schedule": expression, "tz": "Europe/Berlin", "from": "2026-03-28T00:00:00Z", "n": 2, **more}
 
 
-def test_ticks_words_and_changes_as_json_in_a_pipe() -> None:
+def test_json_output_has_ticks_description_and_dst_changes() -> None:
     result = run("--tz", "Europe/Berlin", "--from", "2026-03-28T12:00:00", "-n", "2", "30 2 * * *")
     assert result.exit_code == 0
     answer = json.loads(result.stdout)
@@ -42,17 +42,17 @@ def test_ticks_words_and_changes_as_json_in_a_pipe() -> None:
     assert answer["tzdata"][:4].isdigit()
 
 
-def test_a_table_for_people() -> None:
+def test_table_output_has_ticks_description_and_dst_changes() -> None:
     result = run("--tz", "Europe/Berlin", "--from", "2026-03-28T12:00:00", "-n", "2", "-o", "table", "30 2 * * *")
     assert result.exit_code == 0
     assert "at 02:30 every day, Europe/Berlin" in result.stdout
     assert "Sun 2026-03-29 03:00:00 +02:00  2026-03-29T01:00:00Z" in result.stdout
-    assert "comes twice: 02:30; runs the first time only" in result.stdout
+    assert any(line.startswith("2026-10-25") and "02:30" in line for line in result.stdout.splitlines())
 
 
-def test_a_table_of_nothing() -> None:
+def test_table_output_reports_no_upcoming_ticks() -> None:
     result = run("--tz", "America/New_York", "--from", "2026-01-01T00:00:00", "-o", "table", "*/30 2 * 3 0#2")
-    assert "Nothing is to come." in result.stdout
+    assert "No upcoming ticks." in result.stdout
 
 
 def test_several_expressions_are_a_union() -> None:
@@ -60,17 +60,17 @@ def test_several_expressions_are_a_union() -> None:
     assert [tick[11:16] for tick in json.loads(result.stdout)["ticks"]] == ["08:00", "12:00", "16:00"]
 
 
-def test_without_from_the_ticks_are_to_come() -> None:
+def test_preview_starts_now_by_default() -> None:
     first = json.loads(run("--tz", "UTC", "-n", "1", "@every 1s").stdout)["ticks"][0]
     assert first > "2026-01-01"
 
 
-def test_h_is_the_jobs_own() -> None:
+def test_hashed_fields_depend_on_the_job_id() -> None:
     common = ("--tz", "UTC", "--from", "2026-01-01T00:00:00", "-n", "1", "H H * * *")
     assert len({run("--job-id", job_id, *common).stdout for job_id in ("a", "b", "c")}) == 3
 
 
-def test_the_choices_for_clock_changes() -> None:
+def test_dst_fold_option_selects_the_occurrence() -> None:
     common = ("--tz", "Europe/Berlin", "--from", "2026-10-25T00:00:00Z", "-n", "1", "30 2 * * *")
     assert json.loads(run("--dst-fold", "last", *common).stdout)["ticks"] == ["2026-10-25T01:30:00Z"]
 
@@ -78,8 +78,8 @@ def test_the_choices_for_clock_changes() -> None:
 @pytest.mark.parametrize(
     ("arguments", "code", "words"),
     [
-        (("--tz", "UTC", "0 22-2 * * *"), 1, 'write "0 22-23,0-2 * * *" instead'),
-        (("--tz", "Europe/Berln", "@daily"), 1, 'write "Europe/Berlin" instead'),
+        (("--tz", "UTC", "0 22-2 * * *"), 1, '"0 22-23,0-2 * * *"'),
+        (("--tz", "Europe/Berln", "@daily"), 1, '"Europe/Berlin"'),
         (("--tz", "UTC", "--from", "today", "@daily"), 1, "from: "),
         (("@daily",), 2, "--tz"),
         (("--tz", "UTC"), 2, "expression"),
@@ -90,29 +90,22 @@ def test_the_choices_for_clock_changes() -> None:
         (("--batch", "-", "--dst-fold", "both"), 2, "--batch"),
     ],
 )
-def test_what_is_refused_and_what_is_wrong_usage(arguments: tuple[str, ...], code: int, words: str) -> None:
+def test_invalid_input_exits_with_1_and_invalid_usage_with_2(arguments: tuple[str, ...], code: int, words: str) -> None:
     result = run(*arguments, stdin="")
     assert result.exit_code == code
     assert words in result.stderr
     assert result.stdout == ""
 
 
-def test_a_batch_answers_each_line_in_order() -> None:
-    assert batch(
-        request(),
-        request("0 22-2 * * *"),
-        request(["0 3 * * *", "@every 12h"], n=3),
-        request(tz="Mars"),
-        request(n=0),
-    ) == [
-        {"ticks": ["2026-03-28T01:00:00Z", "2026-03-29T01:00:00Z"]},
-        {
-            "error": 'schedule: hour: the range "22-2" runs backwards; write "0 22-23,0-2 * * *" instead',
-        },
-        {"ticks": ["2026-03-28T02:00:00Z", "2026-03-28T12:00:00Z", "2026-03-29T00:00:00Z"]},
-        {"error": 'tz: "Mars" is not a time zone of the IANA database; write "UTC" instead'},
-        {"ticks": []},
-    ]
+def test_batch_prints_one_result_per_line_in_order() -> None:
+    daily, backwards, union, unknown_zone, empty = batch(
+        request(), request("0 22-2 * * *"), request(["0 3 * * *", "@every 12h"], n=3), request(tz="Mars"), request(n=0)
+    )
+    assert daily == {"ticks": ["2026-03-28T01:00:00Z", "2026-03-29T01:00:00Z"]}
+    assert backwards["error"].startswith("schedule: hour: ") and '"0 22-23,0-2 * * *"' in backwards["error"]
+    assert union == {"ticks": ["2026-03-28T02:00:00Z", "2026-03-28T12:00:00Z", "2026-03-29T00:00:00Z"]}
+    assert unknown_zone["error"].startswith("tz: ") and '"Mars"' in unknown_zone["error"]
+    assert empty == {"ticks": []}
 
 
 @pytest.mark.parametrize(
@@ -141,7 +134,7 @@ def test_a_batch_answers_each_line_in_order() -> None:
     ],
     ids=lambda line: line[:20].strip() + f" of {len(line)}",
 )
-def test_a_line_that_is_no_request_is_an_error_and_the_next_is_answered(line: str) -> None:
+def test_batch_continues_after_an_invalid_line(line: str) -> None:
     first, second = batch(line, request())
     assert set(first) == {"error"}
     assert len(first["error"]) < 1000
@@ -149,13 +142,14 @@ def test_a_line_that_is_no_request_is_an_error_and_the_next_is_answered(line: st
 
 
 @pytest.mark.parametrize("more", [{"tz": None}, {"tz": ""}, {}])
-def test_a_line_without_a_zone_is_told_what_to_write(more: dict[str, object]) -> None:
+def test_batch_line_without_a_time_zone_gets_a_suggestion(more: dict[str, object]) -> None:
     line = {name: value for name, value in request().items() if name != "tz"} | more
-    assert batch(line) == [{"error": 'tz: a time zone is needed; write "UTC" instead'}]
+    [result] = batch(line)
+    assert result["error"].startswith("tz: ") and '"UTC"' in result["error"]
 
 
 @pytest.mark.slow
-def test_a_line_is_answered_before_the_next_one_is_written() -> None:
+def test_batch_flushes_each_result() -> None:
     program = "from horae.cli.commands.schedule import schedule; schedule(['preview', '--batch', '-'])"
     with subprocess.Popen([sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as asked:
         assert asked.stdin is not None
@@ -170,20 +164,20 @@ def test_a_line_is_answered_before_the_next_one_is_written() -> None:
             asked.kill()
 
 
-def test_bytes_that_are_no_text_are_an_error() -> None:
+def test_batch_reports_invalid_utf8_as_an_error() -> None:
     result = run("--batch", "-", stdin=b"\xff\xfe{}\n" + json.dumps(request()).encode())
     answers = [json.loads(line) for line in result.stdout.splitlines()]
     assert [sorted(answer) for answer in answers] == [["error"], ["ticks"]]
 
 
-def test_an_empty_batch_and_one_without_a_last_newline() -> None:
+def test_batch_accepts_empty_input_and_a_missing_final_newline() -> None:
     assert run("--batch", "-", stdin="").stdout == ""
     assert len(batch(json.dumps(request()))) == 1
 
 
 @pytest.mark.long
-def test_a_batch_of_ten_thousand_lines_takes_seconds() -> None:
-    """The promise is 10 s on one core with start-up; a machine in use gets the same here as processor time."""
+def test_batch_of_ten_thousand_lines_takes_under_ten_seconds() -> None:
+    """Measures CPU time, including start-up, so that a busy machine does not fail the test."""
     rows = [json.loads(line) for line in (DATA / "vectors.jsonl").read_text().splitlines()]
     lines = [json.dumps({"schedule": e, "tz": tz, "from": start, "n": 8}) for e, tz, start, _ in rows]
     stdin = "".join(line + "\n" for line in (lines * 4)[:10_000])

@@ -1,4 +1,4 @@
-"""`horae serve` and `horae dev`: their settings, from flags and from the environment."""
+"""Tests for the flags and environment variables of `horae serve` and `horae dev`."""
 
 from __future__ import annotations
 
@@ -17,20 +17,6 @@ from horae.cli.support.config_file import settings_of
 from horae.server.settings import ServeSettings
 
 PEERS = "n1=127.0.0.1:7101,n2=127.0.0.1:7102,n3=127.0.0.1:7103"
-
-
-@pytest.fixture
-def served(monkeypatch: pytest.MonkeyPatch) -> list[ServeSettings]:
-    """The settings that a node was asked to run with; it validates them and leaves with code 7."""
-    settings_seen: list[ServeSettings] = []
-
-    def run_node(settings: ServeSettings) -> int:
-        settings.validate()
-        settings_seen.append(settings)
-        return 7
-
-    monkeypatch.setattr("horae.server.serve.run_node", run_node)
-    return settings_seen
 
 
 def horae(*arguments: str, environment: dict[str, str] | None = None) -> Result:
@@ -82,9 +68,9 @@ def test_every_flag_reaches_the_node(served: list[ServeSettings]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("tags", "part"), [(["zone"], "NAME=VALUE"), (["a=1", "a=2"], "twice"), (["=x"], "NAME=VALUE")]
+    ("tags", "part"), [(["zone"], "NAME=VALUE"), (["a=1", "a=2"], "duplicate"), (["=x"], "NAME=VALUE")]
 )
-def test_a_tag_that_is_none_is_wrong_usage(tags: list[str], part: str, served: list[ServeSettings]) -> None:
+def test_invalid_tag_is_a_usage_error(tags: list[str], part: str, served: list[ServeSettings]) -> None:
     flags = [word for tag in tags for word in ("--tag", tag)]
     result = horae(
         "serve", "--data-dir", "/d", "--node-id", "n1", "--peers", PEERS, "--cluster-secret-file", "/s", *flags
@@ -92,7 +78,7 @@ def test_a_tag_that_is_none_is_wrong_usage(tags: list[str], part: str, served: l
     assert (result.exit_code, part in result.output, served) == (2, True, [])
 
 
-def test_the_environment_stands_in_for_flags(served: list[ServeSettings]) -> None:
+def test_settings_are_read_from_the_environment(served: list[ServeSettings]) -> None:
     environment = {
         "HORAE_DATA_DIR": "/d",
         "HORAE_NODE_ID": "n1",
@@ -130,15 +116,15 @@ def test_the_environment_stands_in_for_flags(served: list[ServeSettings]) -> Non
     assert (by_environment.log_level, by_environment.log_format) == ("error", "json")
 
 
-def test_a_worker_is_none_of_the_peers(served: list[ServeSettings]) -> None:
+def test_worker_must_not_be_listed_in_peers(served: list[ServeSettings]) -> None:
     usual = ("--data-dir", "/d", "--peers", PEERS, "--cluster-secret-file", "/s")
     assert horae("serve", *usual, "--node-id", "w1", environment={"HORAE_WORKER": "1"}).exit_code == 7
     assert served.pop().worker
     refused = horae("serve", *usual, "--node-id", "n1", "--worker")
-    assert (refused.exit_code, "none of them" in refused.output) == (2, True)
+    assert (refused.exit_code, "n1, which is a worker" in refused.output) == (2, True)
 
 
-def test_the_defaults_are_those_of_the_settings(served: list[ServeSettings]) -> None:
+def test_flag_defaults_match_the_settings_defaults(served: list[ServeSettings]) -> None:
     horae("serve", "--data-dir", "/d", "--node-id", "n1", "--peers", PEERS, "--cluster-secret-file", "/s")
     assert served == [
         ServeSettings(
@@ -157,21 +143,21 @@ def test_the_defaults_are_those_of_the_settings(served: list[ServeSettings]) -> 
     [
         (("--http", "0.0.0.0:8101"), "--insecure"),
         (("--raft", "10.0.0.1:7101"), "--insecure"),
-        (("--peers", "n1"), "write NODE=HOST:PORT"),
-        (("--peers", ","), "names no node"),
-        (("--peers", "n1=a:1,n1=b:2"), "is there twice"),
-        (("--peers", "n2=127.0.0.1:7102"), "must name this node"),
-        (("--node-id", "N 1"), "node id"),
+        (("--peers", "n1"), "'n1': expected NODE=HOST:PORT"),
+        (("--peers", ","), "no nodes"),
+        (("--peers", "n1=a:1,n1=b:2"), "duplicate node 'n1'"),
+        (("--peers", "n2=127.0.0.1:7102"), "this node (n1)"),
+        (("--node-id", "N 1"), "N 1"),
         (("--http", "127.0.0.1"), "HOST:PORT"),
         (("--slots", "0"), "--slots"),
         (("--raft-log-mib", "0"), "--raft-log-mib"),
         (("--log-level", "loud"), "--log-level"),
         (("--log-mib", "0"), "--log-mib"),
-        (("--log-store", "logs"), "must be like s3://bucket"),
+        (("--log-store", "logs"), "s3://bucket"),
         (("--log-store-endpoint", "https://s3.example"), "requires --log-store"),
     ],
 )
-def test_settings_that_cannot_work_are_wrong_usage(
+def test_invalid_settings_are_usage_errors(
     served: list[ServeSettings], more: tuple[str, ...], message: str
 ) -> None:
     least = ("serve", "--data-dir", "/d", "--node-id", "n1", "--peers", PEERS, "--cluster-secret-file", "/s")
@@ -180,7 +166,7 @@ def test_settings_that_cannot_work_are_wrong_usage(
     assert message in result.output
 
 
-def test_a_secret_that_is_missing_is_wrong_usage(tmp_path: Path) -> None:
+def test_missing_secret_file_is_a_usage_error(tmp_path: Path) -> None:
     secret = str(tmp_path / "none")
     result = horae(
         *("serve", "--data-dir", str(tmp_path), "--node-id", "n1"),
@@ -211,25 +197,25 @@ def test_dev_bootstraps_once_and_keeps_its_secret(tmp_path: Path) -> None:
     assert (tmp_path / "secret").read_bytes() == secret
 
 
-def test_the_secret_is_nobody_elses(tmp_path: Path) -> None:
+def test_dev_secret_is_random_and_private(tmp_path: Path) -> None:
     path = ensure_secret(tmp_path / "secret")
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     assert len(path.read_bytes()) >= 32
     assert ensure_secret(tmp_path / "other").read_bytes() != path.read_bytes()
 
 
-def test_a_port_in_use_is_passed_over() -> None:
+def test_free_port_avoids_a_port_in_use() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         assert free_port(port) != port
     assert free_port(port) == port
 
 
-def test_a_dev_that_is_told_where_leaves_the_usual_ports_alone(tmp_path: Path) -> None:
+def test_dev_with_custom_address_avoids_the_default_raft_port(tmp_path: Path) -> None:
     assert not dev_options(tmp_path, "127.0.0.1:9000")["raft"].endswith(f":{RAFT_PORT}")
 
 
-def test_the_state_directory_is_that_of_the_user(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dev_data_directory_defaults_to_the_xdg_location(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("XDG_STATE_HOME", raising=False)
     assert state_directory() == Path.home() / ".local" / "state" / "horae" / "dev"
 
@@ -238,7 +224,7 @@ def test_every_setting_has_a_flag() -> None:
     assert {option.name for option in settings_of(serve)} == {field.name for field in fields(ServeSettings)}
 
 
-def test_a_node_to_play_with_runs_what_it_is_told_to(served: list[ServeSettings], tmp_path: Path) -> None:
+def test_dev_passes_target_options_to_the_node(served: list[ServeSettings], tmp_path: Path) -> None:
     assert horae("dev", "--data-dir", str(tmp_path), "--allow-commands", "--docker-socket", "/d.sock").exit_code == 7
     assert (served[0].allow_commands, served[0].docker_socket) == (True, "/d.sock")
     horae("dev", "--data-dir", str(tmp_path))

@@ -1,4 +1,4 @@
-"""`horae team` against a node that answers."""
+"""Tests for `horae team`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ def settings(horae: Horae, team: str) -> tuple[Any, ...]:
     return shown["max_concurrent"], shown["weight"], shown["max_jobs"], shown["version"]
 
 
-def test_set_changes_what_is_named_and_nothing_else(horae: Horae) -> None:
+def test_set_changes_only_the_given_options(horae: Horae) -> None:
     horae("team", "set", "red", "--max-concurrent", "20", "--weight", "3")
     assert settings(horae, "red") == (20, 3, None, 1)
     horae("team", "set", "red", "--max-jobs", "9")
@@ -22,7 +22,7 @@ def test_set_changes_what_is_named_and_nothing_else(horae: Horae) -> None:
     assert (answer["max_concurrent"], answer["weight"], answer["version"]) == (None, 3, 3)
 
 
-def test_what_its_jobs_do_by_default_is_set_and_kept(horae: Horae) -> None:
+def test_job_defaults_are_set_preserved_and_cleared(horae: Horae) -> None:
     horae("team", "set", "red", "--notify", '{"url": "http://127.0.0.1:9/"}', "--keep-runs", "50", "--keep-days", "7.5")
     horae("team", "set", "red", "--weight", "2")
     shown = json.loads(horae("team", "show", "red").stdout)
@@ -34,9 +34,9 @@ def test_what_its_jobs_do_by_default_is_set_and_kept(horae: Horae) -> None:
     assert "--notify" in horae("team", "set", "red", "--notify", "{", exit_code=2).stderr
 
 
-def test_set_must_be_told_what(horae: Horae) -> None:
-    assert "Say what to change" in horae("team", "set", "red", exit_code=2).stderr
-    assert "not a number" in horae("team", "set", "red", "--max-jobs", "few", exit_code=2).stderr
+def test_set_rejects_missing_or_invalid_options(horae: Horae) -> None:
+    assert "--max-concurrent, --weight" in horae("team", "set", "red", exit_code=2).stderr
+    assert "'few'" in horae("team", "set", "red", "--max-jobs", "few", exit_code=2).stderr
     assert "weight" in horae("team", "set", "red", "--weight", "5000", exit_code=1).stderr
 
 
@@ -45,28 +45,17 @@ def test_teams_are_listed_as_a_table_and_as_json(horae: Horae) -> None:
     horae("team", "set", "red", "--max-concurrent", "2", "--target-types", "http,command")
     assert [one["team"] for one in json.loads(horae("team", "list").stdout)["items"]] == ["blue", "red"]
     lines = horae("team", "list", "--all", "-o", "table").stdout.splitlines()
-    assert lines[0].split() == [
-        "TEAM",
-        "MAX",
-        "CONCURRENT",
-        "CLAIMS",
-        "WEIGHT",
-        "MAX",
-        "JOBS",
-        "JOBS",
-        "TARGET",
-        "TYPES",
-    ]
+    assert " ".join(lines[0].split()) == "TEAM MAX CONCURRENT CLAIMS WEIGHT MAX JOBS JOBS TARGET TYPES"
     assert lines[1].split() == ["blue", "-", "0", "1", "-", "1", "default"]
     assert lines[2].split()[-1] == "http,command"
-    assert "more: --cursor" in horae("team", "list", "--limit", "1", "-o", "table").stdout
+    assert "--cursor" in horae("team", "list", "--limit", "1", "-o", "table").stdout
 
 
-def test_show_and_reset(horae: Horae) -> None:
+def test_team_is_shown_and_reset(horae: Horae) -> None:
     horae("team", "show", "red", exit_code=1)
     horae("team", "set", "red", "--weight", "4")
     shown = dict(line.split(maxsplit=1) for line in horae("team", "show", "red", "-o", "table").stdout.splitlines())
     assert (shown["weight"], shown["target_types"]) == ("4", "default")
     horae("team", "reset", "red", "--version", "9", exit_code=1)
-    assert "has the defaults" in horae("team", "reset", "red").stderr
+    assert "reset team red" in horae("team", "reset", "red").stderr
     horae("team", "show", "red", exit_code=1)

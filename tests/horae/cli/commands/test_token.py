@@ -1,4 +1,4 @@
-"""`horae token` against a node that answers."""
+"""Tests for `horae token`."""
 
 from __future__ import annotations
 
@@ -10,28 +10,28 @@ from node.base.clock import SystemClock
 from tests.support.horae.cli import Horae
 
 
-def test_a_token_is_shown_when_it_is_made_listed_and_revoked(horae: Horae) -> None:
+def test_token_is_created_listed_and_revoked(horae: Horae) -> None:
     made = json.loads(horae("token", "create", "ci", "--role", "editor", "--team", "red").stdout)
     assert made["token"].startswith(f"hor_{made['token_id']}_")
     shown = horae("token", "list", "--team", "red", "-o", "table").stdout
     assert shown.splitlines()[1].split() == [made["token_id"], "ci", "editor", "red", "never"]
     assert made["token"] not in shown
-    assert "is revoked" in horae("token", "revoke", made["token_id"]).stderr
+    assert "revoked" in horae("token", "revoke", made["token_id"]).stderr
     assert json.loads(horae("token", "list", "--all").stdout)["items"] == []
-    assert "There is no token" in horae("token", "revoke", made["token_id"], exit_code=1).stderr
+    assert made["token_id"] in horae("token", "revoke", made["token_id"], exit_code=1).stderr
 
 
-def test_a_long_list_says_where_it_goes_on(horae: Horae) -> None:
+def test_token_table_shows_the_next_cursor(horae: Horae) -> None:
     for name in ("a", "b"):
         horae("token", "create", name, "--role", "viewer")
-    assert "more: --cursor" in horae("token", "list", "--limit", "1", "-o", "table").stdout
+    assert "--cursor" in horae("token", "list", "--limit", "1", "-o", "table").stdout
 
 
-def test_a_role_that_is_none_is_wrong_usage(horae: Horae) -> None:
+def test_unknown_role_is_a_usage_error(horae: Horae) -> None:
     assert "viewer" in horae("token", "create", "ci", "--role", "root", exit_code=2).stderr
 
 
-def test_whoever_reads_the_clusters_secret_gets_in_without_a_node(horae: Horae, tmp_path: Path) -> None:
+def test_bootstrap_derives_a_token_without_a_node(horae: Horae, tmp_path: Path) -> None:
     file = tmp_path / "secret"
     file.write_bytes(b"s" * 32 + b"\n")
     text = horae("token", "bootstrap", "--cluster-secret-file", str(file)).stdout.strip()

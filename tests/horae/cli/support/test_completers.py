@@ -1,4 +1,4 @@
-"""What a shell is offered after Tab."""
+"""Tests for shell completion."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ def offered(server: Server, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> 
     return offered
 
 
-def test_commands_and_options_are_offered(offered: Offered) -> None:
+def test_commands_and_options_are_completed(offered: Offered) -> None:
     assert offered("clus") == ["cluster"]
     assert "apply" in offered("job", "a")
     assert "--watch" in offered("job", "list", "--w")
     assert offered("job", "list", "--state", "p") == ["paused"]
 
 
-def test_names_of_jobs_are_offered(offered: Offered, horae: Horae) -> None:
+def test_job_names_are_completed(offered: Offered, horae: Horae) -> None:
     for name in ("beat", "bell", "two words", "other"):
         horae("job", "create", "--name", name, "--schedule", "@every 5s", "--noop")
     for command in (("show",), ("run",), ("pause",), ("resume",), ("delete",), ("backfill",)):
@@ -53,14 +53,14 @@ def test_names_of_jobs_are_offered(offered: Offered, horae: Horae) -> None:
     assert offered("job", "list", "--team", "d") == ["default"]
 
 
-def test_names_of_secrets_are_offered(offered: Offered, horae: Horae) -> None:
+def test_secret_names_are_completed(offered: Offered, horae: Horae) -> None:
     for name, team in (("key", "default"), ("keys", "red"), ("other", "default")):
         horae("secret", "set", name, "--team", team, input="hunter2")
     assert offered("secret", "set", "ke") == offered("secret", "delete", "ke") == ["key", "keys"]
     assert offered("secret", "set", "--team", "red", "ke") == ["keys"]
 
 
-def test_ids_of_runs_are_offered(offered: Offered, horae: Horae, server: Server) -> None:
+def test_run_ids_are_completed(offered: Offered, horae: Horae, server: Server) -> None:
     job_id = create(horae)["job_id"]
     run, dead = (server.backend.fire(job_id) for _ in range(2))
     server.backend.exhaust(dead)
@@ -70,7 +70,7 @@ def test_ids_of_runs_are_offered(offered: Offered, horae: Horae, server: Server)
     assert offered("run", "show", "zz") == []
 
 
-def test_nodes_calendars_and_contexts_are_offered(offered: Offered, horae: Horae, tmp_path: Path) -> None:
+def test_nodes_calendars_and_contexts_are_completed(offered: Offered, horae: Horae, tmp_path: Path) -> None:
     horae("calendar", "set", "holidays", "--day", "2026-12-25")
     assert offered("cluster", "transfer", "") == ["n1"]
     assert offered("calendar", "show", "h") == ["holidays"]
@@ -80,7 +80,7 @@ def test_nodes_calendars_and_contexts_are_offered(offered: Offered, horae: Horae
     assert offered("context", "use", "p") == []
 
 
-def test_a_cluster_that_does_not_answer_offers_nothing(
+def test_unavailable_cluster_gives_no_candidates(
     offered: Offered, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     server.backend.fail_with(Unavailable())
@@ -91,15 +91,15 @@ def test_a_cluster_that_does_not_answer_offers_nothing(
     assert offered("job", "show", "") == []
 
 
-def test_a_cluster_that_is_silent_keeps_nobody_waiting(offered: Offered, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(completers, "COMPLETE_WITHIN_S", 0.1)
+def test_completion_times_out_on_an_unresponsive_cluster(offered: Offered, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(completers, "COMPLETION_TIMEOUT_S", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         monkeypatch.setenv("HORAE_URL", f"http://127.0.0.1:{silent.getsockname()[1]}")
         assert offered("job", "show", "") == []
     assert completers.COMPLETION_TIMEOUT_S < 1
 
 
-def test_a_shell_is_answered_by_the_command_itself(horae: Horae, server: Server) -> None:
+def test_command_implements_the_bash_completion_protocol(horae: Horae, server: Server) -> None:
     create(horae)
     words = {"_HORAE_COMPLETE": "bash_complete", "COMP_WORDS": "horae job show be", "COMP_CWORD": "3"}
     script = "from horae.cli.main import main; main(prog_name='horae')"

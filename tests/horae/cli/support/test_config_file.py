@@ -1,4 +1,4 @@
-"""The settings of `horae serve` in a file."""
+"""Tests for the configuration file of `horae serve`."""
 
 from __future__ import annotations
 
@@ -14,9 +14,6 @@ from horae.cli.commands.serve import serve
 from horae.cli.main import main
 from horae.cli.support.config_file import ORIGINS, settings_of
 from horae.server.settings import ServeSettings
-from tests.horae.cli.commands.test_serve import served
-
-__all__ = ["served"]
 
 WHOLE = """
 data-dir = "/d"
@@ -92,7 +89,7 @@ def test_every_setting_can_be_in_a_file(served: list[ServeSettings], file: Path)
     assert (settings.data_dir, settings.keep_days, settings.bootstrap) == (Path("/d"), 7.5, True)
 
 
-def test_a_flag_goes_before_the_environment_before_the_file(served: list[ServeSettings], file: Path) -> None:
+def test_precedence_is_flag_then_environment_then_file(served: list[ServeSettings], file: Path) -> None:
     horae("--config", str(file))
     horae("--config", str(file), environment={"HORAE_SLOTS": "7"})
     horae("--config", str(file), "--slots", "6", environment={"HORAE_SLOTS": "7"})
@@ -105,35 +102,35 @@ def test_a_flag_goes_before_the_environment_before_the_file(served: list[ServeSe
 @pytest.mark.parametrize(
     ("more", "says"),
     [
-        ("slts = 1", "slts is not known; did you mean 'slots'?"),
+        ("slts = 1", "setting slts; did you mean 'slots'?"),
         ("zzzzz = 1", "--print-config"),
-        ("config = 'x'", "config is not known"),
-        ("node-id = 'n1'", "is there twice"),
+        ("config = 'x'", "unknown setting config"),
+        ("node-id = 'n1'", "duplicate setting node-id"),
         ("bootstrap = 'yes'", "bootstrap must be true or false"),
         ("ahead = true", "ahead must be a number"),
         ("ahead = '9'", "ahead must be a number"),
         ("ahead = -9", "-9 is not in the range"),
-        ("http = 8101", "http must be a text"),
+        ("http = 8101", "http must be a string"),
         ("http = 'a'", "HOST:PORT"),
         ("log_level = 'loud'", "loud"),
-        ("tags = ['zone=eu']", "tags must be a table of texts"),
-        ("tags = {zone = 1}", "tags must be a table of texts"),
-        ("a = [", "this is not TOML"),
+        ("tags = ['zone=eu']", "tags must be a table of strings"),
+        ("tags = {zone = 1}", "tags must be a table of strings"),
+        ("a = [", "invalid TOML"),
     ],
 )
-def test_what_is_wrong_in_a_file_is_wrong_usage(served: list[ServeSettings], file: Path, more: str, says: str) -> None:
+def test_invalid_config_file_is_a_usage_error(served: list[ServeSettings], file: Path, more: str, says: str) -> None:
     file.write_text(LEAST + more)
     result = horae("--config", str(file))
     assert (result.exit_code, served) == (2, [])
     assert says in result.output
 
 
-def test_a_file_that_is_not_there_is_wrong_usage(served: list[ServeSettings], tmp_path: Path) -> None:
+def test_missing_config_file_is_a_usage_error(served: list[ServeSettings], tmp_path: Path) -> None:
     result = horae("--config", str(tmp_path / "none.toml"))
     assert (result.exit_code, "no such file" in result.output.lower()) == (2, True)
 
 
-def test_what_is_printed_is_a_file_that_says_the_same(served: list[ServeSettings], file: Path) -> None:
+def test_printed_config_round_trips(served: list[ServeSettings], file: Path) -> None:
     for text in (LEAST, WHOLE):
         file.write_text(text)
         horae("--config", str(file), "--log-format", "json")
@@ -147,7 +144,7 @@ def test_what_is_printed_is_a_file_that_says_the_same(served: list[ServeSettings
     assert "[peers]  # file\n" in printed.output
 
 
-def test_what_is_printed_says_where_it_is_from(file: Path) -> None:
+def test_printed_config_shows_the_source_of_each_value(file: Path) -> None:
     shown = horae("--config", str(file), "--print-config", environment={"HORAE_AHEAD": "5"}).output
     assert "ahead = 5  # environment\n" in shown
     assert "slots = 8  # file\n" in shown
@@ -158,6 +155,6 @@ def test_what_is_printed_says_where_it_is_from(file: Path) -> None:
         assert re.search(rf"^(# |\[)?{option.name}\b", shown, re.MULTILINE), option.name
 
 
-def test_settings_that_cannot_work_are_not_printed(file: Path) -> None:
+def test_print_config_validates_the_settings(file: Path) -> None:
     result = horae("--config", str(file), "--raft", "127.0.0.1:9", "--print-config")
-    assert (result.exit_code, "raft: peers says" in result.output) == (2, True)
+    assert (result.exit_code, "raft: 127.0.0.1:9" in result.output) == (2, True)

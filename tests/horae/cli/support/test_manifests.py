@@ -1,4 +1,4 @@
-"""Files of jobs: how documents are told apart, what is refused, and where it stands."""
+"""Tests for reading and writing manifests."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def fault(tmp_path: Path, text: str, name: str = "jobs.yaml") -> str:
     return fault.removeprefix(f"{tmp_path}/")
 
 
-def test_documents_are_told_apart_and_empty_ones_passed_over(tmp_path: Path) -> None:
+def test_documents_are_numbered_and_empty_ones_skipped(tmp_path: Path) -> None:
     text = "# only words\n---\nname: a\n---\n---\nname: b\ntarget: {type: noop}\n"
     documents, _ = read(tmp_path, text)
     assert [document.body for document in documents] == [{"name": "a"}, {"name": "b", "target": {"type": "noop"}}]
@@ -40,14 +40,14 @@ def test_documents_are_told_apart_and_empty_ones_passed_over(tmp_path: Path) -> 
     assert documents[1].at("schedule") == f"{tmp_path}/jobs.yaml:2:schedule (line 6)"
 
 
-def test_values_are_read_by_the_rules_of_yaml_1_2(tmp_path: Path) -> None:
+def test_scalars_follow_yaml_1_2(tmp_path: Path) -> None:
     text = "on: no\nrun_at: 2030-01-01T09:00:00Z\nat: 12:30:00\nmode: 0755\nx: 1e3\ny: 0.5\nz: ~\nt: true\nv: 1_000\n"
     [body] = bodies(tmp_path, text)
     times = {"run_at": "2030-01-01T09:00:00Z", "at": "12:30:00"}
     assert body == {"on": "no", **times, "mode": 755, "x": 1000.0, "y": 0.5, "z": None, "t": True, "v": "1_000"}
 
 
-def test_lists_of_jobs_are_jobs(tmp_path: Path) -> None:
+def test_lists_are_expanded_into_documents(tmp_path: Path) -> None:
     text = "items:\n- name: a\n- name: b\n  tz: UTC\nnext_cursor: null\n"
     documents, _ = read(tmp_path, text)
     assert [document.body["name"] for document in documents] == ["a", "b"]
@@ -55,7 +55,7 @@ def test_lists_of_jobs_are_jobs(tmp_path: Path) -> None:
     assert [one["name"] for one in bodies(tmp_path, '[{"name": "a"}, {"name": "b"}]', "jobs.json")] == ["a", "b"]
 
 
-def test_json_documents_follow_one_another(tmp_path: Path) -> None:
+def test_json_file_may_contain_several_documents(tmp_path: Path) -> None:
     text = '{"name": "a"}\n{"name": "b", "args": "\\ud83d\\ude00"} {"name": "c"}\n'
     assert [one["name"] for one in bodies(tmp_path, text, "jobs.json")] == ["a", "b", "c"]
     assert read(tmp_path, text, "jobs.json")[0][1].at("name").endswith("jobs.json:2:name (line 2)")
@@ -64,45 +64,45 @@ def test_json_documents_follow_one_another(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ("name: a\nname: b\n", "jobs.yaml:2: 'name' is there twice; it stands on line 1 already"),
-        ("a:\n  b: 1\n  b: 2\n", "jobs.yaml:3: 'b' is there twice"),
-        ("schedule: */5 * * * *\n", "jobs.yaml:1: a text that begins with * has to be quoted"),
-        ("schedule: @daily\n", "a text such as '@daily' has to be quoted"),
-        ("env: {8080: x}\n", "jobs.yaml:1: the name 8080 is not text; quote it"),
-        ("{[a]: x}\n", "the name a list or a mapping is not text"),
-        ("a: !!python/object:os.system x\n", "only plain values are read"),
-        ("a: !!timestamp x\n", "only plain values are read"),
-        ("a: !!bool x\n", "this is not YAML"),
-        ("a: !!int x\n", "this is not YAML"),
-        ("a: [1\n", "jobs.yaml:2: this is not YAML"),
-        ("a: \x07\n", "this is not YAML"),
-        ("a: &a [*a]\n", "nested too deep, or contains itself"),
+        ("name: a\nname: b\n", "jobs.yaml:2: duplicate key 'name', first defined on line 1"),
+        ("a:\n  b: 1\n  b: 2\n", "jobs.yaml:3: duplicate key 'b'"),
+        ("schedule: */5 * * * *\n", "jobs.yaml:1: a string that starts with *"),
+        ("schedule: @daily\n", "'@daily' must be quoted"),
+        ("env: {8080: x}\n", "jobs.yaml:1: key 8080"),
+        ("{[a]: x}\n", "is not a string"),
+        ("a: !!python/object:os.system x\n", "only plain values"),
+        ("a: !!timestamp x\n", "only plain values"),
+        ("a: !!bool x\n", "invalid YAML"),
+        ("a: !!int x\n", "invalid YAML"),
+        ("a: [1\n", "jobs.yaml:2: invalid YAML"),
+        ("a: \x07\n", "invalid YAML"),
+        ("a: &a [*a]\n", "recursive"),
     ],
 )
-def test_what_is_no_yaml_is_refused_with_its_line(tmp_path: Path, text: str, says: str) -> None:
+def test_invalid_yaml_is_rejected_with_its_line(tmp_path: Path, text: str, says: str) -> None:
     assert says in fault(tmp_path, text)
 
 
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        ('{"a": 1,\n"a": 2}', "jobs.json: 'a' is there twice in one object"),
-        ('{"a": 1}\n{"a": }', "jobs.json:2: this is not JSON"),
-        ('{"a": NaN}', "NaN is no number"),
+        ('{"a": 1,\n"a": 2}', "jobs.json: duplicate key 'a'"),
+        ('{"a": 1}\n{"a": }', "jobs.json:2: invalid JSON"),
+        ('{"a": NaN}', "NaN"),
         ("[" * 100_000, "nested too deep"),
     ],
 )
-def test_what_is_no_json_is_refused(tmp_path: Path, text: str, says: str) -> None:
+def test_invalid_json_is_rejected(tmp_path: Path, text: str, says: str) -> None:
     assert says in fault(tmp_path, text, "jobs.json")
 
 
-def test_aliases_cannot_make_billions(tmp_path: Path) -> None:
+def test_alias_expansion_is_bounded(tmp_path: Path) -> None:
     lines = ["a0: &a0 [x, x, x, x, x, x, x, x, x, x]"]
     lines += [f"a{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 10)}]" for n in range(1, 12)]
-    assert f"more than {NODES_MAX:,} values".replace(",", " ") in fault(tmp_path, "\n".join(lines))
+    assert f"more than {NODES_MAX:,} values" in fault(tmp_path, "\n".join(lines))
 
 
-def test_a_file_that_cannot_be_read_does_not_hide_the_others(tmp_path: Path) -> None:
+def test_unreadable_file_does_not_hide_the_others(tmp_path: Path) -> None:
     (tmp_path / "b.yaml").write_bytes(b"\xff\xfe")
     (tmp_path / "a.yml").write_text("name: a\n")
     (tmp_path / ".hidden.yaml").write_text("name: hidden\n")
@@ -112,16 +112,16 @@ def test_a_file_that_cannot_be_read_does_not_hide_the_others(tmp_path: Path) -> 
     documents, faults = read_manifests([str(tmp_path), str(tmp_path / "none.yaml")])
     assert [document.body["name"] for document in documents] == ["a"]
     assert faults == [
-        f"{tmp_path}/b.yaml: is not text in UTF-8",
+        f"{tmp_path}/b.yaml: file is not valid UTF-8",
         f"{tmp_path}/none.yaml: no such file or directory",
     ]
     documents, _ = read_manifests([str(tmp_path)], is_recursive=True)
     assert [document.body["name"] for document in documents] == ["a", "c"]
     (tmp_path / "empty").mkdir()
-    assert "has no file that ends in" in read_manifests([str(tmp_path / "empty")])[1][0]
+    assert "no files" in read_manifests([str(tmp_path / "empty")])[1][0]
 
 
-def test_a_file_that_is_too_large_is_refused(tmp_path: Path) -> None:
+def test_oversized_file_is_rejected(tmp_path: Path) -> None:
     with (tmp_path / "jobs.yaml").open("wb") as file:
         file.truncate(FILE_BYTES_MAX + 1)
     assert "is larger than 16 MiB" in read_manifests([str(tmp_path / "jobs.yaml")])[1][0]
@@ -137,7 +137,7 @@ VALUES = st.recursive(
 @settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(VALUES)
 @example(["0E0", "089", "1e3"])
-def test_what_is_printed_as_yaml_is_read_as_it_was(value: Any) -> None:
+def test_dumped_yaml_round_trips(value: Any) -> None:
     from horae.cli.support.manifests import _yaml_bodies
 
     text = dump_yaml({"name": value})
@@ -149,22 +149,22 @@ def test_what_is_printed_as_yaml_is_read_as_it_was(value: Any) -> None:
 @pytest.mark.parametrize(
     ("name", "value", "told"),
     [
-        ("jobs.yaml", "1e400", "jobs.yaml:2: a number is larger"),
-        ("jobs.yaml", '!!float ".inf"', "jobs.yaml:2: a number is larger"),
-        ("jobs.yaml", r'"\ud800"', "jobs.yaml:2: a text has half a character"),
-        ("jobs.yaml", r'{"\udc00": 1}', "jobs.yaml:2: a text has half a character"),
-        ("jobs.yaml", "9" * 5000, "jobs.yaml:2: a number has more digits"),
-        ("jobs.json", "[1e400]", "jobs.json:1: a number is larger"),
-        ("jobs.json", r'"\ud800"', "jobs.json:1: a text has half a character"),
-        ("jobs.json", "9" * 5000, "jobs.json:1: a number has more digits"),
+        ("jobs.yaml", "1e400", "jobs.yaml:2: number is out of range"),
+        ("jobs.yaml", '!!float ".inf"', "jobs.yaml:2: number is out of range"),
+        ("jobs.yaml", r'"\ud800"', "jobs.yaml:2: string contains an unpaired surrogate"),
+        ("jobs.yaml", r'{"\udc00": 1}', "jobs.yaml:2: string contains an unpaired surrogate"),
+        ("jobs.yaml", "9" * 5000, "jobs.yaml:2: number has too many digits"),
+        ("jobs.json", "[1e400]", "jobs.json:1: number is out of range"),
+        ("jobs.json", r'"\ud800"', "jobs.json:1: string contains an unpaired surrogate"),
+        ("jobs.json", "9" * 5000, "jobs.json:1: number has too many digits"),
     ],
 )
-def test_what_json_cannot_say_is_refused_where_it_stands(tmp_path: Path, name: str, value: str, told: str) -> None:
-    """A number beyond all bounds would become null on its way, without a word."""
+def test_value_that_json_cannot_represent_is_rejected(tmp_path: Path, name: str, value: str, told: str) -> None:
+    """An infinite number would otherwise be sent as null, silently."""
     text = f"name: a\nargs: {value}\n" if name.endswith("yaml") else f'{{"name": "a", "args": {value}}}'
     assert fault(tmp_path, text, name).startswith(told)
 
 
-def test_both_halves_of_a_character_are_one(tmp_path: Path) -> None:
+def test_surrogate_pair_is_accepted(tmp_path: Path) -> None:
     [body] = bodies(tmp_path, r'{"name": "a", "args": "\ud83d\ude00"}', "jobs.json")
     assert body["args"] == "\U0001f600"

@@ -1,4 +1,4 @@
-"""Lists of the command that come in pages."""
+"""Tests for pagination."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from node.interface import LIST_LIMIT_MAX
 @click.command()
 @page_options()
 def listing(limit: int, cursor: str | None, every: bool) -> None:
-    """Says what it was given."""
+    """Print the parsed options."""
     click.echo(f"{limit} {cursor} {every}")
 
 
@@ -28,17 +28,17 @@ def listing(limit: int, cursor: str | None, every: bool) -> None:
         (["--all"], f"{LIMIT_DEFAULT} None True"),
     ],
 )
-def test_a_list_takes_a_limit_a_cursor_or_all(given: list[str], said: str) -> None:
+def test_page_options_are_parsed(given: list[str], said: str) -> None:
     assert CliRunner().invoke(listing, given).output.strip() == said
 
 
-def test_a_list_asks_for_no_more_than_the_api_gives() -> None:
+def test_limit_matches_the_api_maximum() -> None:
     assert LIMIT_MAX == LIST_LIMIT_MAX
     assert CliRunner().invoke(listing, ["--limit", str(LIMIT_MAX + 1)]).exit_code == 2
 
 
 @pytest.mark.parametrize("every", [False, True])
-async def test_all_pages_are_shown_as_one_that_has_no_next(every: bool) -> None:
+async def test_all_option_merges_pages(every: bool) -> None:
     pages: dict[str | None, dict[str, Any]] = {
         None: {"items": [{"n": 1}], "next_cursor": "a"},
         "a": {"items": [{"n": 2}], "next_cursor": None},
@@ -53,7 +53,7 @@ async def test_all_pages_are_shown_as_one_that_has_no_next(every: bool) -> None:
     assert await work(Client("http://127.0.0.1:1")) == (whole if every else pages[None])
 
 
-def test_a_page_says_how_to_come_to_the_next_one() -> None:
+def test_page_hint_shows_the_next_cursor() -> None:
     assert with_page_hint("rows", {"next_cursor": None}) == "rows"
-    assert with_page_hint("rows", {"next_cursor": "abc"}) == "rows\nmore: --cursor abc (or --all)"
-    assert with_page_hint("rows", {"next_cursor": "abc"}, has_all=False) == "rows\nmore: --cursor abc"
+    assert with_page_hint("rows", {"next_cursor": "abc"}) == "rows\nnext page: --cursor abc (or --all)"
+    assert with_page_hint("rows", {"next_cursor": "abc"}, has_all=False) == "rows\nnext page: --cursor abc"

@@ -1,4 +1,4 @@
-"""Bars for long work."""
+"""Tests for the progress bar."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def test_a_bar_is_shown_on_a_terminal(monkeypatch: pytest.MonkeyPatch, total: in
     assert "working" in sys.stderr.getvalue()  # type: ignore[attr-defined]
 
 
-def test_nothing_is_shown_where_nobody_looks_or_of_little_work(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bar_is_hidden_without_a_terminal_or_for_few_items(monkeypatch: pytest.MonkeyPatch) -> None:
     for stream, total in ((io.StringIO(), 100), (Screen(), 2)):
         monkeypatch.setattr(sys, "stderr", stream)
         with progress("working", total, min_total=3) as told:

@@ -1,4 +1,4 @@
-"""`--watch`: on a terminal and in a pipe."""
+"""Tests for `--watch`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.httpapi.threaded import Server
 
 
 class Seen:
-    """A screen that remembers."""
+    """A screen that records results and errors."""
 
     def __init__(self, *, goes_on: bool) -> None:
         self.shown: list[Any] = []
@@ -36,7 +36,7 @@ class Seen:
 
 
 class Enough(Exception):
-    """The test has seen enough."""
+    """Raised to stop polling."""
 
 
 def answering(*answers: Any) -> Callable[[Any], Any]:
@@ -54,20 +54,20 @@ def answering(*answers: Any) -> Callable[[Any], Any]:
 
 
 async def no_pause() -> None:
-    """The next try is at once."""
+    """Poll again immediately."""
 
 
 LOST = Unreachable(["a: gone"], definite=True)
 
 
-async def test_it_goes_on_through_trouble_when_the_screen_says_so() -> None:
+async def test_polling_continues_after_an_error_if_the_screen_allows() -> None:
     seen = Seen(goes_on=True)
     with pytest.raises(Enough):
         await poll_forever(None, answering(1, LOST, NoQuorum({"detail": "none"}), 2), seen, no_pause)  # type: ignore[arg-type]
     assert (seen.shown, seen.troubles) == ([1, 2], ["a: gone", "none"])
 
 
-async def test_trouble_at_the_first_try_or_for_a_program_ends_it() -> None:
+async def test_error_is_fatal_on_the_first_poll_or_in_a_pipe() -> None:
     for seen, answers in ((Seen(goes_on=True), (LOST,)), (Seen(goes_on=False), (1, LOST))):
         with pytest.raises(Unreachable):
             await poll_forever(None, answering(*answers), seen, no_pause)  # type: ignore[arg-type]
@@ -95,7 +95,7 @@ def stop_after(monkeypatch: pytest.MonkeyPatch, pauses: int, between: Callable[[
         ("backfill", "list", "beat"),
     ],
 )
-def test_a_pipe_gets_a_line_for_each_change(
+def test_unchanged_result_is_printed_once_in_a_pipe(
     horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch, command: tuple[str, ...]
 ) -> None:
     create(horae)
@@ -104,7 +104,7 @@ def test_a_pipe_gets_a_line_for_each_change(
     assert json.loads(line) == json.loads(horae(*command).stdout)
 
 
-def test_changes_come_as_further_lines(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_change_prints_a_new_line(horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     job_id = create(horae)["job_id"]
     stop_after(monkeypatch, 2, lambda: server.backend.fire(job_id))
     lines = horae("run", "list", "beat", "-w", exit_code=1).stdout.splitlines()
@@ -114,7 +114,7 @@ def test_changes_come_as_further_lines(horae: Horae, server: Server, monkeypatch
     assert horae("run", "show", run_id, "-w", exit_code=1).stdout.count("\n") == 1
 
 
-def test_ctrl_c_is_how_it_ends(horae: Horae, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ctrl_c_ends_the_watch_cleanly(horae: Horae, monkeypatch: pytest.MonkeyPatch) -> None:
     async def interrupted() -> None:
         raise KeyboardInterrupt
 
@@ -125,15 +125,15 @@ def test_ctrl_c_is_how_it_ends(horae: Horae, monkeypatch: pytest.MonkeyPatch) ->
 
 def test_a_table_needs_a_terminal(horae: Horae) -> None:
     for output in ("table", "yaml"):
-        assert "streams JSON lines" in horae("job", "list", "--watch", "-o", output, exit_code=2).stderr
+        assert "requires a terminal" in horae("job", "list", "--watch", "-o", output, exit_code=2).stderr
 
 
-def test_nobody_there_exits_with_3(horae: Horae, server: Server) -> None:
+def test_unavailable_cluster_exits_with_3(horae: Horae, server: Server) -> None:
     server.backend.fail_with(Unavailable())
     horae("job", "list", "--watch", exit_code=3)
 
 
-def test_a_terminal_is_redrawn_and_left_with_the_last_answer() -> None:
+def test_terminal_is_redrawn_and_keeps_the_last_result() -> None:
     file = io.StringIO()
     console = Console(file=file, force_terminal=True, width=40, height=10)
     with Terminal(lambda value: f"\x1b[31m{value}\x1b[0m line", console) as terminal:
@@ -146,7 +146,7 @@ def test_a_terminal_is_redrawn_and_left_with_the_last_answer() -> None:
     assert click.unstyle(text.split("\x1b[?1049l")[1]).strip() == f"two {'x' * 60} line"
 
 
-def test_a_terminal_is_asked_for(horae: Horae, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_watch_uses_the_live_view_on_a_terminal(horae: Horae, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda self: True, raising=False)
     stop_after(monkeypatch, 2)
     create(horae, "-o", "json")

@@ -1,4 +1,4 @@
-"""The parts of the demo: what it counts and shows, its jobs and the server they reach."""
+"""Tests for the demo's view, sample jobs and sink."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def feed() -> Feed:
     return feed
 
 
-def test_a_run_is_reported_once_for_each_move(feed: Feed) -> None:
+def test_run_is_reported_once_per_state_change(feed: Feed) -> None:
     waiting = run_of(state="retrying", attempt=2, finished_at=None)
     assert feed.record([run_of(2, state="claimed"), waiting]) == [waiting]
     assert feed.record([waiting]) == []
@@ -57,12 +57,12 @@ def test_a_run_is_reported_once_for_each_move(feed: Feed) -> None:
     assert feed.counts["hello"] == {"succeeded": 1, "retries": 1}
 
 
-def test_skipped_ticks_are_counted_by_the_range(feed: Feed) -> None:
+def test_skipped_range_counts_all_its_ticks(feed: Feed) -> None:
     feed.record([run_of(state="skipped", reason="misfire", count=12), run_of(2, state="skipped", reason="overlap")])
     assert feed.counts["hello"]["skipped"] == 13
 
 
-def test_what_is_remembered_is_bounded(feed: Feed) -> None:
+def test_feed_memory_is_bounded(feed: Feed) -> None:
     for number in range(RUNS_KEPT + 100):
         feed.record([run_of(number)])
     assert len(feed._seen) == RUNS_KEPT
@@ -73,7 +73,7 @@ def test_what_is_remembered_is_bounded(feed: Feed) -> None:
     assert len(feed.notes) < 10
 
 
-def test_a_line_says_when_what_and_how(feed: Feed) -> None:
+def test_line_shows_time_job_state_and_details(feed: Feed) -> None:
     assert line(feed, run_of(2)) == "01:00:02  hello         succeeded  on n2, +7 ms"
     failed = run_of(state="retrying", attempt=2)
     failed["attempts"][0] |= {"outcome": "failed", "detail": "status 500"}
@@ -129,7 +129,7 @@ async def test_the_sample_jobs_are_accepted_and_are_of_several_kinds() -> None:
     assert any(draft["schedule"] == "@every 2s" for draft in drafts)
 
 
-async def test_the_flaky_callback_fails_now_and_then() -> None:
+async def test_flaky_endpoint_fails_intermittently() -> None:
     async with TestClient(TestServer(Sink(random.Random(7)).application())) as client:
         statuses = {(await client.post("/flaky", json=None)).status for _ in range(20)}
         assert statuses == {200, 500}

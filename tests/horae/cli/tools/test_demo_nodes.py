@@ -1,4 +1,4 @@
-"""The demo's processes: watched, restarted, and gone at the end. A process that only waits stands in for a node."""
+"""Tests for the demo's process supervision, using idle processes in place of nodes."""
 
 from __future__ import annotations
 
@@ -49,20 +49,20 @@ async def nodes(tmp_path: Path, notes: Notes, monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.cluster
-async def test_a_killed_node_comes_back_as_another_process(nodes: DemoNodes, notes: Notes) -> None:
+async def test_killed_node_is_restarted(nodes: DemoNodes, notes: Notes) -> None:
     victim = nodes.nodes[1]
     first_pid = victim.pid
     assert first_pid is not None
     os.kill(first_pid, signal.SIGKILL)
-    assert await notes.next() == f"n2 (pid {first_pid}) killed by SIGKILL; it comes back in 0.01 s"
-    assert await notes.next() == f"n2 is back as pid {victim.pid}"
+    assert await notes.next() == f"n2 (pid {first_pid}) killed by SIGKILL; restarting in 0.01 s"
+    assert await notes.next() == f"n2 restarted with pid {victim.pid}"
     assert victim.pid not in (None, first_pid)
     assert victim.condition == "up"
     assert nodes.exited() is None
 
 
 @pytest.mark.cluster
-async def test_a_node_that_ends_by_itself_is_shown_with_its_log(
+async def test_exited_node_is_reported_with_its_log(
     tmp_path: Path, notes: Notes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fails = [sys.executable, "-c", "import sys; sys.exit('cannot bind')"]
@@ -72,13 +72,13 @@ async def test_a_node_that_ends_by_itself_is_shown_with_its_log(
     await notes.next()
     exited = nodes.exited()
     assert exited is not None
-    assert exited.condition == "ended with 1"
+    assert exited.condition == "exited with code 1"
     assert tail(exited.log) == "cannot bind\n"
     await nodes.stop()
 
 
 @pytest.mark.cluster
-async def test_nothing_is_left_behind(nodes: DemoNodes) -> None:
+async def test_stop_kills_all_nodes(nodes: DemoNodes) -> None:
     pids = [one.pid for one in nodes.nodes if one.pid is not None]
     assert [is_alive(pid) for pid in pids] == [True, True, True]
     await nodes.stop()
@@ -86,8 +86,8 @@ async def test_nothing_is_left_behind(nodes: DemoNodes) -> None:
 
 
 @pytest.mark.cluster
-@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="the kernel's death signal is Linux's")
-def test_a_demo_that_is_killed_takes_its_nodes_along(tmp_path: Path) -> None:
+@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="PR_SET_PDEATHSIG is Linux-only")
+def test_nodes_die_when_the_demo_is_killed(tmp_path: Path) -> None:
     script = (
         "import asyncio, sys\nfrom pathlib import Path\nfrom horae.cli.tools.demo_nodes import DemoNodes\n"
         f"DemoNodes._command = lambda self, one: {WAITS!r}\n"
@@ -111,7 +111,7 @@ def test_a_demo_that_is_killed_takes_its_nodes_along(tmp_path: Path) -> None:
     assert len(pids) == 3
 
 
-def test_ports_in_use_are_passed_over(notes: Notes) -> None:
+def test_ports_in_use_are_skipped(notes: Notes) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         ports = _free_ports([taken.getsockname()[1], 1])
     assert len(set(ports)) == 2
@@ -119,7 +119,7 @@ def test_ports_in_use_are_passed_over(notes: Notes) -> None:
     assert _free_ports(ports) == ports
 
 
-def test_every_node_knows_all_of_them(tmp_path: Path) -> None:
+def test_every_node_lists_all_peers(tmp_path: Path) -> None:
     nodes = DemoNodes(directory=tmp_path, on_change=print)
     command = nodes._command(nodes.nodes[2])
     peers = command[command.index("--peers") + 1]
@@ -128,5 +128,5 @@ def test_every_node_knows_all_of_them(tmp_path: Path) -> None:
     assert nodes.addresses.count("http://127.0.0.1:") == 3
 
 
-def test_a_log_that_is_not_there_yet_is_empty(tmp_path: Path) -> None:
+def test_tail_of_a_missing_log_is_empty(tmp_path: Path) -> None:
     assert tail(DemoNode(node="n1", http="", raft="", log=tmp_path / "n1.log").log) == ""

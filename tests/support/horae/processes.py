@@ -1,0 +1,139 @@
+"""Single-node `horae serve` and `horae dev` processes."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import urllib.request
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from horae.cli.commands.dev import free_port
+
+HORAE = [sys.executable, "-m", "horae"]
+LISTENING = "API listening on http://"
+WAIT_S = 30.0
+READY_S = 30
+DRAIN_S = 15
+
+
+@dataclass
+class Node:
+    """A restartable `horae serve` process with a fixed data directory."""
+
+    directory: Path
+    http: str
+    raft: str
+    started: list[subprocess.Popen[str]] = field(default_factory=list)
+
+    def start(self, *more: str, start_new_session: bool = False) -> subprocess.Popen[str]:
+        secret = self.directory / "secret"
+        secret.write_text("x" * 32)
+        process = subprocess.Popen(
+            [
+                *(*HORAE, "serve"),
+                *("--data-dir", str(self.directory / "data"), "--node-id", "n1", "--http", self.http),
+                *("--raft", self.raft, "--peers", f"n1={self.raft}", "--cluster-secret-file", str(secret)),
+                *("--bootstrap", *more),
+            ],
+            stderr=subprocess.PIPE,
+            text=True,
+            start_new_session=start_new_session,
+        )
+        self.started.append(process)
+        return process
+
+    def start_up(self) -> subprocess.Popen[str]:
+        """Start the node and wait until its API is listening."""
+        process = self.start()
+        read_until(process, LISTENING)
+        return process
+
+    def call(self, method: str, path: str, body: Any = None) -> Any:
+        request = urllib.request.Request(f"http://{self.http}{path}", method=method)
+        if body is not None:
+            request.data = json.dumps(body).encode()
+            request.add_header("Content-Type", "application/json")
+        with urllib.request.urlopen(request, timeout=WAIT_S) as answer:
+            return json.load(answer)
+
+
+def read_until(process: subprocess.Popen[str], part: str) -> None:
+    assert process.stderr is not None
+    for line in process.stderr:
+        if part in line:
+            return
+    raise AssertionError(f"the node exited with {process.wait()} without logging {part!r}")
+
+
+def child_of(process: subprocess.Popen[str]) -> int:
+    return children_of(process)[0]
+
+
+def children_of(process: subprocess.Popen[str]) -> list[int]:
+    return [int(text) for text in Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()]
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[Node]:
+    made = Node(tmp_path, free_address(), free_address())
+    yield made
+    for process in made.started:
+        if process.poll() is None:
+            process.kill()
+        process.communicate(timeout=WAIT_S)
+
+
+def free_address() -> str:
+    with closing(socket.create_server(("127.0.0.1", 0))) as probe:
+        return f"127.0.0.1:{probe.getsockname()[1]}"
+
+
+class Dev:
+    """A running `horae dev`."""
+
+    def __init__(self, directory: Path) -> None:
+        self.process = subprocess.Popen(
+            [*HORAE, "dev", "--data-dir", str(directory), "--http", f"127.0.0.1:{free_port(0)}"],
+            stdout=subprocess.PIPE,
+            text=True,
+            start_new_session=True,
+        )
+        assert self.process.stdout is not None
+        self.address = self.process.stdout.readline().split()[1]
+
+    def horae(self, *arguments: str) -> str:
+        """Run a command, retrying until the node is ready, and return its output."""
+        environment = os.environ | {"HORAE_URL": self.address}
+        while True:
+            done = subprocess.run(
+                [*HORAE, *arguments], env=environment, capture_output=True, text=True, timeout=READY_S, check=False
+            )
+            if done.returncode != 3:
+                assert done.returncode == 0, done.stderr
+                return done.stdout
+            assert self.process.poll() is None, "the node exited"
+
+    def stop(self) -> int:
+        self.process.send_signal(signal.SIGTERM)
+        with self.process:
+            return self.process.wait(DRAIN_S)
+
+
+@pytest.fixture
+def dev(tmp_path: Path) -> Iterator[Dev]:
+    dev = Dev(tmp_path)
+    yield dev
+    if dev.process.poll() is None:
+        os.killpg(dev.process.pid, signal.SIGKILL)
+    with dev.process:  # waits, and closes the pipe
+        pass
