@@ -28,14 +28,14 @@ NODES = ("n1", "n2", "n3")
 WAIT_S = 40.0
 TICKS = 6
 RUN = "run"
-LASTS = f"/bin/sleep {random.randint(300, 900)}.{os.getpid()}"
+LONG_COMMAND = f"/bin/sleep {random.randint(300, 900)}.{os.getpid()}"
 LATE_MAX_S = 12.0
 """Maximum delay of a tick claimed by the killed leader, which other nodes must first detect as dead."""
 
 pytestmark = pytest.mark.dist
 
 
-class OneFile:
+class Binary:
     """A copy of the binary in `folder`, and the processes started from it."""
 
     def __init__(self, folder: Path) -> None:
@@ -107,8 +107,8 @@ class OneFile:
             time.sleep(0.1)
 
     def is_ready(self, node: str) -> bool:
-        with contextlib.suppress(OSError), urllib.request.urlopen(f"{self.urls[node]}/readyz", timeout=2) as answer:
-            return bool(answer.status == 200)
+        with contextlib.suppress(OSError), urllib.request.urlopen(f"{self.urls[node]}/readyz", timeout=2) as response:
+            return bool(response.status == 200)
         return False
 
     def processes_left(self) -> list[str]:
@@ -127,9 +127,9 @@ class OneFile:
 
 
 @pytest.fixture
-def one_file(tmp_path: Path) -> Iterator[OneFile]:
+def binary(tmp_path: Path) -> Iterator[Binary]:
     assert FILE.exists(), "make dist"
-    cluster = OneFile(tmp_path)
+    cluster = Binary(tmp_path)
     yield cluster
     for process in cluster.processes.values():
         with contextlib.suppress(ProcessLookupError):
@@ -138,94 +138,101 @@ def one_file(tmp_path: Path) -> Iterator[OneFile]:
     cluster.ports.release()
 
 
-def test_three_nodes_lose_no_tick_when_the_leader_is_killed(one_file: OneFile) -> None:
+def test_three_nodes_lose_no_tick_when_the_leader_is_killed(binary: Binary) -> None:
     for node in NODES:
-        one_file.start(node, "--bootstrap")
+        binary.start(node, "--bootstrap")
     for node in NODES:
-        one_file.wait_until(f"{node} is ready", lambda node=node: one_file.is_ready(node))
-    assert "Europe/Berlin" in one_file.horae("schedule", "preview", "0 2 * * *", "--tz", "Europe/Berlin")
+        binary.wait_until(f"{node} is ready", lambda node=node: binary.is_ready(node))
+    assert "Europe/Berlin" in binary.horae("schedule", "preview", "0 2 * * *", "--tz", "Europe/Berlin")
     for page in ("/ui", "/ui/assets/main.js", "/openapi.json"):
-        with urllib.request.urlopen(one_file.urls["n1"] + page, timeout=10) as answer:
-            assert answer.status == 200
-    one_file.horae("job", "create", "--name", "beat", "--schedule", "@every 1s", "--noop")
-    one_file.wait_until("the job has run", lambda: len(succeeded(one_file)) >= TICKS)
+        with urllib.request.urlopen(binary.urls["n1"] + page, timeout=10) as response:
+            assert response.status == 200
+    binary.horae("job", "create", "--name", "beat", "--schedule", "@every 1s", "--noop")
+    binary.wait_until("the job has run", lambda: len(succeeded(binary)) >= TICKS)
 
-    status = json.loads(one_file.horae("cluster", "status"))
+    status = json.loads(binary.horae("cluster", "status"))
     leader = status["leader"]
-    one_file.horae(
-        "job", "create", "--name", "lasting", "--schedule", "@every 1d", "--run-on", f"is={leader}", "--command", LASTS
+    binary.horae(
+        "job",
+        "create",
+        "--name",
+        "lasting",
+        "--schedule",
+        "@every 1d",
+        "--run-on",
+        f"is={leader}",
+        "--command",
+        LONG_COMMAND,
     )
-    run_id = json.loads(one_file.horae("job", "run", "lasting"))["run_id"]
-    one_file.wait_until("the command is running", lambda: state_of(one_file, run_id) == "running")
-    assert any(LASTS in line for _, line in processes())
-    one_file.kill(leader)
+    run_id = json.loads(binary.horae("job", "run", "lasting"))["run_id"]
+    binary.wait_until("the command is running", lambda: state_of(binary, run_id) == "running")
+    assert any(LONG_COMMAND in line for _, line in processes())
+    binary.kill(leader)
     killed_at_s = time.time()
-    one_file.wait_until(f"the processes of {leader} have exited", lambda: not of_node(one_file, leader))
-    one_file.wait_until("its command has exited", lambda: not any(LASTS in line for _, line in processes()))
-    one_file.wait_until("the failover window has passed", lambda: time.time() > killed_at_s + LATE_MAX_S)
+    binary.wait_until(f"the processes of {leader} have exited", lambda: not of_node(binary, leader))
+    binary.wait_until("its command has exited", lambda: not any(LONG_COMMAND in line for _, line in processes()))
+    binary.wait_until("the failover window has passed", lambda: time.time() > killed_at_s + LATE_MAX_S)
 
-    due_s = sorted(succeeded(one_file))
+    due_s = sorted(succeeded(binary))
     assert due_s[-1] > killed_at_s
     assert due_s == [due_s[0] + number for number in range(len(due_s))], "a tick is missing or duplicated"
-    assert json.loads(one_file.horae("cluster", "status"))["leader"] not in (None, leader)
+    assert json.loads(binary.horae("cluster", "status"))["leader"] not in (None, leader)
 
-    one_file.start(leader)
-    one_file.wait_until("the old leader is ready", lambda: one_file.is_ready(leader))
-    unpacked = len(list((one_file.folder / "temporary").glob("_MEI*")))
+    binary.start(leader)
+    binary.wait_until("the old leader is ready", lambda: binary.is_ready(leader))
+    unpacked = len(list((binary.folder / "temporary").glob("_MEI*")))
     assert unpacked == len(NODES), "the killed node's unpack directory was not removed"
-    one_file.horae("run", "cancel", run_id)
-    one_file.stop()
-    one_file.wait_until("all processes have exited", lambda: one_file.processes_left() == [])
-    assert list((one_file.folder / "temporary").glob("_MEI*")) == []
+    binary.horae("run", "cancel", run_id)
+    binary.stop()
+    binary.wait_until("all processes have exited", lambda: binary.processes_left() == [])
+    assert list((binary.folder / "temporary").glob("_MEI*")) == []
 
 
-def test_demo_runs_without_python(one_file: OneFile) -> None:
-    shown = one_file.horae("demo", "--duration", "4")
+def test_demo_runs_without_python(binary: Binary) -> None:
+    shown = binary.horae("demo", "--duration", "4")
     assert re.search(r"hello +succeeded  on n[123]", shown)
-    assert one_file.processes_left() == []
+    assert binary.processes_left() == []
 
 
-def test_lazily_imported_modules_are_bundled(one_file: OneFile) -> None:
-    one_file.horae(
+def test_lazily_imported_modules_are_bundled(binary: Binary) -> None:
+    binary.horae(
         "-c", "import obstore.store, node.worker.otel_traces as traces; traces.sender_to('http://127.0.0.1:1')"
     )
-    assert re.match(r"horae, version \d", one_file.horae("--version"))
-    assert "passed: 1 of 1 seeds" in one_file.horae("chaos", "sim", "--seeds", "1", "--steps", "0", "--jobs", "2")
+    assert re.match(r"horae, version \d", binary.horae("--version"))
+    assert "passed: 1 of 1 seeds" in binary.horae("chaos", "sim", "--seeds", "1", "--steps", "0", "--jobs", "2")
 
 
-def test_supervisor_receives_readiness_and_watchdog_pings(one_file: OneFile) -> None:
+def test_supervisor_receives_readiness_and_watchdog_pings(binary: Binary) -> None:
     """systemd sets WATCHDOG_PID to the bootloader, not to the node."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
-        receiver.bind(str(one_file.folder / "notify"))
+        receiver.bind(str(binary.folder / "notify"))
         receiver.settimeout(WAIT_S)
-        watched = f"NOTIFY_SOCKET={one_file.folder}/notify WATCHDOG_USEC=400000 WATCHDOG_PID=$$"
-        one_file.run(f'{watched} exec "$0" dev --data-dir data --http {one_file.urls["n1"].removeprefix("http://")}')
-        told = ""
-        while "WATCHDOG=1" not in told:
-            told += receiver.recv(4096).decode() + "\n"
-        assert "READY=1" in told
-        one_file.stop()
-        while "STOPPING=1" not in told:
-            told += receiver.recv(4096).decode() + "\n"
+        watched = f"NOTIFY_SOCKET={binary.folder}/notify WATCHDOG_USEC=400000 WATCHDOG_PID=$$"
+        binary.run(f'{watched} exec "$0" dev --data-dir data --http {binary.urls["n1"].removeprefix("http://")}')
+        received = ""
+        while "WATCHDOG=1" not in received:
+            received += receiver.recv(4096).decode() + "\n"
+        assert "READY=1" in received
+        binary.stop()
+        while "STOPPING=1" not in received:
+            received += receiver.recv(4096).decode() + "\n"
 
 
 @pytest.mark.parametrize("after_s", [0.05, 0.2, 0.3, 0.4, 0.5, 0.7, 1.0])
-def test_killing_the_bootloader_at_any_time_kills_all_processes(
-    one_file: OneFile, after_s: float
-) -> None:
-    one_file.run(f'exec "$0" dev --data-dir data --http {one_file.urls["n1"].removeprefix("http://")}')
+def test_killing_the_bootloader_at_any_time_kills_all_processes(binary: Binary, after_s: float) -> None:
+    binary.run(f'exec "$0" dev --data-dir data --http {binary.urls["n1"].removeprefix("http://")}')
     time.sleep(after_s)
-    one_file.kill(RUN)
-    one_file.wait_until("all processes have exited", lambda: one_file.processes_left() == [])
+    binary.kill(RUN)
+    binary.wait_until("all processes have exited", lambda: binary.processes_left() == [])
 
 
 @pytest.mark.parametrize("begun", [2, 3], ids=["node", "raft-process"])
-def test_process_orphaned_before_binding_to_its_parent_exits(one_file: OneFile, begun: int) -> None:
+def test_process_orphaned_before_binding_to_its_parent_exits(binary: Binary, started: int) -> None:
     """The process is adopted by PID 1, whose executable path may be hidden from it."""
-    one_file.run(f'exec "$0" dev --data-dir data --http {one_file.urls["n1"].removeprefix("http://")}')
-    one_file.wait_until("the process has started", lambda: len(one_file.processes_left()) >= begun)
-    one_file.kill(RUN)
-    one_file.wait_until("all processes have exited", lambda: one_file.processes_left() == [])
+    binary.run(f'exec "$0" dev --data-dir data --http {binary.urls["n1"].removeprefix("http://")}')
+    binary.wait_until("the process has started", lambda: len(binary.processes_left()) >= started)
+    binary.kill(RUN)
+    binary.wait_until("all processes have exited", lambda: binary.processes_left() == [])
 
 
 def processes() -> Iterator[tuple[Path, str]]:
@@ -236,16 +243,16 @@ def processes() -> Iterator[tuple[Path, str]]:
                 yield (entry / "exe").readlink(), (entry / "cmdline").read_bytes().replace(b"\0", b" ").decode()
 
 
-def succeeded(one_file: OneFile) -> list[int]:
+def succeeded(binary: Binary) -> list[int]:
     """Return the due times of the succeeded runs of `beat`, in Unix seconds."""
-    runs = json.loads(one_file.horae("run", "list", "beat", "--state", "succeeded", "--limit", "200"))["items"]
+    runs = json.loads(binary.horae("run", "list", "beat", "--state", "succeeded", "--limit", "200"))["items"]
     return [int(unix_s(run["due_at"])) for run in runs]
 
 
-def state_of(one_file: OneFile, run_id: str) -> str:
-    return str(json.loads(one_file.horae("run", "show", run_id))["state"])
+def state_of(binary: Binary, run_id: str) -> str:
+    return str(json.loads(binary.horae("run", "show", run_id))["state"])
 
 
-def of_node(one_file: OneFile, node: str) -> list[str]:
+def of_node(binary: Binary, node: str) -> list[str]:
     """Return the command lines of a node's processes."""
-    return [line for line in one_file.processes_left() if str(one_file.folder / node) in line]
+    return [line for line in binary.processes_left() if str(binary.folder / node) in line]

@@ -221,7 +221,7 @@ def _lines(outcomes: Sequence[ApplyResult], counts: Mapping[str, int], *, is_dry
     parts = [
         f"{count} {COUNT_LABELS.get(name, name)}" for name, count in counts.items() if count or name != "not_tried"
     ]
-    yield ("dry run, nothing changed:" if is_dry_run else "") + ", ".join(parts)
+    yield ("dry run, nothing changed: " if is_dry_run else "") + ", ".join(parts)
 
 
 def _error_lines(item: ApplyResult) -> Iterator[str]:

@@ -70,19 +70,29 @@ def team() -> None:
 
 @team.command("set")
 @click.argument("team", metavar="TEAM", shell_complete=complete_teams)
-@click.option("--max-concurrent", type=Limit(), metavar="N|none", help="Maximum concurrent runs, or 'none' for no limit.")
+@click.option(
+    "--max-concurrent", type=Limit(), metavar="N|none", help="Maximum concurrent runs, or 'none' for no limit."
+)
 @click.option(
     "--weight", type=click.IntRange(1), help="Share of capacity relative to other teams when runs are queued."
 )
 @click.option("--max-jobs", type=Limit(), metavar="N|none", help="Maximum number of jobs, or 'none' for no limit.")
 @click.option(
-    "--notify", type=JsonObject(), metavar="JSON|none", help="Default notification settings for the team's jobs. See docs/notifications.md."
+    "--notify",
+    type=JsonObject(),
+    metavar="JSON|none",
+    help="Default notification settings for the team's jobs. See docs/notifications.md.",
 )
-@click.option("--keep-runs", type=Limit(), metavar="N|none", help="Number of runs to keep per job, or 'none' for no limit.")
-@click.option("--keep-days", type=Days(), metavar="DAYS|none", help="Days to keep run history, or 'none' for the cluster default.")
+@click.option(
+    "--keep-runs", type=Limit(), metavar="N|none", help="Number of runs to keep per job, or 'none' for no limit."
+)
+@click.option(
+    "--keep-days", type=Days(), metavar="DAYS|none", help="Days to keep run history, or 'none' for the cluster default."
+)
 @click.option(
     "--target-types",
-    type=TargetTypes(), metavar="TYPES|default",
+    type=TargetTypes(),
+    metavar="TYPES|default",
     help="Comma-separated target types that the team may use: http, container, command, noop. 'default' allows only "
     "http if the cluster requires tokens, otherwise all types.",
 )

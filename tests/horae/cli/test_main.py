@@ -123,3 +123,24 @@ def test_closed_stdout_is_tolerated(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_run_ids_are_never_truncated() -> None:
     longest = f"{0:012x}-{'0' * 26}-m{'0' * 26}"
     assert cell(longest) == longest
+
+
+VERBS = {
+    "": "serve dev demo bench audit",
+    "job": "create list show apply pause resume run backfill delete batch",
+    "run": "list show logs cancel redrive complete heartbeat",
+    "schedule": "preview",
+    "crontab": "import",
+    "k8s": "import",
+    "cluster": "status transfer drain add remove backup restore",
+    "token": "create list revoke bootstrap",
+    "team": "set list",
+    "calendar": "set list delete",
+    "chaos": "sim live",
+}
+
+
+def test_all_public_commands_exist() -> None:
+    found = {" ".join(path) for path, _ in commands(main)}
+    wanted = {f"{group} {verb}".strip() for group, verbs in VERBS.items() for verb in verbs.split()}
+    assert wanted - found == set()

@@ -7,8 +7,6 @@ import os
 import re
 import signal
 import subprocess
-import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -17,6 +15,8 @@ from horae.cli.commands.dev import free_port
 from tests.support.horae.processes import HORAE, READY_S, Dev
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+
 def test_dev_keeps_its_jobs_over_a_restart(dev: Dev, tmp_path: Path) -> None:
     create = ("job", "create", "--name", "hello", "--schedule", "@daily", "--tz", "UTC", "--noop")
     create += ("--idempotency-key", "k")

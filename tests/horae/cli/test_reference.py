@@ -7,9 +7,9 @@ import os
 import click
 
 from horae.cli.main import main
-from tests.support.horae.commands import commands
 from tests.support.cli_reference import reference
 from tests.support.config_reference import config_page
+from tests.support.horae.commands import commands
 from tests.support.paths import ROOT
 
 PAGE = ROOT / "docs" / "cli.md"

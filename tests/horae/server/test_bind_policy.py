@@ -24,7 +24,7 @@ ELSEWHERE = {"http": "10.0.0.1:8101"}
 
 
 @pytest.mark.parametrize(
-    ("change", "remedy"),
+    ("change", "expected"),
     [
         (ELSEWHERE, "TLS"),
         (ELSEWHERE | {"auth": "none"}, "--auth none"),
@@ -33,8 +33,8 @@ ELSEWHERE = {"http": "10.0.0.1:8101"}
         ({"open": "healthz,everything"}, "healthz, readyz, metrics"),
     ],
 )
-def test_unsafe_or_invalid_network_settings_are_rejected(change: dict[str, Any], remedy: str) -> None:
-    with pytest.raises(ConfigError, match=remedy):
+def test_unsafe_or_invalid_network_settings_are_rejected(change: dict[str, Any], expected: str) -> None:
+    with pytest.raises(ConfigError, match=expected):
         replace(SETTINGS, **change).validate()
 
 

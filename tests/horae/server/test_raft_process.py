@@ -30,11 +30,13 @@ def settings_of(folder: Path) -> ServeSettings:
     )
 
 
-def test_settings_reach_the_raft_process_without_the_secret_in_arguments(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    told: list[RaftProcessSettings] = []
+def test_settings_reach_the_raft_process_without_the_secret_in_arguments(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    received: list[RaftProcessSettings] = []
 
     def run(settings: RaftProcessSettings, applier_factory: Any, *, monotonic: Any) -> int:
-        told.append(settings)
+        received.append(settings)
         return 0
 
     monkeypatch.setattr(raft_process, "run_raft_process", run)
@@ -44,7 +46,7 @@ def test_settings_reach_the_raft_process_without_the_secret_in_arguments(tmp_pat
     command = raft_process.command_line(settings)
     assert not any("0123456789abcdef" in word for word in command)
     assert raft_process.main(command[-1]) == 0
-    (log,) = told
+    (log,) = received
     assert log.parent == os.getpid()
     assert (log.data_dir, log.node, log.listen, log.peers) == (tmp_path, "n1", "127.0.0.1:7101", settings.peers)
     assert (log.secret, log.bootstrap) == (b"0123456789abcdef", True)

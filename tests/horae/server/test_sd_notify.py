@@ -27,20 +27,20 @@ def listening(tmp_path: Path) -> Iterator[socket.socket]:
         yield receiver
 
 
-def heard(receiver: socket.socket) -> list[str]:
+def receive(receiver: socket.socket) -> list[str]:
     return receiver.recv(4096).decode().splitlines()
 
 
 def test_states_are_sent_to_the_socket(listening: socket.socket) -> None:
     Notifier(listening.getsockname()).notify("A=1", "B=2")
-    assert heard(listening) == ["A=1", "B=2"]
+    assert receive(listening) == ["A=1", "B=2"]
 
 
 def test_abstract_socket_address_is_supported() -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
         receiver.bind(f"\0horae-test-{os.getpid()}")
         Notifier(f"@horae-test-{os.getpid()}").notify("READY=1")
-        assert heard(receiver) == ["READY=1"]
+        assert receive(receiver) == ["READY=1"]
 
 
 def test_missing_supervisor_is_not_an_error(caplog: pytest.LogCaptureFixture, tmp_path: Path) -> None:
@@ -88,14 +88,14 @@ async def test_run_sends_watchdog_pings_and_status_changes(
 
     async def after_a_turn() -> list[str]:
         turned.put_nowait(None)
-        return await asyncio.to_thread(heard, listening)
+        return await asyncio.to_thread(receive, listening)
 
-    assert await asyncio.to_thread(heard, listening) == ["READY=1", f"MAINPID={os.getpid()}", "STATUS=no quorum yet"]
+    assert await asyncio.to_thread(receive, listening) == ["READY=1", f"MAINPID={os.getpid()}", "STATUS=no quorum yet"]
     assert await after_a_turn() == ["WATCHDOG=1"]
     reason[0] = None
     assert await after_a_turn() == ["WATCHDOG=1", "STATUS=ready"]
     notifier.notify_stopping()
-    assert (await asyncio.to_thread(heard, listening))[0] == "STOPPING=1"
+    assert (await asyncio.to_thread(receive, listening))[0] == "STOPPING=1"
     reason[0] = "draining"
     assert await after_a_turn() == ["WATCHDOG=1"]
     task.cancel()
@@ -114,12 +114,12 @@ def test_node_sends_ready_watchdog_and_stopping(listening: socket.socket, tmp_pa
     command = [sys.executable, "-m", "horae", "dev", "--data-dir", str(tmp_path / "data"), "--http", address]
     with subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, start_new_session=True) as dev:
         try:
-            assert heard(listening)[:2] == ["READY=1", f"MAINPID={dev.pid}"]
-            assert "WATCHDOG=1" in heard(listening)
+            assert receive(listening)[:2] == ["READY=1", f"MAINPID={dev.pid}"]
+            assert "WATCHDOG=1" in receive(listening)
             dev.send_signal(signal.SIGTERM)
             states: list[str] = []
             while "STOPPING=1" not in states:
-                states = heard(listening)
+                states = receive(listening)
             assert dev.wait(15) == 0
         finally:
             if dev.poll() is None:

@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
-import json
 import os
 import select
 import signal
 import socket
 import subprocess
 import sys
-import urllib.request
-from collections.abc import Iterator
 from contextlib import closing
-from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -23,13 +18,14 @@ from tests.support.horae.processes import LISTENING, WAIT_S, Node, child_of, chi
 
 pytestmark = pytest.mark.cluster
 
+
 def ended(process: subprocess.Popen[str]) -> tuple[int, list[str]]:
     """Wait for the process and return its exit code and unread stderr lines."""
     _, text = process.communicate(timeout=WAIT_S)
     return process.returncode, text.splitlines()
 
 
-def is_log_process(process_id: int) -> bool:
+def is_raft_process(process_id: int) -> bool:
     try:
         return b"horae.server.raft_process" in Path(f"/proc/{process_id}/cmdline").read_bytes()
     except OSError:
@@ -73,17 +69,17 @@ def test_data_directory_of_another_cluster_is_rejected(node: Node) -> None:
 def test_sigterm_to_both_processes_during_start_up_exits_cleanly(node: Node) -> None:
     """A supervisor signals both processes at once, possibly while the child is still importing."""
     process = node.start()
-    while not (log_processes := [child for child in children_of(process) if is_log_process(child)]):
+    while not (raft_processes := [child for child in children_of(process) if is_raft_process(child)]):
         os.sched_yield()
     process.send_signal(signal.SIGTERM)
-    os.kill(log_processes[0], signal.SIGTERM)
+    os.kill(raft_processes[0], signal.SIGTERM)
     assert ended(process) == (0, [])
 
 
 def test_ctrl_c_during_raft_process_start_up_exits_silently(node: Node) -> None:
     """Ctrl-C reaches the whole process group, including a child that has only just started."""
     process = node.start("--log-level", "warning", start_new_session=True)
-    while not any(is_log_process(child) and imports_already(child) for child in children_of(process)):
+    while not any(is_raft_process(child) and imports_already(child) for child in children_of(process)):
         os.sched_yield()
     os.killpg(process.pid, signal.SIGINT)
     assert ended(process) == (0, [])

@@ -66,12 +66,12 @@ async def test_command_output_becomes_the_run_log(node: LiveNode) -> None:
 
 async def test_expired_lease_kills_the_command(node: LiveNode, tmp_path: Path) -> None:
     """The run is then retried with a new fencing token."""
-    told = tmp_path / "told"
-    os.mkfifo(told)
-    line = f'[ $HORAE_FENCE_TOKEN = 2 ] && exit 0; trap "" TERM; echo $$ > {told}; while :; do sleep 600; done'
+    pid_pipe = tmp_path / "told"
+    os.mkfifo(pid_pipe)
+    line = f'[ $HORAE_FENCE_TOKEN = 2 ] && exit 0; trap "" TERM; echo $$ > {pid_pipe}; while :; do sleep 600; done'
     created = await node.service.create_job(draft("/bin/sh", "-c", line, max_retries=1))
     run = await node.service.run_now(created.job_id)
-    pid = int(await asyncio.to_thread(told.read_text))
+    pid = int(await asyncio.to_thread(pid_pipe.read_text))
     await expire_session(node)
     run = await node.wait_for_run(run, RunState.SUCCEEDED)
     assert [one.outcome for one in run.attempts] == [AttemptOutcome.LOST, AttemptOutcome.SUCCEEDED]
@@ -81,12 +81,12 @@ async def test_expired_lease_kills_the_command(node: LiveNode, tmp_path: Path) -
 
 async def test_cancel_returns_only_after_the_process_is_gone(node: LiveNode, tmp_path: Path) -> None:
     """The command ignores SIGTERM."""
-    told = tmp_path / "told"
-    os.mkfifo(told)
-    line = f"trap '' TERM; echo $$ > {told}; while :; do sleep 600; done"
+    pid_pipe = tmp_path / "told"
+    os.mkfifo(pid_pipe)
+    line = f"trap '' TERM; echo $$ > {pid_pipe}; while :; do sleep 600; done"
     created = await node.service.create_job(draft("/bin/sh", "-c", line))
     run = await node.service.run_now(created.job_id)
-    pid = int(await asyncio.to_thread(told.read_text))
+    pid = int(await asyncio.to_thread(pid_pipe.read_text))
     cancelled = await node.service.cancel_run(run.run_id)
     assert (cancelled.effective, cancelled.run.state) == (True, RunState.CANCELLED)
     assert [one.outcome for one in cancelled.run.attempts] == [AttemptOutcome.CANCELLED]

@@ -119,9 +119,7 @@ async def test_renewed_certificate_is_used_without_a_restart(authority: Authorit
         assert await shown_by(address, authority.file) == second
 
 
-def test_mismatched_key_is_logged_once(
-    authority: Authority, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_mismatched_key_is_logged_once(authority: Authority, caplog: pytest.LogCaptureFixture) -> None:
     certificate, key = authority.issue("n1")
     context = server_context(certificate, key)
     watched = WatchedFiles((certificate, key), lambda: load_pair(context, certificate, key))
@@ -148,17 +146,17 @@ def test_error_names_the_unusable_file(authority: Authority, tmp_path: Path) -> 
     certificate, key = authority.issue("n1")
     nothing, text = tmp_path / "none", tmp_path / "text"
     text.write_text("not PEM")
-    for wrong, says in (
+    for wrong, expected in (
         ((nothing, key), rf"tls-cert {nothing}: No such file"),
         ((certificate, nothing), rf"tls-key {nothing}: No such file"),
         ((text, key), f"tls-cert {text}"),
         ((certificate, authority.issue("n2")[1]), "tls-cert .*: the key is not that of the certificate"),
     ):
-        with pytest.raises(TlsFilesError, match=says):
+        with pytest.raises(TlsFilesError, match=expected):
             server_context(*wrong)
-        with pytest.raises(ConfigError, match=says):
+        with pytest.raises(ConfigError, match=expected):
             tls_of(tmp_path, tls_cert=wrong[0], tls_key=wrong[1])
-        with pytest.raises(ConfigError, match=f"raft-{says}"):
+        with pytest.raises(ConfigError, match=f"raft-{expected}"):
             tls_of(tmp_path, raft_tls_cert=wrong[0], raft_tls_key=wrong[1], raft_tls_ca=authority.file)
     with pytest.raises(TlsFilesError, match=f"tls-ca {text}: holds no certificates in PEM"):
         client_context(text)

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from node.telemetry.certificate_expiry import DAY_S, WARN_BEFORE_S, CertificateExpiry, CertificateFile
-from tests.support.horae.tls import tls_of
 from tests.support.certificates import GOOD_FOR, Authority
 from tests.support.horae.tls import tls_of
 

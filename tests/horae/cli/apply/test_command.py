@@ -172,7 +172,7 @@ def test_prune_is_skipped_if_a_manifest_is_unreadable(horae: Horae, file: Path) 
 
 
 @pytest.mark.parametrize(
-    ("options", "says"),
+    ("options", "expected"),
     [
         (("--prune",), "--team"),
         (("--label", "a=b"), "--prune"),
@@ -180,8 +180,10 @@ def test_prune_is_skipped_if_a_manifest_is_unreadable(horae: Horae, file: Path) 
         (("--prune", "--team", "billing", "--label", "a"), "NAME=VALUE"),
     ],
 )
-def test_unsafe_prune_options_are_usage_errors(horae: Horae, file: Path, options: tuple[str, ...], says: str) -> None:
-    assert says in horae("job", "apply", "-f", str(file), *options, exit_code=2).stderr
+def test_unsafe_prune_options_are_usage_errors(
+    horae: Horae, file: Path, options: tuple[str, ...], expected: str
+) -> None:
+    assert expected in horae("job", "apply", "-f", str(file), *options, exit_code=2).stderr
 
 
 def test_prune_prompts_on_a_terminal(horae: Horae, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:

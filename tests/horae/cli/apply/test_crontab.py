@@ -45,9 +45,9 @@ def test_imported_jobs_preserve_cron_behaviour(horae: Horae, file: Path) -> None
     assert backup["labels"] == {"source": "crontab", "user": "root"}
     date = json.loads(horae("job", "show", "date").stdout)
     assert (date["tz"], date["jitter_s"], date["target"]["argv"][2]) == ("Asia/Tokyo", 600, "date +%F | tee x")
-    refused = [line for line in result.stderr.splitlines() if line.startswith("rejected")]
-    assert [line.split(": ")[0] for line in refused] == [f"rejected {file}:6", f"rejected {file}:10"]
-    assert "@reboot is not supported" in refused[0] and "minute" in refused[1]
+    rejected = [line for line in result.stderr.splitlines() if line.startswith("rejected")]
+    assert [line.split(": ")[0] for line in rejected] == [f"rejected {file}:6", f"rejected {file}:10"]
+    assert "@reboot is not supported" in rejected[0] and "minute" in rejected[1]
     again = horae(
         "crontab", "import", str(file), "--tz", "Europe/Berlin", "--team", "ops", "--user", "root", exit_code=1
     )

@@ -35,17 +35,17 @@ def test_kubectl_list_output_is_accepted(horae: Horae) -> None:
 
 def test_unsupported_field_requires_lossy(horae: Horae) -> None:
     manifests = text(cron_job(pod={"volumes": [{"name": "x"}]}), cron_job(metadata={"name": "b"}))
-    refused = horae("k8s", "import", "-", input=manifests, exit_code=1)
-    assert "spec.jobTemplate.spec.template.spec.volumes: unsupported" in refused.stderr
-    assert json.loads(refused.stdout)["summary"]["created"] == 1
+    rejected = horae("k8s", "import", "-", input=manifests, exit_code=1)
+    assert "spec.jobTemplate.spec.template.spec.volumes: unsupported" in rejected.stderr
+    assert json.loads(rejected.stdout)["summary"]["created"] == 1
     lossy = horae("k8s", "import", "-", "--lossy", "-o", "yaml", input=manifests).stdout
     assert "# note: spec.jobTemplate.spec.template.spec.volumes: dropped" in lossy
     assert [one["name"] for one in yaml.safe_load_all(lossy)] == ["a", "b"]
 
 
 def test_dry_run_validates_the_schedule(horae: Horae) -> None:
-    refused = horae("k8s", "import", "-", "--dry-run", input=text(cron_job(schedule="0 0 31 2 *")), exit_code=1)
-    assert "CronJob a: schedule: " in refused.stderr
+    rejected = horae("k8s", "import", "-", "--dry-run", input=text(cron_job(schedule="0 0 31 2 *")), exit_code=1)
+    assert "CronJob a: schedule: " in rejected.stderr
 
 
 def test_invalid_or_empty_input_is_reported(horae: Horae) -> None:

@@ -1,52 +1,34 @@
-"""Tests for `horae run complete` and `horae run heartbeat`."""
+"""Tests for `horae completion`."""
 
 from __future__ import annotations
 
-import json
-from pathlib import Path
-from typing import Any
+import shutil
+import subprocess
 
 import pytest
 from click.testing import CliRunner
 
+from horae.cli.commands.completion import SHELLS
 from horae.cli.main import main
-from tests.support.horae.cli import Horae, create
-from tests.support.httpapi.threaded import Server
 
 
-@pytest.fixture
-def run_id(horae: Horae, server: Server) -> str:
-    return server.backend.detach(server.backend.fire(create(horae, "--max-retries", "0")["job_id"]))
+@pytest.mark.parametrize("shell", SHELLS)
+def test_completion_script_is_printed(shell: str) -> None:
+    result = CliRunner().invoke(main, ["completion", shell])
+    assert result.exit_code == 0
+    assert f"_HORAE_COMPLETE={shell}_complete" in result.output
 
 
-def test_async_attempt_is_extended_and_completed(horae: Horae, run_id: str) -> None:
-    text = horae("run", "heartbeat", run_id, "--fence-token", "1", "--progress", "half", "-o", "table").stdout
-    assert run_id in text and text.endswith(" 2026-11-30T01:00:35.000Z\n")
-    told = ("--fence-token", "1", "--detail", "all", "--log-file", "-")
-    done = horae("run", "complete", run_id, *told, "-o", "table", input="312 rows\n")
-    assert horae("run", "logs", run_id).stdout == "312 rows\n"
-    assert done.stdout == f"run {run_id} is succeeded\n"
-    shown: dict[str, Any] = json.loads(horae("run", "show", run_id).stdout)
-    assert shown["attempts"][0]["detail"] == "all"
-    late = horae("run", "heartbeat", run_id, "--fence-token", "1", exit_code=1)
-    assert "succeeded" in late.stderr
+def test_bash_loads_the_completion_script() -> None:
+    bash = shutil.which("bash")
+    assert bash is not None
+    script = CliRunner().invoke(main, ["completion", "bash"]).output
+    done = subprocess.run(
+        [bash, "--norc", "-c", f"{script}\ncomplete -p horae"], capture_output=True, text=True, check=False
+    )
+    assert (done.returncode, done.stderr) == (0, "")
+    assert done.stdout.strip().endswith(" horae")
 
 
-def test_run_id_and_fencing_token_are_read_from_the_environment(server: Server, run_id: str) -> None:
-    environment = {"HORAE_URL": server.address, "HORAE_RUN_ID": run_id, "HORAE_FENCE_TOKEN": "1"}
-    result = CliRunner(env=environment).invoke(main, ["run", "complete", "--outcome", "failed"])
-    assert (result.exit_code, json.loads(result.stdout)["state"]) == (0, "dead")
-
-
-def test_create_accepts_async_and_signing_options_only_for_http_targets(horae: Horae, tmp_path: Path) -> None:
-    secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
-    (tmp_path / "secret").write_text(f"{secret}\n")
-    common = ("job", "create", "--name", "long", "--schedule", "@every 5s")
-    more = ("--heartbeat", "30", "--follow-redirects", "--signing-secret-file", str(tmp_path / "secret"))
-    created = horae(*common, "--url", "https://a.example", *more)
-    shown = horae("job", "show", json.loads(created.stdout)["job_id"])
-    target = json.loads(shown.stdout)["target"]
-    assert (target["heartbeat_s"], target["follow_redirects"]) == (30, True)
-    assert target["signing_secret"] == "whsec_********"
-    for option in ("--follow-redirects", "--heartbeat=30"):
-        assert option.partition("=")[0] in horae(*common, "--noop", option, exit_code=2).stderr
+def test_unknown_shell_is_a_usage_error() -> None:
+    assert CliRunner().invoke(main, ["completion", "tcsh"]).exit_code == 2

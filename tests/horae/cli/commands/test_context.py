@@ -32,7 +32,7 @@ def run(tmp_path: Path) -> Run:
 
 
 @pytest.fixture
-def nobody() -> str:
+def unreachable() -> str:
     with socket.create_server(("127.0.0.1", 0)) as closed:
         return f"http://127.0.0.1:{closed.getsockname()[1]}"
 
@@ -58,35 +58,35 @@ def test_contexts_are_set_used_listed_and_removed(run: Run, tmp_path: Path) -> N
     assert run("context", "remove", "x").stderr == "removed context x\n"
 
 
-def test_server_precedence_is_flags_then_environment_then_context(run: Run, server: Server, nobody: str) -> None:
+def test_server_precedence_is_flags_then_environment_then_context(run: Run, server: Server, unreachable: str) -> None:
     here = server.address
     run("context", "set", "good", "--server", here)
-    run("context", "set", "bad", "--server", nobody)
+    run("context", "set", "bad", "--server", unreachable)
     run("cluster", "status")
     run("--context", "bad", "cluster", "status", exit_code=3)
     run("cluster", "status", HORAE_CONTEXT="bad", exit_code=3)
     run("cluster", "status", HORAE_CONTEXT="bad", HORAE_URL=here)
     run("--context", "bad", "cluster", "status", HORAE_URL=here, exit_code=3)
-    run("--context", "good", "cluster", "status", HORAE_URL=nobody)
+    run("--context", "good", "cluster", "status", HORAE_URL=unreachable)
     run("--context", "good", "cluster", "status", HORAE_CONTEXT="bad")
-    run("--context", "good", "cluster", "status", "--server", nobody, exit_code=3)
-    run("--context", "bad", "cluster", "status", "--server", here, HORAE_URL=nobody)
+    run("--context", "good", "cluster", "status", "--server", unreachable, exit_code=3)
+    run("--context", "bad", "cluster", "status", "--server", here, HORAE_URL=unreachable)
     run("context", "use", "bad")
     failure = run("cluster", "status", exit_code=3).stderr
     assert "from context bad in " in failure
     assert "by HORAE_CONTEXT" in run("cluster", "status", HORAE_CONTEXT="bad", exit_code=3).stderr
-    assert "from HORAE_URL" in run("cluster", "status", HORAE_URL=nobody, exit_code=3).stderr
+    assert "from HORAE_URL" in run("cluster", "status", HORAE_URL=unreachable, exit_code=3).stderr
 
 
-def test_next_server_is_tried_if_one_is_unreachable(run: Run, server: Server, nobody: str) -> None:
-    run("context", "set", "prod", "--server", nobody, "--server", server.address)
+def test_next_server_is_tried_if_one_is_unreachable(run: Run, server: Server, unreachable: str) -> None:
+    run("context", "set", "prod", "--server", unreachable, "--server", server.address)
     assert json.loads(run("cluster", "status").stdout)["node"] == "n1"
 
 
-def test_default_server_is_used_without_a_context(run: Run, nobody: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("horae.cli.support.connection.DEFAULT_SERVER", nobody)
+def test_default_server_is_used_without_a_context(run: Run, unreachable: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("horae.cli.support.connection.DEFAULT_SERVER", unreachable)
     failure = run("cluster", "status", exit_code=3).stderr
-    assert nobody.removeprefix("http://") in failure and "`horae context`" in failure
+    assert unreachable.removeprefix("http://") in failure and "`horae context`" in failure
 
 
 def test_contexts_file_defaults_to_the_xdg_location(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -106,7 +106,7 @@ def test_unknown_or_invalid_context_is_a_usage_error(run: Run) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "expected"),
     [
         ("current = [", "invalid TOML"),
         ("curent = 'a'", "key curent; did you mean 'current'?"),
@@ -122,10 +122,10 @@ def test_unknown_or_invalid_context_is_a_usage_error(run: Run) -> None:
         ("\xff", "cannot read"),
     ],
 )
-def test_invalid_contexts_file_is_a_usage_error(run: Run, tmp_path: Path, text: str, says: str) -> None:
+def test_invalid_contexts_file_is_a_usage_error(run: Run, tmp_path: Path, text: str, expected: str) -> None:
     (tmp_path / "horae").mkdir()
     (tmp_path / "horae" / "contexts.toml").write_bytes(text.encode("latin-1"))
-    assert says in run("job", "list", exit_code=2).stderr
+    assert expected in run("job", "list", exit_code=2).stderr
 
 
 def test_contexts_file_round_trips(tmp_path: Path) -> None:
@@ -192,7 +192,7 @@ def test_rejected_token_error_names_its_source(run: Run, server: Server) -> None
 
 def test_unusable_ca_file_is_a_usage_error(run: Run, tmp_path: Path) -> None:
     run("context", "set", "prod", "--server", "https://127.0.0.1:1", "--ca-file", str(tmp_path / "none.pem"))
-    said = run("cluster", "status", exit_code=2).stderr
-    assert f"{tmp_path / 'none.pem'}: No such file" in said
+    stderr = run("cluster", "status", exit_code=2).stderr
+    assert f"{tmp_path / 'none.pem'}: No such file" in stderr
     (tmp_path / "none.pem").write_text("text")
     assert "no PEM certificates" in run("cluster", "status", exit_code=2).stderr

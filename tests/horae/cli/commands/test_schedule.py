@@ -35,11 +35,11 @@ def request(expression: object = "0 2 * * *", **more: object) -> dict[str, objec
 def test_json_output_has_ticks_description_and_dst_changes() -> None:
     result = run("--tz", "Europe/Berlin", "--from", "2026-03-28T12:00:00", "-n", "2", "30 2 * * *")
     assert result.exit_code == 0
-    answer = json.loads(result.stdout)
-    assert answer["ticks"] == ["2026-03-29T01:00:00Z", "2026-03-30T00:30:00Z"]
-    assert answer["description"] == "at 02:30 every day, Europe/Berlin"
-    assert [words[:10] for words in answer["special"]] == ["2026-03-29", "2026-10-25", "2027-03-28"]
-    assert answer["tzdata"][:4].isdigit()
+    response = json.loads(result.stdout)
+    assert response["ticks"] == ["2026-03-29T01:00:00Z", "2026-03-30T00:30:00Z"]
+    assert response["description"] == "at 02:30 every day, Europe/Berlin"
+    assert [words[:10] for words in response["special"]] == ["2026-03-29", "2026-10-25", "2027-03-28"]
+    assert response["tzdata"][:4].isdigit()
 
 
 def test_table_output_has_ticks_description_and_dst_changes() -> None:
@@ -167,7 +167,7 @@ def test_batch_flushes_each_result() -> None:
 def test_batch_reports_invalid_utf8_as_an_error() -> None:
     result = run("--batch", "-", stdin=b"\xff\xfe{}\n" + json.dumps(request()).encode())
     answers = [json.loads(line) for line in result.stdout.splitlines()]
-    assert [sorted(answer) for answer in answers] == [["error"], ["ticks"]]
+    assert [sorted(response) for response in answers] == [["error"], ["ticks"]]
 
 
 def test_batch_accepts_empty_input_and_a_missing_final_newline() -> None:
@@ -188,6 +188,6 @@ def test_batch_of_ten_thousand_lines_takes_under_ten_seconds() -> None:
     )
     done = subprocess.run([sys.executable, "-c", program], input=stdin, capture_output=True, text=True, check=True)
     answers = [json.loads(line) for line in done.stdout.splitlines()]
-    assert [answer["ticks"] for answer in answers[: len(rows)]] == [expected for *_, expected in rows]
+    assert [response["ticks"] for response in answers[: len(rows)]] == [expected for *_, expected in rows]
     assert len(answers) == 10_000
     assert float(done.stderr) < 10

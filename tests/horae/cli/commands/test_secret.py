@@ -14,12 +14,12 @@ PLACE = ("default", "key")
 
 
 def test_a_secret_is_set_listed_and_deleted(horae: Horae, server: Server) -> None:
-    made = json.loads(horae("secret", "set", "key", "--team", "red", input="hunter2\n").stdout)
-    assert (made["name"], made["team"], made["version"]) == ("key", "red", 1)
+    created = json.loads(horae("secret", "set", "key", "--team", "red", input="hunter2\n").stdout)
+    assert (created["name"], created["team"], created["version"]) == ("key", "red", 1)
     assert server.backend.secret_value("red", "key") == "hunter2"
     shown = horae("secret", "list", "--team", "red", "-o", "table").stdout
     assert shown.splitlines()[1].split()[:3] == ["key", "red", "1"]
-    assert "hunter2" not in shown + json.dumps(made)
+    assert "hunter2" not in shown + json.dumps(created)
     assert "deleted secret key" in horae("secret", "delete", "key", "--team", "red").stderr
     assert json.loads(horae("secret", "list", "--all").stdout)["items"] == []
     assert "key" in horae("secret", "delete", "key", exit_code=1).stderr
@@ -53,8 +53,8 @@ def test_version_option_is_a_compare_and_set(horae: Horae) -> None:
 
 def test_errors_do_not_contain_the_value(horae: Horae) -> None:
     assert "base64" in horae("secret", "set", "key", input=b"hunter2\xff", exit_code=2).stderr
-    told = horae("secret", "set", "key", input="hunter2" + "x" * 20_000, exit_code=1).stderr
-    assert "value: " in told and "16384" in told and "hunter2" not in told
+    options = horae("secret", "set", "key", input="hunter2" + "x" * 20_000, exit_code=1).stderr
+    assert "value: " in options and "16384" in options and "hunter2" not in options
 
 
 def test_secret_table_shows_the_next_cursor(horae: Horae) -> None:

@@ -120,8 +120,8 @@ def test_worker_must_not_be_listed_in_peers(served: list[ServeSettings]) -> None
     usual = ("--data-dir", "/d", "--peers", PEERS, "--cluster-secret-file", "/s")
     assert horae("serve", *usual, "--node-id", "w1", environment={"HORAE_WORKER": "1"}).exit_code == 7
     assert served.pop().worker
-    refused = horae("serve", *usual, "--node-id", "n1", "--worker")
-    assert (refused.exit_code, "n1, which is a worker" in refused.output) == (2, True)
+    rejected = horae("serve", *usual, "--node-id", "n1", "--worker")
+    assert (rejected.exit_code, "n1, which is a worker" in rejected.output) == (2, True)
 
 
 def test_flag_defaults_match_the_settings_defaults(served: list[ServeSettings]) -> None:
@@ -157,9 +157,7 @@ def test_flag_defaults_match_the_settings_defaults(served: list[ServeSettings]) 
         (("--log-store-endpoint", "https://s3.example"), "requires --log-store"),
     ],
 )
-def test_invalid_settings_are_usage_errors(
-    served: list[ServeSettings], more: tuple[str, ...], message: str
-) -> None:
+def test_invalid_settings_are_usage_errors(served: list[ServeSettings], more: tuple[str, ...], message: str) -> None:
     least = ("serve", "--data-dir", "/d", "--node-id", "n1", "--peers", PEERS, "--cluster-secret-file", "/s")
     result = horae(*least, *more)
     assert (result.exit_code, served) == (2, [])

@@ -18,8 +18,8 @@ def test_set_changes_only_the_given_options(horae: Horae) -> None:
     assert settings(horae, "red") == (20, 3, None, 1)
     horae("team", "set", "red", "--max-jobs", "9")
     assert settings(horae, "red") == (20, 3, 9, 2)
-    answer = json.loads(horae("team", "set", "red", "--max-concurrent", "none", "-o", "json").stdout)
-    assert (answer["max_concurrent"], answer["weight"], answer["version"]) == (None, 3, 3)
+    response = json.loads(horae("team", "set", "red", "--max-concurrent", "none", "-o", "json").stdout)
+    assert (response["max_concurrent"], response["weight"], response["version"]) == (None, 3, 3)
 
 
 def test_job_defaults_are_set_preserved_and_cleared(horae: Horae) -> None:

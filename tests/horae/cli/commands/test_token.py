@@ -11,14 +11,14 @@ from tests.support.horae.cli import Horae
 
 
 def test_token_is_created_listed_and_revoked(horae: Horae) -> None:
-    made = json.loads(horae("token", "create", "ci", "--role", "editor", "--team", "red").stdout)
-    assert made["token"].startswith(f"hor_{made['token_id']}_")
+    created = json.loads(horae("token", "create", "ci", "--role", "editor", "--team", "red").stdout)
+    assert created["token"].startswith(f"hor_{created['token_id']}_")
     shown = horae("token", "list", "--team", "red", "-o", "table").stdout
-    assert shown.splitlines()[1].split() == [made["token_id"], "ci", "editor", "red", "never"]
-    assert made["token"] not in shown
-    assert "revoked" in horae("token", "revoke", made["token_id"]).stderr
+    assert shown.splitlines()[1].split() == [created["token_id"], "ci", "editor", "red", "never"]
+    assert created["token"] not in shown
+    assert "revoked" in horae("token", "revoke", created["token_id"]).stderr
     assert json.loads(horae("token", "list", "--all").stdout)["items"] == []
-    assert made["token_id"] in horae("token", "revoke", made["token_id"], exit_code=1).stderr
+    assert created["token_id"] in horae("token", "revoke", created["token_id"], exit_code=1).stderr
 
 
 def test_token_table_shows_the_next_cursor(horae: Horae) -> None:

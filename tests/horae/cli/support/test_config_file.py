@@ -100,7 +100,7 @@ def test_precedence_is_flag_then_environment_then_file(served: list[ServeSetting
 
 
 @pytest.mark.parametrize(
-    ("more", "says"),
+    ("more", "expected"),
     [
         ("slts = 1", "setting slts; did you mean 'slots'?"),
         ("zzzzz = 1", "--print-config"),
@@ -118,11 +118,13 @@ def test_precedence_is_flag_then_environment_then_file(served: list[ServeSetting
         ("a = [", "invalid TOML"),
     ],
 )
-def test_invalid_config_file_is_a_usage_error(served: list[ServeSettings], file: Path, more: str, says: str) -> None:
+def test_invalid_config_file_is_a_usage_error(
+    served: list[ServeSettings], file: Path, more: str, expected: str
+) -> None:
     file.write_text(LEAST + more)
     result = horae("--config", str(file))
     assert (result.exit_code, served) == (2, [])
-    assert says in result.output
+    assert expected in result.output
 
 
 def test_missing_config_file_is_a_usage_error(served: list[ServeSettings], tmp_path: Path) -> None:

@@ -20,15 +20,15 @@ def read(tmp_path: Path, text: str, name: str = "jobs.yaml") -> tuple[list[Docum
 
 
 def bodies(tmp_path: Path, text: str, name: str = "jobs.yaml") -> list[Any]:
-    documents, faults = read(tmp_path, text, name)
-    assert faults == []
+    documents, errors = read(tmp_path, text, name)
+    assert errors == []
     return [document.body for document in documents]
 
 
-def fault(tmp_path: Path, text: str, name: str = "jobs.yaml") -> str:
-    documents, [fault] = read(tmp_path, text, name)
+def read_error(tmp_path: Path, text: str, name: str = "jobs.yaml") -> str:
+    documents, [read_error] = read(tmp_path, text, name)
     assert documents == []
-    return fault.removeprefix(f"{tmp_path}/")
+    return read_error.removeprefix(f"{tmp_path}/")
 
 
 def test_documents_are_numbered_and_empty_ones_skipped(tmp_path: Path) -> None:
@@ -62,7 +62,7 @@ def test_json_file_may_contain_several_documents(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "expected"),
     [
         ("name: a\nname: b\n", "jobs.yaml:2: duplicate key 'name', first defined on line 1"),
         ("a:\n  b: 1\n  b: 2\n", "jobs.yaml:3: duplicate key 'b'"),
@@ -79,12 +79,12 @@ def test_json_file_may_contain_several_documents(tmp_path: Path) -> None:
         ("a: &a [*a]\n", "recursive"),
     ],
 )
-def test_invalid_yaml_is_rejected_with_its_line(tmp_path: Path, text: str, says: str) -> None:
-    assert says in fault(tmp_path, text)
+def test_invalid_yaml_is_rejected_with_its_line(tmp_path: Path, text: str, expected: str) -> None:
+    assert expected in read_error(tmp_path, text)
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "expected"),
     [
         ('{"a": 1,\n"a": 2}', "jobs.json: duplicate key 'a'"),
         ('{"a": 1}\n{"a": }', "jobs.json:2: invalid JSON"),
@@ -92,14 +92,14 @@ def test_invalid_yaml_is_rejected_with_its_line(tmp_path: Path, text: str, says:
         ("[" * 100_000, "nested too deep"),
     ],
 )
-def test_invalid_json_is_rejected(tmp_path: Path, text: str, says: str) -> None:
-    assert says in fault(tmp_path, text, "jobs.json")
+def test_invalid_json_is_rejected(tmp_path: Path, text: str, expected: str) -> None:
+    assert expected in read_error(tmp_path, text, "jobs.json")
 
 
 def test_alias_expansion_is_bounded(tmp_path: Path) -> None:
     lines = ["a0: &a0 [x, x, x, x, x, x, x, x, x, x]"]
     lines += [f"a{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 10)}]" for n in range(1, 12)]
-    assert f"more than {NODES_MAX:,} values" in fault(tmp_path, "\n".join(lines))
+    assert f"more than {NODES_MAX:,} values" in read_error(tmp_path, "\n".join(lines))
 
 
 def test_unreadable_file_does_not_hide_the_others(tmp_path: Path) -> None:
@@ -109,9 +109,9 @@ def test_unreadable_file_does_not_hide_the_others(tmp_path: Path) -> None:
     (tmp_path / "notes.txt").write_text("no job\n")
     (tmp_path / "below").mkdir()
     (tmp_path / "below" / "c.json").write_text('{"name": "c"}')
-    documents, faults = read_manifests([str(tmp_path), str(tmp_path / "none.yaml")])
+    documents, errors = read_manifests([str(tmp_path), str(tmp_path / "none.yaml")])
     assert [document.body["name"] for document in documents] == ["a"]
-    assert faults == [
+    assert errors == [
         f"{tmp_path}/b.yaml: file is not valid UTF-8",
         f"{tmp_path}/none.yaml: no such file or directory",
     ]
@@ -147,7 +147,7 @@ def test_dumped_yaml_round_trips(value: Any) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "value", "told"),
+    ("name", "value", "expected"),
     [
         ("jobs.yaml", "1e400", "jobs.yaml:2: number is out of range"),
         ("jobs.yaml", '!!float ".inf"', "jobs.yaml:2: number is out of range"),
@@ -159,10 +159,10 @@ def test_dumped_yaml_round_trips(value: Any) -> None:
         ("jobs.json", "9" * 5000, "jobs.json:1: number has too many digits"),
     ],
 )
-def test_value_that_json_cannot_represent_is_rejected(tmp_path: Path, name: str, value: str, told: str) -> None:
+def test_value_that_json_cannot_represent_is_rejected(tmp_path: Path, name: str, value: str, expected: str) -> None:
     """An infinite number would otherwise be sent as null, silently."""
     text = f"name: a\nargs: {value}\n" if name.endswith("yaml") else f'{{"name": "a", "args": {value}}}'
-    assert fault(tmp_path, text, name).startswith(told)
+    assert read_error(tmp_path, text, name).startswith(expected)
 
 
 def test_surrogate_pair_is_accepted(tmp_path: Path) -> None:

@@ -21,15 +21,15 @@ def listing(limit: int, cursor: str | None, every: bool) -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "said"),
+    ("given", "expected"),
     [
         ([], f"{LIMIT_DEFAULT} None False"),
         (["--limit", "2", "--cursor", "abc"], "2 abc False"),
         (["--all"], f"{LIMIT_DEFAULT} None True"),
     ],
 )
-def test_page_options_are_parsed(given: list[str], said: str) -> None:
-    assert CliRunner().invoke(listing, given).output.strip() == said
+def test_page_options_are_parsed(given: list[str], expected: str) -> None:
+    assert CliRunner().invoke(listing, given).output.strip() == expected
 
 
 def test_limit_matches_the_api_maximum() -> None:

@@ -19,32 +19,32 @@ from tests.support.horae.cli import Horae, create
 from tests.support.httpapi.threaded import Server
 
 
-class Seen:
+class RecordingScreen:
     """A screen that records results and errors."""
 
-    def __init__(self, *, goes_on: bool) -> None:
+    def __init__(self, *, continues: bool) -> None:
         self.shown: list[Any] = []
-        self.troubles: list[str] = []
-        self._goes_on = goes_on
+        self.errors: list[str] = []
+        self._continues = continues
 
     def show(self, value: Any) -> None:
         self.shown.append(value)
 
     def show_error(self, message: str) -> bool:
-        self.troubles.append(message)
-        return self._goes_on
+        self.errors.append(message)
+        return self._continues
 
 
-class Enough(Exception):
+class StopPolling(Exception):
     """Raised to stop polling."""
 
 
-def answering(*answers: Any) -> Callable[[Any], Any]:
+def responding(*answers: Any) -> Callable[[Any], Any]:
     left = list(answers)
 
     async def work(client: Any) -> Any:
         if not left:
-            raise Enough
+            raise StopPolling
         answer = left.pop(0)
         if isinstance(answer, Exception):
             raise answer
@@ -61,16 +61,16 @@ LOST = Unreachable(["a: gone"], definite=True)
 
 
 async def test_polling_continues_after_an_error_if_the_screen_allows() -> None:
-    seen = Seen(goes_on=True)
-    with pytest.raises(Enough):
-        await poll_forever(None, answering(1, LOST, NoQuorum({"detail": "none"}), 2), seen, no_pause)  # type: ignore[arg-type]
-    assert (seen.shown, seen.troubles) == ([1, 2], ["a: gone", "none"])
+    seen = RecordingScreen(continues=True)
+    with pytest.raises(StopPolling):
+        await poll_forever(None, responding(1, LOST, NoQuorum({"detail": "none"}), 2), seen, no_pause)  # type: ignore[arg-type]
+    assert (seen.shown, seen.errors) == ([1, 2], ["a: gone", "none"])
 
 
 async def test_error_is_fatal_on_the_first_poll_or_in_a_pipe() -> None:
-    for seen, answers in ((Seen(goes_on=True), (LOST,)), (Seen(goes_on=False), (1, LOST))):
+    for seen, answers in ((RecordingScreen(continues=True), (LOST,)), (RecordingScreen(continues=False), (1, LOST))):
         with pytest.raises(Unreachable):
-            await poll_forever(None, answering(*answers), seen, no_pause)  # type: ignore[arg-type]
+            await poll_forever(None, responding(*answers), seen, no_pause)  # type: ignore[arg-type]
 
 
 def stop_after(monkeypatch: pytest.MonkeyPatch, pauses: int, between: Callable[[], object] = lambda: None) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import resource
 import socket
 import time
-from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -18,7 +17,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 SPARE = 6
 """Descriptors left to the process: enough to keep working, few enough for clients to exhaust."""
-CALLERS = 40
+CLIENTS = 40
 QUIET_S = 3
 CPU_SHARE_MAX = 0.5
 WAIT_S = 10.0
@@ -35,7 +34,7 @@ def cpu_s(process_id: int) -> float:
     return (int(fields[11]) + int(fields[12])) / 100
 
 
-def soon_answered(node: Node, path: str) -> Any:
+def get_with_retry(node: Node, path: str) -> Any:
     """Retry a request while the node is still closing old connections and shedding new ones."""
     deadline_s = time.monotonic() + WAIT_S
     while True:
@@ -45,22 +44,22 @@ def soon_answered(node: Node, path: str) -> Any:
             assert time.monotonic() < deadline_s, "the node no longer responds"
 
 
-@pytest.mark.parametrize("door", ["api", "raft"])
-def test_node_survives_descriptor_exhaustion_without_spinning(node: Node, door: str) -> None:
+@pytest.mark.parametrize("listener", ["api", "raft"])
+def test_node_survives_descriptor_exhaustion_without_spinning(node: Node, listener: str) -> None:
     process = node.start_up()
     node.call("POST", "/v1/jobs", {"name": "a", "schedule": "@every 1s", "target": {"type": "noop"}})
-    victim = process.pid if door == "api" else child_of(process)
+    victim = process.pid if listener == "api" else child_of(process)
     leave_few_descriptors(victim)
-    host, _, port = (node.http if door == "api" else node.raft).rpartition(":")
-    with ExitStack() as callers:
-        first = callers.enter_context(socket.create_connection((host, int(port)), timeout=QUIET_S))
-        for _ in range(CALLERS):
-            callers.enter_context(socket.create_connection((host, int(port)), timeout=QUIET_S))
+    host, _, port = (node.http if listener == "api" else node.raft).rpartition(":")
+    with ExitStack() as clients:
+        first = clients.enter_context(socket.create_connection((host, int(port)), timeout=QUIET_S))
+        for _ in range(CLIENTS):
+            clients.enter_context(socket.create_connection((host, int(port)), timeout=QUIET_S))
         before_s = cpu_s(victim)
         with pytest.raises(TimeoutError):  # an accepted connection that stays idle
             first.recv(1)
         assert cpu_s(victim) - before_s < QUIET_S * CPU_SHARE_MAX
         assert process.poll() is None
-    assert soon_answered(node, "/readyz")["status"] == "ready"
+    assert get_with_retry(node, "/readyz")["status"] == "ready"
     runs = node.call("GET", f"/v1/jobs/{node.call('GET', '/v1/jobs')['items'][0]['job_id']}/runs")["items"]
     assert [run for run in runs if run["state"] == "succeeded"], "the job stopped running"

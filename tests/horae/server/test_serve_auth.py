@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -43,17 +42,17 @@ def horae(*arguments: str, **environment: str) -> str:
 
 
 @pytest.fixture
-def asking(node: Node) -> Iterator[Node]:
+def secured_node(node: Node) -> Iterator[Node]:
     process = node.start("--auth", "tokens")
     read_until(process, LISTENING)
     yield node
 
 
-def test_first_token_requires_the_cluster_secret(asking: Node, tmp_path: Path) -> None:
-    url = f"http://{asking.http}"
+def test_first_token_requires_the_cluster_secret(secured_node: Node, tmp_path: Path) -> None:
+    url = f"http://{secured_node.http}"
     assert [status(f"{url}{path}") for path in ("/healthz", "/v1/jobs", "/metrics")] == [200, 401, 401]
     assert status(f"{url}/v1/jobs", "hor_cluster_9999999999_" + "0" * 64) == 401
-    first = horae("token", "bootstrap", "--cluster-secret-file", str(asking.directory / "secret"))
+    first = horae("token", "bootstrap", "--cluster-secret-file", str(secured_node.directory / "secret"))
     made = json.loads(horae("token", "create", "root", "--role", "admin", HORAE_TOKEN=first, HORAE_URL=url))
     assert status(f"{url}/v1/jobs", made["token"]) == 200
     assert status(f"{url}/metrics", made["token"]) == 200
@@ -61,15 +60,15 @@ def test_first_token_requires_the_cluster_secret(asking: Node, tmp_path: Path) -
     assert status(f"{url}/v1/jobs", made["token"]) == 401
 
 
-async def test_live_chaos_obtains_a_token_with_the_cluster_secret(asking: Node) -> None:
+async def test_live_chaos_obtains_a_token_with_the_cluster_secret(secured_node: Node) -> None:
     """Live chaos nodes listen on non-loopback addresses, so they require tokens."""
-    url = f"http://{asking.http}"
+    url = f"http://{secured_node.http}"
     async with open_session() as session:
-        await let_in(session, url, asking.directory / "secret")
+        await let_in(session, url, secured_node.directory / "secret")
         async with session.get(f"{url}/v1/jobs") as answer:
             assert answer.status == 200
         with pytest.raises(NotLetIn, match="409"):
-            await let_in(session, url, asking.directory / "secret")
+            await let_in(session, url, secured_node.directory / "secret")
 
 
 async def test_live_chaos_reports_a_missing_secret_file(tmp_path: Path) -> None:

@@ -1,34 +1,24 @@
-"""Every verb that people look for is there; colours are for terminals."""
+"""Tests for output formatting."""
 
 from __future__ import annotations
 
 import click
 import pytest
 
-from horae.cli.main import main
-from horae.cli.support.output import fields, table
-from tests.support.horae.commands import commands
+from horae.cli.support.output import cell, fields, table
 from tests.support.horae.cli import Horae
 
-VERBS = {
-    "": "serve dev demo bench audit",
-    "job": "create list show apply pause resume run backfill delete batch",
-    "run": "list show logs cancel redrive complete heartbeat",
-    "schedule": "preview",
-    "crontab": "import",
-    "k8s": "import",
-    "cluster": "status transfer drain add remove backup restore",
-    "token": "create list revoke bootstrap",
-    "team": "set list",
-    "calendar": "set list delete",
-    "chaos": "sim live",
-}
+
+def test_cells_are_sanitized_and_truncated() -> None:
+    text = table(["NAME"], [["\x1b[2Jgone\nnext"], ["x" * 100], [None], [["a", "b"]]])
+    assert text.splitlines() == ["NAME", " [2Jgone next", "x" * 79 + "…", "-", "a,b"]
+    assert cell("") == "-"
 
 
-def test_all_public_commands_exist() -> None:
-    found = {" ".join(path) for path, _ in commands(main)}
-    wanted = {f"{group} {verb}".strip() for group, verbs in VERBS.items() for verb in verbs.split()}
-    assert wanted - found == set()
+def test_states_are_coloured_and_columns_still_align() -> None:
+    lines = table(["STATE", "X"], [["dead", 1], ["succeeded", 2]]).splitlines()
+    assert "\x1b[31m" in lines[1]
+    assert [click.unstyle(line).index(x) for line, x in zip(lines, "X12", strict=True)] == [11, 11, 11]
 
 
 def test_only_state_columns_are_coloured() -> None:

@@ -43,7 +43,7 @@ def test_minimal_cronjob_is_converted() -> None:
 
 
 def test_cronjob_fields_are_converted() -> None:
-    made = job(
+    job_body = job(
         cron_job(
             metadata={"name": "report", "namespace": "billing", "labels": {"app": "x"}},
             timeZone="Europe/Berlin",
@@ -55,15 +55,19 @@ def test_cronjob_fields_are_converted() -> None:
             pod={},
         )
     )
-    assert (made["name"], made["team"], made["labels"], made["tz"]) == (
+    assert (job_body["name"], job_body["team"], job_body["labels"], job_body["tz"]) == (
         "report",
         "billing",
         {"app": "x"},
         "Europe/Berlin",
     )
-    assert (made["overlap_policy"], made["misfire_window_s"], made["start_deadline_s"]) == ("skip", 600.0, 600.0)
-    assert (made["state"], made["keep_runs"], made["max_retries"]) == ("paused", 6, 2)
-    assert (made["run_timeout_s"], made["timeout_s"]) == (3600.0, 3600.0)
+    assert (job_body["overlap_policy"], job_body["misfire_window_s"], job_body["start_deadline_s"]) == (
+        "skip",
+        600.0,
+        600.0,
+    )
+    assert (job_body["state"], job_body["keep_runs"], job_body["max_retries"]) == ("paused", 6, 2)
+    assert (job_body["run_timeout_s"], job_body["timeout_s"]) == (3600.0, 3600.0)
     assert job(cron_job(concurrencyPolicy="Replace"))["overlap_policy"] == "replace"
     assert job(cron_job(failedJobsHistoryLimit=0, successfulJobsHistoryLimit=0))["keep_runs"] == 1
     assert job(cron_job(), team="ops")["team"] == "ops"
@@ -98,8 +102,8 @@ def test_default_pull_policy_depends_on_the_image_tag(image: str, pull: str) -> 
 
 
 def test_pod_deadline_becomes_the_attempt_timeout() -> None:
-    made = job(cron_job(work={"activeDeadlineSeconds": 600}, pod={"activeDeadlineSeconds": 60}))
-    assert (made["timeout_s"], made["run_timeout_s"]) == (60.0, 600.0)
+    job_body = job(cron_job(work={"activeDeadlineSeconds": 600}, pod={"activeDeadlineSeconds": 60}))
+    assert (job_body["timeout_s"], job_body["run_timeout_s"]) == (60.0, 600.0)
 
 
 def test_node_selector_becomes_run_on() -> None:
@@ -130,8 +134,8 @@ def placed(path: str, value: Any) -> dict[str, Any]:
 @pytest.mark.parametrize("path", sorted(UNSUPPORTED))
 def test_unsupported_field_is_rejected_or_noted_with_lossy(path: str) -> None:
     body = placed(path, {"some": "thing"})
-    [refusal] = read(body).errors
-    assert refusal.startswith(f"{path}: unsupported ({UNSUPPORTED[path]})")
+    [expected] = read(body).errors
+    assert expected.startswith(f"{path}: unsupported ({UNSUPPORTED[path]})")
     lossy = read(body, is_lossy=True)
     assert lossy.errors == []
     assert f"{path}: dropped: {UNSUPPORTED[path]}" in lossy.notes
@@ -158,7 +162,7 @@ def test_every_harmless_field_is_also_unsupported_or_ignored() -> None:
 
 
 @pytest.mark.parametrize(
-    ("body", "refusal"),
+    ("body", "expected"),
     [
         (cron_job(scheduel="@daily"), "spec.scheduel: unknown"),
         (cron_job(schedule=None), "spec.schedule: is required"),
@@ -180,8 +184,8 @@ def test_every_harmless_field_is_also_unsupported_or_ignored() -> None:
         (cron_job() | {"apiVersion": "batch/v2"}, "apiVersion: must be batch/v1"),
     ],
 )
-def test_invalid_field_is_rejected_with_its_path(body: Any, refusal: str) -> None:
-    assert any(one.startswith(refusal) for one in read(body).errors), read(body).errors
+def test_invalid_field_is_rejected_with_its_path(body: Any, expected: str) -> None:
+    assert any(one.startswith(expected) for one in read(body).errors), read(body).errors
 
 
 def test_secret_references_and_device_limits_are_unsupported() -> None:

@@ -1,0 +1,93 @@
+"""Tests for the `horae run` commands."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.support.horae.cli import Horae, create
+from tests.support.httpapi.threaded import Server
+
+
+def test_runs_are_filtered_and_shown_with_their_attempts(horae: Horae, server: Server) -> None:
+    job_id = create(horae)["job_id"]
+    first, second = (server.backend.fire(job_id) for _ in range(2))
+    server.backend.finish(first, b"hello\nworld\n", status=204)
+    table_of_runs = horae("run", "list", "beat", "--state", "succeeded", "-o", "table").stdout.splitlines()
+    assert len(table_of_runs) == 2
+    assert table_of_runs[1].split()[:2] == ["2026-11-30T01:00:05.000Z", "succeeded"]
+    assert horae("run", "list", "beat", "--from", "2026-11-30T01:00:10Z", "-o", "table").stdout.count(second) == 1
+    text = horae("run", "show", first, "-o", "table").stdout
+    assert "fence_token" in text
+    assert "204" in text.splitlines()[-1]
+    assert horae("run", "logs", first, "--attempt", "1").stdout == "hello\nworld\n"
+    assert "state" in horae("run", "list", "beat", "--state", "done", exit_code=1).stderr
+
+
+def test_a_run_is_cancelled(horae: Horae, server: Server) -> None:
+    create(horae)
+    first, second = (json.loads(horae("job", "run", "beat").stdout)["run_id"] for _ in range(2))
+    cancelled = json.loads(horae("run", "cancel", first, "--reason", "typo").stdout)
+    assert (cancelled["state"], cancelled["reason"], cancelled["effective"]) == ("cancelled", "cancelled: typo", True)
+    assert horae("run", "cancel", first, "-o", "table").stdout == f"run {first} is cancelled\n"
+    server.backend.start(second)
+    assert "node n1 has not yet confirmed" in horae("run", "cancel", second, "-o", "table").stdout
+    finished = server.backend.finish(json.loads(horae("job", "run", "beat").stdout)["run_id"])
+    assert "succeeded" in horae("run", "cancel", finished, exit_code=1).stderr
+
+
+def test_follow_prints_output_on_stdout_and_events_on_stderr(horae: Horae, server: Server) -> None:
+    run_id = server.backend.finish(server.backend.fire(create(horae)["job_id"]), b"gr\xc3\xbc\xc3\x9fe\n\xff")
+    followed = horae("run", "logs", "-f", run_id)
+    assert followed.stdout_bytes == b"gr\xc3\xbc\xc3\x9fe\n\xff"
+    assert followed.stderr.splitlines() == ["--- attempt 1 on n1", "--- succeeded"]
+    assert "attempt 7" in horae("run", "logs", "-f", run_id, "--attempt", "7", exit_code=1).stderr
+
+
+def test_run_show_prints_the_full_attempt_detail(horae: Horae, server: Server) -> None:
+    run_id = server.backend.finish(server.backend.fire(create(horae)["job_id"]), detail="x" * 200 + "\x1bremedy")
+    assert "x" * 200 + " remedy" in horae("run", "show", run_id, "-o", "table").stdout
+
+
+def test_dead_runs_are_listed_and_redriven(horae: Horae, server: Server) -> None:
+    job_id = create(horae)["job_id"]
+    runs = [server.backend.exhaust(server.backend.fire(job_id)) for _ in range(3)]
+    listed = json.loads(horae("run", "list", "--state", "dead", "--team", "default").stdout)["items"]
+    assert [one["run_id"] for one in listed] == runs[::-1]
+    assert horae("run", "redrive", runs[0], "-o", "table").stdout == "1 redriven\n"
+    assert json.loads(horae("run", "redrive", "--job", "beat").stdout)["redriven"] == 2
+    assert json.loads(horae("run", "redrive", "--team", "default").stdout)["redriven"] == 0
+    assert "dead" in horae("run", "redrive", runs[0], exit_code=1).stderr
+    for wrong in (("run", "list"), ("run", "list", "--state", "queued"), ("run", "redrive")):
+        horae(*wrong, exit_code=2)
+
+
+def test_dead_runs_of_all_jobs_are_listed_with_team_and_job(horae: Horae, server: Server) -> None:
+    job_id = create(horae, "--team", "red")["job_id"]
+    server.backend.exhaust(server.backend.fire(job_id))
+    header, row = horae("run", "list", "--state", "dead", "-o", "table").stdout.splitlines()
+    assert (header.split()[:3], row.split()[:2]) == (["TEAM", "JOB", "ID"], ["red", job_id])
+    assert horae("run", "list", "beat", "--state", "dead", "-o", "table").stdout.startswith("DUE")
+
+
+def test_bulk_redrive_continues_past_rejected_runs(
+    horae: Horae, server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.service.runs.REDRIVE_MAX", 2)
+    kept, gone = create(horae)["job_id"], create(horae, "--name", "gone")["job_id"]
+    for job_id in [kept] * 3 + [gone] * 8:
+        server.backend.exhaust(server.backend.fire(job_id))
+    horae("job", "delete", gone)
+    result = horae("run", "redrive", "--team", "default", exit_code=1)
+    assert json.loads(result.stdout) == {"redriven": 3, "refused": 8, "remaining": False}
+    assert "Run `horae run redrive RUN_ID` to see the reason." in result.stderr
+
+
+def test_runs_of_a_deleted_job_are_found_by_job_id(horae: Horae) -> None:
+    job_id = create(horae)["job_id"]
+    run_id = json.loads(horae("job", "run", "beat").stdout)["run_id"]
+    horae("job", "delete", "beat")
+    assert json.loads(horae("run", "list", job_id).stdout)["items"][0]["run_id"] == run_id
+    horae("run", "list", "beat", exit_code=1)
+    horae("run", "list", "9" * 26, exit_code=1)
