@@ -2,60 +2,52 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient
 
 from httpapi.client.client import Client, Unreachable
-from tests.httpapi.client.test_client import DRAFT, foreign, node
-from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.backend import JOB, Backend
+from tests.support.httpapi.servers import foreign_server, node_server
 from tests.support.one_answer import dying_server
 
 
-@pytest.fixture
-async def client(api: TestClient) -> AsyncIterator[Client]:
-    async with Client(str(api.make_url("/"))) as client:
-        yield client
-
-
 async def test_each_spec_gets_a_result(client: Client) -> None:
-    verdicts = await client.create_jobs([DRAFT, b"", b"no json", DRAFT | {"name": "other"}])
+    verdicts = await client.create_jobs([JOB, b"", b"no json", JOB | {"name": "other"}])
     assert [(one["line"], one["status"]) for one in verdicts] == [(1, 201), (3, 400), (4, 201)]
     assert (await client.job(verdicts[0]["job_id"]))["name"] == "beat"
     assert verdicts[1]["problem"]["status"] == 400
 
 
 async def test_repeated_batch_creates_no_duplicates(client: Client) -> None:
-    first = await client.create_jobs([DRAFT], idempotency_key="k")
-    again = await client.create_jobs([DRAFT], idempotency_key="k")
+    first = await client.create_jobs([JOB], idempotency_key="k")
+    again = await client.create_jobs([JOB], idempotency_key="k")
     assert [first[0]["status"], again[0]["status"]] == [201, 200]
     assert first[0]["job_id"] == again[0]["job_id"]
 
 
 async def test_batch_fails_over_when_a_node_dies(api: TestClient) -> None:
     async with dying_server() as dying, Client(f"{dying},{api.make_url('/')}") as client:
-        [verdict] = await client.create_jobs([DRAFT])
+        [verdict] = await client.create_jobs([JOB])
         assert verdict["status"] == 201
         assert [one["job_id"] async for one in client.all_jobs()] == [verdict["job_id"]]
 
 
 @pytest.mark.parametrize("text", ["<html>", "[1]\n", "7\n"])
 async def test_foreign_batch_response_is_indefinite(text: str) -> None:
-    async def answer(request: web.Request) -> web.Response:
+    async def response(request: web.Request) -> web.Response:
         return web.Response(text=text)
 
-    async with foreign(answer) as address, Client(address) as client:
-        with pytest.raises(Unreachable) as silence:
-            await client.create_jobs([DRAFT])
-    assert not silence.value.definite
+    async with foreign_server(response) as address, Client(address) as client:
+        with pytest.raises(Unreachable) as failure:
+            await client.create_jobs([JOB])
+    assert not failure.value.definite
 
 
 async def test_audit_entries_are_filtered_and_paginated(backend: Backend) -> None:
     for job_id, team in (("A", "red"), ("B", "blue"), ("C", "red")):
         backend.audit_put_job(job_id, team=team)
-    async with node(backend) as address, Client(address) as client:
+    async with node_server(backend) as address, Client(address) as client:
         assert [one["number"] async for one in client.all_audit(team="red")] == [3, 1]
         page = await client.audit(limit=1, since="2026-11-30T01:00:00Z", until="2026-11-30T01:00:01Z")
         assert [one["number"] for one in page["items"]] == [3]

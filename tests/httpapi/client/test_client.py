@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
-from typing import Any
 
 import pytest
 from aiohttp import web
@@ -17,16 +14,9 @@ from httpapi.client.client import BadAddress, BadHeader, Client, NoQuorum, Refus
 from httpapi.client.transport import parse_addresses
 from node.interface import Unavailable
 from statemachine.protocol.commands import DeleteJob
-from tests.support.httpapi.backend import NOW_MS, Backend
+from tests.support.httpapi.backend import JOB, NOW_MS, Backend
+from tests.support.httpapi.servers import foreign_server, node_server
 from tests.support.one_answer import dying_server
-
-DRAFT: dict[str, Any] = {"name": "beat", "schedule": "@every 5s", "target": {"type": "noop"}}
-
-
-@pytest.fixture
-async def client(api: TestClient) -> AsyncIterator[Client]:
-    async with Client(str(api.make_url("/"))) as client:
-        yield client
 
 
 @pytest.fixture
@@ -35,23 +25,8 @@ def closed_address() -> str:
         return f"127.0.0.1:{server.getsockname()[1]}"
 
 
-@asynccontextmanager
-async def node(backend: Backend) -> AsyncIterator[str]:
-    async with TestServer(backend.app()) as server:
-        yield f"127.0.0.1:{server.port}"
-
-
-@asynccontextmanager
-async def foreign(handler: Callable[[web.Request], Awaitable[web.StreamResponse]]) -> AsyncIterator[str]:
-    """Something else that speaks HTTP."""
-    app = web.Application()
-    app.router.add_route("*", "/{path:.*}", handler)
-    async with TestServer(app) as server:
-        yield f"127.0.0.1:{server.port}"
-
-
 async def test_job_lifecycle(client: Client) -> None:
-    created = await client.create_job(DRAFT)
+    created = await client.create_job(JOB)
     job = await client.job(created["job_id"])
     assert (job["name"], job["version"]) == ("beat", 1)
     assert [one["job_id"] async for one in client.all_jobs(team="default", q="beat")] == [created["job_id"]]
@@ -59,15 +34,15 @@ async def test_job_lifecycle(client: Client) -> None:
     assert (await client.run(run["run_id"]))["kind"] == "manual"
     assert [one["run_id"] async for one in client.all_runs(created["job_id"])] == [run["run_id"]]
     assert (await client.cancel_run(run["run_id"], reason="typo"))["reason"] == "cancelled: typo"
-    changed = await client.update_job(created["job_id"], DRAFT | {"args": [1]}, version=1)
+    changed = await client.update_job(created["job_id"], JOB | {"args": [1]}, version=1)
     assert (changed["args"], changed["version"], changed["effective"]) == ([1], 2, True)
     assert (await client.patch_job(created["job_id"], {"args": [2]}))["args"] == [2]
     assert (await client.pause_job(created["job_id"], reason="why", version=3))["pause_reason"] == "why"
     assert (await client.resume_job(created["job_id"], from_="paused_at"))["state"] == "active"
     assert await client.delete_job(created["job_id"], version=5) == {"job_id": created["job_id"], "effective": True}
-    with pytest.raises(Refused) as refusal:
+    with pytest.raises(Refused) as rejected:
         await client.job(created["job_id"])
-    assert (refusal.value.status, refusal.value.definite) == (404, True)
+    assert (rejected.value.status, rejected.value.definite) == (404, True)
 
 
 async def test_cluster_status_and_preview(client: Client) -> None:
@@ -78,7 +53,7 @@ async def test_cluster_status_and_preview(client: Client) -> None:
 
 
 async def test_ready_raises_with_the_nodes_reason(backend: Backend) -> None:
-    async with node(backend) as address, Client(address) as client:
+    async with node_server(backend) as address, Client(address) as client:
         await client.ready()
         backend.not_ready = "scheduling has stalled"
         with pytest.raises(NoQuorum, match="scheduling has stalled"):
@@ -87,7 +62,7 @@ async def test_ready_raises_with_the_nodes_reason(backend: Backend) -> None:
 
 async def test_runs_are_filtered(backend: Backend, api: TestClient) -> None:
     async with Client(str(api.make_url("/"))) as client:
-        job_id = (await client.create_job(DRAFT))["job_id"]
+        job_id = (await client.create_job(JOB))["job_id"]
         runs = [backend.fire(job_id) for _ in range(3)]
         backend.finish(runs[1], b"done\n")
         page = await client.runs(job_id, states=["succeeded", "dead"], from_="2026-11-30T02:00:00+01:00", limit=5)
@@ -99,88 +74,88 @@ async def test_runs_are_filtered(backend: Backend, api: TestClient) -> None:
 async def test_iterators_follow_all_pages(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("httpapi.client.client.LIST_LIMIT_MAX", 2)
     for name in "abcde":
-        await client.create_job(DRAFT | {"name": name})
+        await client.create_job(JOB | {"name": name})
     assert sorted([job["name"] async for job in client.all_jobs()]) == list("abcde")
 
 
 async def test_error_carries_the_problem_document(client: Client) -> None:
-    with pytest.raises(Refused) as refusal:
-        await client.create_job(DRAFT | {"timeout": 3})
-    assert refusal.value.status == 422
-    assert refusal.value.errors[0]["path"] == "timeout"
-    assert refusal.value.problem["outcome"] == "definite"
+    with pytest.raises(Refused) as rejected:
+        await client.create_job(JOB | {"timeout": 3})
+    assert rejected.value.status == 422
+    assert rejected.value.errors[0]["path"] == "timeout"
+    assert rejected.value.problem["outcome"] == "definite"
 
 
 async def test_create_uses_the_callers_idempotency_key(client: Client) -> None:
-    first = await client.create_job(DRAFT, idempotency_key="k")
-    assert await client.create_job(DRAFT | {"idempotency_key": "k"}) == first
+    first = await client.create_job(JOB, idempotency_key="k")
+    assert await client.create_job(JOB | {"idempotency_key": "k"}) == first
 
 
 async def test_run_uses_the_callers_idempotency_key(backend: Backend) -> None:
-    async with node(backend) as address, Client(address) as client:
-        job_id = (await client.create_job(DRAFT))["job_id"]
+    async with node_server(backend) as address, Client(address) as client:
+        job_id = (await client.create_job(JOB))["job_id"]
         run = await client.run_job(job_id, idempotency_key="r")
         assert (await client.run_job(job_id, idempotency_key="r"))["run_id"] == run["run_id"]
 
 
 async def test_client_fails_over_from_a_dead_address_and_stays(backend: Backend, closed_address: str) -> None:
-    async with node(backend) as address, Client(f"{closed_address},{address}") as client:
-        await client.create_job(DRAFT)
+    async with node_server(backend) as address, Client(f"{closed_address},{address}") as client:
+        await client.create_job(JOB)
         assert client.address == f"http://{address}"
 
 
 async def test_client_fails_over_from_a_node_without_a_quorum(backend: Backend) -> None:
     cut_off = backend.add_peer("n2")
     cut_off.fail_with(Unavailable())
-    async with node(cut_off) as first, node(backend) as second, Client(f"{first},{second}") as client:
-        assert (await client.create_job(DRAFT))["version"] == 1
+    async with node_server(cut_off) as first, node_server(backend) as second, Client(f"{first},{second}") as client:
+        assert (await client.create_job(JOB))["version"] == 1
 
 
 async def test_no_quorum_on_any_node_raises_one_error(backend: Backend, closed_address: str) -> None:
     backend.fail_with(Unavailable())
-    async with node(backend) as address, Client(f"{closed_address},{address}") as client:
-        with pytest.raises(NoQuorum) as refusal:
-            await client.create_job(DRAFT)
-        assert refusal.value.definite
-        assert str(refusal.value) == Unavailable.__doc__
+    async with node_server(backend) as address, Client(f"{closed_address},{address}") as client:
+        with pytest.raises(NoQuorum) as rejected:
+            await client.create_job(JOB)
+        assert rejected.value.definite
+        assert str(rejected.value) == Unavailable.__doc__
 
 
 async def test_connection_failure_is_definite(closed_address: str) -> None:
     async with Client(closed_address) as client:
-        with pytest.raises(Unreachable) as silence:
-            await client.create_job(DRAFT)
-    assert silence.value.definite
-    assert closed_address in str(silence.value)
+        with pytest.raises(Unreachable) as failure:
+            await client.create_job(JOB)
+    assert failure.value.definite
+    assert closed_address in str(failure.value)
 
 
 async def test_lost_response_is_retried_with_the_same_key(backend: Backend) -> None:
-    async with node(backend) as real:
+    async with node_server(backend) as real:
 
-        async def lose_the_answer(request: web.Request) -> web.StreamResponse:
+        async def drop_response(request: web.Request) -> web.StreamResponse:
             async with Client(real) as inner:
                 await inner.create_job(await request.json(), idempotency_key=request.headers["Idempotency-Key"])
             assert request.transport is not None
             request.transport.close()
             return web.Response()
 
-        async with foreign(lose_the_answer) as lossy, Client(f"{lossy},{real}") as client:
-            created = await client.create_job(DRAFT)
+        async with foreign_server(drop_response) as lossy, Client(f"{lossy},{real}") as client:
+            created = await client.create_job(JOB)
     assert [job.job_id for job in backend.jobs()] == [created["job_id"]]
 
 
 async def test_delete_with_a_lost_response_succeeds(backend: Backend) -> None:
-    async with node(backend) as real:
+    async with node_server(backend) as real:
         async with Client(real) as client:
-            job_id = (await client.create_job(DRAFT))["job_id"]
+            job_id = (await client.create_job(JOB))["job_id"]
 
-        async def lose_the_answer(request: web.Request) -> web.StreamResponse:
+        async def drop_response(request: web.Request) -> web.StreamResponse:
             if backend.jobs():  # aiohttp repeats a DELETE whose connection broke.
                 backend.apply(DeleteJob(now_ms=NOW_MS, job_id=job_id))
             assert request.transport is not None
             request.transport.close()
             return web.Response()
 
-        async with foreign(lose_the_answer) as lossy, Client(f"{lossy},{real}") as client:
+        async with foreign_server(drop_response) as lossy, Client(f"{lossy},{real}") as client:
             assert await client.delete_job(job_id) == {"job_id": job_id, "effective": False}
             with pytest.raises(Refused):
                 await client.delete_job(job_id)
@@ -190,7 +165,7 @@ async def test_delete_retried_by_aiohttp_succeeds(backend: Backend) -> None:
     job_id = await backend.create_job()
 
     @web.middleware
-    async def lose_the_first_answer(request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def drop_first_response(request: web.Request, handler: Handler) -> web.StreamResponse:
         response = await handler(request)
         if request.method == "DELETE" and response.status == 200:
             assert request.transport is not None
@@ -198,7 +173,7 @@ async def test_delete_retried_by_aiohttp_succeeds(backend: Backend) -> None:
         return response
 
     app = backend.app()
-    app.middlewares.insert(0, lose_the_first_answer)
+    app.middlewares.insert(0, drop_first_response)
     async with TestServer(app) as server, Client(f"127.0.0.1:{server.port}") as client:
         await client.delete_job(job_id)
     assert backend.jobs() == []
@@ -207,9 +182,9 @@ async def test_delete_retried_by_aiohttp_succeeds(backend: Backend) -> None:
 async def test_write_whose_aiohttp_retry_cannot_connect_is_indefinite() -> None:
     """The first try may have been applied, whatever happens to the second."""
     async with dying_server() as address, Client(address) as client:
-        with pytest.raises(Unreachable) as silence:
-            await client.update_job("a", DRAFT)
-    assert not silence.value.definite
+        with pytest.raises(Unreachable) as failure:
+            await client.update_job("a", JOB)
+    assert not failure.value.definite
 
 
 async def test_version_conflict_caused_by_an_earlier_try_is_indefinite(backend: Backend) -> None:
@@ -217,7 +192,7 @@ async def test_version_conflict_caused_by_an_earlier_try_is_indefinite(backend: 
     lost = 0
 
     @web.middleware
-    async def lose_the_first_answer(request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def drop_first_response(request: web.Request, handler: Handler) -> web.StreamResponse:
         nonlocal lost
         response = await handler(request)
         if request.method == "PUT" and not lost:
@@ -227,13 +202,13 @@ async def test_version_conflict_caused_by_an_earlier_try_is_indefinite(backend: 
         return response
 
     app = backend.app()
-    app.middlewares.insert(0, lose_the_first_answer)
+    app.middlewares.insert(0, drop_first_response)
     async with TestServer(app) as server, Client(f"127.0.0.1:{server.port}") as client:
         with pytest.raises(Refused) as moved:
-            await client.update_job(job_id, dict(DRAFT) | {"priority": 9}, version=1)
+            await client.update_job(job_id, dict(JOB) | {"priority": 9}, version=1)
         assert (moved.value.status, moved.value.definite, lost) == (412, False, 1)
         with pytest.raises(Refused) as moved:
-            await client.update_job(job_id, dict(DRAFT) | {"priority": 9}, version=1)
+            await client.update_job(job_id, dict(JOB) | {"priority": 9}, version=1)
         assert (moved.value.status, moved.value.definite) == (412, True)
 
 
@@ -245,11 +220,11 @@ async def test_timeout_is_indefinite_only_for_writes(method: str, definite: bool
         await release.wait()
         return web.Response()
 
-    async with foreign(hang) as address, Client(address, timeout_s=0.05) as client:
-        with pytest.raises(Unreachable, match=r"0\.05 s") as silence:
-            await (client.cluster() if method == "GET" else client.create_job(DRAFT))
+    async with foreign_server(hang) as address, Client(address, timeout_s=0.05) as client:
+        with pytest.raises(Unreachable, match=r"0\.05 s") as failure:
+            await (client.cluster() if method == "GET" else client.create_job(JOB))
         release.set()
-    assert silence.value.definite is definite
+    assert failure.value.definite is definite
 
 
 @pytest.mark.parametrize("status", [200, 302, 404, 502, 503, 599])
@@ -257,9 +232,9 @@ async def test_foreign_response_raises_a_short_client_error(status: int) -> None
     async def page(request: web.Request) -> web.StreamResponse:
         return web.Response(text="<html>hello</html>" * 100, status=status, content_type="text/html")
 
-    async with foreign(page) as address, Client(address) as client:
+    async with foreign_server(page) as address, Client(address) as client:
         with pytest.raises((Refused, Unreachable)) as failure:
-            await client.create_job(DRAFT)
+            await client.create_job(JOB)
     assert len(str(failure.value)) < 300
     assert not failure.value.definite
 
@@ -275,7 +250,7 @@ async def test_control_characters_in_headers_are_rejected_before_sending() -> No
         Client("http://127.0.0.1:1", token="hor_a\r")
     async with Client("http://127.0.0.1:1") as client:
         with pytest.raises(BadHeader, match="Idempotency-Key"):
-            await client.create_job(DRAFT, idempotency_key="a\nb")
+            await client.create_job(JOB, idempotency_key="a\nb")
 
 
 def test_addresses_are_parsed_with_or_without_a_scheme() -> None:

@@ -12,26 +12,26 @@ PAGES: dict[str | None, Json] = {
 
 
 async def test_iteration_continues_past_an_empty_page() -> None:
-    asked: list[str | None] = []
+    requested: list[str | None] = []
 
     async def page_at(cursor: str | None) -> Json:
-        asked.append(cursor)
+        requested.append(cursor)
         return PAGES[cursor]
 
     assert [item["n"] async for item in items_of(page_at)] == [1, 2, 3]
-    assert asked == [None, "a", "b"]
+    assert requested == [None, "a", "b"]
 
 
 async def test_pages_are_fetched_lazily() -> None:
-    asked: list[str | None] = []
+    requested: list[str | None] = []
 
     async def page_at(cursor: str | None) -> Json:
-        asked.append(cursor)
+        requested.append(cursor)
         return PAGES[cursor]
 
     items = items_of(page_at)
     assert await anext(items) == {"n": 1}
-    assert asked == [None]
+    assert requested == [None]
 
 
 def test_query_omits_none_values() -> None:

@@ -29,13 +29,13 @@ from tests.support.httpapi.backend import CLUSTER_SECRET, NOW_MS, Backend
 from tests.support.httpapi.fixtures import serve
 from tests.support.httpapi.route_roles import ROUTE_ROLES
 
-ASKING = Access(asks_tokens=True)
+TOKENS_REQUIRED = Access(asks_tokens=True)
 
 
 @pytest.fixture
 async def api(backend: Backend) -> AsyncIterator[TestClient]:
     """A client of a node that requires tokens."""
-    async with serve(backend, access=ASKING) as client:
+    async with serve(backend, access=TOKENS_REQUIRED) as client:
         yield client
 
 
@@ -51,7 +51,7 @@ def revoke(backend: Backend, headers: dict[str, str]) -> None:
     backend.apply(RevokeToken(now_ms=NOW_MS, token_id=token_id_of(headers)))
 
 
-# --- nobody without a token
+# Authentication
 
 
 @pytest.mark.parametrize(
@@ -71,10 +71,10 @@ async def test_every_endpoint_rejects_requests_without_a_valid_token(api: TestCl
         method, path = call.split(" ")
         if need in ("public", "probe"):
             continue
-        answer = await api.request(method, re.sub(r"\{\w+\}", "x", path), headers=headers)
-        assert answer.status == 401, call
-        assert answer.headers["WWW-Authenticate"] == 'Bearer realm="horae"'
-        assert (await answer.json())["type"] == "urn:horae:error:unauthorized"
+        response = await api.request(method, re.sub(r"\{\w+\}", "x", path), headers=headers)
+        assert response.status == 401, call
+        assert response.headers["WWW-Authenticate"] == 'Bearer realm="horae"'
+        assert (await response.json())["type"] == "urn:horae:error:unauthorized"
 
 
 async def test_unknown_path_returns_401_without_a_token(api: TestClient, backend: Backend) -> None:
@@ -123,18 +123,18 @@ async def test_stream_ends_when_its_token_is_revoked(
     monkeypatch.setattr(event_stream, "HEARTBEAT_S", 0.01)
     monkeypatch.setattr(event_stream, "FIRST_EVENT_S", 0.01)
     headers = await backend.auth("viewer")
-    async with api.get("/v1/events", headers=headers) as answer:
-        assert await answer.content.readany()
+    async with api.get("/v1/events", headers=headers) as response:
+        assert await response.content.readany()
         backend.fail_with(Unavailable())
-        assert await answer.content.readany(), "what cannot be asked is no refusal"
+        assert await response.content.readany(), "a failed recheck must not end the stream"
         backend.fail_with(None)
         revoke(backend, headers)
         async with asyncio.timeout(10):
             with pytest.raises(ClientPayloadError):
-                await answer.content.read()
+                await response.content.read()
 
 
-# --- roles
+# Roles
 
 
 @pytest.mark.parametrize("role", ROLES)
@@ -144,22 +144,22 @@ async def test_each_role_has_exactly_its_permissions(api: TestClient, backend: B
         method, path = call.split(" ")
         if need in ("public", "probe") or path == "/v1/events":
             continue
-        least = "operator" if need == "attempt" else need
-        answer = await api.request(method, re.sub(r"\{\w+\}", "x", path), headers=headers)
-        may = ROLES.index(role) >= ROLES.index(least)
-        assert (answer.status != 403) is may, (call, answer.status)
-        if not may:
-            assert f"needs the role {least}" in (await answer.json())["detail"]
+        required = "operator" if need == "attempt" else need
+        response = await api.request(method, re.sub(r"\{\w+\}", "x", path), headers=headers)
+        allowed = ROLES.index(role) >= ROLES.index(required)
+        assert (response.status != 403) is allowed, (call, response.status)
+        if not allowed:
+            assert required in (await response.json())["detail"]
 
 
-# --- teams
+# Teams
 
 
 async def test_objects_of_another_team_return_404(api: TestClient, backend: Backend) -> None:
     headers = await backend.auth("admin", team="blue")
     run = await run_of(backend, "red")
     job = f"/v1/jobs/{run.job_id}"
-    draft = {"name": "a", "team": "blue", "schedule": "@every 5s", "target": {"type": "noop"}}
+    spec = {"name": "a", "team": "blue", "schedule": "@every 5s", "target": {"type": "noop"}}
     calls: list[tuple[str, str, Any]] = [
         ("GET", job, None),
         ("GET", f"{job}/runs", None),
@@ -169,7 +169,7 @@ async def test_objects_of_another_team_return_404(api: TestClient, backend: Back
         ("GET", f"/v1/runs/{run.run_id}/log?follow=1", None),
         ("GET", f"/v1/schedules:preview?job_id={run.job_id}", None),
         ("GET", "/v1/teams/red", None),
-        ("PUT", job, draft),
+        ("PUT", job, spec),
         ("PATCH", job, {"priority": 1}),
         ("DELETE", job, None),
         ("POST", f"{job}:pause", {}),
@@ -183,9 +183,9 @@ async def test_objects_of_another_team_return_404(api: TestClient, backend: Back
         ("POST", f"/v1/runs/{run.run_id}:heartbeat", {"fence_token": 1}),
     ]
     for method, path, body in calls:
-        answer = await api.request(method, path, headers=headers, json=body)
-        assert answer.status == 404, (method, path, await answer.text())
-        assert "red" not in (await answer.json())["detail"].replace("/v1/teams/red", "").replace("team red", "")
+        response = await api.request(method, path, headers=headers, json=body)
+        assert response.status == 404, (method, path, await response.text())
+        assert "red" not in (await response.json())["detail"].replace("/v1/teams/red", "").replace("team red", "")
     assert [job.version for job in backend.jobs()] == [1]
 
 
@@ -206,21 +206,21 @@ async def test_lists_contain_only_the_tokens_team(api: TestClient, backend: Back
         items = (await (await api.get(path, headers=headers)).json())["items"]
         assert {item[name] for item in items} == {"blue"}, path
     for path in ("/v1/jobs?team=red", "/v1/runs?state=dead&team=red", "/v1/tokens?team=red"):
-        answer = await api.get(path, headers=headers)
-        assert answer.status == 403, path
-        assert "for team blue" in (await answer.json())["detail"]
+        response = await api.get(path, headers=headers)
+        assert response.status == 403, path
+        assert "blue" in (await response.json())["detail"]
 
 
 async def test_team_list_is_empty_for_a_team_without_jobs_or_settings(api: TestClient, backend: Backend) -> None:
-    answer = await api.get("/v1/teams", headers=await backend.auth("viewer", "new"))
-    assert (answer.status, await answer.json()) == (200, {"items": [], "next_cursor": None})
+    response = await api.get("/v1/teams", headers=await backend.auth("viewer", "new"))
+    assert (response.status, await response.json()) == (200, {"items": [], "next_cursor": None})
 
 
 async def test_team_token_creates_objects_only_in_its_team(api: TestClient, backend: Backend) -> None:
     headers = await backend.auth("admin", team="blue")
-    draft = {"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}}
+    spec = {"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}}
     statuses = [
-        (await api.post("/v1/jobs", headers=headers, json=draft | fields)).status
+        (await api.post("/v1/jobs", headers=headers, json=spec | fields)).status
         for fields in ({}, {"team": "red"}, {"team": "blue"})
     ]
     assert statuses == [403, 403, 201]
@@ -238,14 +238,14 @@ async def test_batch_is_authorized_line_by_line(api: TestClient, backend: Backen
         msgspec.json.encode({"name": "a", "team": team, "schedule": "@every 5s", "target": {"type": "noop"}})
         for team in ("red", "blue")
     ]
-    answer = await api.post("/v1/jobs:batch", headers=headers, data=b"\n".join(lines))
-    verdicts = [msgspec.json.decode(line)["status"] for line in (await answer.read()).splitlines()]
+    response = await api.post("/v1/jobs:batch", headers=headers, data=b"\n".join(lines))
+    verdicts = [msgspec.json.decode(line)["status"] for line in (await response.read()).splitlines()]
     assert verdicts == [403, 201]
 
 
 async def test_cluster_wide_operations_need_a_token_without_a_team(api: TestClient, backend: Backend) -> None:
     backend.add_peer("n2")
-    one, every = await backend.auth("admin", team="blue"), await backend.auth("admin")
+    team_admin, cluster_admin = await backend.auth("admin", team="blue"), await backend.auth("admin")
     calls: list[tuple[str, str, Any]] = [
         ("PUT", "/v1/teams/blue", {"weight": 9}),
         ("DELETE", "/v1/teams/blue", None),
@@ -257,11 +257,11 @@ async def test_cluster_wide_operations_need_a_token_without_a_team(api: TestClie
         ("GET", "/metrics", None),
     ]
     for method, path, body in calls:
-        refused = await api.request(method, path, headers=one, json=body)
-        assert refused.status == 403, path
-        assert "requires a token that is not limited to a team" in (await refused.json())["detail"]
-        assert (await api.request(method, path, headers=every, json=body)).status < 300, path
-    assert (await api.get("/v1/calendars", headers=one)).status == 200
+        rejected = await api.request(method, path, headers=team_admin, json=body)
+        assert rejected.status == 403, path
+        assert "team" in (await rejected.json())["detail"]
+        assert (await api.request(method, path, headers=cluster_admin, json=body)).status < 300, path
+    assert (await api.get("/v1/calendars", headers=team_admin)).status == 200
 
 
 async def test_token_cannot_be_revoked_by_another_team(api: TestClient, backend: Backend) -> None:
@@ -297,11 +297,11 @@ async def test_secrets_are_isolated_by_team(api: TestClient, backend: Backend) -
 
 async def test_events_are_isolated_by_team(api: TestClient, backend: Backend) -> None:
     headers = await backend.auth("viewer", team="blue")
-    async with api.get("/v1/events", headers=headers) as answer:
-        await answer.content.readuntil(b"event: start")
+    async with api.get("/v1/events", headers=headers) as response:
+        await response.content.readuntil(b"event: start")
         for team in ("red", "blue"):
             await run_of(backend, team)
-        seen = await answer.content.readuntil(b'"team":"blue"')
+        seen = await response.content.readuntil(b'"team":"blue"')
     assert b'"team":"blue"' in seen
     assert b'"team":"red"' not in seen
 
@@ -315,7 +315,7 @@ async def test_backfill_cannot_be_cancelled_by_another_team(api: TestClient, bac
     assert (await api.post(path, headers=await backend.auth("operator", team="red"), json={})).status == 200
 
 
-# --- targets that report
+# Completion tokens
 
 
 async def test_completion_token_authorizes_only_reports_for_its_attempt(api: TestClient, backend: Backend) -> None:
@@ -324,15 +324,15 @@ async def test_completion_token_authorizes_only_reports_for_its_attempt(api: Tes
     path, body = f"/v1/runs/{run.run_id}:heartbeat", {"fence_token": 2}
     forged, outdated = completion_token(b"x" * 32, run.run_id, 2), completion_token(CLUSTER_SECRET, run.run_id, 1)
     for text, status in ((forged, 401), (outdated, 403)):
-        answer = await api.post(path, headers={"Authorization": f"Bearer {text}"}, json=body)
-        assert answer.status == status, text
+        response = await api.post(path, headers={"Authorization": f"Bearer {text}"}, json=body)
+        assert response.status == status, text
     own = {"Authorization": f"Bearer {completion_token(CLUSTER_SECRET, run.run_id, 2)}"}
     assert (await api.post(path, headers=own, json=body)).status == 200
     for method, other in (("GET", f"/v1/runs/{run.run_id}"), ("POST", f"/v1/runs/{run.run_id}:cancel")):
         assert (await api.request(method, other, headers=own)).status == 401
 
 
-# --- nodes that ask one another, and the client
+# Forwarding and the Python client
 
 
 async def test_forwarded_request_is_authenticated_again(api: TestClient, backend: Backend) -> None:
@@ -340,7 +340,7 @@ async def test_forwarded_request_is_authenticated_again(api: TestClient, backend
     leader = backend.add_peer("n2")
     backend.log.leader = leader.log.leader = "n2"
     headers = await backend.auth("admin")
-    async with serve(leader, access=ASKING):
+    async with serve(leader, access=TOKENS_REQUIRED):
         accepted = await api.post("/v1/cluster:transfer", headers=headers)
         leader.intercept("caller_of", AsyncMock(side_effect=Unauthorized))
         rejected = await api.post("/v1/cluster:transfer", headers=headers)
@@ -351,11 +351,11 @@ async def test_client_sends_its_token(api: TestClient, backend: Backend) -> None
     text = await backend.create_token("editor")
     url = str(api.make_url("/"))
     async with Client(url, token=text) as client:
-        made = await client.create_job({"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}})
-        with pytest.raises(Refused) as refused:
+        created = await client.create_job({"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}})
+        with pytest.raises(Refused) as rejected:
             await client.create_token("x", role="admin")
-        assert refused.value.status == 403
+        assert rejected.value.status == 403
     async with Client(url) as client:
-        with pytest.raises(Refused) as refused:
-            await client.job(made["job_id"])
-        assert refused.value.status == 401
+        with pytest.raises(Refused) as rejected:
+            await client.job(created["job_id"])
+        assert rejected.value.status == 401

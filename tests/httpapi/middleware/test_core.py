@@ -2,26 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
 from aiohttp.test_utils import TestClient
 
-from tests.support.httpapi.backend import Backend
-
-JOB: dict[str, Any] = {"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}}
+from tests.support.httpapi.backend import JOB, Backend
 
 
 @pytest.mark.parametrize(
-    "fault", [RuntimeError("a secret"), BaseExceptionGroup("unhandled errors in a TaskGroup", [GeneratorExit()])]
+    "error", [RuntimeError("a secret"), BaseExceptionGroup("unhandled errors in a TaskGroup", [GeneratorExit()])]
 )
 async def test_unexpected_exception_returns_500_without_details(
-    backend: Backend, api: TestClient, fault: BaseException
+    backend: Backend, api: TestClient, error: BaseException
 ) -> None:
-    backend.intercept("create_job", AsyncMock(side_effect=fault))
-    answer = await api.post("/v1/jobs", json=JOB)
-    assert answer.status == 500
-    body = await answer.json()
+    backend.intercept("create_job", AsyncMock(side_effect=error))
+    response = await api.post("/v1/jobs", json=JOB)
+    assert response.status == 500
+    body = await response.json()
     assert body["outcome"] == "indefinite"
     assert "secret" not in body["detail"]

@@ -5,17 +5,15 @@ from __future__ import annotations
 import pytest
 from aiohttp.test_utils import TestClient
 
-from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.backend import JOB, Backend
 from tests.support.httpapi.fixtures import serve
-
-JOB = {"name": "a", "schedule": "@every 5s", "target": {"type": "noop"}}
 
 
 @pytest.mark.parametrize("host", ["evil.example", "evil.example:8101", "127.0.0.1.evil.example", "10.0.0.8", "[", ""])
 @pytest.mark.parametrize("path", ["/v1/jobs", "/metrics", "/nowhere"])
 async def test_foreign_host_header_is_rejected(api: TestClient, host: str, path: str) -> None:
-    answer = await api.get(path, headers={"Host": host})
-    assert (answer.status, answer.content_type) == (403, "application/problem+json")
+    response = await api.get(path, headers={"Host": host})
+    assert (response.status, response.content_type) == (403, "application/problem+json")
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1:8101", "localhost:9000", "LOCALHOST", "[::1]:8101", "127.8.9.1"])
@@ -39,13 +37,13 @@ async def test_host_is_checked_only_on_loopback_listeners(
 )
 async def test_cross_origin_write_is_rejected(api: TestClient, origin: str) -> None:
     headers = {"Origin": origin}
-    for answer in (
+    for response in (
         await api.post("/v1/jobs", json=JOB, headers=headers),
         await api.post("/v1/jobs/a:run", headers=headers),
         await api.delete("/v1/jobs/a", headers=headers),
     ):
-        assert answer.status == 403
-        assert (await answer.json())["outcome"] == "definite"
+        assert response.status == 403
+        assert (await response.json())["outcome"] == "definite"
     assert (await (await api.get("/v1/jobs")).json())["items"] == []
 
 
@@ -55,6 +53,6 @@ async def test_same_origin_write_is_accepted(api: TestClient) -> None:
 
 
 async def test_cross_origin_read_gets_no_cors_headers(api: TestClient) -> None:
-    answer = await api.get("/v1/jobs", headers={"Origin": "https://evil.example"})
-    assert answer.status == 200
-    assert not any(name.lower().startswith("access-control") for name in answer.headers)
+    response = await api.get("/v1/jobs", headers={"Origin": "https://evil.example"})
+    assert response.status == 200
+    assert not any(name.lower().startswith("access-control") for name in response.headers)

@@ -22,7 +22,7 @@ def test_burst_is_allowed_and_then_the_rate_applies() -> None:
     limit = RateLimit(8, clock)
     assert [limit.wait_s("a") for _ in range(16)] == [0.0] * 16
     assert limit.wait_s("a") == pytest.approx(0.125)
-    assert limit.wait_s("b") == 0.0, "each client has its own"
+    assert limit.wait_s("b") == 0.0, "each client has its own bucket"
     clock.now_s += 0.125
     assert limit.wait_s("a") == 0.0
     assert limit.wait_s("a") > 0
@@ -69,9 +69,9 @@ async def test_exceeding_the_rate_returns_429_with_retry_after(
     monkeypatch.setattr(rate_limit, "client_of", lambda address: "10.0.0.7")
     async with serve(backend, requests_per_s=0.25) as api:
         assert (await api.get("/v1/jobs")).status == 200
-        refused = await api.post("/v1/jobs", json={})
-        assert (refused.status, refused.headers["Retry-After"]) == (429, "4")
-        problem = await refused.json()
+        rejected = await api.post("/v1/jobs", json={})
+        assert (rejected.status, rejected.headers["Retry-After"]) == (429, "4")
+        problem = await rejected.json()
         assert problem["type"] == "urn:horae:error:too-many"
         assert problem["outcome"] == "definite"
         assert "requests_per_s" in problem["detail"] and "10.0.0.7" in problem["detail"]

@@ -1,4 +1,4 @@
-"""Which role each call needs."""
+"""The roles that routes require."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.route_roles import ROUTE_ROLES
 
 
-def test_every_call_is_in_the_table_and_nothing_else(backend: Backend) -> None:
-    """A new call needs the greatest role until somebody has thought about it: this is where."""
+def test_role_table_lists_exactly_the_routes(backend: Backend) -> None:
+    """A new route must be added to ROUTE_ROLES, so that the authorization tests cover it."""
     routes = {
         f"{route.method} {route.resource.canonical}"
         for route in backend.app().router.routes()
@@ -16,7 +16,7 @@ def test_every_call_is_in_the_table_and_nothing_else(backend: Backend) -> None:
     assert routes == set(ROUTE_ROLES)
 
 
-def test_what_changes_something_is_not_for_viewers() -> None:
+def test_viewers_cannot_write() -> None:
     assert [
         call for call, need in ROUTE_ROLES.items() if not call.startswith("GET ") and need in ("viewer", "public")
     ] == []

@@ -24,7 +24,7 @@ from tests.support.paths import ROOT
 
 BLOCKS = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 COMMANDS = {"", "sh", "bash", "text"}
-"""Commands and what they print: tests/cluster/docs/test_docs_run.py, tests/horae/cli/test_examples.py."""
+"""Checked by tests/cluster/docs/test_docs_run.py, tests/horae/cli/test_examples.py."""
 
 
 class Example(NamedTuple):
@@ -47,12 +47,12 @@ def accept_job(body: Any) -> None:
 
 def read_json(example: Example) -> None:
     if example.page == "docs/migrate-from-dkron.md":
-        json.loads(example.text)  # Dkron's
+        json.loads(example.text)  # A Dkron job, not a Horae job.
         return
     if example.text.startswith('"stats"'):
-        shown = json.loads(f"{{{example.text}}}".replace('"…"', '"2026-11-30T01:00:03.120Z"'))["stats"]
-        msgspec.convert(shown, JobStatsResponse)
-        assert list(shown) == [field.name for field in msgspec.structs.fields(JobStatsResponse)]
+        fetched = json.loads(f"{{{example.text}}}".replace('"…"', '"2026-11-30T01:00:03.120Z"'))["stats"]
+        msgspec.convert(fetched, JobStatsResponse)
+        assert list(fetched) == [field.name for field in msgspec.structs.fields(JobStatsResponse)]
         return
     body = json.loads(example.text)
     if "target" not in body:
@@ -100,7 +100,7 @@ EXAMPLES = list(examples())
 
 @pytest.mark.parametrize("example", EXAMPLES, ids=lambda one: f"{one.page}-{one.kind}")
 def test_example_is_valid(example: Example) -> None:
-    assert example.kind in READERS, f"nobody reads {example.kind}: add a reader, or write it as text"
+    assert example.kind in READERS, f"no reader for {example.kind}: add one, or mark the block as text"
     READERS[example.kind](example)
 
 

@@ -23,7 +23,7 @@ class Page(html.parser.HTMLParser):
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         values = dict(attrs)
         self.tags.add(tag)
-        assert not any(name.startswith("on") or name == "style" for name in values), "no script, no style of its own"
+        assert not any(name.startswith("on") or name == "style" for name in values), "inline script or style"
         if tag == "link":
             self.sources.append(values["href"] or "")
         if tag == "a":
@@ -33,14 +33,14 @@ class Page(html.parser.HTMLParser):
 
 
 async def test_page_loads_only_its_stylesheet(api: TestClient) -> None:
-    answer = await api.get("/docs")
-    text = await answer.text()
+    response = await api.get("/docs")
+    text = await response.text()
     page = Page()
     page.feed(text)
-    assert answer.content_type == "text/html"
+    assert response.content_type == "text/html"
     assert page.sources == ["/docs/style.css"]
     assert page.tags.isdisjoint({"script", "style", "img", "iframe"})
-    assert "default-src 'none'" in answer.headers["Content-Security-Policy"]
+    assert "default-src 'none'" in response.headers["Content-Security-Policy"]
     assert "width=device-width" in text
     style = await api.get("/docs/style.css")
     assert style.content_type == "text/css"

@@ -12,6 +12,7 @@ from statemachine.access import audit
 from statemachine.protocol import commands
 from tests.support.httpapi.backend import NOW_MS, Backend
 from tests.support.httpapi.fixtures import serve
+from tests.support.httpapi.problems import assert_field_error
 
 
 async def test_change_is_recorded_with_its_caller(api: TestClient) -> None:
@@ -42,18 +43,16 @@ async def test_team_token_sees_only_its_teams_entries(backend: Backend) -> None:
     async with serve(backend, access=Access(asks_tokens=True)) as api:
         seen = {}
         for team in ("blue", None):
-            answer = await api.get("/v1/audit", headers=await backend.auth("admin", team))
-            seen[team] = [one["number"] for one in (await answer.json())["items"]]
+            response = await api.get("/v1/audit", headers=await backend.auth("admin", team))
+            seen[team] = [one["number"] for one in (await response.json())["items"]]
         assert seen == {"blue": [2], None: [3, 2, 1]}
         assert (await api.get("/v1/audit", headers=await backend.auth("editor"))).status == 403
 
 
 async def test_unknown_verb_is_rejected_with_a_suggestion(api: TestClient) -> None:
-    answer = await api.get("/v1/audit?verb=delete_jobs")
-    assert answer.status == 400
-    [error] = (await answer.json())["errors"]
-    assert error["path"] == "verb"
-    assert error["message"].endswith('did you mean "delete_job"?')
+    response = await api.get("/v1/audit?verb=delete_jobs")
+    assert response.status == 400
+    assert_field_error(await response.json(), "verb", '"delete_job"')
 
 
 async def test_every_audited_command_is_a_valid_verb_filter(api: TestClient) -> None:

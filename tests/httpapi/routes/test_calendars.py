@@ -8,22 +8,23 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from httpapi.client.client import Client, Refused
-from tests.httpapi.routes.jobs.test_jobs import NOOP, create
+from tests.support.httpapi.backend import JOB
+from tests.support.httpapi.fixtures import create_job
 
 DAYS = {"days": ["2026-12-31/2027-01-01", "2026-12-25"], "tz": "Europe/Berlin"}
 
 
 async def put(api: TestClient, name: str = "x", **changes: Any) -> dict[str, Any]:
-    answer = await api.put(f"/v1/calendars/{name}", json=DAYS | changes)
-    assert answer.status == 200, await answer.text()
-    body: dict[str, Any] = await answer.json()
+    response = await api.put(f"/v1/calendars/{name}", json=DAYS | changes)
+    assert response.status == 200, await response.text()
+    body: dict[str, Any] = await response.json()
     return body
 
 
 async def test_calendar_is_stored_and_returned(api: TestClient) -> None:
-    answer = await api.put("/v1/calendars/x", json=DAYS, headers={"If-Match": '"0"'})
-    body = await answer.json()
-    assert (answer.status, answer.headers["ETag"]) == (200, '"1"')
+    response = await api.put("/v1/calendars/x", json=DAYS, headers={"If-Match": '"0"'})
+    body = await response.json()
+    assert (response.status, response.headers["ETag"]) == (200, '"1"')
     assert body == {
         "name": "x",
         "tz": "Europe/Berlin",
@@ -31,8 +32,8 @@ async def test_calendar_is_stored_and_returned(api: TestClient) -> None:
         "version": 1,
         "updated_at": "2026-11-30T01:00:00.000Z",
     }
-    shown = await api.get("/v1/calendars/x")
-    assert (await shown.json(), shown.headers["ETag"]) == (body, '"1"')
+    fetched = await api.get("/v1/calendars/x")
+    assert (await fetched.json(), fetched.headers["ETag"]) == (body, '"1"')
     assert (await api.put("/v1/calendars/x", json=DAYS, headers={"If-Match": '"0"'})).status == 412
     assert (await put(api, days=[]))["version"] == 2
 
@@ -48,7 +49,7 @@ async def test_calendars_are_paginated(api: TestClient) -> None:
 
 async def test_calendar_cannot_be_deleted_while_a_job_uses_it(api: TestClient) -> None:
     await put(api)
-    job_id = (await create(api, exclude_calendars=["x"]))["job_id"]
+    job_id = (await create_job(api, exclude_calendars=["x"]))["job_id"]
     assert (await (await api.get(f"/v1/jobs/{job_id}")).json())["exclude_calendars"] == ["x"]
     assert (await api.delete("/v1/calendars/x")).status == 409
     assert (await api.patch(f"/v1/jobs/{job_id}", json={"exclude_calendars": None})).status == 200
@@ -69,19 +70,19 @@ async def test_calendar_cannot_be_deleted_while_a_job_uses_it(api: TestClient) -
     ],
 )
 async def test_invalid_calendar_is_rejected(api: TestClient, body: dict[str, Any], path: str) -> None:
-    answer = await api.put("/v1/calendars/x", json=body)
-    assert (answer.status, [error["path"] for error in (await answer.json())["errors"]]) == (422, [path])
+    response = await api.put("/v1/calendars/x", json=body)
+    assert (response.status, [error["path"] for error in (await response.json())["errors"]]) == (422, [path])
 
 
 async def test_job_with_an_unknown_calendar_is_rejected(api: TestClient) -> None:
-    answer = await api.post("/v1/jobs", json=NOOP | {"exclude_calendars": ["x"]})
-    assert (answer.status, (await answer.json())["errors"][0]["path"]) == (422, "exclude_calendars")
+    response = await api.post("/v1/jobs", json=JOB | {"exclude_calendars": ["x"]})
+    assert (response.status, (await response.json())["errors"][0]["path"]) == (422, "exclude_calendars")
 
 
 async def test_client_manages_calendars(api: TestClient) -> None:
     async with Client(str(api.make_url("/"))) as client:
-        made = await client.put_calendar("x", ["2026-12-25"], tz="UTC", version=0)
-        assert await client.calendar("x") == made
+        created = await client.put_calendar("x", ["2026-12-25"], tz="UTC", version=0)
+        assert await client.calendar("x") == created
         assert [one["name"] async for one in client.all_calendars()] == ["x"]
         with pytest.raises(Refused):
             await client.delete_calendar("x", version=9)

@@ -11,15 +11,13 @@ from aiohttp.test_utils import TestClient
 
 from httpapi.routes import events
 from httpapi.web import event_stream
-from httpapi.wire.sse import Event, read_events
 from node.interface import ENTRY_END, EventGap, EventPlace, RunChange, RunEvent, RunKind, RunState
 from tests.support.httpapi.backend import Backend
-
-WAIT_S = 10.0
+from tests.support.httpapi.event_reader import EventReader
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(event_stream, "HEARTBEAT_S", 0.02)
     monkeypatch.setattr(event_stream, "FIRST_EVENT_S", 0.02)
 
@@ -58,20 +56,8 @@ def change(index: int, number: int = 1, **fields: Any) -> RunEvent:
     return RunEvent(place=EventPlace(index, number), change=RunChange(**usual | fields))
 
 
-class Reader:
-    def __init__(self, answer: Any) -> None:
-        assert (answer.status, answer.content_type) == (200, "text/event-stream")
-        self._events = read_events(answer.content.iter_any())
-
-    async def next(self) -> Event:
-        async with asyncio.timeout(WAIT_S):
-            while (event := await anext(self._events)) is None:
-                pass
-        return event
-
-
-async def follow(api: TestClient, query: str = "", **headers: str) -> Reader:
-    return Reader(await api.get(f"/v1/events{query}", headers=headers))
+async def follow(api: TestClient, query: str = "", **headers: str) -> EventReader:
+    return EventReader(await api.get(f"/v1/events{query}", headers=headers))
 
 
 async def test_run_changes_are_streamed(feed: Feed, api: TestClient) -> None:
@@ -118,8 +104,8 @@ async def test_events_are_filtered_by_team_job_and_state(
     ):
         feed.events.put_nowait(event)
     reader = await follow(api, "?team=red&job_id=A&state=succeeded,dead")
-    told = [await reader.next() for _ in range(2)]
-    assert [(event.name, event.data["run_id"]) for event in told] == [("run", "r3"), ("run", "r5")]
+    received = [await reader.next() for _ in range(2)]
+    assert [(event.name, event.data["run_id"]) for event in received] == [("run", "r3"), ("run", "r5")]
     for index in range(6, 9):
         feed.events.put_nowait(change(index, team="blue"))
     place = await reader.next()
@@ -127,13 +113,13 @@ async def test_events_are_filtered_by_team_job_and_state(
 
 
 async def test_invalid_last_event_id_is_rejected(api: TestClient) -> None:
-    answer = await api.get("/v1/events", headers={"Last-Event-ID": "x"})
-    assert answer.status == 400
+    response = await api.get("/v1/events", headers={"Last-Event-ID": "x"})
+    assert response.status == 400
 
 
 async def test_manual_run_produces_an_event(api: TestClient) -> None:
-    made = await api.post("/v1/jobs", json={"name": "a", "schedule": "@every 1h", "target": {"type": "noop"}})
-    job_id = (await made.json())["job_id"]
+    created = await api.post("/v1/jobs", json={"name": "a", "schedule": "@every 1h", "target": {"type": "noop"}})
+    job_id = (await created.json())["job_id"]
     reader = await follow(api)
     assert (await reader.next()).name == "start"
     run = await (await api.post(f"/v1/jobs/{job_id}:run")).json()

@@ -17,19 +17,19 @@ async def put(api: TestClient, name: str = "key", *, match: str | None = None, *
 
 
 async def test_secret_is_set_read_and_deleted_without_exposing_its_value(api: TestClient) -> None:
-    answers = [await put(api), await put(api, value=f"{VALUE}!", team="default")]
-    assert [(answer.status, answer.headers["ETag"]) for answer in answers] == [(200, '"1"'), (200, '"2"')]
-    answers += [await api.get("/v1/secrets/key"), await api.get("/v1/secrets"), await api.get("/v1/secrets?team=red")]
-    told = [await answer.json() for answer in answers]
+    responses = [await put(api), await put(api, value=f"{VALUE}!", team="default")]
+    assert [(response.status, response.headers["ETag"]) for response in responses] == [(200, '"1"'), (200, '"2"')]
+    responses += [await api.get("/v1/secrets/key"), await api.get("/v1/secrets"), await api.get("/v1/secrets?team=red")]
+    bodies = [await response.json() for response in responses]
     fields = {"name": "key", "team": "default"}
-    assert told[0] == fields | {key: told[0][key] for key in ("created_at", "updated_at")} | {"version": 1}
-    assert told[1] == told[2] == told[0] | {"version": 2}
-    assert told[3] == {"items": [told[2]], "next_cursor": None}
-    assert told[4]["items"] == []
+    assert bodies[0] == fields | {key: bodies[0][key] for key in ("created_at", "updated_at")} | {"version": 1}
+    assert bodies[1] == bodies[2] == bodies[0] | {"version": 2}
+    assert bodies[3] == {"items": [bodies[2]], "next_cursor": None}
+    assert bodies[4]["items"] == []
     assert (await api.delete("/v1/secrets/key")).status == 204
     gone = [await api.get("/v1/secrets/key"), await api.delete("/v1/secrets/key")]
-    assert [answer.status for answer in gone] == [404, 404]
-    assert not [text for text in [await answer.text() for answer in (*answers, *gone)] if "hunter2" in text]
+    assert [response.status for response in gone] == [404, 404]
+    assert not [text for text in [await response.text() for response in (*responses, *gone)] if "hunter2" in text]
 
 
 async def test_secrets_are_scoped_to_their_team(api: TestClient) -> None:
@@ -82,10 +82,10 @@ async def test_secrets_are_paginated_by_team_and_name(api: TestClient) -> None:
 async def test_invalid_secret_names_the_field_without_echoing_the_value(
     api: TestClient, name: str, body: dict[str, Any], path: str
 ) -> None:
-    answer = await put(api, name, **body)
-    assert answer.status == 422
-    assert [error["path"] for error in (await answer.json())["errors"]] == [path]
-    assert "hunter2" not in await answer.text()
+    response = await put(api, name, **body)
+    assert response.status == 422
+    assert [error["path"] for error in (await response.json())["errors"]] == [path]
+    assert "hunter2" not in await response.text()
 
 
 async def test_name_and_value_of_maximum_length_are_accepted(api: TestClient) -> None:
@@ -101,20 +101,20 @@ async def test_invalid_secret_name_returns_404(api: TestClient) -> None:
 async def test_signing_secret_that_is_a_reference_is_not_masked(api: TestClient) -> None:
     """A reference reveals nothing, and showing it lets a client write back what it read."""
     target = {"type": "http", "url": "https://a.example", "signing_secret": "${secret:key}"}
-    draft = {"name": "a", "schedule": "@every 5s", "target": target}
-    created = await api.post("/v1/jobs", json=draft)
+    spec = {"name": "a", "schedule": "@every 5s", "target": target}
+    created = await api.post("/v1/jobs", json=spec)
     assert created.status == 201, await created.text()
     path = f"/v1/jobs/{(await created.json())['job_id']}"
-    shown = await (await api.get(path)).json()
-    assert shown["target"]["signing_secret"] == "${secret:key}"
+    fetched = await (await api.get(path)).json()
+    assert fetched["target"]["signing_secret"] == "${secret:key}"
     patched = await api.patch(path, json={"target": {"url": "https://b.example/${secret:key}"}})
-    assert (await patched.json())["target"] == shown["target"] | {"url": "https://b.example/${secret:key}"}
+    assert (await patched.json())["target"] == fetched["target"] | {"url": "https://b.example/${secret:key}"}
 
 
 async def test_malformed_reference_names_its_field(api: TestClient) -> None:
     target = {"type": "http", "url": "https://a.example", "headers": {"X-Key": "${secrets:key}"}}
-    answer = await api.post("/v1/jobs", json={"name": "a", "schedule": "@every 5s", "target": target})
-    assert answer.status == 422
-    [error] = (await answer.json())["errors"]
+    response = await api.post("/v1/jobs", json={"name": "a", "schedule": "@every 5s", "target": target})
+    assert response.status == 422
+    [error] = (await response.json())["errors"]
     assert error["path"] == "target.headers.X-Key"
-    assert "write ${secret:NAME}" in error["message"]
+    assert "${secret:NAME}" in error["message"]

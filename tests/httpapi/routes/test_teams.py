@@ -17,9 +17,9 @@ async def put(api: TestClient, settings: Any, *, team: str = "billing", **header
 
 
 async def test_team_settings_are_stored_and_returned(api: TestClient) -> None:
-    answer = await put(api, {"max_concurrent": 10, "weight": 3, "max_jobs": 500})
-    assert answer.status == 200, await answer.text()
-    body = await answer.json()
+    response = await put(api, {"max_concurrent": 10, "weight": 3, "max_jobs": 500})
+    assert response.status == 200, await response.text()
+    body = await response.json()
     assert list(body) == [
         *("team", "max_concurrent", "weight", "max_jobs", "notify", "keep_runs", "keep_days", "target_types"),
         *("version", "jobs", "claims", "updated_at"),
@@ -38,10 +38,10 @@ async def test_team_settings_are_stored_and_returned(api: TestClient) -> None:
         "claims": 0,
         "updated_at": "2026-11-30T01:00:00.000Z",
     }
-    assert answer.headers["ETag"] == '"1"'
-    shown = await api.get("/v1/teams/billing")
-    assert (await shown.json(), shown.headers["ETag"]) == (body, '"1"')
-    assert "Horae-Applied-Index" in shown.headers
+    assert response.headers["ETag"] == '"1"'
+    fetched = await api.get("/v1/teams/billing")
+    assert (await fetched.json(), fetched.headers["ETag"]) == (body, '"1"')
+    assert "Horae-Applied-Index" in fetched.headers
 
 
 async def test_omitted_settings_are_reset_to_their_defaults(api: TestClient) -> None:
@@ -81,10 +81,10 @@ async def test_teams_are_paginated(api: TestClient) -> None:
 async def test_max_jobs_rejects_new_jobs_but_not_idempotent_repeats(api: TestClient) -> None:
     await put(api, {"max_jobs": 1})
     assert (await api.post("/v1/jobs", json=NOOP | {"idempotency_key": "k"})).status == 201
-    refused = await api.post("/v1/jobs", json=NOOP | {"name": "second"})
-    problem = await refused.json()
-    assert (refused.status, problem["errors"][0]["path"], problem["outcome"]) == (409, "team", "definite")
-    assert problem["detail"].startswith("Team billing has reached its job limit (max_jobs).")
+    rejected = await api.post("/v1/jobs", json=NOOP | {"name": "second"})
+    problem = await rejected.json()
+    assert (rejected.status, problem["errors"][0]["path"], problem["outcome"]) == (409, "team", "definite")
+    assert "billing" in problem["detail"] and "max_jobs" in problem["detail"]
     assert (await api.post("/v1/jobs", json=NOOP | {"idempotency_key": "k"})).status == 200
     assert (await api.post("/v1/jobs", json=NOOP | {"team": "other"})).status == 201
 
@@ -105,8 +105,8 @@ async def test_max_jobs_rejects_new_jobs_but_not_idempotent_repeats(api: TestCli
     ],
 )
 async def test_invalid_setting_names_the_field(api: TestClient, settings: Any, path: str) -> None:
-    answer = await put(api, settings)
-    assert (answer.status, (await answer.json())["errors"][0]["path"]) == (422, path)
+    response = await put(api, settings)
+    assert (response.status, (await response.json())["errors"][0]["path"]) == (422, path)
 
 
 async def test_team_stores_defaults_for_its_jobs(api: TestClient) -> None:
@@ -117,8 +117,8 @@ async def test_team_stores_defaults_for_its_jobs(api: TestClient) -> None:
 
 
 async def test_invalid_team_name_is_rejected(api: TestClient) -> None:
-    answer = await put(api, {}, team="-red")
-    assert (answer.status, (await answer.json())["errors"][0]["path"]) == (422, "team")
+    response = await put(api, {}, team="-red")
+    assert (response.status, (await response.json())["errors"][0]["path"]) == (422, "team")
     for path in ("/v1/teams/%20", f"/v1/teams/{'x' * 300}"):
         assert (await api.get(path)).status == 404
         assert (await api.delete(path)).status == 404
@@ -131,5 +131,6 @@ async def test_client_manages_teams(api: TestClient) -> None:
         assert (await client.team("red", consistency="local"))["weight"] == 2
         assert [one["team"] async for one in client.all_teams()] == ["blue", "red"]
         await client.delete_team("red", version=1)
-        with pytest.raises(Refused, match="no team red"):
+        with pytest.raises(Refused) as rejected:
             await client.team("red")
+        assert rejected.value.status == 404

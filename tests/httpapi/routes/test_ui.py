@@ -17,8 +17,8 @@ from tests.support.paths import ROOT
 
 FOLDER = ROOT / "httpapi" / "ui"
 MARKUP_SINKS = re.compile(r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|\beval\(|new Function")
-ELSEWHERE = re.compile(r"""(?:https?:)?//[a-z0-9]""")
-NOT_ASKED_FOR = ("http://www.w3.org/2000/svg",)
+FOREIGN_URL = re.compile(r"""(?:https?:)?//[a-z0-9]""")
+XML_NAMESPACES = ("http://www.w3.org/2000/svg",)
 
 
 class Page(html.parser.HTMLParser):
@@ -30,7 +30,7 @@ class Page(html.parser.HTMLParser):
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         values = dict(attrs)
-        assert not any(name.startswith("on") or name == "style" for name in values), "no script, no style of its own"
+        assert not any(name.startswith("on") or name == "style" for name in values), "inline script or style"
         assert tag != "style"
         if tag == "script":
             assert values["src"] and values["type"] == "module"
@@ -40,15 +40,15 @@ class Page(html.parser.HTMLParser):
 
 @pytest.mark.parametrize("path", PAGE_PATHS)
 async def test_every_dashboard_path_serves_the_page(api: TestClient, path: str) -> None:
-    answer = await api.get(path.format(job_id="01JD", run_id="0193f2-01JD"))
-    assert (answer.status, answer.content_type) == (200, "text/html")
-    policy = answer.headers["Content-Security-Policy"]
+    response = await api.get(path.format(job_id="01JD", run_id="0193f2-01JD"))
+    assert (response.status, response.content_type) == (200, "text/html")
+    policy = response.headers["Content-Security-Policy"]
     assert "default-src 'none'" in policy
     assert "script-src 'self'" in policy
     assert "require-trusted-types-for 'script'" in policy
     assert "unsafe" not in policy
     page = Page()
-    page.feed(await answer.text())
+    page.feed(await response.text())
     for source in page.sources:
         assert (await api.get(source)).status == 200, source
 
@@ -68,8 +68,8 @@ async def test_every_script_import_exists_and_every_script_is_imported(api: Test
             assert (FOLDER / name).exists(), f"{script.name} imports {name}"
             imported.add(name)
     assert imported == {script.name for script in FOLDER.glob("*.js")}
-    answer = await api.get("/ui/assets/main.js")
-    assert answer.content_type == "text/javascript"
+    response = await api.get("/ui/assets/main.js")
+    assert response.content_type == "text/javascript"
 
 
 async def test_cached_asset_returns_304(api: TestClient) -> None:
@@ -83,17 +83,17 @@ async def test_cached_asset_returns_304(api: TestClient) -> None:
     "path", ["/ui/nothing", "/ui/assets/nothing.js", "/ui/assets/index.html", "/ui/assets/..%2fapp.py"]
 )
 async def test_unknown_page_or_asset_returns_404(api: TestClient, path: str) -> None:
-    answer = await api.get(path)
-    assert (answer.status, answer.content_type) == (404, "application/problem+json")
+    response = await api.get(path)
+    assert (response.status, response.content_type) == (404, "application/problem+json")
 
 
 def test_scripts_use_no_html_injection_and_no_other_origin() -> None:
     for file in FOLDER.iterdir():
         text = file.read_text()
-        for harmless in NOT_ASKED_FOR:
+        for harmless in XML_NAMESPACES:
             text = text.replace(harmless, "")
         assert not MARKUP_SINKS.search(text), file.name
-        assert not ELSEWHERE.search(text), file.name
+        assert not FOREIGN_URL.search(text), file.name
 
 
 def test_assets_are_package_data() -> None:
@@ -105,5 +105,5 @@ def test_assets_are_package_data() -> None:
 
 async def test_root_redirects_to_the_dashboard_without_a_token(backend: Backend) -> None:
     async with serve(backend, access=Access(asks_tokens=True)) as api:
-        answer = await api.get("/")
-        assert (answer.status, answer.url.path) == (200, "/ui")
+        response = await api.get("/")
+        assert (response.status, response.url.path) == (200, "/ui")

@@ -15,28 +15,28 @@ from httpapi.server.server import UNSUPPORTED_ENCODING, serving
 from tests.support.httpapi.backend import Backend
 
 LINE_LENGTH_MAX = 300
-ANSWER_S = 5.0
+TIMEOUT_S = 5.0
 HOST = b"Host: 127.0.0.1\r\n"
-NOT_HTTP = {
+MALFORMED = {
     "no request line": b"nonsense\r\n\r\n",
-    "bytes of TLS": b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(range(256)) + b"\r\n\r\n",
+    "a TLS handshake": b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(range(256)) + b"\r\n\r\n",
     "a bad version": b"GET / HTTP/x.y\r\n" + HOST + b"\r\n",
     "a bad method": b"GE(T / HTTP/1.1\r\n" + HOST + b"\r\n",
     "a bad header": b"GET / HTTP/1.1\r\n" + HOST + b"no colon here\r\n\r\n",
-    "a header with a line feed and a terminal's escape": b"GET / HTTP/1.1\r\n" + HOST + b"a\x1b[2Jb: 1\r\n\r\n",
+    "a header with an escape sequence": b"GET / HTTP/1.1\r\n" + HOST + b"a\x1b[2Jb: 1\r\n\r\n",
     "a long request line": b"GET /" + b"x" * 10_000 + b" HTTP/1.1\r\n" + HOST + b"\r\n",
     "a long header": b"GET / HTTP/1.1\r\n" + HOST + b"X-Long: " + b"x" * 10_000 + b"\r\n\r\n",
     "too many headers": b"GET / HTTP/1.1\r\n" + HOST + b"".join(b"X-%d: 1\r\n" % i for i in range(500)) + b"\r\n",
     "two lengths": b"POST /v1/jobs HTTP/1.1\r\n" + HOST + b"Content-Length: 1\r\nContent-Length: 2\r\n\r\n",
-    "a length that is no number": b"POST /v1/jobs HTTP/1.1\r\n" + HOST + b"Content-Length: -5\r\n\r\n",
+    "a negative length": b"POST /v1/jobs HTTP/1.1\r\n" + HOST + b"Content-Length: -5\r\n\r\n",
     "a bad chunk": b"POST /v1/jobs HTTP/1.1\r\n"
     + HOST
     + b"Content-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n\r\n",
     "an unknown expectation": b"GET /v1/jobs HTTP/1.1\r\n" + HOST + b"Expect: the-unexpected\r\n\r\n",
     "an expectation that is not UTF-8": b"GET /v1/jobs HTTP/1.1\r\n" + HOST + b"Expect: \xff\r\n\r\n",
 }
-ANSWERED_INSIDE = {"an unknown expectation", "an expectation that is not UTF-8"}
-"""HTTP that can be read, and is refused: not worth a line."""
+NOT_LOGGED = {"an unknown expectation", "an expectation that is not UTF-8"}
+"""Requests that are rejected but are valid HTTP, so they are not logged."""
 
 
 @pytest.fixture
@@ -52,9 +52,9 @@ async def exchange(port: int, sent: bytes) -> tuple[int, dict[str, str], bytes]:
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
         writer.write(sent)
-        async with asyncio.timeout(ANSWER_S):
-            answer = await reader.read()
-        head, _, body = answer.partition(b"\r\n\r\n")
+        async with asyncio.timeout(TIMEOUT_S):
+            response = await reader.read()
+        head, _, body = response.partition(b"\r\n\r\n")
     finally:
         writer.close()
     first, *lines = head.decode().split("\r\n")
@@ -62,12 +62,12 @@ async def exchange(port: int, sent: bytes) -> tuple[int, dict[str, str], bytes]:
     return int(first.split()[1]), headers, body
 
 
-@pytest.mark.parametrize("what", NOT_HTTP)
+@pytest.mark.parametrize("case", MALFORMED)
 async def test_malformed_request_gets_a_problem_document(
-    port: int, what: str, caplog: pytest.LogCaptureFixture
+    port: int, case: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     with caplog.at_level(logging.INFO):
-        status, headers, body = await exchange(port, NOT_HTTP[what])
+        status, headers, body = await exchange(port, MALFORMED[case])
     assert status in (400, 417)
     assert headers["content-type"] == "application/problem+json"
     assert (headers["server"], headers["x-content-type-options"]) == ("horae", "nosniff")
@@ -75,7 +75,7 @@ async def test_malformed_request_gets_a_problem_document(
     assert list(problem)[:4] == ["type", "title", "status", "detail"]
     assert problem["status"] == status
     assert len(problem["detail"]) < LINE_LENGTH_MAX
-    assert len(caplog.records) == (what not in ANSWERED_INSIDE)
+    assert len(caplog.records) == (case not in NOT_LOGGED)
     for record in caplog.records:
         line = logging.Formatter("%(message)s").format(record)
         assert record.levelno == logging.INFO
@@ -87,17 +87,17 @@ async def test_malformed_request_gets_a_problem_document(
 @pytest.mark.parametrize("path", ["/v1/jobs", "/v1/nowhere"])
 async def test_undecodable_body_logs_one_line(port: int, path: str, caplog: pytest.LogCaptureFixture) -> None:
     """aiohttp reads the rest of the body after the response, even for unauthenticated requests."""
-    packed = b"Content-Type: application/json\r\nContent-Encoding: gzip\r\nContent-Length: 2\r\n\r\n{}"
+    compressed = b"Content-Type: application/json\r\nContent-Encoding: gzip\r\nContent-Length: 2\r\n\r\n{}"
     with caplog.at_level(logging.INFO):
-        status, _, body = await exchange(port, f"POST {path} HTTP/1.1\r\n".encode() + HOST + packed)
+        status, _, body = await exchange(port, f"POST {path} HTTP/1.1\r\n".encode() + HOST + compressed)
     assert status in (400, 404)
     assert b"\\n" not in body
     assert [(record.levelno, record.exc_info) for record in caplog.records] == [(logging.INFO, None)]
 
 
 async def test_unknown_content_encoding_lists_the_supported_ones(port: int) -> None:
-    packed = b"Content-Type: application/json\r\nContent-Encoding: br\r\nContent-Length: 2\r\n\r\n{}"
-    status, _, body = await exchange(port, b"POST /v1/jobs HTTP/1.1\r\n" + HOST + packed)
+    compressed = b"Content-Type: application/json\r\nContent-Encoding: br\r\nContent-Length: 2\r\n\r\n{}"
+    status, _, body = await exchange(port, b"POST /v1/jobs HTTP/1.1\r\n" + HOST + compressed)
     assert (status, json.loads(body)["detail"]) == (400, UNSUPPORTED_ENCODING)
 
 

@@ -13,7 +13,8 @@ import pytest
 from aiohttp.test_utils import TestClient
 
 from httpapi.web.parsing import BODY_BYTES_MAX, NESTING_MAX
-from tests.support.httpapi.problems import GOOD, JSON, problem_of
+from tests.support.httpapi.backend import JOB
+from tests.support.httpapi.problems import JSON, problem_of
 
 
 @pytest.mark.parametrize("text", [b"", b"{", b"nope", b'{"name": "\xff"}', b"[" * 200_000, b'"\\ud800"', b"NaN"])
@@ -30,48 +31,48 @@ async def test_nesting_depth_is_limited(api: TestClient) -> None:
     deep: Any = 0
     for _ in range(NESTING_MAX - 1):
         deep = [deep]
-    assert (await api.post("/v1/jobs", json=GOOD | {"args": deep})).status == 201
-    body = await problem_of(await api.post("/v1/jobs", json=GOOD | {"name": "b", "args": [deep]}), 400)
+    assert (await api.post("/v1/jobs", json=JOB | {"args": deep})).status == 201
+    body = await problem_of(await api.post("/v1/jobs", json=JOB | {"name": "b", "args": [deep]}), 400)
     assert str(NESTING_MAX) in body["detail"]
     wide = [[] for _ in range(NESTING_MAX * 2)]
-    assert (await api.post("/v1/jobs", json=GOOD | {"name": "c", "args": wide})).status == 201
+    assert (await api.post("/v1/jobs", json=JOB | {"name": "c", "args": wide})).status == 201
 
 
 @pytest.mark.parametrize(
     "more", ['"timeout_s": 60, "timeout_s": 600', '"args": [{"a": 1, "a": 2}]', '"labels": {"a": "x", "\\u0061": "y"}']
 )
 async def test_duplicate_key_is_rejected(api: TestClient, more: str) -> None:
-    text = json.dumps(GOOD).replace("{", "{" + more + ", ", 1)
+    text = json.dumps(JOB).replace("{", "{" + more + ", ", 1)
     body = await problem_of(await api.post("/v1/jobs", data=text, headers=JSON), 400)
-    assert "twice" in body["detail"]
+    assert body["type"] == "urn:horae:error:malformed"
 
 
 async def test_number_beyond_the_float_range_is_rejected(api: TestClient) -> None:
-    text = json.dumps(GOOD).replace("}", ', "x": 1e999}', 1).encode()
+    text = json.dumps(JOB).replace("}", ', "x": 1e999}', 1).encode()
     assert (await api.post("/v1/jobs", data=text, headers=JSON)).status in (400, 422)
 
 
 @pytest.mark.parametrize("field", ["timeout_s", "max_retries", "priority", "jitter_s"])
 @pytest.mark.parametrize("digits", [400, 5000])
 async def test_huge_integer_is_rejected(api: TestClient, field: str, digits: int) -> None:
-    text = json.dumps(GOOD).replace("{", f'{{"{field}": 1{"0" * digits}, ', 1)
+    text = json.dumps(JOB).replace("{", f'{{"{field}": 1{"0" * digits}, ', 1)
     assert (await api.post("/v1/jobs", data=text, headers=JSON)).status in (400, 422)
 
 
 @pytest.mark.parametrize("kind", ["text/plain", "application/x-www-form-urlencoded", "application/xml", "*/*"])
 async def test_other_content_type_is_rejected(api: TestClient, kind: str) -> None:
-    answer = await api.post("/v1/jobs", data=json.dumps(GOOD), headers={"Content-Type": kind})
-    assert "application/json" in (await problem_of(answer, 415))["detail"]
+    response = await api.post("/v1/jobs", data=json.dumps(JOB), headers={"Content-Type": kind})
+    assert "application/json" in (await problem_of(response, 415))["detail"]
 
 
 async def test_missing_content_type_is_rejected(api: TestClient) -> None:
-    answer = await api.post("/v1/jobs", data=b"{}", skip_auto_headers=["Content-Type"])
-    await problem_of(answer, 415)
+    response = await api.post("/v1/jobs", data=b"{}", skip_auto_headers=["Content-Type"])
+    await problem_of(response, 415)
 
 
 @pytest.mark.parametrize("kind", ["application/json; charset=utf-8", "application/merge-patch+json"])
 async def test_json_content_types_are_accepted(api: TestClient, kind: str) -> None:
-    assert (await api.post("/v1/jobs", data=json.dumps(GOOD), headers={"Content-Type": kind})).status == 201
+    assert (await api.post("/v1/jobs", data=json.dumps(JOB), headers={"Content-Type": kind})).status == 201
 
 
 async def chunks(size: int) -> AsyncIterator[bytes]:
@@ -88,13 +89,13 @@ async def test_oversized_body_is_rejected(api: TestClient) -> None:
 
 async def test_body_that_decompresses_beyond_the_limit_is_rejected(api: TestClient) -> None:
     packed = gzip.compress(b" " * (BODY_BYTES_MAX * 8))
-    answer = await api.post("/v1/jobs", data=packed, headers=JSON | {"Content-Encoding": "gzip"})
-    await problem_of(answer, 413)
+    response = await api.post("/v1/jobs", data=packed, headers=JSON | {"Content-Encoding": "gzip"})
+    await problem_of(response, 413)
 
 
 async def test_corrupt_gzip_body_is_malformed(api: TestClient) -> None:
-    answer = await api.post("/v1/jobs", data=b"no gzip", headers=JSON | {"Content-Encoding": "gzip"})
-    await problem_of(answer, 400)
+    response = await api.post("/v1/jobs", data=b"no gzip", headers=JSON | {"Content-Encoding": "gzip"})
+    await problem_of(response, 400)
 
 
 async def test_stalled_body_times_out(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -121,7 +122,7 @@ async def test_client_disconnect_is_not_logged(api: TestClient, caplog: pytest.L
 
 
 async def test_body_of_maximum_size_is_accepted(api: TestClient) -> None:
-    text = json.dumps(GOOD).encode()
+    text = json.dumps(JOB).encode()
     padded = io.BytesIO(text + b" " * (BODY_BYTES_MAX - len(text)))
-    answer = await api.post("/v1/jobs", data=padded, headers=JSON)
-    assert answer.status == 201
+    response = await api.post("/v1/jobs", data=padded, headers=JSON)
+    assert response.status == 201

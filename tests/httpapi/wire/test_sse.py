@@ -62,8 +62,8 @@ def test_utf8_split_at_any_offset_stays_text(places: list[int]) -> None:
 
 
 def test_binary_output_is_base64_and_gaps_are_counted() -> None:
-    told = events_of([LogPiece(offset=10, data=b"a\xff"), LogPiece(offset=20, data=b"b\xc3")], offset=10)
-    assert [event.data for event in told] == [
+    events = events_of([LogPiece(offset=10, data=b"a\xff"), LogPiece(offset=20, data=b"b\xc3")], offset=10)
+    assert [event.data for event in events] == [
         {"attempt": 1, "offset": 10, "base64": "Yf8="},
         {"attempt": 1, "offset": 20, "text": "b", "cut_bytes": 8},
         {"attempt": 1, "offset": 21, "base64": "ww=="},

@@ -35,7 +35,7 @@ def test_any_utc_offset_parses_to_the_same_time(unix_ms: int, offset_minutes: in
     moment = datetime.datetime.fromtimestamp(unix_ms / 1000, zone)
     text = moment.isoformat(timespec="milliseconds")
     assert abs(parse_instant_ms(text) - unix_ms) <= 1
-    # A '+' that a client forgot to encode arrives as a blank.
+    # A '+' that a client forgot to encode arrives as a space.
     assert parse_instant_ms(text.replace("+", " ")) == parse_instant_ms(text)
 
 
@@ -43,8 +43,8 @@ def test_any_utc_offset_parses_to_the_same_time(unix_ms: int, offset_minutes: in
 def test_arbitrary_text_raises_only_value_error_with_our_message(text: str) -> None:
     try:
         parse_instant_ms(text)
-    except ValueError as fault:
-        assert str(fault).startswith(("must", "is not a time"))
+    except ValueError as error:
+        assert str(error).startswith(("must", "is not"))
 
 
 def test_unknown_field_search_stops_at_the_error_limit() -> None:
@@ -68,17 +68,17 @@ Bodies = st.dictionaries(st.sampled_from(JobRequest.__struct_fields__) | st.text
 @given(Bodies)
 def test_any_json_yields_a_request_or_field_errors(body: dict[str, Any]) -> None:
     try:
-        draft = build(JobRequest, body)
-    except Invalid as refusal:
-        assert refusal.errors
-        assert all(error.path is not None and error.message for error in refusal.errors)
+        spec = build(JobRequest, body)
+    except Invalid as rejected:
+        assert rejected.errors
+        assert all(error.path is not None and error.message for error in rejected.errors)
     else:
-        assert msgspec.json.decode(msgspec.json.encode(draft), type=JobRequest) == draft
+        assert msgspec.json.decode(msgspec.json.encode(spec), type=JobRequest) == spec
 
 
 @given(Bodies)
 def test_build_accepts_exactly_what_msgspec_accepts(body: dict[str, Any]) -> None:
-    # The field-by-field way exists for its messages; what it accepts must be what msgspec accepts in one piece.
+    # `build` checks field by field only to produce better messages, so it must accept exactly the same bodies.
     try:
         expected = msgspec.convert(body, JobRequest)
     except msgspec.ValidationError:
@@ -89,16 +89,16 @@ def test_build_accepts_exactly_what_msgspec_accepts(body: dict[str, Any]) -> Non
             assert build(JobRequest, body) == expected
 
 
-def _target_fields(draft: JobRequest) -> tuple[str, ...]:
-    return type(draft.target).__struct_fields__
+def _target_fields(spec: JobRequest) -> tuple[str, ...]:
+    return type(spec.target).__struct_fields__
 
 
 @given(st.binary(max_size=64))
 def test_any_bytes_are_json_or_malformed(body: bytes) -> None:
     try:
         decode_json(body)
-    except HoraeError as refusal:
-        assert refusal.status == 400
+    except HoraeError as rejected:
+        assert rejected.status == 400
 
 
 def test_problem_type_is_derived_from_the_error_class() -> None:

@@ -10,14 +10,30 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
+from horae import Client
 from tests.support.httpapi.backend import JOB, Backend, open_backend
-from tests.support.httpapi.openapi_check import held_to_its_description
+from tests.support.httpapi.openapi_check import with_openapi_check
+
+EXAMPLE_JOB: dict[str, Any] = {
+    "name": "nightly-report",
+    "team": "billing",
+    "schedule": "0 2 * * *",
+    "tz": "Europe/Berlin",
+    "target": {"type": "http", "url": "https://billing.example/report", "headers": {"X-Env": "prod"}},
+    "args": {"kind": "daily"},
+    "timeout_s": 600,
+    "max_retries": 3,
+    "priority": 5,
+    "overlap_policy": "skip",
+    "misfire_policy": "run_once",
+    "idempotency_key": "c0ffee",
+}
 
 
 @asynccontextmanager
 async def serve(backend: Backend, **options: Any) -> AsyncIterator[TestClient]:
     """Serve the backend and yield a client. Every response is checked against the OpenAPI document."""
-    async with TestClient(TestServer(held_to_its_description(backend.app(**options)))) as client:
+    async with TestClient(TestServer(with_openapi_check(backend.app(**options)))) as client:
         backend.open_session(f"127.0.0.1:{client.port}")
         yield client
 
@@ -30,8 +46,15 @@ def backend() -> Iterator[Backend]:
 
 @pytest.fixture
 async def api(backend: Backend) -> AsyncIterator[TestClient]:
-    """A client of the `backend` fixture."""
+    """An HTTP client of the `backend` fixture."""
     async with serve(backend) as client:
+        yield client
+
+
+@pytest.fixture
+async def client(api: TestClient) -> AsyncIterator[Client]:
+    """Horae's Python client, connected to the `backend` fixture."""
+    async with Client(str(api.make_url("/"))) as client:
         yield client
 
 

@@ -13,9 +13,9 @@ from tests.support.httpapi.backend import Backend
 
 async def test_backup_is_streamed(backend: Backend, api: TestClient) -> None:
     await backend.create_job(name="backed-up")
-    answer = await api.get("/v1/cluster/snapshot")
-    assert (answer.status, answer.content_type) == (200, "application/octet-stream")
-    assert await answer.read()
+    response = await api.get("/v1/cluster/snapshot")
+    assert (response.status, response.content_type) == (200, "application/octet-stream")
+    assert await response.read()
 
     async def two_parts(_: object) -> AsyncIterator[bytes]:
         yield b"one"
@@ -29,5 +29,5 @@ async def test_backup_is_streamed(backend: Backend, api: TestClient) -> None:
 
 async def test_backup_without_a_quorum_returns_503(backend: Backend, api: TestClient) -> None:
     backend.fail_with(Unavailable())
-    answer = await api.get("/v1/cluster/snapshot")
-    assert (answer.status, answer.content_type) == (503, "application/problem+json")
+    response = await api.get("/v1/cluster/snapshot")
+    assert (response.status, response.content_type) == (503, "application/problem+json")

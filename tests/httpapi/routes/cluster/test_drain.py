@@ -12,22 +12,22 @@ from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.fixtures import Pair
 
 
-@pytest.mark.parametrize("asked", ["n1", "n2"])
-async def test_drain_is_forwarded_to_the_named_node(pair: Pair, asked: str) -> None:
-    async with Client(str(pair.clients[asked].make_url("/")).rstrip("/")) as client:
-        node = await client.drain(node="n2")
-        assert (node["node"], node["draining"], node["buckets"]) == ("n2", True, 0)
+@pytest.mark.parametrize("node", ["n1", "n2"])
+async def test_drain_is_forwarded_to_the_named_node(pair: Pair, node: str) -> None:
+    async with Client(str(pair.clients[node].make_url("/")).rstrip("/")) as client:
+        drained = await client.drain(node="n2")
+        assert (drained["node"], drained["draining"], drained["buckets"]) == ("n2", True, 0)
         assert not (await client.drain(node="n2", undo=True))["draining"]
 
 
 async def test_drain_defaults_to_the_receiving_node(pair: Pair) -> None:
-    answer = await pair.clients["n2"].post("/v1/cluster:drain")
-    assert (await answer.json())["node"] == "n2"
+    response = await pair.clients["n2"].post("/v1/cluster:drain")
+    assert (await response.json())["node"] == "n2"
 
 
 async def test_draining_an_unknown_node_returns_404(api: TestClient) -> None:
-    answer = await api.post("/v1/cluster:drain", json={"node": "n9"})
-    assert answer.status == 404
+    response = await api.post("/v1/cluster:drain", json={"node": "n9"})
+    assert response.status == 404
 
 
 @pytest.mark.parametrize(
@@ -48,5 +48,5 @@ async def test_forwarded_write_without_a_response_is_indefinite(
     async with await asyncio.start_server(hang_up, "127.0.0.1", 0) as server:
         backend.add_peer("n2").open_session(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
         backend.log.leader = "n2"
-        answer = await api.request(method, path, json=body)
-    assert (answer.status, (await answer.json())["outcome"]) == (502, "indefinite")
+        response = await api.request(method, path, json=body)
+    assert (response.status, (await response.json())["outcome"]) == (502, "indefinite")

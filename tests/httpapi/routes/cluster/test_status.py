@@ -9,8 +9,8 @@ from tests.support.httpapi.backend import Backend
 
 
 async def test_cluster_response_has_the_documented_fields(backend: Backend, api: TestClient) -> None:
-    answer = await api.get("/v1/cluster")
-    body = await answer.json()
+    response = await api.get("/v1/cluster")
+    body = await response.json()
     assert list(body) == ["cluster_id", "node", "leader", "term", "applied_index", "quorum", "tzdata", "nodes"]
     assert list(body["nodes"][0]) == [
         *("node", "http", "raft", "role", "live", "buckets", "running", "slots"),
@@ -18,7 +18,7 @@ async def test_cluster_response_has_the_documented_fields(backend: Backend, api:
         *("skew_s", "draining", "disk_low", "version"),
     ]
     assert (body["node"], body["term"], body["quorum"]) == ("n1", 1, True)
-    assert answer.headers["Horae-Applied-Index"] == str(body["applied_index"])
+    assert response.headers["Horae-Applied-Index"] == str(body["applied_index"])
 
 
 @pytest.mark.parametrize("consistency", ["linearizable", "local"])
@@ -43,13 +43,13 @@ async def test_preview_defaults_to_ten_ticks_from_now_in_utc(api: TestClient) ->
 
 
 async def test_preview_of_several_expressions_is_their_union(api: TestClient) -> None:
-    answer = await api.get("/v1/schedules:preview?schedule=0+2+*+*+*&schedule=30+1+*+*+*&n=2&tz=UTC")
-    assert (await answer.json())["ticks"] == ["2026-11-30T01:30:00.000Z", "2026-11-30T02:00:00.000Z"]
+    response = await api.get("/v1/schedules:preview?schedule=0+2+*+*+*&schedule=30+1+*+*+*&n=2&tz=UTC")
+    assert (await response.json())["ticks"] == ["2026-11-30T01:30:00.000Z", "2026-11-30T02:00:00.000Z"]
 
 
 async def test_preview_uses_the_schedule_of_a_job(api: TestClient) -> None:
-    draft = {"name": "a", "schedule": "0 2 * * *", "tz": "Europe/Berlin", "target": {"type": "noop"}}
-    job_id = (await (await api.post("/v1/jobs", json=draft)).json())["job_id"]
+    spec = {"name": "a", "schedule": "0 2 * * *", "tz": "Europe/Berlin", "target": {"type": "noop"}}
+    job_id = (await (await api.post("/v1/jobs", json=spec)).json())["job_id"]
     body = await (await api.get("/v1/schedules:preview", params={"job_id": job_id, "n": "1"})).json()
     assert body["ticks"] == ["2026-12-01T01:00:00.000Z"]
     assert (body["schedule"], body["tz"]) == (["0 2 * * *"], "Europe/Berlin")
@@ -61,37 +61,37 @@ async def test_preview_uses_the_schedule_of_a_job(api: TestClient) -> None:
     [("schedule=nonsense", "schedule"), ("schedule=0+2+*+*+*&tz=Mars/Olympus", "tz")],
 )
 async def test_invalid_preview_names_the_field(api: TestClient, query: str, path: str) -> None:
-    answer = await api.get(f"/v1/schedules:preview?{query}")
-    assert answer.status == 422
-    assert (await answer.json())["errors"][0]["path"].startswith(path)
+    response = await api.get(f"/v1/schedules:preview?{query}")
+    assert response.status == 422
+    assert (await response.json())["errors"][0]["path"].startswith(path)
 
 
 async def test_preview_of_a_one_off_job_has_one_tick(api: TestClient) -> None:
-    draft = {"name": "a", "run_at": "2027-01-01T00:00:00Z", "target": {"type": "noop"}}
-    job_id = (await (await api.post("/v1/jobs", json=draft)).json())["job_id"]
+    spec = {"name": "a", "run_at": "2027-01-01T00:00:00Z", "target": {"type": "noop"}}
+    job_id = (await (await api.post("/v1/jobs", json=spec)).json())["job_id"]
     body = await (await api.get(f"/v1/schedules:preview?job_id={job_id}")).json()
     assert (body["ticks"], body["schedule"]) == (["2027-01-01T00:00:00.000Z"], [])
 
 
 async def test_healthz_returns_ok(api: TestClient) -> None:
-    answer = await api.get("/healthz")
-    assert (answer.status, await answer.json()) == (200, {"status": "ok"})
+    response = await api.get("/healthz")
+    assert (response.status, await response.json()) == (200, {"status": "ok"})
 
 
 async def test_readyz_reports_why_the_node_is_not_ready(backend: Backend, api: TestClient) -> None:
-    answer = await api.get("/readyz")
-    assert (answer.status, await answer.json()) == (200, {"status": "ready"})
+    response = await api.get("/readyz")
+    assert (response.status, await response.json()) == (200, {"status": "ready"})
     backend.not_ready = "no quorum for 3.2 s"
-    answer = await api.get("/readyz")
-    assert (answer.status, answer.content_type) == (503, "application/problem+json")
-    assert (await answer.json())["detail"] == "no quorum for 3.2 s"
+    response = await api.get("/readyz")
+    assert (response.status, response.content_type) == (503, "application/problem+json")
+    assert (await response.json())["detail"] == "no quorum for 3.2 s"
 
 
 async def test_metrics_are_returned_unchanged(backend: Backend, api: TestClient) -> None:
     body, content_type = b"horae_raft_term 7.0\n", "text/plain; version=0.0.4; charset=utf-8"
     backend.intercept("metrics_text", lambda _: (body, content_type))
-    answer = await api.get("/metrics")
-    assert (await answer.read(), answer.headers["Content-Type"]) == (body, content_type)
+    response = await api.get("/metrics")
+    assert (await response.read(), response.headers["Content-Type"]) == (body, content_type)
 
 
 async def test_metrics_are_not_empty(api: TestClient) -> None:

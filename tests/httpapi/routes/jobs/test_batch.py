@@ -22,6 +22,7 @@ from httpapi.wire import examples
 from httpapi.wire.problem import TooSlow
 from node.interface import HoraeError, JobCreated, Malformed, Overloaded, TooLarge
 from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.problems import assert_field_error
 
 NDJSON = {"Content-Type": "application/x-ndjson"}
 
@@ -31,21 +32,19 @@ def line(name: str, **changes: Any) -> str:
 
 
 async def send(api: TestClient, body: Any, **headers: str) -> list[dict[str, Any]]:
-    answer = await api.post("/v1/jobs:batch", data=body, headers=NDJSON | headers)
-    assert answer.status == 200, await answer.text()
-    assert answer.content_type == "application/x-ndjson"
-    return [json.loads(text) for text in (await answer.text()).splitlines()]
+    response = await api.post("/v1/jobs:batch", data=body, headers=NDJSON | headers)
+    assert response.status == 200, await response.text()
+    assert response.content_type == "application/x-ndjson"
+    return [json.loads(text) for text in (await response.text()).splitlines()]
 
 
 async def test_each_line_gets_a_result_in_order(api: TestClient) -> None:
     body = "\n".join([line("a"), "", line("b", max_retires=3), "{", line("a"), line("c")])
-    verdicts = await send(api, body)
-    assert [(one["line"], one["status"]) for one in verdicts] == [(1, 201), (3, 422), (4, 400), (5, 409), (6, 201)]
-    assert list(verdicts[0]) == ["line", "status", "job_id", "next_run_at", "version"]
-    assert verdicts[1]["problem"]["errors"] == [
-        {"path": "max_retires", "message": 'unknown field; did you mean "max_retries"?'}
-    ]
-    assert verdicts[3]["problem"]["outcome"] == "definite"
+    results = await send(api, body)
+    assert [(one["line"], one["status"]) for one in results] == [(1, 201), (3, 422), (4, 400), (5, 409), (6, 201)]
+    assert list(results[0]) == ["line", "status", "job_id", "next_run_at", "version"]
+    assert_field_error(results[1]["problem"], "max_retires", '"max_retries"')
+    assert results[3]["problem"]["outcome"] == "definite"
     names = [job["name"] for job in (await (await api.get("/v1/jobs")).json())["items"]]
     assert sorted(names) == ["a", "c"]
 
@@ -68,8 +67,8 @@ async def test_request_key_applies_to_lines_without_their_own(api: TestClient) -
 
 
 async def test_invalid_key_fails_only_its_line(api: TestClient) -> None:
-    verdicts = await send(api, "\n".join([line("a", idempotency_key=" "), line("b")]))
-    assert [one["status"] for one in verdicts] == [422, 201]
+    results = await send(api, "\n".join([line("a", idempotency_key=" "), line("b")]))
+    assert [one["status"] for one in results] == [422, 201]
 
 
 async def test_results_are_sent_before_the_request_ends(api: TestClient) -> None:
@@ -80,24 +79,24 @@ async def test_results_are_sent_before_the_request_ends(api: TestClient) -> None
         await seen.wait()
         yield line("b").encode()
 
-    async with api.post("/v1/jobs:batch", data=lines(), headers=NDJSON) as answer:
-        first = json.loads(await answer.content.readline())
+    async with api.post("/v1/jobs:batch", data=lines(), headers=NDJSON) as response:
+        first = json.loads(await response.content.readline())
         seen.set()
-        second = json.loads(await answer.content.readline())
+        second = json.loads(await response.content.readline())
     assert [(one["line"], one["status"]) for one in (first, second)] == [(1, 201), (2, 201)]
 
 
 async def test_closing_the_result_stream_cancels_pending_lines(backend: Backend) -> None:
     """Regression test: a BaseException used to escape here and stop the node."""
-    begun, cancelled = asyncio.Event(), asyncio.Event()
+    started, cancelled = asyncio.Event(), asyncio.Event()
 
     async def slow(*_: Any, **__: Any) -> JobCreated:
-        begun.set()
+        started.set()
         try:
             await asyncio.Event().wait()
         finally:
             cancelled.set()
-        raise AssertionError("nothing sets it")
+        raise AssertionError("unreachable")
 
     async def lines() -> AsyncIterator[bytes]:
         yield b"{"  # not JSON
@@ -106,10 +105,10 @@ async def test_closing_the_result_stream_cancels_pending_lines(backend: Backend)
 
     backend.intercept("create_job", slow)
     before = asyncio.all_tasks()
-    verdicts = Batch(backend.service, TimeSlices(), key=None).results(lines())
-    assert (await anext(verdicts))["status"] == 400
-    await begun.wait()
-    await verdicts.aclose()
+    results = Batch(backend.service, TimeSlices(), key=None).results(lines())
+    assert (await anext(results))["status"] == 400
+    await started.wait()
+    await results.aclose()
     assert cancelled.is_set()
     assert asyncio.all_tasks() == before
 
@@ -128,23 +127,23 @@ async def test_client_that_does_not_read_gets_an_incomplete_response(
             closed.set()
 
     monkeypatch.setattr(Batch, "results", endless)
-    async with api.post("/v1/jobs:batch", data=line("a"), headers=NDJSON) as answer:
+    async with api.post("/v1/jobs:batch", data=line("a"), headers=NDJSON) as response:
         await closed.wait()
         with pytest.raises(ClientPayloadError):
-            await answer.read()
+            await response.read()
 
 
 async def test_request_is_read_even_if_results_are_not(api: TestClient) -> None:
     """A client that sends everything before it reads must not deadlock."""
     body = "\n".join(line(f"job-{number}") for number in range(2_000))
-    verdicts = await send(api, body)
-    assert [one["line"] for one in verdicts] == list(range(1, 2_001))
+    results = await send(api, body)
+    assert [one["line"] for one in results] == list(range(1, 2_001))
 
 
 async def test_line_limit_ends_the_batch(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(httpapi.web.batch, "BATCH_LINES_MAX", 2)
-    verdicts = await send(api, "\n".join(line(name) for name in "abcd"))
-    assert [(one["line"], one["status"]) for one in verdicts] == [(1, 201), (2, 201), (3, 413)]
+    results = await send(api, "\n".join(line(name) for name in "abcd"))
+    assert [(one["line"], one["status"]) for one in results] == [(1, 201), (2, 201), (3, 413)]
 
 
 @pytest.mark.parametrize("limit", ["BATCH_BYTES_MAX", "LINE_BYTES_MAX"])
@@ -155,44 +154,44 @@ async def test_byte_limits_end_the_batch(api: TestClient, monkeypatch: pytest.Mo
         yield line("a").encode() + b"\n"
         yield b" " * 300
 
-    verdicts = await send(api, body())
-    assert [one["status"] for one in verdicts][-1] == 413
+    results = await send(api, body())
+    assert [one["status"] for one in results][-1] == 413
 
 
 async def test_oversized_content_length_is_rejected_at_once(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("httpapi.routes.jobs.BATCH_BYTES_MAX", 10)
-    answer = await api.post("/v1/jobs:batch", data=line("a"), headers=NDJSON)
-    assert answer.status == 413
+    response = await api.post("/v1/jobs:batch", data=line("a"), headers=NDJSON)
+    assert response.status == 413
 
 
 async def test_other_content_types_are_rejected(api: TestClient) -> None:
-    answer = await api.post("/v1/jobs:batch", data=line("a"), headers={"Content-Type": "application/json"})
-    assert answer.status == 415
+    response = await api.post("/v1/jobs:batch", data=line("a"), headers={"Content-Type": "application/json"})
+    assert response.status == 415
 
 
 async def test_line_is_retried_while_the_log_is_overloaded(
     backend: Backend, api: TestClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(httpapi.web.batch, "OVERLOADED_WAIT_S", 0)
-    refusals = 3
+    rejections = 3
 
-    async def sometimes(create: Any, *args: Any, **options: Any) -> JobCreated:
-        nonlocal refusals
-        refusals -= 1
-        if refusals >= 0:
+    async def overloaded_at_first(create: Any, *args: Any, **options: Any) -> JobCreated:
+        nonlocal rejections
+        rejections -= 1
+        if rejections >= 0:
             raise Overloaded
         return await create(*args, **options)
 
-    backend.intercept("create_job", sometimes)
+    backend.intercept("create_job", overloaded_at_first)
     assert [one["status"] for one in await send(api, line("a"))] == [201]
 
 
 async def test_internal_error_is_reported_in_its_lines_result(backend: Backend, api: TestClient) -> None:
-    backend.intercept("create_job", AsyncMock(side_effect=RuntimeError("a secret of the code")))
-    [verdict] = await send(api, line("a"))
-    assert verdict["status"] == 500
-    assert verdict["problem"]["outcome"] == "indefinite"
-    assert "secret" not in json.dumps(verdict)
+    backend.intercept("create_job", AsyncMock(side_effect=RuntimeError("secret detail")))
+    [result] = await send(api, line("a"))
+    assert result["status"] == 500
+    assert result["problem"]["outcome"] == "indefinite"
+    assert "secret" not in json.dumps(result)
 
 
 async def lines_read(readany: Callable[[], Awaitable[bytes]]) -> tuple[list[bytes], HoraeError | None]:
@@ -201,7 +200,7 @@ async def lines_read(readany: Callable[[], Awaitable[bytes]]) -> tuple[list[byte
     lines: list[bytes] = []
     try:
         async for one in read_lines(request):
-            lines.append(one)  # noqa: PERF401 - those before a fault are kept
+            lines.append(one)  # noqa: PERF401 - keep the lines read before an error
     except HoraeError as error:
         return lines, error
     return lines, None
@@ -234,21 +233,21 @@ async def test_reading_a_line_in_many_chunks_takes_linear_time() -> None:
     pieces = [b"y"] * 2_000
 
     async def cpu_s(length: int) -> float:
-        began_s = time.thread_time()
+        started_s = time.thread_time()
         [line_], error = await pieces_read(b"x" * (length - len(pieces)), *pieces)
         assert (len(line_), error) == (length, None)
-        return time.thread_time() - began_s
+        return time.thread_time() - started_s
 
     # Copying happens in C, where lines cannot be counted. The best of several ratios does not depend on machine load.
     assert min([await cpu_s(LINE_BYTES_MAX) / await cpu_s(len(pieces) + 1) for _ in range(5)]) < 2
 
 
-@pytest.mark.parametrize("fault", [ConnectionResetError(104, "gone"), web.RequestPayloadError("cut")])
-async def test_client_disconnect_is_malformed_and_drops_the_partial_line(fault: Exception) -> None:
-    coming: list[bytes | Exception] = [b"a\nb", fault]
+@pytest.mark.parametrize("error", [ConnectionResetError(104, "gone"), web.RequestPayloadError("cut")])
+async def test_client_disconnect_is_malformed_and_drops_the_partial_line(error: Exception) -> None:
+    chunks: list[bytes | Exception] = [b"a\nb", error]
 
     async def readany() -> bytes:
-        piece = coming.pop(0)
+        piece = chunks.pop(0)
         if isinstance(piece, Exception):
             raise piece
         return piece

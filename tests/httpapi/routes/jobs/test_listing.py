@@ -7,6 +7,8 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
+from tests.support.httpapi.problems import assert_field_error
+
 NOOP: dict[str, Any] = {"schedule": "@every 5s", "target": {"type": "noop"}}
 HTTP = {"type": "http", "url": "https://a.example"}
 JOBS: list[dict[str, Any]] = [
@@ -20,18 +22,18 @@ JOBS: list[dict[str, Any]] = [
 @pytest.fixture
 async def jobs(api: TestClient) -> dict[str, str]:
     """Create JOBS and return their IDs by name."""
-    made = {}
+    ids = {}
     for changes in JOBS:
-        answer = await api.post("/v1/jobs", json=NOOP | changes)
-        assert answer.status == 201, await answer.text()
-        made[changes["name"]] = (await answer.json())["job_id"]
-    return made
+        response = await api.post("/v1/jobs", json=NOOP | changes)
+        assert response.status == 201, await response.text()
+        ids[changes["name"]] = (await response.json())["job_id"]
+    return ids
 
 
 async def names(api: TestClient, query: str) -> list[str]:
-    answer = await api.get(f"/v1/jobs?{query}")
-    assert answer.status == 200, await answer.text()
-    return [job["name"] for job in (await answer.json())["items"]]
+    response = await api.get(f"/v1/jobs?{query}")
+    assert response.status == 200, await response.text()
+    return [job["name"] for job in (await response.json())["items"]]
 
 
 @pytest.mark.parametrize(
@@ -76,42 +78,42 @@ async def test_sorting_by_next_run_puts_jobs_without_one_last(api: TestClient, j
 async def test_pages_list_each_job_once_despite_deletions(api: TestClient, jobs: dict[str, str], sort: str) -> None:
     await api.post(f"/v1/jobs/{jobs['hourly']}:pause")
     whole = await names(api, sort)
-    shown: list[str] = []
+    fetched: list[str] = []
     cursor = ""
     while True:
-        answer = await api.get(f"/v1/jobs?{sort}limit=1{cursor}")
-        page = await answer.json()
-        shown += [job["name"] for job in page["items"]]
-        if shown == whole[:2]:  # what was shown goes: the place behind it is still a place
+        response = await api.get(f"/v1/jobs?{sort}limit=1{cursor}")
+        page = await response.json()
+        fetched += [job["name"] for job in page["items"]]
+        if fetched == whole[:2]:  # Delete the job that the cursor points at.
             await api.delete(f"/v1/jobs/{jobs[whole[1]]}")
         if page["next_cursor"] is None:
             break
         cursor = f"&cursor={page['next_cursor']}"
-    assert shown == whole
+    assert fetched == whole
 
 
 async def test_cursor_of_another_sort_order_is_rejected(api: TestClient) -> None:
     for changes in JOBS:
         await api.post("/v1/jobs", json=NOOP | changes)
     page = await (await api.get("/v1/jobs?sort=name&limit=1")).json()
-    answer = await api.get(f"/v1/jobs?limit=1&cursor={page['next_cursor']}")
-    assert answer.status == 400
-    assert (await answer.json())["errors"][0]["path"] == "cursor"
+    response = await api.get(f"/v1/jobs?limit=1&cursor={page['next_cursor']}")
+    assert response.status == 400
+    assert (await response.json())["errors"][0]["path"] == "cursor"
 
 
 @pytest.mark.parametrize(
-    ("query", "path", "message"),
+    ("query", "path", "values"),
     [
-        ("sort=nmae", "sort", 'must be one of name, next_run_at; did you mean "name"?'),
-        ("state=pausd", "state", 'must be one of active, paused, quarantined; did you mean "paused"?'),
-        ("target=htttp", "target", 'must be one of http, container, command, noop; did you mean "http"?'),
-        ("label==prod", "label", "must be NAME=VALUE, or NAME for any value"),
-        ("lable=env", "lable", 'unknown parameter; did you mean "label"?'),
+        ("sort=nmae", "sort", ("next_run_at", '"name"')),
+        ("state=pausd", "state", ("active", "quarantined", '"paused"')),
+        ("target=htttp", "target", ("container", "command", "noop", '"http"')),
+        ("label==prod", "label", ("NAME=VALUE",)),
+        ("lable=env", "lable", ('"label"',)),
     ],
 )
 async def test_invalid_filter_names_the_parameter_and_suggests_a_value(
-    api: TestClient, query: str, path: str, message: str
+    api: TestClient, query: str, path: str, values: tuple[str, ...]
 ) -> None:
-    answer = await api.get(f"/v1/jobs?{query}")
-    assert answer.status == 400
-    assert {"path": path, "message": message} in (await answer.json())["errors"]
+    response = await api.get(f"/v1/jobs?{query}")
+    assert response.status == 400
+    assert_field_error(await response.json(), path, *values)

@@ -14,32 +14,38 @@ SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 TARGET = {"type": "http", "url": "https://a.example/hook", "signing_secret": SECRET}
 
 
-def draft(**target: Any) -> dict[str, Any]:
+def spec(**target: Any) -> dict[str, Any]:
     return {"name": "a", "schedule": "@every 5s", "target": TARGET | target}
 
 
 async def test_no_response_contains_the_signing_secret(api: TestClient) -> None:
-    created = await api.post("/v1/jobs", json=draft())
+    created = await api.post("/v1/jobs", json=spec())
     assert created.status == 201, await created.text()
     job_id = (await created.json())["job_id"]
-    made = await (await api.post(f"/v1/jobs/{job_id}:run")).json()
-    paths = ["/v1/jobs", f"/v1/jobs/{job_id}", f"/v1/jobs/{job_id}/runs", f"/v1/runs/{made['run_id']}", "/v1/cluster"]
+    run = await (await api.post(f"/v1/jobs/{job_id}:run")).json()
+    paths = [
+        "/v1/jobs",
+        f"/v1/jobs/{job_id}",
+        f"/v1/jobs/{job_id}/runs",
+        f"/v1/runs/{run['run_id']}",
+        "/v1/cluster",
+    ]
     texts = [await (await api.get(path)).text() for path in (*paths, "/metrics")] + [await created.text()]
     assert not [text for text in texts if SECRET.removeprefix("whsec_") in text]
     job = await (await api.get(f"/v1/jobs/{job_id}")).json()
     assert job["target"]["signing_secret"] == "whsec_********"
-    again = await api.post("/v1/jobs", json=draft(url="https://b.example"))
+    again = await api.post("/v1/jobs", json=spec(url="https://b.example"))
     assert again.status == 409
     assert SECRET not in await again.text()
 
 
 async def test_missing_signing_secret_is_null(api: TestClient) -> None:
-    job_id = (await (await api.post("/v1/jobs", json=draft(signing_secret=None))).json())["job_id"]
+    job_id = (await (await api.post("/v1/jobs", json=spec(signing_secret=None))).json())["job_id"]
     assert (await (await api.get(f"/v1/jobs/{job_id}")).json())["target"]["signing_secret"] is None
 
 
 async def test_patching_other_fields_keeps_the_signing_secret(backend: Backend, api: TestClient) -> None:
-    job_id = (await (await api.post("/v1/jobs", json=draft())).json())["job_id"]
+    job_id = (await (await api.post("/v1/jobs", json=spec())).json())["job_id"]
     for patch in ({"priority": 9}, {"target": {"url": "https://b.example"}}):
         changed = await api.patch(f"/v1/jobs/{job_id}", json=patch)
         assert changed.status == 200, await changed.text()
@@ -52,21 +58,21 @@ async def test_patching_other_fields_keeps_the_signing_secret(backend: Backend, 
 
 @pytest.mark.parametrize("secret", ["whsec_!s3cret", "s3cret", 7, ["s3cret"], "whsec_********"])
 async def test_validation_errors_do_not_echo_the_signing_secret(api: TestClient, secret: Any) -> None:
-    answer = await api.post("/v1/jobs", json=draft(signing_secret=secret))
-    assert answer.status == 422
-    assert (await answer.json())["errors"][0]["path"] == "target.signing_secret"
-    assert "s3cret" not in await answer.text()
+    response = await api.post("/v1/jobs", json=spec(signing_secret=secret))
+    assert response.status == 422
+    assert (await response.json())["errors"][0]["path"] == "target.signing_secret"
+    assert "s3cret" not in await response.text()
 
 
 NOTIFY = {"url": "https://a.example/alerts", "signing_secret": SECRET}
 
 
 async def test_notify_signing_secret_is_masked_and_kept(backend: Backend, api: TestClient) -> None:
-    created = await api.post("/v1/jobs", json=draft() | {"notify": NOTIFY})
+    created = await api.post("/v1/jobs", json=spec() | {"notify": NOTIFY})
     assert created.status == 201, await created.text()
     job_id = (await created.json())["job_id"]
-    shown = await (await api.get(f"/v1/jobs/{job_id}")).json()
-    assert shown["notify"]["signing_secret"] == "whsec_********"
+    fetched = await (await api.get(f"/v1/jobs/{job_id}")).json()
+    assert fetched["notify"]["signing_secret"] == "whsec_********"
     changed = await api.patch(f"/v1/jobs/{job_id}", json={"notify": {"threshold": 2}})
     assert (await changed.json())["notify"]["signing_secret"] == "whsec_********"
     notify = backend.jobs()[0].notify
@@ -76,9 +82,9 @@ async def test_notify_signing_secret_is_masked_and_kept(backend: Backend, api: T
 async def test_team_settings_can_be_put_back_with_the_masked_secret(api: TestClient) -> None:
     """A PUT replaces all settings, so a client that changes one sends the others as it read them."""
     masked = {"notify": NOTIFY | {"signing_secret": "whsec_********"}}
-    refused = await api.put("/v1/teams/red", json=masked)
-    assert (refused.status, (await refused.json())["errors"][0]["path"]) == (422, "notify.signing_secret")
-    made = await api.put("/v1/teams/red", json={"notify": NOTIFY})
-    assert (await made.json())["notify"]["signing_secret"] == "whsec_********"
+    rejected = await api.put("/v1/teams/red", json=masked)
+    assert (rejected.status, (await rejected.json())["errors"][0]["path"]) == (422, "notify.signing_secret")
+    created = await api.put("/v1/teams/red", json={"notify": NOTIFY})
+    assert (await created.json())["notify"]["signing_secret"] == "whsec_********"
     changed = await api.put("/v1/teams/red", json=masked | {"weight": 2})
     assert (changed.status, (await changed.json())["weight"]) == (200, 2)

@@ -7,54 +7,35 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
-from aiohttp import ClientResponse
 from aiohttp.test_utils import TestClient
 
 from httpapi.client.client import Client, LogEvent, Refused
 from httpapi.web import event_stream, log_follower, respond
-from httpapi.wire.sse import Event, read_events
+from httpapi.wire.sse import Event
 from tests.support.httpapi.backend import Backend
+from tests.support.httpapi.event_reader import EventReader
 from tests.support.httpapi.fixtures import Pair
 
 WAIT_S = 10.0
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_follower, "POLL_S", 0.01)
     monkeypatch.setattr(event_stream, "HEARTBEAT_S", 0.02)
     monkeypatch.setattr(event_stream, "FIRST_EVENT_S", 0.02)
 
 
 @pytest.fixture
-def late_headers(monkeypatch: pytest.MonkeyPatch, quick: None) -> None:
+def late_headers(monkeypatch: pytest.MonkeyPatch, short_intervals: None) -> None:
     """Hold back the response headers until the first event, so that an early error sets the status."""
     monkeypatch.setattr(event_stream, "FIRST_EVENT_S", WAIT_S)
 
 
-class Reader:
-    """Reads the events of one answer, heartbeats left out."""
-
-    def __init__(self, answer: ClientResponse) -> None:
-        self._events = read_events(answer.content.iter_any())
-
-    async def next(self) -> Event:
-        async with asyncio.timeout(WAIT_S):
-            while (event := await anext(self._events)) is None:
-                pass
-        return event
-
-    async def until(self, name: str) -> list[Event]:
-        told = [await self.next()]
-        while told[-1].name != name:
-            told.append(await self.next())
-        return told
-
-
-async def follow(client: TestClient, run_id: str, query: str = "", **headers: str) -> Reader:
-    answer = await client.get(f"/v1/runs/{run_id}/log?follow=1{query}", headers=headers)
-    assert (answer.status, answer.content_type) == (200, "text/event-stream"), await answer.text()
-    return Reader(answer)
+async def follow(client: TestClient, run_id: str, query: str = "", **headers: str) -> EventReader:
+    response = await client.get(f"/v1/runs/{run_id}/log?follow=1{query}", headers=headers)
+    assert (response.status, response.content_type) == (200, "text/event-stream"), await response.text()
+    return EventReader(response)
 
 
 def text_of(events: list[Event]) -> str:
@@ -65,11 +46,11 @@ def names_of(events: list[Event]) -> list[str]:
     return [event.name for event in events]
 
 
-@pytest.mark.parametrize("asked", ["n1", "n2"])
-async def test_any_node_streams_the_log_from_the_start_to_the_end(pair: Pair, asked: str) -> None:
+@pytest.mark.parametrize("node", ["n1", "n2"])
+async def test_any_node_streams_the_log_from_the_start_to_the_end(pair: Pair, node: str) -> None:
     run_id = await pair.queued_run()
     live = pair.n2.start(run_id, "grüße\n".encode())
-    reader = await follow(pair.clients[asked], run_id)
+    reader = await follow(pair.clients[node], run_id)
     assert await reader.next() == Event(name="attempt", data={"attempt": 1, "node": "n2"})
     first = await reader.next()
     assert (first.data, first.id) == ({"attempt": 1, "offset": 0, "text": "grüße\n"}, "1:8")
@@ -81,22 +62,22 @@ async def test_any_node_streams_the_log_from_the_start_to_the_end(pair: Pair, as
     ]
 
 
-@pytest.mark.parametrize("asked", ["n1", "n2"])
-async def test_log_of_a_finished_run_is_sent_at_once(pair: Pair, asked: str) -> None:
+@pytest.mark.parametrize("node", ["n1", "n2"])
+async def test_log_of_a_finished_run_is_sent_at_once(pair: Pair, node: str) -> None:
     run_id = pair.n2.finish(await pair.queued_run(), b"\xff\x00 done")
-    told = await (await follow(pair.clients[asked], run_id)).until("end")
-    assert names_of(told) == ["attempt", "log", "end"]
-    assert told[1].data["base64"] == "/wAgZG9uZQ=="
+    events = await (await follow(pair.clients[node], run_id)).until("end")
+    assert names_of(events) == ["attempt", "log", "end"]
+    assert events[1].data["base64"] == "/wAgZG9uZQ=="
 
 
 async def test_heartbeats_are_sent_until_the_run_starts(backend: Backend, api: TestClient) -> None:
     run_id = await queued(backend)
-    answer = await api.get(f"/v1/runs/{run_id}/log?follow=1")
+    response = await api.get(f"/v1/runs/{run_id}/log?follow=1")
     async with asyncio.timeout(WAIT_S):
-        assert await answer.content.readuntil(b"\n\n") == b": still here\n\n"
+        assert await response.content.readuntil(b"\n\n") == b": still here\n\n"
     backend.finish(run_id, b"hello")
-    told = await Reader(answer).until("end")
-    assert (names_of(told), text_of(told)) == (["attempt", "log", "end"], "hello")
+    events = await EventReader(response).until("end")
+    assert (names_of(events), text_of(events)) == (["attempt", "log", "end"], "hello")
 
 
 async def test_following_a_run_continues_through_retries(backend: Backend, api: TestClient) -> None:
@@ -106,24 +87,26 @@ async def test_following_a_run_continues_through_retries(backend: Backend, api: 
     assert text_of(await reader.until("log")) == "first"
     backend.finish(run_id, outcome="failed")
     backend.finish(run_id, b"second")
-    told = await reader.until("end")
-    assert [event.data["attempt"] for event in told] == [2, 2, 2]
-    assert text_of(told) == "second"
+    events = await reader.until("end")
+    assert [event.data["attempt"] for event in events] == [2, 2, 2]
+    assert text_of(events) == "second"
 
 
 async def test_following_one_attempt_ends_with_that_attempt(backend: Backend, api: TestClient) -> None:
     run_id = await queued(backend)
     backend.finish(run_id, b"first", outcome="failed")
-    told = await (await follow(api, run_id, "&attempt=1")).until("end")
-    assert text_of(told) == "first"
-    assert told[-1].data == {"state": "retrying", "attempt": 1, "outcome": "failed", "reason": None}
+    events = await (await follow(api, run_id, "&attempt=1")).until("end")
+    assert text_of(events) == "first"
+    assert events[-1].data == {"state": "retrying", "attempt": 1, "outcome": "failed", "reason": None}
 
 
 async def test_skipped_run_sends_only_the_end_event(backend: Backend, api: TestClient) -> None:
     run_id = await queued(backend)
     backend.skip(run_id, "overlap")
-    told = await (await follow(api, run_id)).until("end")
-    assert [event.data for event in told] == [{"state": "skipped", "attempt": 1, "outcome": None, "reason": "overlap"}]
+    events = await (await follow(api, run_id)).until("end")
+    assert [event.data for event in events] == [
+        {"state": "skipped", "attempt": 1, "outcome": None, "reason": "overlap"}
+    ]
 
 
 @pytest.mark.parametrize(("query", "position"), [("", "1:3"), ("&attempt=1", "3"), ("&attempt=1", "1:3")])
@@ -163,24 +146,24 @@ async def test_invalid_follow_request_is_rejected_before_streaming(
     backend: Backend, api: TestClient, query: str, headers: dict[str, str], status: int
 ) -> None:
     run_id = await queued(backend)
-    answer = await api.get(f"/v1/runs/{run_id}/log?{query}", headers=headers)
-    assert (answer.status, answer.content_type) == (status, "application/problem+json")
+    response = await api.get(f"/v1/runs/{run_id}/log?{query}", headers=headers)
+    assert (response.status, response.content_type) == (status, "application/problem+json")
 
 
 @pytest.mark.parametrize("run_id", ["0193f2c00000-01JDAAAAAAAAAAAAAAAAAAAAAA", "..%2F..%2Fetc%2Fpasswd"])
 @pytest.mark.usefixtures("late_headers")
 async def test_following_an_unknown_run_returns_404(api: TestClient, run_id: str) -> None:
-    answer = await api.get(f"/v1/runs/{run_id}/log?follow=1")
-    assert (answer.status, answer.content_type) == (404, "application/problem+json")
+    response = await api.get(f"/v1/runs/{run_id}/log?follow=1")
+    assert (response.status, response.content_type) == (404, "application/problem+json")
 
 
 @pytest.mark.usefixtures("late_headers")
 async def test_follow_error_names_a_node_whose_session_expired(pair: Pair) -> None:
     run_id = pair.n2.finish(await pair.queued_run())
     pair.n2.expire_session()
-    answer = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log?follow=1")
-    assert answer.status == 502
-    assert "n2" in (await answer.json())["detail"]
+    response = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log?follow=1")
+    assert response.status == 502
+    assert "n2" in (await response.json())["detail"]
 
 
 @pytest.mark.parametrize("query", ["", "&attempt=1"])
@@ -188,10 +171,10 @@ async def test_log_of_a_lost_node_is_read_from_the_log_store(pair: Pair, query: 
     run_id = pair.n2.finish(await pair.queued_run(), b"stored")
     await pair.n2.archive_logs()
     pair.n2.expire_session()
-    told = await (await follow(pair.clients["n1"], run_id, query)).until("end")
-    assert (names_of(told), text_of(told)) == (["attempt", "log", "end"], "stored")
-    answer = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log?{query}")
-    assert (answer.status, await answer.read()) == (200, b"stored")
+    events = await (await follow(pair.clients["n1"], run_id, query)).until("end")
+    assert (names_of(events), text_of(events)) == (["attempt", "log", "end"], "stored")
+    response = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log?{query}")
+    assert (response.status, await response.read()) == (200, b"stored")
 
 
 async def test_node_failure_sends_a_notice_and_the_next_attempt_is_followed(
@@ -205,8 +188,8 @@ async def test_node_failure_sends_a_notice_and_the_next_attempt_is_followed(
     assert "n2" in (await reader.until("notice"))[-1].data["detail"]
     pair.n2.expire_session()
     pair.n1.finish(run_id, b"after")
-    told = await reader.until("end")
-    assert (text_of(told), told[-1].data["attempt"]) == ("after", 2)
+    events = await reader.until("end")
+    assert (text_of(events), events[-1].data["attempt"]) == ("after", 2)
 
 
 async def test_stalled_reader_is_disconnected_without_buffering(
@@ -228,10 +211,10 @@ async def test_stalled_reader_is_disconnected_without_buffering(
     backend.intercept("follow_log", endless)
     run_id = await queued(backend)
     backend.start(run_id)
-    answer = await api.get(f"/v1/runs/{run_id}/log?follow=1")
+    response = await api.get(f"/v1/runs/{run_id}/log?follow=1")
     await asyncio.wait_for(closed.wait(), WAIT_S)
     assert taken < 1_000
-    answer.close()
+    response.close()
 
 
 @pytest.fixture
@@ -245,7 +228,7 @@ async def test_number_of_streams_is_limited(backend: Backend, api: TestClient) -
     first = await api.get(f"/v1/runs/{run_id}/log?follow=1")
     assert (await api.get(f"/v1/runs/{run_id}/log?follow=1")).status == 429
     first.close()
-    async with asyncio.timeout(WAIT_S):  # it is noticed with the next heartbeat that the first has gone
+    async with asyncio.timeout(WAIT_S):  # The next heartbeat detects the closed stream.
         while (again := await api.get(f"/v1/runs/{run_id}/log?follow=1")).status != 200:
             again.close()
     again.close()
@@ -256,21 +239,21 @@ async def test_client_resumes_a_broken_stream_on_another_node(pair: Pair) -> Non
     pair.n2.start(run_id, b"one ")
     urls = ",".join(str(pair.clients[node].make_url("")) for node in ("n1", "n2"))
     async with Client(urls) as client:
-        events = client.follow_log(run_id)
-        told = [await anext(events), await anext(events)]
+        stream = client.follow_log(run_id)
+        events = [await anext(stream), await anext(stream)]
         await pair.clients["n1"].server.close()
         pair.n2.finish(run_id, b"two")
-        told += [event async for event in events]
-    assert b"".join(event.piece.data for event in told if event.piece is not None) == b"one two"
-    assert isinstance(told[-1], LogEvent) and told[-1].data["state"] == "succeeded"
+        events += [event async for event in stream]
+    assert b"".join(event.piece.data for event in events if event.piece is not None) == b"one two"
+    assert isinstance(events[-1], LogEvent) and events[-1].data["state"] == "succeeded"
 
 
 @pytest.mark.usefixtures("late_headers")
 async def test_client_raises_when_following_an_unknown_run(pair: Pair) -> None:
     async with Client(str(pair.clients["n1"].make_url(""))) as client:
-        with pytest.raises(Refused) as refused:
+        with pytest.raises(Refused) as rejected:
             await anext(client.follow_log("0193f2c00000-01JDAAAAAAAAAAAAAAAAAAAAAA"))
-    assert refused.value.status == 404
+    assert rejected.value.status == 404
 
 
 async def queued(backend: Backend) -> str:

@@ -20,17 +20,17 @@ async def run_on_n2(pair: Pair, output: bytes = b"") -> str:
     return pair.n2.finish(await pair.queued_run(), output)
 
 
-@pytest.mark.parametrize("asked", ["n1", "n2"])
-async def test_any_node_returns_the_log(pair: Pair, asked: str) -> None:
+@pytest.mark.parametrize("node", ["n1", "n2"])
+async def test_any_node_returns_the_log(pair: Pair, node: str) -> None:
     run_id = await run_on_n2(pair, "grüße\n".encode() * 200_000)
     for query in ("", "?attempt=1"):
-        answer = await pair.clients[asked].get(f"/v1/runs/{run_id}/log{query}")
-        text = await answer.text()
-        assert (answer.status, text[:6], text[-6:]) == (200, "grüße\n", "grüße\n")
-        assert answer.headers["Content-Type"] == "text/plain; charset=utf-8"
-        assert answer.headers["Horae-Attempt"] == "1"
-        assert answer.headers["Horae-Log-Truncated"] == "true"
-        assert answer.headers["X-Content-Type-Options"] == "nosniff"
+        response = await pair.clients[node].get(f"/v1/runs/{run_id}/log{query}")
+        text = await response.text()
+        assert (response.status, text[:6], text[-6:]) == (200, "grüße\n", "grüße\n")
+        assert response.headers["Content-Type"] == "text/plain; charset=utf-8"
+        assert response.headers["Horae-Attempt"] == "1"
+        assert response.headers["Horae-Log-Truncated"] == "true"
+        assert response.headers["X-Content-Type-Options"] == "nosniff"
 
 
 async def test_binary_output_is_returned_unchanged(pair: Pair) -> None:
@@ -39,54 +39,54 @@ async def test_binary_output_is_returned_unchanged(pair: Pair) -> None:
     assert await (await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")).read() == output
 
 
-@pytest.mark.parametrize("asked", ["n1", "n2"])
-async def test_attempt_without_output_has_an_empty_log(pair: Pair, asked: str) -> None:
+@pytest.mark.parametrize("node", ["n1", "n2"])
+async def test_attempt_without_output_has_an_empty_log(pair: Pair, node: str) -> None:
     run_id = await run_on_n2(pair)
     for query in ("", "?attempt=1"):
-        answer = await pair.clients[asked].get(f"/v1/runs/{run_id}/log{query}")
-        assert (answer.status, answer.content_type, await answer.read()) == (200, "text/plain", b"")
-        assert (answer.headers["Horae-Attempt"], answer.headers["Horae-Log-Truncated"]) == ("1", "false")
+        response = await pair.clients[node].get(f"/v1/runs/{run_id}/log{query}")
+        assert (response.status, response.content_type, await response.read()) == (200, "text/plain", b"")
+        assert (response.headers["Horae-Attempt"], response.headers["Horae-Log-Truncated"]) == ("1", "false")
 
 
-@pytest.mark.parametrize("asked", ["n1", "n2"])
-async def test_log_of_an_unknown_attempt_or_run_returns_404(pair: Pair, asked: str) -> None:
+@pytest.mark.parametrize("node", ["n1", "n2"])
+async def test_log_of_an_unknown_attempt_or_run_returns_404(pair: Pair, node: str) -> None:
     run_id = await run_on_n2(pair)
     for path in (f"/v1/runs/{run_id}/log?attempt=9", "/v1/runs/0193f2c00000-01JDAAAAAAAAAAAAAAAAAAAAAA/log"):
-        answer = await pair.clients[asked].get(path)
-        assert (answer.status, answer.content_type) == (404, "application/problem+json")
-        assert "attempt 9" in (await answer.json())["detail"] or "run" in (await answer.json())["detail"]
+        response = await pair.clients[node].get(path)
+        assert (response.status, response.content_type) == (404, "application/problem+json")
+        assert (await response.json())["type"] == "urn:horae:error:not-found"
 
 
 async def test_log_of_a_running_attempt_is_fetched_from_its_node(pair: Pair) -> None:
     run_id = await pair.queued_run()
     pair.n2.start(run_id)
-    answer = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log?attempt=1")
-    assert (answer.status, await answer.read()) == (200, b"")
+    response = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log?attempt=1")
+    assert (response.status, await response.read()) == (200, b"")
 
 
 async def test_forwarding_does_not_loop(pair: Pair) -> None:
     run_id = await run_on_n2(pair)
-    # n2 believes that n1 has it, as after a botched restore.
+    # Each node believes that the other has the log, as can happen after a bad restore.
     pair.n2.intercept("run_log", AsyncMock(side_effect=LogElsewhere("The log is on n1.", node="n1")))
-    answer = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
-    assert answer.status == 404
+    response = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
+    assert response.status == 404
 
 
 async def test_error_names_a_node_whose_session_expired(pair: Pair) -> None:
     run_id = await run_on_n2(pair)
     pair.n2.expire_session()
-    answer = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
-    assert answer.status == 502
-    assert "n2" in (await answer.json())["detail"]
+    response = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
+    assert response.status == 502
+    assert "n2" in (await response.json())["detail"]
 
 
 async def test_error_names_an_unreachable_node(pair: Pair) -> None:
     run_id = await run_on_n2(pair)
     with socket.create_server(("127.0.0.1", 0)) as closed:
         pair.n2.open_session(f"127.0.0.1:{closed.getsockname()[1]}")
-    answer = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
-    assert answer.status == 502
-    assert "n2" in (await answer.json())["detail"]
+    response = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
+    assert response.status == 502
+    assert "n2" in (await response.json())["detail"]
 
 
 async def test_oversized_response_from_a_peer_returns_502(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -100,13 +100,13 @@ async def test_oversized_response_from_a_peer_returns_502(pair: Pair, monkeypatc
     app.router.add_get("/{path:.*}", flood)
     async with TestServer(app) as server:
         pair.n2.open_session(f"127.0.0.1:{server.port}")
-        answer = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
-        assert answer.status == 502
+        response = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
+        assert response.status == 502
 
 
-@pytest.mark.parametrize("asked", ["n1", "n2"])
+@pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_concurrent_log_reads_are_limited_to_the_tenants_share(
-    pair: Pair, asked: str, monkeypatch: pytest.MonkeyPatch
+    pair: Pair, node: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(shared_limit, "QUEUE_TIMEOUT_S", 0.01)
     run_id, disk = await run_on_n2(pair), asyncio.Event()
@@ -118,7 +118,7 @@ async def test_concurrent_log_reads_are_limited_to_the_tenants_share(
     pair.n2.intercept("run_log", slow_log)
     share = LOG_READS_MAX // 2  # without tokens, the caller is an admin
     reads = asyncio.as_completed(
-        [pair.clients[asked].get(f"/v1/runs/{run_id}/log") for _ in range(share + 1)], timeout=20
+        [pair.clients[node].get(f"/v1/runs/{run_id}/log") for _ in range(share + 1)], timeout=20
     )
     assert (await next(reads)).status == 429
     disk.set()

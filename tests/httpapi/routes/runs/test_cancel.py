@@ -7,22 +7,20 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import TestClient
 
-from tests.support.httpapi.backend import Backend
-
-JOB = {"name": "beat", "schedule": "@every 5s", "target": {"type": "noop"}}
+from tests.support.httpapi.backend import JOB, Backend
 
 
-async def a_run(api: TestClient) -> str:
+async def manual_run(api: TestClient) -> str:
     job_id = (await (await api.post("/v1/jobs", json=JOB)).json())["job_id"]
     run_id: str = (await (await api.post(f"/v1/jobs/{job_id}:run")).json())["run_id"]
     return run_id
 
 
 async def test_cancel_is_idempotent(api: TestClient) -> None:
-    run_id = await a_run(api)
-    answer = await api.post(f"/v1/runs/{run_id}:cancel", json={"reason": "typo"}, headers={"Idempotency-Key": "k"})
-    body = await answer.json()
-    assert (answer.status, body["state"], body["effective"]) == (200, "cancelled", True)
+    run_id = await manual_run(api)
+    response = await api.post(f"/v1/runs/{run_id}:cancel", json={"reason": "typo"}, headers={"Idempotency-Key": "k"})
+    body = await response.json()
+    assert (response.status, body["state"], body["effective"]) == (200, "cancelled", True)
     assert body["reason"] == "cancelled: typo"
     again = await api.post(f"/v1/runs/{run_id}:cancel")
     assert await again.json() == body
@@ -30,7 +28,7 @@ async def test_cancel_is_idempotent(api: TestClient) -> None:
 
 
 async def test_cancel_is_not_effective_while_the_attempt_is_running(backend: Backend, api: TestClient) -> None:
-    run_id = await a_run(api)
+    run_id = await manual_run(api)
     backend.start(run_id)
     body = await (await api.post(f"/v1/runs/{run_id}:cancel")).json()
     assert (body["state"], body["effective"], body["stop"]) == ("running", False, "cancelled")
@@ -38,7 +36,7 @@ async def test_cancel_is_not_effective_while_the_attempt_is_running(backend: Bac
 
 @pytest.mark.parametrize("end", [Backend.finish, Backend.exhaust])
 async def test_cancelling_a_finished_run_is_a_conflict(backend: Backend, api: TestClient, end: Any) -> None:
-    run_id = end(backend, await a_run(api))
+    run_id = end(backend, await manual_run(api))
     assert (await api.post(f"/v1/runs/{run_id}:cancel")).status == 409
 
 
@@ -47,7 +45,7 @@ async def test_cancelling_a_finished_run_is_a_conflict(backend: Backend, api: Te
     [({"reason": 1}, 422), ({"why": "x"}, 422), ([], 422), ({"reason": "x" * 501}, 422), ({"reason": "a\x1b[2J"}, 422)],
 )
 async def test_invalid_cancel_request_is_rejected(api: TestClient, body: Any, status: int) -> None:
-    run_id = await a_run(api)
+    run_id = await manual_run(api)
     assert (await api.post(f"/v1/runs/{run_id}:cancel", json=body)).status == status
     assert (await (await api.get(f"/v1/runs/{run_id}")).json())["state"] == "queued"
 

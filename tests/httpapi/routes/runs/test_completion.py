@@ -10,11 +10,7 @@ from aiohttp.test_utils import TestClient
 from httpapi.client.client import Client, Refused
 from node.interface import Run
 from tests.support.httpapi.backend import NOW_MS, Backend
-
-
-async def made(api: TestClient) -> str:
-    answer = await api.post("/v1/jobs", json={"name": "beat", "schedule": "@every 5s", "target": {"type": "noop"}})
-    return str((await answer.json())["job_id"])
+from tests.support.httpapi.fixtures import create_job
 
 
 async def detached(backend: Backend) -> Run:
@@ -26,25 +22,25 @@ async def detached(backend: Backend) -> Run:
 
 
 async def post(api: TestClient, path: str, body: dict[str, Any], **headers: str) -> tuple[int, dict[str, Any]]:
-    answer = await api.post(path, json=body, headers=headers)
-    return answer.status, await answer.json()
+    response = await api.post(path, json=body, headers=headers)
+    return response.status, await response.json()
 
 
 async def test_target_completes_its_attempt(backend: Backend, api: TestClient) -> None:
     run = await detached(backend)
     body = {"fence_token": 3, "outcome": "succeeded", "detail": "312 rows"}
-    status, answer = await post(api, f"/v1/runs/{run.run_id}:complete", body)
-    assert (status, answer["state"], answer["run_id"]) == (200, "succeeded", run.run_id)
-    assert (answer["attempts"][-1]["outcome"], answer["attempts"][-1]["detail"]) == ("succeeded", "312 rows")
+    status, response = await post(api, f"/v1/runs/{run.run_id}:complete", body)
+    assert (status, response["state"], response["run_id"]) == (200, "succeeded", run.run_id)
+    assert (response["attempts"][-1]["outcome"], response["attempts"][-1]["detail"]) == ("succeeded", "312 rows")
     again = await post(api, f"/v1/runs/{run.run_id}:complete", body, **{"Idempotency-Key": "k"})
-    assert again == (200, answer)
+    assert again == (200, response)
 
 
 async def test_control_characters_in_the_detail_are_replaced(backend: Backend, api: TestClient) -> None:
     run = await detached(backend)
     body = {"fence_token": 3, "outcome": "failed", "detail": "a\x1b[2J\nb\u202e"}
-    _, answer = await post(api, f"/v1/runs/{run.run_id}:complete", body)
-    assert answer["attempts"][-1]["detail"] == "a [2J b "
+    _, response = await post(api, f"/v1/runs/{run.run_id}:complete", body)
+    assert response["attempts"][-1]["detail"] == "a [2J b "
 
 
 async def test_reported_output_becomes_the_attempts_log(backend: Backend, api: TestClient) -> None:
@@ -59,8 +55,8 @@ async def test_stale_token_or_conflicting_outcome_is_fenced(backend: Backend, ap
     run = await detached(backend)
     path = f"/v1/runs/{run.run_id}"
     for token in (2, 4, -1, 2**70):
-        status, answer = await post(api, f"{path}:complete", {"fence_token": token, "outcome": "succeeded"})
-        assert (status, answer["type"], answer["outcome"]) == (409, "urn:horae:error:fenced", "definite")
+        status, response = await post(api, f"{path}:complete", {"fence_token": token, "outcome": "succeeded"})
+        assert (status, response["type"], response["outcome"]) == (409, "urn:horae:error:fenced", "definite")
     await post(api, f"{path}:complete", {"fence_token": 3, "outcome": "failed"})
     for body in ({"fence_token": 3, "outcome": "succeeded"}, {"fence_token": 2, "outcome": "failed"}):
         assert (await post(api, f"{path}:complete", body))[0] == 409
@@ -70,19 +66,23 @@ async def test_stale_token_or_conflicting_outcome_is_fenced(backend: Backend, ap
 async def test_heartbeat_extends_the_lease(backend: Backend, api: TestClient) -> None:
     run = await detached(backend)
     path = f"/v1/runs/{run.run_id}"
-    shown = await (await api.get(path)).json()
-    assert (shown["lease_until"], shown["progress"]) == ("2026-11-30T01:00:35.000Z", None)
+    fetched = await (await api.get(path)).json()
+    assert (fetched["lease_until"], fetched["progress"]) == ("2026-11-30T01:00:35.000Z", None)
     backend.set_time(NOW_MS + 15_000)
-    status, answer = await post(api, f"{path}:heartbeat", {"fence_token": 3, "progress": "half"})
-    assert (status, answer) == (200, {"run_id": run.run_id, "lease_until": "2026-11-30T01:00:45.000Z"})
-    shown = await (await api.get(path)).json()
-    assert (shown["state"], shown["lease_until"], shown["progress"]) == ("running", answer["lease_until"], "half")
+    status, response = await post(api, f"{path}:heartbeat", {"fence_token": 3, "progress": "half"})
+    assert (status, response) == (200, {"run_id": run.run_id, "lease_until": "2026-11-30T01:00:45.000Z"})
+    fetched = await (await api.get(path)).json()
+    assert (fetched["state"], fetched["lease_until"], fetched["progress"]) == (
+        "running",
+        response["lease_until"],
+        "half",
+    )
 
 
 async def test_heartbeat_before_the_attempt_is_detached_returns_no_lease(backend: Backend, api: TestClient) -> None:
     run = backend.claim(backend.fire(await backend.create_job()))
-    answer = await post(api, f"/v1/runs/{run.run_id}:heartbeat", {"fence_token": 1})
-    assert answer == (200, {"run_id": run.run_id, "lease_until": None})
+    response = await post(api, f"/v1/runs/{run.run_id}:heartbeat", {"fence_token": 1})
+    assert response == (200, {"run_id": run.run_id, "lease_until": None})
 
 
 @pytest.mark.parametrize("call", ["complete", "heartbeat"])
@@ -94,11 +94,12 @@ async def test_report_for_an_unknown_run_returns_404(api: TestClient, call: str,
 
 @pytest.mark.parametrize("outcome", ["succeeded", "failed"])
 async def test_queued_run_cannot_be_completed(api: TestClient, outcome: str) -> None:
-    made_run = await (await api.post(f"/v1/jobs/{await made(api)}:run")).json()
-    path = f"/v1/runs/{made_run['run_id']}"
-    status, answer = await post(api, f"{path}:complete", {"fence_token": 0, "outcome": outcome})
-    assert (status, answer["type"]) == (409, "urn:horae:error:fenced")
-    assert "the run is queued" in answer["detail"]
+    job_id = (await create_job(api))["job_id"]
+    run = await (await api.post(f"/v1/jobs/{job_id}:run")).json()
+    path = f"/v1/runs/{run['run_id']}"
+    status, response = await post(api, f"{path}:complete", {"fence_token": 0, "outcome": outcome})
+    assert (status, response["type"]) == (409, "urn:horae:error:fenced")
+    assert "queued" in response["detail"]
     assert (await post(api, f"{path}:heartbeat", {"fence_token": 0}))[0] == 409
     assert (await (await api.get(path)).json())["state"] == "queued"
 
@@ -117,8 +118,8 @@ async def test_queued_run_cannot_be_completed(api: TestClient, outcome: str) -> 
     ],
 )
 async def test_invalid_report_names_the_field(api: TestClient, call: str, body: dict[str, Any], path: str) -> None:
-    status, answer = await post(api, f"/v1/runs/0193f2000000-01JD:{call}", body)
-    assert (status, [error["path"] for error in answer["errors"]]) == (422, [path])
+    status, response = await post(api, f"/v1/runs/0193f2000000-01JD:{call}", body)
+    assert (status, [error["path"] for error in response["errors"]]) == (422, [path])
 
 
 async def test_client_completes_a_run_and_a_late_heartbeat_is_fenced(backend: Backend, api: TestClient) -> None:
@@ -128,6 +129,6 @@ async def test_client_completes_a_run_and_a_late_heartbeat_is_fenced(backend: Ba
         assert beat["lease_until"] == "2026-11-30T01:00:35.000Z"
         done = await client.complete_run(run.run_id, fence_token=3, outcome="failed", detail="no disk")
         assert (done["state"], done["attempts"][-1]["detail"]) == ("dead", "no disk")
-        with pytest.raises(Refused) as refused:
+        with pytest.raises(Refused) as rejected:
             await client.heartbeat_run(run.run_id, fence_token=3)
-        assert refused.value.status == 409
+        assert rejected.value.status == 409

@@ -17,9 +17,9 @@ async def dead_runs(backend: Backend, count: int, **job: Any) -> list[str]:
 
 
 async def listed(api: TestClient, **query: str) -> list[str]:
-    answer = await api.get("/v1/runs", params={"state": "dead"} | query)
-    assert answer.status == 200, await answer.text()
-    return [run["run_id"] for run in (await answer.json())["items"]]
+    response = await api.get("/v1/runs", params={"state": "dead"} | query)
+    assert response.status == 200, await response.text()
+    return [run["run_id"] for run in (await response.json())["items"]]
 
 
 async def test_dead_runs_are_listed_newest_first_by_team_or_job(backend: Backend, api: TestClient) -> None:
@@ -39,15 +39,15 @@ async def test_dead_runs_are_listed_newest_first_by_team_or_job(backend: Backend
     [("", "state"), ("state=queued", "state"), ("state=dead,queued", "state"), ("state=dead&team=a&job_id=b", "team")],
 )
 async def test_listing_runs_of_all_jobs_requires_state_dead(api: TestClient, query: str, field: str) -> None:
-    answer = await api.get(f"/v1/runs?{query}")
-    assert (answer.status, (await answer.json())["errors"][0]["path"]) == (400, field)
+    response = await api.get(f"/v1/runs?{query}")
+    assert (response.status, (await response.json())["errors"][0]["path"]) == (400, field)
 
 
 async def test_only_a_dead_run_can_be_redriven(backend: Backend, api: TestClient) -> None:
     [run_id] = await dead_runs(backend, 1)
-    answer = await api.post(f"/v1/runs/{run_id}:redrive", headers={"Idempotency-Key": "k"})
-    body = await answer.json()
-    assert (answer.status, body["state"], body["attempt"]) == (200, "queued", 5)
+    response = await api.post(f"/v1/runs/{run_id}:redrive", headers={"Idempotency-Key": "k"})
+    body = await response.json()
+    assert (response.status, body["state"], body["attempt"]) == (200, "queued", 5)
     assert backend.run(run_id).reason is None
     assert (await api.post(f"/v1/runs/{run_id}:redrive")).status == 409
     assert await listed(api) == []
@@ -56,11 +56,11 @@ async def test_only_a_dead_run_can_be_redriven(backend: Backend, api: TestClient
 async def test_bulk_redrive_by_team_or_job(backend: Backend, api: TestClient) -> None:
     await dead_runs(backend, 3)
     [other] = await dead_runs(backend, 1, team="billing")
-    answer = await api.post("/v1/runs:redrive", json={"team": "default"})
-    assert await answer.json() == {"redriven": 3, "refused": 0, "remaining": False, "next_cursor": None}
+    response = await api.post("/v1/runs:redrive", json={"team": "default"})
+    assert await response.json() == {"redriven": 3, "refused": 0, "remaining": False, "next_cursor": None}
     assert await listed(api) == [other]
-    answer = await api.post("/v1/runs:redrive", json={"job_id": backend.run(other).job_id})
-    assert (await answer.json())["redriven"] == 1
+    response = await api.post("/v1/runs:redrive", json={"job_id": backend.run(other).job_id})
+    assert (await response.json())["redriven"] == 1
 
 
 async def test_bulk_redrive_continues_from_its_cursor(

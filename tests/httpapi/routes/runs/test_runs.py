@@ -10,26 +10,21 @@ from aiohttp.test_utils import TestClient
 
 from node.session.quorum_probe import QuorumProbe
 from tests.support.httpapi.backend import NOW_MS, Backend
-
-
-async def beat(api: TestClient) -> str:
-    answer = await api.post("/v1/jobs", json={"name": "beat", "schedule": "@every 5s", "target": {"type": "noop"}})
-    job_id: str = (await answer.json())["job_id"]
-    return job_id
+from tests.support.httpapi.fixtures import create_job
 
 
 async def items(api: TestClient, path: str, **query: str) -> list[dict[str, Any]]:
-    answer = await api.get(path, params=query)
-    assert answer.status == 200, await answer.text()
-    found: list[dict[str, Any]] = (await answer.json())["items"]
+    response = await api.get(path, params=query)
+    assert response.status == 200, await response.text()
+    found: list[dict[str, Any]] = (await response.json())["items"]
     return found
 
 
 async def test_run_response_has_the_documented_fields(backend: Backend, api: TestClient) -> None:
-    job_id = await beat(api)
+    job_id = (await create_job(api))["job_id"]
     run_id = backend.finish(backend.fire(job_id))
-    answer = await api.get(f"/v1/runs/{run_id}")
-    assert msgspec.json.decode(await answer.read()) == {
+    response = await api.get(f"/v1/runs/{run_id}")
+    assert msgspec.json.decode(await response.read()) == {
         "run_id": run_id,
         "job_id": job_id,
         "team": "default",
@@ -56,14 +51,14 @@ async def test_run_response_has_the_documented_fields(backend: Backend, api: Tes
         ],
         "log_url": f"/v1/runs/{run_id}/log",
     }
-    assert list(await answer.json()) == [
+    assert list(await response.json()) == [
         *("run_id", "job_id", "team", "kind", "state", "due_at", "release_at", "started_at", "finished_at"),
         *("attempt", "node", "fence_token", "reason", "job_version", "attempts", "log_url"),
     ]
 
 
 async def test_retrying_run_shows_its_retry_time_and_lost_attempt(backend: Backend, api: TestClient) -> None:
-    run_id = backend.fire(await beat(api))
+    run_id = backend.fire((await create_job(api))["job_id"])
     peer = backend.add_peer("n2")
     peer.start(run_id)
     peer.expire_session()
@@ -76,7 +71,7 @@ async def test_retrying_run_shows_its_retry_time_and_lost_attempt(backend: Backe
 
 
 async def test_range_of_skipped_ticks_is_one_run(backend: Backend, api: TestClient) -> None:
-    job_id = await beat(api)
+    job_id = (await create_job(api))["job_id"]
     backend.misfire(job_id, 12)
     body = (await items(api, f"/v1/jobs/{job_id}/runs"))[0]
     assert (body["state"], body["reason"]) == ("skipped", "misfire")
@@ -86,13 +81,13 @@ async def test_range_of_skipped_ticks_is_one_run(backend: Backend, api: TestClie
 async def test_unknown_run_returns_404(api: TestClient) -> None:
     for run_id in ("0193f2000000-01JD0000000000000000000000", "x" * 300, "a%2Fb", "%00"):
         for path in ("", "/log"):
-            answer = await api.get(f"/v1/runs/{run_id}{path}")
-            assert (answer.status, answer.content_type) == (404, "application/problem+json")
+            response = await api.get(f"/v1/runs/{run_id}{path}")
+            assert (response.status, response.content_type) == (404, "application/problem+json")
 
 
 async def test_runs_are_paginated_newest_first(backend: Backend, api: TestClient) -> None:
     """New runs must not shift later pages (dkron#547)."""
-    job_id = await beat(api)
+    job_id = (await create_job(api))["job_id"]
     for _ in range(5):
         backend.fire(job_id)
     page = await (await api.get(f"/v1/jobs/{job_id}/runs?limit=3")).json()
@@ -103,7 +98,7 @@ async def test_runs_are_paginated_newest_first(backend: Backend, api: TestClient
 
 
 async def test_page_past_the_end_is_empty(backend: Backend, api: TestClient) -> None:
-    job_id = await beat(api)
+    job_id = (await create_job(api))["job_id"]
     fired = [backend.fire(job_id) for _ in range(3)]
     page = await (await api.get(f"/v1/jobs/{job_id}/runs?limit=2&state=queued")).json()
     backend.finish(fired[0])
@@ -111,15 +106,15 @@ async def test_page_past_the_end_is_empty(backend: Backend, api: TestClient) -> 
 
 
 async def test_runs_are_filtered_by_state(backend: Backend, api: TestClient) -> None:
-    job_id = await beat(api)
+    job_id = (await create_job(api))["job_id"]
     runs = [backend.fire(job_id) for _ in range(3)]
     backend.finish(runs[0])
     backend.exhaust(runs[1])
     path = f"/v1/jobs/{job_id}/runs"
     assert [run["state"] for run in await items(api, path, state="succeeded")] == ["succeeded"]
     assert [run["state"] for run in await items(api, path, state="dead,succeeded")] == ["dead", "succeeded"]
-    answer = await api.get(f"{path}?state=queued&state=dead")
-    assert [run["state"] for run in (await answer.json())["items"]] == ["queued", "dead"]
+    response = await api.get(f"{path}?state=queued&state=dead")
+    assert [run["state"] for run in (await response.json())["items"]] == ["queued", "dead"]
 
 
 @pytest.mark.parametrize(
@@ -135,29 +130,29 @@ async def test_runs_are_filtered_by_state(backend: Backend, api: TestClient) -> 
 async def test_from_is_inclusive_and_to_is_exclusive(
     backend: Backend, api: TestClient, query: str, seconds: list[str]
 ) -> None:
-    job_id = await beat(api)
+    job_id = (await create_job(api))["job_id"]
     for _ in range(3):
         backend.fire(job_id)
-    answer = await api.get(f"/v1/jobs/{job_id}/runs?{query}")
-    assert [run["due_at"][17:19] for run in (await answer.json())["items"]] == seconds
+    response = await api.get(f"/v1/jobs/{job_id}/runs?{query}")
+    assert [run["due_at"][17:19] for run in (await response.json())["items"]] == seconds
 
 
 async def test_history_includes_manual_runs(api: TestClient) -> None:
-    job_id = await beat(api)
-    made = await (await api.post(f"/v1/jobs/{job_id}:run")).json()
-    assert [run["run_id"] for run in await items(api, f"/v1/jobs/{job_id}/runs")] == [made["run_id"]]
+    job_id = (await create_job(api))["job_id"]
+    created = await (await api.post(f"/v1/jobs/{job_id}:run")).json()
+    assert [run["run_id"] for run in await items(api, f"/v1/jobs/{job_id}/runs")] == [created["run_id"]]
 
 
 async def test_history_of_a_deleted_job_stays_readable(api: TestClient) -> None:
-    job_id = await beat(api)
-    made = await (await api.post(f"/v1/jobs/{job_id}:run")).json()
+    job_id = (await create_job(api))["job_id"]
+    created = await (await api.post(f"/v1/jobs/{job_id}:run")).json()
     await api.delete(f"/v1/jobs/{job_id}")
-    assert [run["run_id"] for run in await items(api, f"/v1/jobs/{job_id}/runs")] == [made["run_id"]]
-    assert (await api.get(f"/v1/runs/{made['run_id']}")).status == 200
+    assert [run["run_id"] for run in await items(api, f"/v1/jobs/{job_id}/runs")] == [created["run_id"]]
+    assert (await api.get(f"/v1/runs/{created['run_id']}")).status == 200
 
 
 async def test_reads_report_their_applied_index_and_staleness(api: TestClient) -> None:
-    job_id = await beat(api)
+    job_id = (await create_job(api))["job_id"]
     run_id = (await (await api.post(f"/v1/jobs/{job_id}:run")).json())["run_id"]
     for path in ("/v1/jobs", f"/v1/jobs/{job_id}", f"/v1/jobs/{job_id}/runs", f"/v1/runs/{run_id}"):
         linearizable = await api.get(path)
@@ -170,8 +165,8 @@ async def test_reads_report_their_applied_index_and_staleness(api: TestClient) -
 
 async def test_local_read_reports_its_maximum_staleness(api: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(QuorumProbe, "stale_s", 0.25)
-    answer = await api.get("/v1/jobs?consistency=local")
-    assert answer.headers["Horae-Stale-Seconds"] == "0.250"
+    response = await api.get("/v1/jobs?consistency=local")
+    assert response.headers["Horae-Stale-Seconds"] == "0.250"
     monkeypatch.setattr(QuorumProbe, "stale_s", float("inf"))
-    answer = await api.get("/v1/jobs?consistency=local")
-    assert answer.headers["Horae-Stale-Seconds"] == "unknown"
+    response = await api.get("/v1/jobs?consistency=local")
+    assert response.headers["Horae-Stale-Seconds"] == "unknown"
