@@ -60,7 +60,7 @@ STALLED_S = 2.0
 LEADERSHIP_TRANSFER_S = 1.0
 """Time allowed for leadership transfer at shutdown. It normally takes one round trip and two commits."""
 QUORUM_LOST_S = 4.0
-"""Time without a successful read barrier after which the node is considered to have lost quorum."""
+"""Time without a successful quorum probe after which the node is considered to have lost quorum."""
 
 logger = logging.getLogger(__name__)
 

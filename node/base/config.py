@@ -147,7 +147,7 @@ class NodeConfig:
     reconcile_every_s: float = 5.0
     """Interval at which the release timers are reconciled with the claims in the state, in case an event was lost."""
     quorum_probe_every_s: float = 1.0
-    """Interval of the read barrier that drives /readyz and bounds the staleness of local reads."""
+    """Interval of the quorum probe that drives /readyz and bounds the staleness of local reads."""
     start_report_after_s: float = 1.0
     """Only attempts that run longer than this report their start, which saves short attempts one command."""
     late_result_grace_s: float = 0.05

@@ -44,11 +44,11 @@ class SecretCipher:
 
     def decrypt(self, secret: Secret) -> str:
         """Return the plaintext. Raises DecryptionError or NoClusterSecret."""
-        nonce, sealed = secret.sealed[1 : 1 + NONCE_BYTES], secret.sealed[1 + NONCE_BYTES :]
+        nonce, ciphertext = secret.sealed[1 : 1 + NONCE_BYTES], secret.sealed[1 + NONCE_BYTES :]
         if secret.sealed[:1] != _FORMAT or len(nonce) < NONCE_BYTES:
             raise DecryptionError
         try:
-            return self._cipher.decrypt(nonce, sealed, _associated_data(secret)).decode()
+            return self._cipher.decrypt(nonce, ciphertext, _associated_data(secret)).decode()
         except InvalidTag:
             raise DecryptionError from None
 

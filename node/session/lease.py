@@ -77,7 +77,7 @@ SessionEvent = Opened | OpenFailed | Renewed | RenewFailed | Ended | Shutdown | 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Open:
-    """Action: read the last incarnation after a read barrier and open the next. `opening` identifies the request."""
+    """Action: read the last incarnation linearizably and open the next. `opening` identifies the request."""
 
     opening: int
 

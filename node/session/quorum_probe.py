@@ -1,7 +1,7 @@
 """Track whether this node can reach a quorum, and how stale its local reads may be.
 
-A successful read barrier requested at time t proves that the local state contains everything acknowledged before t.
-From then on, a local read is at most (now - t) old.
+A read index request sent at time t proves, once it succeeds, that the local state contains everything acknowledged
+before t. From then on, a local read is at most (now - t) old.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ logger = logging.getLogger(__name__)
 
 
 class QuorumProbe:
-    """Periodic read barrier. Barriers requested by API reads also refresh it."""
+    """Periodic read index request. Linearizable API reads also go through it and refresh it."""
 
     def __init__(self, log: Log, clock: Clock, *, every_s: float) -> None:
         self._log = log
@@ -30,11 +30,11 @@ class QuorumProbe:
 
     @property
     def stale_s(self) -> float:
-        """Upper bound on the age of a local read in seconds. Infinite until the first barrier succeeds."""
+        """Upper bound on the age of a local read in seconds. Infinite until the first request succeeds."""
         return max(self._clock.monotonic() - self._requested_s, 0.0)
 
     async def barrier(self, timeout_s: float) -> int:
-        """Wait for a read barrier and return its index. Raises LogError."""
+        """Wait until this node has applied the read index, and return it. Raises LogError."""
         requested_s = self._clock.monotonic()
         index = await self._log.read_index(timeout_s=timeout_s)
         self._requested_s = max(self._requested_s, requested_s)

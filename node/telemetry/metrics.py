@@ -149,8 +149,8 @@ def _counters(counters: Counters) -> Iterable[Metric]:
     ):
         yield CounterMetricFamily(name, text, value=value)
     text = "Stuck runs and inconsistent records fixed by the repair scan."
-    healed = {fault.value: counters.healed.get(fault.value, 0) for fault in Defect}  # Alerts need the zero values too.
-    yield _labelled(CounterMetricFamily, "horae_runs_healed", text, "what", healed)
+    repairs = {defect.value: counters.healed.get(defect.value, 0) for defect in Defect}  # Alerts need the zeros too.
+    yield _labelled(CounterMetricFamily, "horae_runs_healed", text, "what", repairs)
     dead = counters.dead_by_team
     yield _labelled(CounterMetricFamily, "horae_dead_runs", "Runs that failed permanently.", "team", dead)
     yield GaugeMetricFamily("horae_jobs", "Jobs in the cluster.", value=counters.jobs)

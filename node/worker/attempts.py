@@ -285,7 +285,7 @@ class Attempts:
         self._unreported.append((self._clock.monotonic() + self._start_report_after_s, attempt.key))
 
     def _start_span(self, attempt: ClaimedAttempt, started_ms: int) -> AttemptSpan | None:
-        return None if self._tracer is None else self._tracer.begin(attempt, started_ms)
+        return None if self._tracer is None else self._tracer.start_span(attempt, started_ms)
 
     def _on_done(
         self,

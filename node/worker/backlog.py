@@ -25,7 +25,7 @@ class Backlog:
         self._heaps: dict[str, OrderedDict[str, list[Entry]]] = {}
         """By kind, then by team in order of turn. A kind without free slots is skipped as a whole."""
         self._turns: dict[str, int] = {}
-        """When each waiting team arrived or was last served."""
+        """Sequence number at which each waiting team arrived or was last served."""
         self._sequence = count()
         self._length = 0
 

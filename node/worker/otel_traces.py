@@ -62,7 +62,7 @@ class OtelTracer:
         self._tracer = provider.get_tracer("horae")
         self._node = node
 
-    def begin(self, attempt: ClaimedAttempt, started_ms: int) -> OtelSpan:
+    def start_span(self, attempt: ClaimedAttempt, started_ms: int) -> OtelSpan:
         claim, job, kind = attempt.claim, attempt.definition.job, attempt.definition.kind
         self._trace_ids.run_id = claim.run_id
         span = self._tracer.start_span(

@@ -28,7 +28,7 @@ class AttemptSpan(Protocol):
 class AttemptTracer(Protocol):
     """A tracer that never blocks or raises, even if the collector is down. A span costs about 50 µs."""
 
-    def begin(self, attempt: ClaimedAttempt, started_ms: int) -> AttemptSpan:
+    def start_span(self, attempt: ClaimedAttempt, started_ms: int) -> AttemptSpan:
         """Start the span of an attempt."""
         ...
 

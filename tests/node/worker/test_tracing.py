@@ -211,7 +211,7 @@ class RecordingTracer:
 
     ends: list[tuple[str, OutcomeKind | None, int]] = field(default_factory=list)
 
-    def begin(self, attempt: ClaimedAttempt, started_ms: int) -> AttemptSpan:
+    def start_span(self, attempt: ClaimedAttempt, started_ms: int) -> AttemptSpan:
         return RecordedSpan(self, attempt.claim.run_id)
 
     def close(self) -> None:
