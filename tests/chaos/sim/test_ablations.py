@@ -46,7 +46,7 @@ def drop_the_owners_duties(monkeypatch: pytest.MonkeyPatch) -> None:
         return None
 
     monkeypatch.setattr(TickLoop, "_release", nothing)
-    monkeypatch.setattr(TickLoop, "_end", nothing)
+    monkeypatch.setattr(TickLoop, "_enforce_deadline", nothing)
 
 
 def what_rests(seed: int) -> list[str]:

@@ -132,6 +132,6 @@ async def test_a_backup_has_it_sealed_and_a_cluster_with_another_secret_says_so(
     source = ReaderSource(reader)
     same = TargetSecrets(source, SecretCipher(CLUSTER_SECRET)).resolve("default", target)
     assert same.target["url"] == f"https://a.example/{VALUE}"
-    with pytest.raises(SecretMissing, match="key of team default .* another cluster secret"):
+    with pytest.raises(SecretMissing, match=r"key of team default .* another cluster secret"):
         TargetSecrets(source, SecretCipher(b"t" * 32)).resolve("default", target)
     reader.close()
