@@ -121,7 +121,7 @@ horae job delete idle
 
 say "pause on failure: a job is paused after consecutive dead runs"
 horae job create --name failing --schedule '@every 1s' --command false --max-retries 0 --pause-on-failure 2 -o json >/dev/null
-within 15 'dead runs in a row' horae job show failing -o yaml
+within 15 'pause_reason:.*pause_on_failure' horae job show failing -o yaml
 
 say "max runs: the schedule ends after three ticks"
 horae job create --name thrice --schedule '@every 1s' --noop --max-runs 3 -o json >/dev/null
@@ -142,7 +142,7 @@ horae team set billing --max-concurrent 1 -o table
 horae job create --name invoice --team billing --schedule '@every 1d' --command 'sleep 30' -o json >/dev/null
 horae job run invoice --team billing -o json >/dev/null
 horae job run invoice --team billing -o json >/dev/null
-within 10 'queued.*waits' runs invoice
+within 10 'queued.*wait' runs invoice
 within 10 running runs invoice
 
 say "priorities: the higher-priority run gets the team's only slot, although it was queued later"
