@@ -83,6 +83,11 @@ class Screen:
         )
         self.until(f"{label!r} can be pressed", script, within, label)
 
+    def click(self, selector: str) -> None:
+        """Click the first match. One script finds and clicks it, so a redraw cannot make the element stale."""
+        script = "const found = document.querySelector(arguments[0]); found?.click(); return Boolean(found)"
+        self.until(f"{selector} can be clicked", script, selector)
+
     def field(self, label: str) -> WebElement:
         """Return the form control with this label."""
         script = (
