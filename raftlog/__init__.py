@@ -1,1 +1,1 @@
-"""A replicated, durable, ordered log of byte strings on top of PySyncObj."""
+"""A replicated, durable, ordered log of byte strings, implemented with Raft. See DESIGN.md."""

@@ -1,4 +1,4 @@
-"""Starting the log process as a child of the node process, and ending it."""
+"""Start and stop the Raft process as a child of the node process."""
 
 from __future__ import annotations
 
@@ -12,24 +12,27 @@ from typing import Final
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogStartError
 from raftlog.ipc.client import LogClient
-from raftlog.process import READY, REFUSED
+from raftlog.process import READY, START_FAILED
 
 logger = logging.getLogger(__name__)
 
 START_TIMEOUT_S: Final = 60.0
-"""From the fork until the log is open; a store is opened in a fraction of a second, but a busy disk may take longer."""
+"""Time allowed for opening the log. It normally takes under a second, but can be slow on a busy disk."""
 STOP_TIMEOUT_S: Final = 5.0
-"""From closing its socket until it is killed: one tick and its commit."""
-DAMAGE_SIGNALS: Final = frozenset({signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT})
-"""What comes of reading a mapped file that is cut, damaged or cannot be read."""
+"""Time between closing the socket and killing the child: enough for one tick and its commit."""
+CORRUPTION_SIGNALS: Final = frozenset({signal.SIGBUS, signal.SIGSEGV, signal.SIGABRT})
+"""Signals caused by reading a truncated, corrupt or unreadable memory-mapped file."""
 
 
 async def start_raft_process(argv: Sequence[str], data_dir: Path, config: RaftConfig) -> LogClient:
-    """Run `argv`, which must call `process.run_raft_process` for this data directory, and connect to it.
+    """Run `argv`, which must call `run_raft_process` for `data_dir`, and return a connected client.
 
-    Closing the client ends the child; the child's end shows in `client.closed`. Call it from the thread that lives as
-    long as the node (the system may end the child with the thread that made it). The child logs to our standard error.
-    Raises LogStartError, with the child's reason, if it does not start, and LogClosed if it ends right after."""
+    Closing the client stops the child, and `client.closed` completes when the child exits. The child logs to this
+    process's standard error. Call this from a thread that lives as long as the node, because the kernel kills the child
+    when that thread exits.
+
+    Raises LogStartError with the child's reason if it does not start, and LogClosed if it exits right afterwards.
+    """
     process = await asyncio.create_subprocess_exec(
         *argv, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE
     )
@@ -37,7 +40,7 @@ async def start_raft_process(argv: Sequence[str], data_dir: Path, config: RaftCo
         await _wait_ready(process)
         client = await LogClient.connect(data_dir, config)
     except LogStartError:
-        await _stop(process, timeout_s=STOP_TIMEOUT_S)  # it has said why, and is on its way out
+        await _stop(process, timeout_s=STOP_TIMEOUT_S)  # it reported the reason and is exiting
         raise
     except BaseException:
         await _stop(process)
@@ -48,39 +51,39 @@ async def start_raft_process(argv: Sequence[str], data_dir: Path, config: RaftCo
 
 
 async def _wait_ready(process: asyncio.subprocess.Process) -> None:
-    """Until the child says that it is ready. Raises LogStartError."""
+    """Wait until the child reports that it is ready. Raises LogStartError."""
     assert process.stdout is not None
     try:
         async with asyncio.timeout(START_TIMEOUT_S):
             line = (await process.stdout.readline()).rstrip()
     except TimeoutError:
-        raise LogStartError(f"the log process was not ready within {START_TIMEOUT_S:g} s") from None
+        raise LogStartError(f"the Raft process was not ready within {START_TIMEOUT_S:g} s") from None
     if line == READY:
         return
-    if line.startswith(REFUSED):
-        raise LogStartError(line.removeprefix(REFUSED).decode(errors="replace"))
+    if line.startswith(START_FAILED):
+        raise LogStartError(line.removeprefix(START_FAILED).decode(errors="replace"))
     how = _described(await process.wait())
-    raise LogStartError(f"the log process ended before it was ready ({how}); its log says why")
+    raise LogStartError(f"the Raft process exited before it was ready ({how}); see its log for the cause")
 
 
 async def _stop(process: asyncio.subprocess.Process, *, timeout_s: float = 0.0) -> str:
-    """Give it time to end by itself, then kill it; returns once it is gone, how it ended."""
+    """Wait up to `timeout_s` for the child to exit, then kill it. Return a description of its exit status."""
     try:
         async with asyncio.timeout(timeout_s):
             await process.wait()
     except TimeoutError:
         if process.returncode is None:
-            logger.warning("the log process did not end by itself; it is killed")
+            logger.warning("the Raft process did not exit in time; killing it")
             process.kill()
         await process.wait()
     return _described(process.returncode or 0)
 
 
 def _described(code: int) -> str:
-    """How a process ended, by its exit code."""
+    """Describe an exit code."""
     if code >= 0:
         return f"exit code {code}"
     name = signal.Signals(-code).name
-    if -code in DAMAGE_SIGNALS:
-        return f"killed by {name}: its database file is damaged, or the disk cannot be read"
+    if -code in CORRUPTION_SIGNALS:
+        return f"killed by {name}: its database file is corrupt or the disk is unreadable"
     return f"killed by {name}"

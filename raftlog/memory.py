@@ -1,4 +1,4 @@
-"""The in-process twin of the replicated log: one node, no network, no processes. For tests and development."""
+"""A single-node, in-process fake of the replicated log, for tests and development."""
 
 from __future__ import annotations
 
@@ -8,30 +8,32 @@ from collections import defaultdict
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogClosed, MembershipChangeRejected, OutcomeUnknown
 from raftlog.base.interface import Applied, Applier, EventListener, Lane, LogStatus, Proposal, Role, StatusListener
-from raftlog.consensus.leader_transfer import check_successor
-from raftlog.ipc.batcher import Group, Grouping
+from raftlog.consensus.leader_transfer import check_transferee
+from raftlog.ipc.batcher import Batch, Batcher
 from raftlog.replica.ready import AppliedEvents, grouped
 from raftlog.storage.disk import Disk
 from raftlog.storage.meta import MetaStore
 
 
 class MemoryLog:
-    """A `Log` that applies to the given disk in the event loop's own thread, one commit a turn of the loop. It keeps no
-    log of its own: the state and its index are what lasts. A disk without fsync makes it as fast as a dictionary."""
+    """A `Log` that applies commands on the event loop's thread, with one commit per loop iteration.
+
+    It stores no entries: only the state and its applied index persist.
+    """
 
     def __init__(self, applier: Applier, disk: Disk, *, node: str = "n1", config: RaftConfig | None = None) -> None:
         self._applier = applier
         self._disk = disk
         self._node = node
         self._config = config or RaftConfig()
-        self._grouping = Grouping(self._config)
+        self._batcher = Batcher(self._config)
         self._listeners: defaultdict[str, list[EventListener]] = defaultdict(list)
         self._status_listeners: list[StatusListener] = []
         self._closed = False
         self._turn_scheduled = False
         self._incarnation = MetaStore(disk).next_incarnation()
         self._index = applier.applied_index(disk.transaction)
-        self._apply(None)  # as a new leader's empty entry would be
+        self._apply(None)  # the equivalent of a new leader's no-op
         disk.commit()
 
     @property
@@ -50,7 +52,7 @@ class MemoryLog:
             last_index=self._index,
             quorum=not self._closed,
             members=(self._node,),
-            proposals_pending=len(self._grouping),
+            proposals_pending=len(self._batcher),
         )
 
     async def propose(
@@ -59,7 +61,7 @@ class MemoryLog:
         """See `Log.propose`."""
         self._check_open()
         loop = asyncio.get_running_loop()
-        waiting = self._grouping.add(command, loop.create_future(), lane)
+        waiting = self._batcher.add(command, loop.create_future(), lane)
         self._schedule_turn()
         try:
             async with asyncio.timeout(timeout_s):
@@ -69,24 +71,24 @@ class MemoryLog:
             raise OutcomeUnknown(f"no result within {timeout_s:g} s") from None
         finally:
             if not waiting.slot.done() or waiting.slot.cancelled():
-                self._grouping.give_up(waiting)
+                self._batcher.abandon(waiting)
 
     async def read_index(self, *, timeout_s: float = 5.0) -> int:
-        """See `Log.read_index`. Everything acknowledged is committed here."""
+        """See `Log.read_index`. Every acknowledged write is already committed here."""
         self._check_open()
         return self._index
 
     async def transfer_leadership(self, to: str | None = None, *, timeout_s: float = 2.0) -> bool:
-        """See `Log.transfer_leadership`. There is nobody else."""
+        """See `Log.transfer_leadership`. There is no other member, so this returns False."""
         self._check_open()
-        check_successor(self.status, to)
+        check_transferee(self.status, to)
         return False
 
     async def change_member(self, node: str, address: str | None, *, timeout_s: float = 5.0) -> None:
-        """See `Log.change_member`. There is nobody else."""
+        """See `Log.change_member`. Every actual change is rejected."""
         self._check_open()
         if (node == self._node) != (address is not None):
-            raise MembershipChangeRejected(f"node {self._node} leads, and nobody follows it")
+            raise MembershipChangeRejected(f"node {self._node} uses an in-memory log, whose membership cannot change")
 
     def subscribe(self, topic: str, listener: EventListener) -> None:
         self._listeners[topic].append(listener)
@@ -95,18 +97,18 @@ class MemoryLog:
         self._status_listeners.append(listener)
 
     async def close(self) -> None:
-        """Refuse what waits and what comes. The disk stays open: it is its opener's."""
+        """Fail pending and future calls. The caller remains responsible for closing the disk."""
         if not self._closed:
             self._closed = True
-            self._refuse_waiting()
-            self._tell_status()
+            self._fail_pending()
+            self._notify_status()
 
     def _check_open(self) -> None:
         if self._closed:
             raise LogClosed("the log is closed")
 
-    def _refuse_waiting(self) -> None:
-        unsent, sent = self._grouping.take_all()
+    def _fail_pending(self) -> None:
+        unsent, sent = self._batcher.take_all()
         for waiting in unsent:
             if not waiting.slot.done():
                 waiting.slot.set_exception(LogClosed("the log was closed before the command was sent"))
@@ -115,7 +117,7 @@ class MemoryLog:
                 waiting.slot.set_exception(OutcomeUnknown("the log was closed"))
 
     def _schedule_turn(self) -> None:
-        """One turn for everything that is about to be proposed: it travels together."""
+        """Apply on the next event loop iteration, so that commands proposed in this one share a batch."""
         if not self._turn_scheduled:
             self._turn_scheduled = True
             asyncio.get_running_loop().call_soon(self._turn)
@@ -123,48 +125,48 @@ class MemoryLog:
     def _turn(self) -> None:
         self._turn_scheduled = False
         now_s = asyncio.get_running_loop().time()
-        groups = [] if self._closed else list(iter(lambda: self._grouping.next_group(now_s), None))
-        if not groups:
+        batches = [] if self._closed else list(iter(lambda: self._batcher.next_batch(now_s), None))
+        if not batches:
             return
         try:
-            applied = [self._apply(self._proposal(group)) for group in groups]
+            applied = [self._apply(self._proposal(batch)) for batch in batches]
             self._disk.commit()
         except BaseException:
             self._disk.abort()
             self._closed = True
-            self._refuse_waiting()
+            self._fail_pending()
             raise
-        first_index = self._index - len(groups) + 1
-        for index, (group, outcome) in enumerate(zip(groups, applied, strict=True), first_index):
-            self._hand_out(index, group, outcome)
-        self._tell_status()
-        self._schedule_turn()  # more may have gathered than may be under way at once
+        first_index = self._index - len(batches) + 1
+        for index, (batch, outcome) in enumerate(zip(batches, applied, strict=True), first_index):
+            self._deliver(index, batch, outcome)
+        self._notify_status()
+        self._schedule_turn()  # more commands may be queued than one iteration could send
 
-    def _proposal(self, group: Group) -> Proposal:
+    def _proposal(self, batch: Batch) -> Proposal:
         return Proposal(
             node=self._node,
             incarnation=self._incarnation,
-            seq=group.seq,
-            acknowledged=group.acknowledged,
-            commands=group.commands,
+            seq=batch.seq,
+            acknowledged=batch.acknowledged,
+            commands=batch.commands,
         )
 
     def _apply(self, proposal: Proposal | None) -> Applied:
         self._index += 1
         return self._applier.apply(self._disk.transaction, index=self._index, proposal=proposal)
 
-    def _hand_out(self, index: int, group: Group, applied: Applied) -> None:
-        members = self._grouping.resolve(group.seq, asyncio.get_running_loop().time())
+    def _deliver(self, index: int, batch: Batch, applied: Applied) -> None:
+        members = self._batcher.resolve(batch.seq, asyncio.get_running_loop().time())
         for waiting, reply in zip(members, applied.replies, strict=True):
             if not waiting.slot.done():
                 waiting.slot.set_result(reply)
-        self._tell_events(grouped(index, applied.events))
+        self._notify_events(grouped(index, applied.events))
 
-    def _tell_events(self, events: list[AppliedEvents]) -> None:
-        for told in events:
-            for listener in self._listeners[told.topic]:
-                listener(told.applied_index, told.bodies)
+    def _notify_events(self, events: list[AppliedEvents]) -> None:
+        for topic_events in events:
+            for listener in self._listeners[topic_events.topic]:
+                listener(topic_events.applied_index, topic_events.bodies)
 
-    def _tell_status(self) -> None:
+    def _notify_status(self) -> None:
         for listener in self._status_listeners:
             listener(self.status)

@@ -1,4 +1,4 @@
-"""No process that only serves its parent outlives it. Light to import: a process binds itself before all else."""
+"""Tie a child process's lifetime to its parent's. This module is cheap to import, so a child can use it first."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ PR_SET_PDEATHSIG = 1
 
 
 def die_with_parent(parent: int) -> None:
-    """From now on be killed by the kernel when the process `parent` ends, however it does; and now, if it has ended
-    already: then nobody will tell. Elsewhere than on Linux there is the latter only."""
+    """Have the kernel kill this process when `parent` exits, or kill it now if `parent` has already exited.
+
+    On systems other than Linux, only the immediate check applies.
+    """
     with contextlib.suppress(OSError, AttributeError):
         ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != parent:

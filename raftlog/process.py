@@ -1,4 +1,4 @@
-"""The log process from its start to its end: everything of raftlog put together around one loop."""
+"""The Raft process: startup, wiring and exit codes."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ from raftlog.driver import Driver
 from raftlog.ipc.protocol import socket_path
 from raftlog.ipc.server import LogServer
 from raftlog.parent_death import die_with_parent
-from raftlog.replica.disk_pressure import DiskGauge, SpaceLimits, SpaceWatch
+from raftlog.replica.disk_pressure import DiskGauge, DiskLimits, DiskMonitor
 from raftlog.replica.node import RaftNode
-from raftlog.storage.corruption import storage_fault
+from raftlog.storage.corruption import describe_storage_error
 from raftlog.storage.disk import LmdbDisk
 from raftlog.transport.auth import Credentials, cluster_id_of
 from raftlog.transport.peers import PeerInput, Peers
@@ -40,25 +40,28 @@ DATABASE_NAME: Final = "db"
 LOCK_NAME: Final = "lock"
 STDOUT: Final = 1
 READY: Final = b"ready"
-REFUSED: Final = b"refused: "
-"""What the parent reads on the child's standard output: one line, the first of these or the second with a reason."""
+START_FAILED: Final = b"refused: "
+"""The child writes one line to standard output: READY, or this prefix followed by the reason."""
 
 EXIT_DONE: Final = 0
-EXIT_REFUSED: Final = 3
-"""It did not start; the reason is in the log and on standard output. Starting it again will not help by itself."""
-EXIT_BROKEN: Final = 70
-"""An error in the loop: the tick was not committed. Starting again goes on from the last commit."""
+EXIT_START_FAILED: Final = 3
+"""Startup failed. The reason is logged and written to standard output. A restart alone will not help."""
+EXIT_FATAL: Final = 70
+"""The loop failed and the tick was not committed. A restart resumes from the last commit."""
 EXIT_STORAGE: Final = 74
-"""The disk is full, broken or damaged: the tick was not committed. Starting again helps once that is mended."""
+"""The disk is full, failing or corrupt, and the tick was not committed. Restart after fixing the disk."""
 
 ApplierFactory = Callable[[Any], Applier]
-"""Makes the state machine on the lmdb.Environment; called once, before any transaction is open."""
+"""A factory that creates the state machine from the lmdb.Environment. Called once, before any transaction."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RaftProcessSettings:
-    """What a log process must be told. `peers` maps the members' ids to their raft addresses and includes this node;
-    without `listen` it is a learner, which is no member and listens for nobody."""
+    """Settings of a Raft process.
+
+    `peers` maps member IDs to Raft addresses and includes this node. If `listen` is None, the node is a learner, which
+    is not among the peers and accepts no connections.
+    """
 
     data_dir: Path
     node: str
@@ -67,11 +70,11 @@ class RaftProcessSettings:
     secret: bytes = field(repr=False)
     bootstrap: bool = False
     raft: RaftConfig = field(default_factory=RaftConfig)
-    space: SpaceLimits = field(default_factory=SpaceLimits)
+    disk_limits: DiskLimits = field(default_factory=DiskLimits)
     tls: RaftTlsFiles | None = None
-    """The links are plain without it. The same on all nodes, or they do not understand one another."""
+    """None for unencrypted peer connections. TLS must be enabled on all nodes or none."""
     parent: int | None = None
-    """Process id of the node process, which may end before this one has come to itself. None: whoever is the parent."""
+    """The PID of the node process, which might exit before this process has started. None means the current parent."""
 
     @property
     def identity(self) -> Identity:
@@ -86,27 +89,28 @@ class RaftProcessSettings:
 
 
 def database_path(data_dir: Path) -> Path:
-    """The LMDB directory; readers open it too."""
+    """Return the LMDB directory, which readers also open."""
     return data_dir / DATABASE_NAME
 
 
 def run_raft_process(
     settings: RaftProcessSettings, applier_factory: ApplierFactory, *, monotonic: Callable[[], float]
 ) -> int:
-    """Be the log process of a node until its node process goes away; returns the exit code.
+    """Run the Raft process until its node process disconnects, and return the exit code.
 
-    Meant for a child process of its own (`child.start_raft_process` makes one): it takes over the signals and standard
-    output, and dies with its parent. `monotonic` is a clock in seconds. Logging must have been set up."""
-    _leave_signals_to_the_parent()
+    Call this in a dedicated child (see `start_raft_process`) after setting up logging. It takes over signal handling
+    and standard output, and dies with its parent. `monotonic` is a clock in seconds.
+    """
+    _ignore_termination_signals()
     die_with_parent(os.getppid() if settings.parent is None else settings.parent)
     try:
         with ExitStack() as stack:
             try:
                 driver = _started(settings, applier_factory, monotonic, stack)
             except (LogStartError, LogCorrupted, ValueError, OSError, lmdb.Error) as error:
-                return _refuse(storage_fault(error, database_path(settings.data_dir)) or str(error))
-            _tell_parent(READY)
-            logger.info("the log process of %s ends: %s", settings.node, driver.run())
+                return _reject(describe_storage_error(error, database_path(settings.data_dir)) or str(error))
+            _notify_parent(READY)
+            logger.info("Raft process of %s is exiting: %s", settings.node, driver.run())
             return EXIT_DONE
     except Exception as error:
         return _broken(settings, error)
@@ -115,7 +119,7 @@ def run_raft_process(
 def _started(
     settings: RaftProcessSettings, applier_factory: ApplierFactory, monotonic: Callable[[], float], stack: ExitStack
 ) -> Driver:
-    """Everything opened, in the order in which it must be closed backwards."""
+    """Open all components and register them on `stack`, which closes them in reverse order."""
     selector = stack.enter_context(selectors.DefaultSelector())
     stack.enter_context(data_dir_locked(settings.data_dir))
     disk = LmdbDisk(database_path(settings.data_dir))
@@ -129,13 +133,13 @@ def _started(
         random=random.Random(),
     )
     stack.callback(node.close)
-    gauge = DiskGauge(disk.environment, clock=monotonic, limits=settings.space)
-    space = SpaceWatch(node, room=gauge, clock=monotonic, limits=settings.space)
-    peers = _peers(settings, space, selector, monotonic)
-    server = LogServer(socket_path(settings.data_dir), node=space, selector=selector, clock=monotonic)
+    gauge = DiskGauge(disk.environment, clock=monotonic, limits=settings.disk_limits)
+    disk_monitor = DiskMonitor(node, measure=gauge, clock=monotonic, limits=settings.disk_limits)
+    peers = _peers(settings, disk_monitor, selector, monotonic)
+    server = LogServer(socket_path(settings.data_dir), node=disk_monitor, selector=selector, clock=monotonic)
     stack.callback(peers.close)
     stack.callback(server.close)
-    return Driver(node=node, peers=peers, server=server, space=space, selector=selector, clock=monotonic)
+    return Driver(node=node, peers=peers, server=server, disk_monitor=disk_monitor, selector=selector, clock=monotonic)
 
 
 def _peers(
@@ -159,13 +163,16 @@ def _peers(
             tls=tls,
         )
     except OSError as error:
-        raise LogStartError(f"cannot listen for the other nodes on {listen}: {error.strerror}") from error
+        raise LogStartError(f"cannot listen for peers on {listen}: {error.strerror}") from error
 
 
 @contextmanager
 def data_dir_locked(data_dir: Path) -> Iterator[None]:
-    """The data directory for this process alone (trap 11). Raises LogStartError if it is in use,
-    OSError if it cannot be written. The lock goes with the process, however it ends."""
+    """Create the data directory if necessary and lock it exclusively.
+
+    Raises LogStartError if it is in use, and OSError if it is not writable. The lock is released when the process
+    exits.
+    """
     data_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
     descriptor = os.open(data_dir / LOCK_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -175,7 +182,7 @@ def data_dir_locked(data_dir: Path) -> Iterator[None]:
             holder = os.read(descriptor, 32).decode(errors="replace").strip()
             raise LogStartError(f"the data directory {data_dir} is in use by process {holder}") from None
         holder_line = b"%d\n" % os.getpid()
-        os.pwrite(descriptor, holder_line, 0)  # over the former one: on a full disk there is no room for it elsewhere
+        os.pwrite(descriptor, holder_line, 0)  # overwrite in place, because the disk may be full
         os.ftruncate(descriptor, len(holder_line))
         yield
     finally:
@@ -183,28 +190,31 @@ def data_dir_locked(data_dir: Path) -> Iterator[None]:
 
 
 def _broken(settings: RaftProcessSettings, error: Exception) -> int:
-    """The end by an error in the loop: its line, and the exit code."""
-    fault = storage_fault(error, database_path(settings.data_dir))
-    if fault is not None:
-        logger.critical("the log process of %s ends: %s", settings.node, fault)
+    """Log a fatal error from the loop and return the exit code."""
+    description = describe_storage_error(error, database_path(settings.data_dir))
+    if description is not None:
+        logger.critical("Raft process of %s is exiting: %s", settings.node, description)
         return EXIT_STORAGE
-    logger.critical("the log process of %s is broken; its last tick is not committed", settings.node, exc_info=error)
-    return EXIT_BROKEN
+    logger.critical("Raft process of %s failed; its last tick was not committed", settings.node, exc_info=error)
+    return EXIT_FATAL
 
 
-def _refuse(reason: str) -> int:
-    logger.critical("the log process does not start: %s", reason)
-    _tell_parent(REFUSED + reason.replace("\n", " ").encode())
-    return EXIT_REFUSED
+def _reject(reason: str) -> int:
+    logger.critical("Raft process failed to start: %s", reason)
+    _notify_parent(START_FAILED + reason.replace("\n", " ").encode())
+    return EXIT_START_FAILED
 
 
-def _tell_parent(line: bytes) -> None:
-    """Raises BrokenPipeError if there is no parent left to hear it."""
+def _notify_parent(line: bytes) -> None:
+    """Write a line to the parent. Raises BrokenPipeError if the parent has exited."""
     os.write(STDOUT, line + b"\n")
 
 
-def _leave_signals_to_the_parent() -> None:
-    """Ctrl-C and a closed terminal reach the whole process group, but the order of the end is the node process'
-    business: it still needs the log to hand over and to give claims back. Its socket closing is our signal."""
+def _ignore_termination_signals() -> None:
+    """Ignore termination signals and leave the shutdown order to the node process.
+
+    Ctrl-C and a closed terminal signal the whole process group, but the node process still needs the log to transfer
+    leadership and release claims. This process exits when the socket closes.
+    """
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)

@@ -1,4 +1,4 @@
-"""`host:port` of a peer, and turning a host's name into an address without stopping the loop."""
+"""Peer address parsing and non-blocking name resolution."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ class Address(NamedTuple):
 
 
 class Target(NamedTuple):
-    """Where a socket connects to."""
+    """A resolved socket address."""
 
     family: int
     address: tuple[str, int]
 
 
 class Resolved(NamedTuple):
-    """What became of a peer's name: its targets in order of preference, or why there are none."""
+    """The result of resolving a peer's host name: targets in order of preference, or a failure message."""
 
     peer: str
     targets: tuple[Target, ...]
@@ -39,22 +39,22 @@ def stream_socket(family: int) -> socket.socket:
 
 
 def prepare(sock: socket.socket) -> None:
-    """Never wait in a call, and never let a small message wait for a larger one."""
+    """Set non-blocking mode and disable Nagle's algorithm."""
     sock.setblocking(False)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
 
 def parse_address(text: str) -> Address:
-    """'10.0.0.1:7101', 'node-1.example:7101' or '[::1]:7101'. Raises ValueError with the reason."""
+    """Parse '10.0.0.1:7101', 'node-1.example:7101' or '[::1]:7101'. Raises ValueError."""
     host, colon, port = text.rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
     if not colon or not host or not port.isdecimal() or not int(port) < 65536:
-        raise ValueError(f"{text!r} is no address; write host:port")
+        raise ValueError(f"invalid address {text!r}: expected host:port")
     return Address(host, int(port))
 
 
 def numeric_target(address: Address) -> Target | None:
-    """The target if the host is an address already, None if it is a name."""
+    """Return the target if the host is an IP address, or None if it is a name."""
     try:
         version = ipaddress.ip_address(address.host).version
     except ValueError:
@@ -63,8 +63,11 @@ def numeric_target(address: Address) -> Target | None:
 
 
 class Resolver:
-    """Looks names up in threads of its own (a name server that is silent must not stop heartbeats); `wakeup` becomes
-    readable when results wait. The caller has at most one request a peer under way, so threads are bounded too."""
+    """A resolver that uses background threads, so that a slow name server cannot delay heartbeats.
+
+    `wakeup` becomes readable when results are available. The caller has at most one request in flight per peer, which
+    bounds the number of threads.
+    """
 
     def __init__(self) -> None:
         self._results: queue.SimpleQueue[Resolved] = queue.SimpleQueue()
@@ -76,7 +79,7 @@ class Resolver:
         threading.Thread(target=self._look_up, args=(peer, address), daemon=True, name=f"resolve-{peer}").start()
 
     def take(self) -> list[Resolved]:
-        """The results that have come in; clears `wakeup`."""
+        """Return the available results and clear `wakeup`."""
         try:
             self.wakeup.recv(4096)
         except OSError:  # nothing to clear, or closed meanwhile
@@ -99,5 +102,5 @@ def _look_up(peer: str, address: Address) -> Resolved:
     try:
         found = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError) as error:
-        return Resolved(peer, (), f"no address for {address.host!r}: {error}")
+        return Resolved(peer, (), f"cannot resolve {address.host!r}: {error}")
     return Resolved(peer, tuple(Target(family, (str(to[0]), int(to[1]))) for family, _, _, _, to in found))

@@ -1,4 +1,4 @@
-"""The settings of the log. `RaftConfig` must be the same on every node; `Identity` says which node this is."""
+"""Raft settings. `RaftConfig` must be the same on every node; `Identity` is specific to one node."""
 
 from __future__ import annotations
 
@@ -10,101 +10,109 @@ MIB = 1024 * 1024
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RaftConfig:
-    """Times in seconds, sizes in bytes. `validate()` checks the relations; a node calls it before it starts."""
+    """Timeouts in seconds and size limits in bytes. A node calls `validate()` before it starts."""
 
     heartbeat_s: float = 0.1
-    """The leader's silence is at most this long."""
+    """Maximum interval between messages from the leader."""
     election_min_s: float = 0.6
-    """A follower that hears no leader stands after a random time between this and `election_max_s`."""
+    """The election timeout is drawn at random between this and `election_max_s`."""
     election_max_s: float = 1.2
     leader_fallback_s: float = 1.5
-    """A leader that no majority answered for this long steps down (a one-way failure keeps it no longer than this)."""
+    """A leader steps down when no quorum has responded for this long (check quorum)."""
     connection_timeout_s: float = 4.0
-    """A connection on which nothing was heard for this long is closed."""
+    """A connection that receives nothing for this long is closed."""
     retry_s: float = 0.7
-    """A proposal or barrier without a result is sent again after this time, under the same id."""
+    """Resend interval for a proposal or read index request without a response. Retries keep the same ID."""
     apply_slice_s: float = 0.03
-    """Applying pauses after this long, so that heartbeats never starve."""
+    """Time budget for applying entries in one tick, so that applying cannot starve heartbeats."""
     apply_slice_max_s: float = 0.08
-    """It goes on for as long as the last commit took, up to this: with commits of 80 ms a slice of 30 ms left a node a
-    quarter of its time to apply, and one that lagged could not catch up."""
+    """The apply budget grows to the duration of the last commit, up to this limit. With 80 ms commits, a fixed 30 ms
+    budget left a lagging node a quarter of its time for applying, and it never caught up.
+    """
     tick_wait_max_s: float = 0.25
-    """The longest time between two steps, whatever the timers say."""
+    """Maximum interval between two ticks."""
 
     command_bytes_max: int = 240 * 1024
-    """One command; it fits an envelope."""
+    """Maximum size of one command. It must fit in an envelope."""
     envelope_bytes_max: int = 256 * 1024
-    """One log entry: an envelope of commands."""
+    """Maximum size of one log entry, which is an envelope of commands."""
     envelope_commands_max: int = 1024
     append_batch_bytes: int = MIB
-    """Entries of one append_entries, passed by at most one entry. Larger than an envelope: entries are never split."""
+    """Size of one append_entries, exceeded by at most one entry. Larger than an envelope: entries are never split."""
     in_flight_bytes_max: int = 4 * MIB
-    """Entries sent to one follower that it has not answered."""
+    """Maximum unacknowledged entry bytes per follower."""
     result_bytes_max: int = MIB
-    """Replies of one forwarded proposal; a larger result is not sent, the proposer answers from its own apply."""
+    """Maximum reply size that the leader returns for a forwarded proposal. Above it, the proposer takes the replies
+    from its own apply.
+    """
     journal_cache_bytes: int = 16 * MIB
-    """Recent entries kept in memory, so that followers which keep up cost no reads."""
+    """Cache of recent entries, so that up-to-date followers cause no disk reads."""
 
     proposals_in_flight_max: int = 6
-    """Proposals of one lane of a client under way at once: enough to fill the pipe, few enough to make groups."""
-    group_bytes_max: int = 64 * 1024
-    """Commands packed into one proposal, unless one alone is larger: an entry is applied in one go, and heartbeats and
-    urgent proposals wait behind it."""
+    """Maximum proposals in flight per lane: enough to fill the pipeline, few enough for batches to form."""
+    batch_bytes_max: int = 64 * 1024
+    """Maximum size of a batch of several commands. An entry is applied without interruption, so a large one delays
+    heartbeats and urgent proposals.
+    """
     lane_bytes_min: int = 64 * 1024
-    """What a lane may have under way however slow the log is: of three nodes, a tenth of a second of apply."""
+    """Lower bound of a lane's flow control window: about 0.1 s of applying, summed over three nodes."""
     lane_bytes_max: int = 384 * 1024
-    """And however fast."""
+    """Upper bound of a lane's flow control window."""
     work_target_s: float = 0.5
-    """How long a proposal of the node's own work may take; the lane has less under way until it does not."""
+    """Target proposal latency of the work lane. Its window shrinks while the latency is higher."""
     client_target_s: float = 0.2
-    """The same for clients: shorter, so that they yield first. Two lanes of a few nodes' worth of this is what an
-    urgent proposal can meet on its way."""
+    """Target proposal latency of the client lane. It is lower, so that clients are throttled first. The two targets
+    bound the queueing delay of an urgent proposal.
+    """
     proposals_waiting_max: int = 20_000
-    """Commands waiting in a lane of a client to be packed."""
+    """Maximum commands queued in one lane."""
     waiting_bytes_max: int = 64 * MIB
-    """Their bytes, in a lane of the node's own."""
+    """Maximum bytes queued in the urgent lane or the work lane."""
     client_waiting_bytes_max: int = 4 * MIB
-    """The same for the clients' lane: more than a second's worth is better refused than waited for."""
+    """Maximum bytes queued in the client lane. Rejecting is better than queueing more than a second of work."""
     proposals_pending_max: int = 64
-    """Local proposals that a node keeps until their result."""
+    """Maximum local proposals without a result."""
     appended_bytes_max: int = 2 * MIB
-    """Proposals that a leader appends in one step, passed by at most one: heartbeats wait for a step's commit."""
+    """Bytes that a leader appends in one tick, exceeded by at most one proposal. Heartbeats wait for the commit."""
     forwarded_waiting_max: int = 1024
-    """Proposals of others that wait for a leader's next step; further ones are dropped, their node sends them again."""
-    barriers_pending_max: int = 4096
-    """Local barriers waiting in a node."""
+    """Maximum proposals queued for the leader's next tick. The rest are dropped, and their nodes resend them."""
+    reads_pending_max: int = 4096
+    """Maximum local read index requests without a result."""
 
     log_keep_bytes: int = 128 * MIB
-    """Of the log on the disk (whole pages): what is applied is trimmed beyond it. A node that was away for longer than
-    this lasts gets a copy of the state instead."""
+    """Log size on disk (in whole pages) above which applied entries are compacted. A node that falls further behind
+    receives a snapshot.
+    """
     log_keep_entries: int = 1_000_000
-    """The same in entries, whatever their size."""
-    log_keep_follower_times: int = 2
-    """So many times as much is kept while a follower that answers still needs it."""
-    log_keep_snapshot_times: int = 8
-    """So many times as much is kept while a copy of the state is under way, and until whoever got it has caught up: a
-    follower that dies meanwhile must not fill the disk."""
-    log_trim_entries_max: int = 512
-    """Entries trimmed in one step, less than a millisecond of work."""
+    """Number of entries above which the log is compacted, regardless of its size."""
+    log_keep_follower_factor: int = 2
+    """Retention multiplier while a responsive follower still needs the entries."""
+    log_keep_snapshot_factor: int = 8
+    """Retention multiplier during a snapshot transfer and until the recipient has caught up. It is bounded so that a
+    follower that dies meanwhile cannot fill the disk.
+    """
+    compaction_entries_max: int = 512
+    """Maximum entries compacted in one tick: less than a millisecond of work."""
     snapshot_chunk_bytes: int = 128 * 1024
-    """Keys and values in one chunk of a copy, passed by one of them at most."""
+    """Size of one snapshot chunk, exceeded by at most one key and value."""
     snapshot_chunk_bytes_max: int = 2 * MIB
-    """The largest chunk that is taken in."""
+    """Size of the largest chunk that a node accepts."""
     snapshot_chunks_in_flight_max: int = 8
-    """Chunks sent to one follower that are not on its disk yet."""
+    """Maximum unacknowledged chunks per follower."""
     snapshot_slice_s: float = 0.01
-    """Reading chunks pauses after this long, so that heartbeats and commits never wait for a copy."""
+    """Time budget for reading chunks in one tick, so that a snapshot cannot delay heartbeats or commits."""
     snapshot_idle_s: float = 30.0
-    """A follower that made no sign for so long gets no more of a copy; if it is the only one, the copy is closed. Until
-    then it can go on where its connection was lost."""
-    snapshot_life_s: float = 1800.0
-    """How long a copy may take: it is a read transaction, and until it ends no page that changed can be used again."""
+    """A transfer is abandoned when the follower has not responded for this long. Until then, it can resume after a lost
+    connection.
+    """
+    snapshot_lifetime_s: float = 1800.0
+    """Maximum time that a snapshot stays open. It is a read transaction, so LMDB cannot reuse pages meanwhile."""
 
     def validate(self) -> None:
-        """Raises ValueError naming the relation that does not hold."""
+        """Raise ValueError naming the first violated constraint."""
         for holds, relation in self._relations():
             if not holds:
-                raise ValueError(f"the log's settings do not fit: {relation}")
+                raise ValueError(f"invalid Raft settings: expected {relation}")
 
     def _relations(self) -> list[tuple[bool, str]]:
         return [
@@ -112,16 +120,19 @@ class RaftConfig:
             (self.election_min_s > 3 * self.heartbeat_s, "election_min_s > 3 x heartbeat_s"),
             (self.election_max_s > self.election_min_s, "election_max_s > election_min_s"),
             (self.leader_fallback_s > 3 * self.heartbeat_s, "leader_fallback_s > 3 x heartbeat_s"),
-            (self.leader_fallback_s <= 3.0, "leader_fallback_s <= 3: a cut-off leader must not keep its role"),
+            (self.leader_fallback_s <= 3.0, "leader_fallback_s <= 3, so that an isolated leader steps down soon"),
             (self.connection_timeout_s >= self.election_max_s, "connection_timeout_s >= election_max_s"),
             (self.retry_s > self.heartbeat_s, "retry_s > heartbeat_s"),
             (0 < self.apply_slice_s <= self.apply_slice_max_s, "0 < apply_slice_s <= apply_slice_max_s"),
             (self.apply_slice_max_s < self.heartbeat_s, "apply_slice_max_s < heartbeat_s"),
             (0 < self.tick_wait_max_s <= self.election_min_s, "0 < tick_wait_max_s <= election_min_s"),
-            (self.command_bytes_max + 1024 <= self.envelope_bytes_max, "a command and its header fit an envelope"),
+            (
+                self.command_bytes_max + 1024 <= self.envelope_bytes_max,
+                "command_bytes_max + 1024 <= envelope_bytes_max",
+            ),
             (self.envelope_bytes_max < self.append_batch_bytes, "envelope_bytes_max < append_batch_bytes"),
             (self.append_batch_bytes < self.in_flight_bytes_max, "append_batch_bytes < in_flight_bytes_max"),
-            (0 < self.group_bytes_max <= self.envelope_bytes_max, "0 < group_bytes_max <= envelope_bytes_max"),
+            (0 < self.batch_bytes_max <= self.envelope_bytes_max, "0 < batch_bytes_max <= envelope_bytes_max"),
             (0 < self.lane_bytes_min <= self.lane_bytes_max, "0 < lane_bytes_min <= lane_bytes_max"),
             (0 < self.client_target_s <= self.work_target_s, "0 < client_target_s <= work_target_s"),
             (self.appended_bytes_max > 0, "appended_bytes_max > 0"),
@@ -130,11 +141,17 @@ class RaftConfig:
                 "command_bytes_max < client_waiting_bytes_max <= waiting_bytes_max",
             ),
             (self.envelope_commands_max >= 1, "envelope_commands_max >= 1"),
-            (0 < self.proposals_in_flight_max <= self.proposals_pending_max, "in flight <= pending proposals"),
-            (min(self.log_keep_bytes, self.log_keep_entries, self.log_trim_entries_max) > 0, "log_keep_... > 0"),
             (
-                1 <= self.log_keep_follower_times <= self.log_keep_snapshot_times,
-                "1 <= log_keep_follower_times <= log_keep_snapshot_times",
+                0 < self.proposals_in_flight_max <= self.proposals_pending_max,
+                "0 < proposals_in_flight_max <= proposals_pending_max",
+            ),
+            (
+                min(self.log_keep_bytes, self.log_keep_entries, self.compaction_entries_max) > 0,
+                "log_keep_bytes, log_keep_entries and compaction_entries_max > 0",
+            ),
+            (
+                1 <= self.log_keep_follower_factor <= self.log_keep_snapshot_factor,
+                "1 <= log_keep_follower_factor <= log_keep_snapshot_factor",
             ),
             (
                 0 < self.snapshot_chunk_bytes < self.snapshot_chunk_bytes_max,
@@ -143,42 +160,42 @@ class RaftConfig:
             (self.snapshot_chunks_in_flight_max > 0, "snapshot_chunks_in_flight_max > 0"),
             (0 < self.snapshot_slice_s < self.heartbeat_s, "0 < snapshot_slice_s < heartbeat_s"),
             (
-                self.connection_timeout_s < self.snapshot_idle_s < self.snapshot_life_s,
-                "connection_timeout_s < snapshot_idle_s < snapshot_life_s",
+                self.connection_timeout_s < self.snapshot_idle_s < self.snapshot_lifetime_s,
+                "connection_timeout_s < snapshot_idle_s < snapshot_lifetime_s",
             ),
         ]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Identity:
-    """Who this node is. Its store remembers cluster and node and refuses to start as another."""
+    """The identity of this node. The store records the cluster and node IDs and does not open with different ones."""
 
     node: str
     members: tuple[str, ...]
-    """Ids of the nodes that it is started with: this one among them, unless it is a learner. They are the members of a
-    new cluster; from then on the log says who is."""
+    """IDs of the configured members, including this node unless it is a learner. They are the initial members of a new
+    cluster; after that, the log determines the membership.
+    """
     cluster_id: str
     addresses: Mapping[str, str] = field(default_factory=dict)
-    """host:port of those, where there is a network."""
+    """The members' host:port addresses. Empty in simulations."""
     bootstrap: bool = False
-    """This node belongs to the cluster's first start. An empty store without it neither votes nor stands, nor
-    does it count, until it has caught up with a leader that a majority of the others confirms: under its old id it may
-    have promised things that the lost store knew."""
+    """True on the first start of a new cluster. Without it, an empty store does not vote, campaign or count toward a
+    quorum until it has caught up (see `Joining`).
+    """
     learner: bool = False
-    """This node follows the log and proposes, but neither votes nor stands, nor is it counted: it comes and goes
-    without touching the quorum."""
+    """True for a node that replicates the log and proposes, but never votes, campaigns or counts toward a quorum."""
 
     def validate(self) -> None:
-        """Raises ValueError: the node must be a member (a learner must not), ids must be distinct."""
+        """Raise ValueError if the fields are inconsistent."""
         if self.learner and self.node in self.members:
-            raise ValueError(f"node {self.node!r} is to be a learner, but is among the members")
+            raise ValueError(f"node {self.node!r} is a learner and must not be among the members")
         if not self.learner and self.node not in self.members:
             raise ValueError(f"node {self.node!r} is not among the members {', '.join(self.members)}")
         if self.learner and self.bootstrap:
-            raise ValueError("a learner joins a cluster that is there: it does not bootstrap one")
+            raise ValueError("a learner cannot bootstrap a cluster")
         if not self.members:
-            raise ValueError("a cluster has members")
+            raise ValueError("the member list is empty")
         if len(set(self.members)) != len(self.members):
-            raise ValueError("two members carry the same id")
+            raise ValueError("the member list contains a duplicate ID")
         if not self.cluster_id:
             raise ValueError("the cluster id is empty")

@@ -1,10 +1,10 @@
-"""The errors of raftlog: each is definite (nothing happened, nor will) or indefinite (it may have, or may yet)."""
+"""Errors of the replicated log."""
 
 from __future__ import annotations
 
 
 class LogError(Exception):
-    """The replicated log could not do what was asked."""
+    """Base class. If `definite` is true, the operation had no effect and never will; otherwise it may have."""
 
     definite = True
 
@@ -14,50 +14,50 @@ class CommandTooLarge(LogError):
 
 
 class LogOverloaded(LogError):
-    """Too many proposals are waiting (`proposals_waiting_max`)."""
+    """A limit on pending proposals or reads was reached."""
 
 
 class DiskFull(LogError):
-    """There is too little room on the disk of this node, or on the disks of too many nodes."""
+    """This node, or too many members, is low on disk space."""
 
 
 class LogClosed(LogError):
-    """The log is shutting down or its process has died; the command was not sent."""
+    """The log is shutting down or the Raft process has died. The command was not sent."""
 
 
 class NoQuorum(LogError):
-    """No majority confirmed the read barrier in time; nothing was read."""
+    """No quorum confirmed the read index in time."""
 
 
 class MembershipChangeRejected(LogError):
-    """The members are not changed so: the message says why, and what to do first."""
+    """The membership change is invalid or unsafe. The message gives the reason and a suggestion."""
 
 
 class MembershipChangeBusy(LogError):
-    """The members cannot be changed here at this moment: this node does not lead, or a change is under way."""
+    """The membership cannot change right now: this node is not the leader, or another change is in progress."""
 
 
 class OutcomeUnknown(LogError):
-    """No result in time: the command may have been committed, or may be yet."""
+    """No result arrived in time. The command may have been committed, or may still be."""
 
     definite = False
 
 
 class LogStartError(LogError):
-    """The log does not start: data of another cluster or node, an unknown format, another version of the library."""
+    """The log cannot start, for example because the data belongs to another cluster or has an unknown format."""
 
 
 class MessageRejected(LogError):
-    """A peer's message that no member of this version sends. Nothing of it was used; close its connection."""
+    """A peer sent an invalid message. The message had no effect, and the connection must be closed."""
 
 
 class LogCorrupted(LogError):
-    """What was read from the disk is not what was written: the process must end."""
+    """Data read from disk differs from what was written. The process must exit."""
 
     definite = False
 
 
 class LogFatalError(LogError):
-    """A broken invariant, or an error in the middle of a tick: the process must end, the tick is not committed."""
+    """An invariant was violated or a tick failed. The process must exit without committing the tick."""
 
     definite = False

@@ -1,7 +1,7 @@
-"""What raftlog promises, and the seams it is driven through.
+"""The public interface of raftlog.
 
-A `Log` is a replicated, durable, ordered log of byte strings. It knows no command, no job and no run: what the bytes
-mean is the business of the `Applier` that the composition root hands in.
+A `Log` is a replicated, durable, ordered log of byte strings. It knows nothing about jobs or runs: the `Applier`
+supplied by the caller interprets the bytes.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from typing import Any, NamedTuple, Protocol
 from msgspec import Struct
 
 Transaction = Any
-"""An open LMDB write transaction; opaque to everybody but the journal and the applier."""
+"""An open LMDB write transaction. Only the journal and the applier use its methods."""
 
 EVERY_NODE = "*"
-"""The event topic that every node's process receives; any other topic is a node id."""
+"""The event topic that every node receives. Any other topic is a node ID."""
 
 
 class Role(StrEnum):
@@ -27,23 +27,25 @@ class Role(StrEnum):
 
 
 class Lane(IntEnum):
-    """How a command waits for the log: the lanes are served in this order, each has room of its own under way, and
-    only within a lane is the order that of the calls."""
+    """The priority class of a command.
+
+    Lanes are served in this order, and each has its own flow control window. Commands are ordered only within a lane.
+    """
 
     URGENT = 0
     """Few, small and time-critical: leases, and a bounded number of start requests."""
     WORK = 1
-    """What the node itself has to do; it cannot be put off for long."""
+    """The node's own work, which cannot be delayed for long."""
     CLIENT = 2
-    """Whoever asks can be told to wait: the first to be slowed down, by growing times and then by LogOverloaded."""
+    """Client requests. They are throttled first: by higher latency, then by LogOverloaded."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Proposal:
-    """One log entry's content: commands of one proposer, committed and applied together.
+    """The content of one log entry: commands from one node that are committed and applied together.
 
-    (node, incarnation, seq) names it for ever: a retry carries the same three, so that the applier can drop repeats.
-    `acknowledged` is the highest seq below which the proposer has seen every result and will never ask again.
+    (node, incarnation, seq) is the proposal ID. A retry has the same ID, so the applier can drop duplicates. The
+    proposer will never again ask for the result of a seq up to `acknowledged`.
     """
 
     node: str
@@ -54,7 +56,7 @@ class Proposal:
 
 
 class Event(NamedTuple):
-    """A hint for the node processes: `topic` is EVERY_NODE or a node id, `body` is the applier's encoding."""
+    """A best-effort notification for node processes. `topic` is EVERY_NODE or a node ID; `body` is opaque."""
 
     topic: str
     body: bytes
@@ -62,39 +64,41 @@ class Event(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Applied:
-    """What applying one proposal gave: a reply a command, in order, and the events for the node processes."""
+    """The result of applying a proposal: one reply per command, in order, and the events that it produced."""
 
     replies: Sequence[bytes]
     events: Sequence[Event] = field(default=())
 
 
 class StateSnapshot(Protocol):
-    """The state as of one moment, to be read in chunks while it goes on changing. It keeps every page that it reads
-    from being used again: close it as soon as possible."""
+    """A point-in-time view of the state, read in chunks. Close it promptly: it prevents LMDB from reusing pages."""
 
     @property
     def index(self) -> int:
-        """The index that it stands at."""
+        """The index of the last entry included in the snapshot."""
         ...
 
     def read(self, position: bytes, bytes_max: int) -> tuple[bytes, bytes | None]:
-        """The chunk at a position (b"": the beginning) of about `bytes_max`, and the position behind it; None: that was
-        the last one. The same position and size give the same chunk."""
+        """Return a chunk of about `bytes_max` bytes and the next position, which is None after the last chunk.
+
+        The first position is b"". The same position and size always return the same chunk.
+        """
         ...
 
     def close(self) -> None: ...
 
 
 class Applier(Protocol):
-    """The state machine as the log sees it. All calls but `open_snapshot` run inside the tick's write transaction and
-    never raise on input; an exception is a broken invariant and stops the process before anything of the tick is
-    committed.
+    """The replicated state machine, as used by the log.
 
-    Beside the state there is room for a copy of another node's, received chunk by chunk; what is in there is no part of
-    the state until `install`."""
+    All methods except `open_snapshot` run in the tick's write transaction and must not raise on any input. An exception
+    is treated as a violated invariant and stops the process before the tick is committed.
+
+    A snapshot from another node is received into a staging area, which is not part of the state until `install`.
+    """
 
     def applied_index(self, transaction: Transaction) -> int:
-        """The index that the state in this transaction stands at; 0 for an empty store."""
+        """Return the index of the last applied entry, or 0 for an empty store."""
         ...
 
     def unreplayable_index(self, transaction: Transaction, after: int) -> int | None:
@@ -103,34 +107,38 @@ class Applier(Protocol):
         ...
 
     def incarnation_of(self, transaction: Transaction, node: str) -> int:
-        """The last incarnation under which a proposal of `node` was applied; 0: none was."""
+        """Return the incarnation of the last applied proposal from `node`, or 0 if there was none."""
         ...
 
     def apply(self, transaction: Transaction, *, index: int, proposal: Proposal | None) -> Applied:
-        """Apply the entry at `index`, which must be applied_index + 1. None is an entry without commands
-        (a new leader's no-op, a change of members): it only moves the index."""
+        """Apply the entry at `index`, which must be applied_index + 1.
+
+        `proposal` is None for a leader's no-op or a membership change; such an entry only advances the index.
+        """
         ...
 
     def open_snapshot(self) -> StateSnapshot:
-        """The state as it is committed now."""
+        """Open a snapshot of the committed state."""
         ...
 
     def receive(self, transaction: Transaction, chunk: bytes) -> bool:
-        """Take in the next chunk of a copy; False if it is none, or not the next. The room must have been empty before
-        the first one."""
+        """Stage the next snapshot chunk. Return False if it is malformed or out of order.
+
+        The staging area must be empty before the first chunk.
+        """
         ...
 
     def install(self, transaction: Transaction, *, index: int) -> bool:
-        """What was received becomes the state; False, without any effect, if it does not stand at `index`."""
+        """Replace the state with the staged snapshot. Return False, with no effect, if its index is not `index`."""
         ...
 
     def discard(self, transaction: Transaction) -> bool:
-        """Empty the room: a step's worth of it. Whether nothing is left in it."""
+        """Clear a bounded part of the staging area. Return True once it is empty."""
         ...
 
 
 class LogStatus(Struct, frozen=True, kw_only=True):
-    """A snapshot of this node's view; may be stale the moment it is read."""
+    """This node's view of the cluster. It may be stale as soon as it is read."""
 
     node: str
     role: Role
@@ -140,42 +148,46 @@ class LogStatus(Struct, frozen=True, kw_only=True):
     applied_index: int
     last_index: int
     quorum: bool
-    """Leader: a majority answered within the fallback timeout. Follower: a live leader was heard within it."""
+    """True if a quorum (on a leader) or the leader (on a follower) was heard from within `leader_fallback_s`."""
     members: tuple[str, ...]
-    """As far as it is committed."""
+    """The committed membership."""
     proposals_pending: int = 0
     commit_seconds: float = 0.0
-    """Duration of the last LMDB commit (fsync included)."""
+    """Duration of the last LMDB commit, including fsync."""
     first_index: int = 1
-    """Of the log as it is kept here; what is before it is in the state only."""
+    """Index of the oldest entry that has not been compacted."""
     log_bytes: int = 0
-    """What the log takes on this node's disk."""
+    """Size of the log on this node's disk."""
     snapshots_sent: int = 0
-    """Copies of the state that others installed from here, since the start."""
+    """Snapshots that other nodes have installed from this node since it started."""
     snapshots_received: int = 0
-    """Copies of another node's state that were installed here, since the start. Each stands for entries that were never
-    applied here, so their events were never told: whoever lives by events must read the state anew."""
+    """Snapshots installed on this node since it started. The entries that a snapshot covers produce no events here, so
+    event consumers must reload the state when this changes.
+    """
     disk_free_bytes: int | None = None
-    """Room for this node's data, freed pages of its file included; None before the first look."""
+    """Space available for this node's data, including free LMDB pages. None before the first measurement."""
     low_disks: tuple[str, ...] = ()
-    """Members that this node knows to be short of room."""
+    """Members known to be low on disk space."""
     rejects_clients: bool = False
-    """Whether Lane.CLIENT is refused for want of room: here, or on so many nodes that no majority has any."""
+    """True if Lane.CLIENT is rejected because this node, or too many members, is low on disk space."""
 
 
 EventListener = Callable[[int, Sequence[bytes]], None]
-"""(applied index, event bodies): called after the commit that contains them."""
+"""A callback that receives (applied index, event bodies) after the commit that produced the events."""
 
 StatusListener = Callable[[LogStatus], None]
 
 
 class Log(Protocol):
-    """The replicated log as the node process uses it. Implementations: `client.LogClient` (the log process over a Unix
-    socket) and `memory.MemoryLog` (in-process twin); both pass tests/support/raftlog/conformance.py."""
+    """The replicated log, as used by the node process.
+
+    `LogClient` (backed by the Raft process) and `MemoryLog` (an in-process fake) implement it. Both pass
+    tests/support/raftlog/conformance.py.
+    """
 
     @property
     def incarnation(self) -> int:
-        """Rises with every start of this node's log; part of every proposal's name."""
+        """A counter that increases with every start of this node's log. It is part of every proposal ID."""
         ...
 
     @property
@@ -184,42 +196,49 @@ class Log(Protocol):
     async def propose(
         self, command: bytes, *, lane: Lane = Lane.CLIENT, flow: str = "", timeout_s: float = 10.0
     ) -> bytes:
-        """Commit one command (grouped with others of its lane that are waiting) and return the applier's reply to it.
+        """Commit a command and return the applier's reply. The command is retried internally until `timeout_s`.
 
         Within a lane, commands of one `flow` are sent in order and flows take turns.
 
-        Raises CommandTooLarge, LogOverloaded, DiskFull, LogClosed (definite: nothing happened, nor will) or
-        OutcomeUnknown (indefinite: the time is over; it may happen yet). Retries under the same id happen inside, until
-        `timeout_s` is over."""
+        Raises CommandTooLarge, LogOverloaded, DiskFull or LogClosed if the command had no effect, and OutcomeUnknown if
+        it may still be committed.
+        """
         ...
 
     async def read_index(self, *, timeout_s: float = 5.0) -> int:
-        """An index R such that everything acknowledged before the call is at or below R; returns once this node has
-        applied AND committed R, so a NEW read transaction sees it. Raises NoQuorum after `timeout_s`."""
+        """Return an index that covers every write acknowledged before this call, for a linearizable read.
+
+        Returns once this node has applied that index and committed it to disk, so a read transaction opened afterwards
+        sees it. Raises NoQuorum after `timeout_s`.
+        """
         ...
 
     async def transfer_leadership(self, to: str | None = None, *, timeout_s: float = 2.0) -> bool:
-        """If this node leads, hand the leadership to another member: `to`, or the one that has most of the log. Returns
-        whether this node does not lead (any more); False after `timeout_s` or if nobody can take over: it goes on.
+        """Transfer leadership to `to`, or to the most up-to-date member. Proposals are delayed but not lost.
 
-        Costs the cluster a round trip instead of an election timeout. Proposals wait meanwhile, none is lost. Raises
-        ValueError if `to` is not another member, LogClosed."""
+        Returns True if this node is not the leader afterwards, and False if no member took over within `timeout_s`.
+        Raises LogClosed, or ValueError if `to` is not another member.
+        """
         ...
 
     async def change_member(self, node: str, address: str | None, *, timeout_s: float = 5.0) -> None:
-        """If this node leads, make a node that follows its log a member, reached at `address`; or, with None, a member
-        none. Returns when that is committed; what is so already is no change.
+        """Promote a learner to a member at `address`, or remove a member if `address` is None. Leader only.
 
-        Raises MembershipChangeRejected, MembershipChangeBusy, LogClosed (definite) or OutcomeUnknown."""
+        Returns when the change is committed, or immediately if it is already in effect. Raises
+        MembershipChangeRejected, MembershipChangeBusy, LogClosed or OutcomeUnknown.
+        """
         ...
 
     def subscribe(self, topic: str, listener: EventListener) -> None:
-        """Hear the events of a topic. An event may be lost with a process: rebuild from the state at start."""
+        """Subscribe to a topic. Events can be lost in a crash, so rebuild from the state at startup."""
         ...
 
     def on_status(self, listener: StatusListener) -> None:
-        """Hear every change of role, leader, term, quorum, members or snapshots_received (other changes are sampled,
-        at least once a second)."""
+        """Subscribe to status changes.
+
+        Changes of role, leader, term, quorum, members and snapshots_received are reported immediately. Other fields are
+        sampled at least once per second.
+        """
         ...
 
     async def close(self) -> None: ...

@@ -1,4 +1,4 @@
-"""The members of a cluster as a value, and as the entry of the log that changes them."""
+"""Cluster membership and the log entry that changes it."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from typing import Any, Final
 import msgpack
 
 from raftlog.base.addresses import parse_address
-from raftlog.transport.auth import NODE_ID_LENGTH_MAX
 
 Members = Mapping[str, str]
-"""Node id → host:port where the others reach it; "" where that is not known."""
+"""Node ID to host:port, or to "" if the address is unknown."""
 
 CHANGE: Final = b"\x10"
-"""The type byte of an entry that names all members from there on. The library has no such type."""
+"""The type byte of a membership change entry, which lists all members. PySyncObj does not use this value."""
 MEMBERS_MAX: Final = 9
-"""None is added beyond so many: each makes every commit wait for more disks."""
+"""Maximum number of members. A larger quorum makes every commit wait for more disks."""
+NODE_ID_LENGTH_MAX: Final = 64
 
 
 def majority_of(members: Collection[str]) -> int:
@@ -28,7 +28,7 @@ def encode_change(members: Members) -> bytes:
 
 
 def decode_change(payload: bytes) -> Members | None:
-    """None for an entry that is no change of members, or no sound one."""
+    """Return the members in a membership change entry, or None for any other or malformed entry."""
     if not payload.startswith(CHANGE):
         return None
     try:

@@ -1,7 +1,7 @@
-"""Length-prefixed msgpack frames, for the links between nodes and for the socket between node and log process.
+"""Length-prefixed msgpack frames, used between nodes and between the node process and the Raft process.
 
-A frame is a four-byte length (big-endian, of what follows) and that many bytes. Nothing here can build an object that
-is not a plain msgpack value: no pickle, no extension types, no map key but text or bytes.
+A frame is a four-byte big-endian length followed by that many bytes. Decoding yields only plain msgpack values: no
+pickle, no extension types, and only text or bytes as map keys.
 """
 
 from __future__ import annotations
@@ -12,19 +12,19 @@ from typing import Any
 import msgpack
 
 FRAME_BYTES_MAX = 4 * 1024 * 1024
-"""Between authenticated nodes: an append_entries of 1 MiB, its last entry and the envelope, with room to spare."""
+"""Limit between authenticated nodes: a 1 MiB append_entries plus one more entry, with a wide margin."""
 HANDSHAKE_FRAME_BYTES_MAX = 4 * 1024
-"""Before authentication: nobody who does not know the secret can make a node hold more than this."""
+"""Limit before authentication. It bounds the memory that an unauthenticated peer can consume."""
 LOCAL_FRAME_BYTES_MAX = 64 * 1024 * 1024
-"""On the Unix socket: the replies and events of one tick."""
+"""Limit on the Unix socket, which carries the replies and events of one tick."""
 COMPACT_BYTES_MIN = 64 * 1024
-"""Consumed bytes that are worth moving the rest of the buffer for."""
+"""Minimum consumed bytes that justify moving the rest of the buffer."""
 
 _LENGTH = struct.Struct(">I")
 
 
 class WireError(Exception):
-    """Bytes that are no frame or no message of ours: the connection they came on is closed."""
+    """A malformed frame or message. The connection that carried it is closed."""
 
 
 class FrameTooLarge(WireError):
@@ -32,9 +32,10 @@ class FrameTooLarge(WireError):
 
 
 class FrameParser:
-    """Cuts a byte stream into frames. Holds at most one unfinished frame and what was fed behind it.
+    """A parser that splits a byte stream into frames.
 
-    `limit_bytes` may be raised between two frames (once the peer has proven itself): frames are taken one at a time."""
+    Frames are returned one at a time, so `limit_bytes` can be raised between two frames, after authentication.
+    """
 
     def __init__(self, limit_bytes: int) -> None:
         self.limit_bytes = limit_bytes
@@ -49,7 +50,7 @@ class FrameParser:
         return len(self._buffer) - self._offset
 
     def next_frame(self) -> bytes | None:
-        """The next complete frame's content, or None until more is fed. Raises FrameTooLarge at the length already."""
+        """Return the next complete frame, or None. Raises FrameTooLarge as soon as the length prefix is read."""
         start = self._offset + _LENGTH.size
         end = start + self._next_length()
         if len(self._buffer) < end:
@@ -60,16 +61,16 @@ class FrameParser:
             return bytes(view[start:end])
 
     def _next_length(self) -> int:
-        """The announced length; 0 while its four bytes are not complete."""
+        """Return the next frame's length, or 0 if its prefix is incomplete."""
         if self.pending_bytes < _LENGTH.size:
             return 0
         length: int = _LENGTH.unpack_from(self._buffer, self._offset)[0]
         if length > self.limit_bytes:
-            raise FrameTooLarge(f"a frame of {length} bytes; the limit is {self.limit_bytes}")
+            raise FrameTooLarge(f"frame of {length} bytes exceeds the limit of {self.limit_bytes}")
         return length
 
     def _compact(self) -> None:
-        """Forget what was consumed: all of it at once as a rule, else when it is worth the move."""
+        """Discard consumed bytes if the buffer is drained or enough have accumulated."""
         if self._offset == len(self._buffer):
             self._buffer.clear()
             self._offset = 0
@@ -79,9 +80,9 @@ class FrameParser:
 
 
 def frame(content: bytes, limit_bytes: int) -> bytes:
-    """The frame around `content`. Raises FrameTooLarge rather than send what the other side must refuse."""
+    """Add the length prefix. Raises FrameTooLarge if the receiver would reject the frame."""
     if len(content) > limit_bytes:
-        raise FrameTooLarge(f"a frame of {len(content)} bytes; the limit is {limit_bytes}")
+        raise FrameTooLarge(f"frame of {len(content)} bytes exceeds the limit of {limit_bytes}")
     return _LENGTH.pack(len(content)) + content
 
 
@@ -91,14 +92,16 @@ def pack(message: Any) -> bytes:
 
 
 def unpack(content: bytes) -> Any:
-    """The plain value in a frame. Raises WireError for anything else (truncated, trailing bytes, extension types, other
-    keys than text and bytes, nesting beyond msgpack's own limit). Its timestamps, which cannot be refused,
-    come out as plain numbers."""
+    """Decode a frame into a plain value.
+
+    Raises WireError for truncated or trailing data, extension types, unsupported map keys and excessive nesting.
+    msgpack cannot reject timestamps, so they decode as numbers.
+    """
     try:
-        return msgpack.unpackb(content, raw=False, strict_map_key=True, ext_hook=_refuse_extension, timestamp=1)
+        return msgpack.unpackb(content, raw=False, strict_map_key=True, ext_hook=_reject_extension, timestamp=1)
     except (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException) as error:
-        raise WireError(f"not a message: {type(error).__name__}") from None
+        raise WireError(f"malformed message: {type(error).__name__}") from None
 
 
-def _refuse_extension(code: int, data: bytes) -> Any:
+def _reject_extension(code: int, data: bytes) -> Any:
     raise ValueError(f"extension type {code}")

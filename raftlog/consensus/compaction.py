@@ -1,4 +1,4 @@
-"""How much of the log is kept, and for whom longer."""
+"""Log compaction policy."""
 
 from __future__ import annotations
 
@@ -9,9 +9,11 @@ from raftlog.consensus import guards
 from raftlog.storage.journal import LmdbJournal
 
 
-class Trimming:
-    """Takes away the oldest entries, a few a step, once the log is larger than what is to be kept. What is not applied
-    here is never taken; the transaction that takes an entry holds the state that it is part of."""
+class Compactor:
+    """Incremental removal of the oldest entries once the log exceeds its retention limit.
+
+    Only applied entries are removed. The state is in the same LMDB environment, so it already contains their effects.
+    """
 
     def __init__(
         self, config: RaftConfig, journal: LmdbJournal, unreplayable_index: Callable[[int], int | None]
@@ -21,27 +23,32 @@ class Trimming:
         self._journal = journal
         self._seen = (0, 0)
         self.log_bytes = 0
-        """As of the last look."""
+        """Size of the log on disk when it was last measured."""
 
-    def step(self, applied_index: int, *, for_followers: Callable[[], float], for_copies: Callable[[], float]) -> None:
-        """Once a tick. The callables give the last entry that followers have which are served from the log, and that
-        those have or will have that get a copy of the state; infinity if there are none."""
+    def step(
+        self, applied_index: int, *, for_followers: Callable[[], float], for_snapshots: Callable[[], float]
+    ) -> None:
+        """Compact a bounded number of entries. Called once per tick.
+
+        The callables return the highest index that may be compacted without affecting, respectively, followers that
+        replicate from the log and snapshot recipients; infinity if there are none.
+        """
         if (self._journal.last_index, applied_index) == self._seen:
             return
         self._seen = (self._journal.last_index, applied_index)
         self.log_bytes = self._journal.disk_bytes()
-        times = max(self.log_bytes / self._config.log_keep_bytes, len(self._journal) / self._config.log_keep_entries)
-        if times > 1:
+        ratio = max(self.log_bytes / self._config.log_keep_bytes, len(self._journal) / self._config.log_keep_entries)
+        if ratio > 1:
             limit: float = applied_index
-            excess = len(self._journal) - int(len(self._journal) / times)
+            excess = len(self._journal) - int(len(self._journal) / ratio)
         elif (unreplayable := self._unreplayable_index(self._journal.first_index)) is not None:
             limit, excess = min(applied_index, unreplayable), len(self._journal)
         else:
             return
-        if times <= self._config.log_keep_follower_times:
-            limit = guards.held_back(limit, for_followers())
-        if times <= self._config.log_keep_snapshot_times:
-            limit = guards.held_back(limit, for_copies())
+        if ratio <= self._config.log_keep_follower_factor:
+            limit = guards.compaction_limit(limit, for_followers())
+        if ratio <= self._config.log_keep_snapshot_factor:
+            limit = guards.compaction_limit(limit, for_snapshots())
         if limit > self._journal.first_index:
-            self._journal.trim(int(limit), min(excess, self._config.log_trim_entries_max))
+            self._journal.compact(int(limit), min(excess, self._config.compaction_entries_max))
             self._seen = (0, 0)

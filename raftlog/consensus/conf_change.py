@@ -1,8 +1,8 @@
-"""The part of the consensus that is about who counts: members, learners, and one becoming the other.
+"""Membership changes and learners.
 
-Members change one at a time, by an entry of the log, so any majority before a change meets any majority after it
-(Ongaro, Consensus: Bridging Theory and Practice, chapter 4). A node follows leaders and votes for candidates that it
-does not know as members, since its own log may be the one that is behind; but it counts only those that it knows.
+Membership changes one node at a time, through a log entry, so any quorum before a change overlaps any quorum after it
+(Ongaro, "Consensus: Bridging Theory and Practice", chapter 4). A node follows leaders and votes for candidates that it
+does not know as members, because its own log may be out of date, but it counts only known members.
 """
 
 from __future__ import annotations
@@ -14,76 +14,77 @@ from raftlog.base.members import MEMBERS_MAX, Members, encode_change, is_members
 from raftlog.consensus import guards
 from raftlog.consensus.outbox import Message
 from raftlog.consensus.pysyncobj_bindings import PeerNode
-from raftlog.consensus.replication import Follower
-from raftlog.consensus.snapshots import StateCopies
+from raftlog.consensus.replication import Progress
+from raftlog.consensus.snapshots import Snapshots
 
 logger = logging.getLogger(__name__)
 
 
-class MemberChanges(StateCopies):
-    """See the module's head. No properties: the library's constructor reads every attribute (trap 9)."""
+class ConfChanges(Snapshots):
+    """The membership layer of `Core`. It must not define properties; see `Core`."""
 
-    _wanted: tuple[int, Members] | None = None
-    """What the next tick appends, if this node still leads in that term."""
+    _pending_change: tuple[int, Members] | None = None
+    """The (term, members) to append in the next tick, if this node is still the leader in that term."""
 
-    # What the node asks.
+    # Queries and requests.
 
     def has_applied_own_term(self) -> bool:
-        """Whether this leader's own no-op is applied: only then does its commit index cover all that was
-        acknowledged."""
+        """Return True once this leader has applied its no-op, so its commit index covers all acknowledged writes."""
         return self.is_leader() and self.applied_index() >= int(self._SyncObj__noopIDx)
 
     def committed_members(self) -> tuple[str, ...]:
-        roster = self._journal.roster
-        return tuple(roster.changed_members_at(self.commit_index()) or roster.founders)
+        membership = self._journal.membership
+        return tuple(membership.changed_members_at(self.commit_index()) or membership.initial_members)
 
-    def rumoured_members(self) -> Members:
-        """Whom the connected nodes take for members: worth a call, and nothing more."""
+    def reported_members(self) -> Members:
+        """Return the members reported by connected peers. Use them only as addresses to dial."""
         return {node: address for one in self._followers.values() for node, address in one.members.items()}
 
     def change_member(self, node: str, address: str | None) -> None:
         """See `RaftNode.change_member`."""
-        # Before an entry of its own is committed, a change of an earlier leader's may be under way unknown to this one.
-        if not self.has_applied_own_term() or self.is_handing_over():
-            raise MembershipChangeBusy(f"node {self._node} does not lead, or only just does")
-        if (node in (self._wanted[1] if self._wanted else self._members)) == (address is not None):
-            return  # it is so, or on its way
-        if self._wanted is not None or self._is_changing():
-            raise MembershipChangeBusy("another change of members is under way")
+        # Until it commits an entry of its own term, a leader may be unaware of an earlier leader's pending change.
+        if not self.has_applied_own_term() or self.is_transferring():
+            raise MembershipChangeBusy(f"node {self._node} is not the leader, or leadership is changing")
+        if (node in (self._pending_change[1] if self._pending_change else self._members)) == (address is not None):
+            return  # already in effect or in progress
+        if self._pending_change is not None or self._has_uncommitted_change():
+            raise MembershipChangeBusy("another membership change is in progress")
         members = self._without(node) if address is None else self._with(node, address)
         if not self._could_commit(members):
-            silent = ", ".join(member for member in members if not self._keeps_up(member))
-            raise MembershipChangeRejected(f"no majority would be left without {silent}; start or remove that first")
-        self._wanted = self.term(), members
+            lagging = ", ".join(member for member in members if not self._is_caught_up(member))
+            raise MembershipChangeRejected(
+                f"the change would leave no quorum without {lagging}; start or remove that node first"
+            )
+        self._pending_change = self.term(), members
 
-    def _is_changing(self) -> bool:
-        return self._journal.roster.changes_after(self.commit_index())
+    def _has_uncommitted_change(self) -> bool:
+        return self._journal.membership.changes_after(self.commit_index())
 
     def _with(self, node: str, address: str) -> Members:
         if not is_members({node: address}):
-            raise MembershipChangeRejected(f"{node!r} at {address!r} is no node id with a host:port")
+            raise MembershipChangeRejected(f"invalid member {node!r} at {address!r}: expected a node ID and host:port")
         if len(self._members) >= MEMBERS_MAX:
-            raise MembershipChangeRejected(f"a cluster has {MEMBERS_MAX} members at most; remove one first")
-        if not self._keeps_up(node):
-            raise MembershipChangeRejected(f"node {node} has not caught up with the log; ask again when it is ready")
+            raise MembershipChangeRejected(f"a cluster can have at most {MEMBERS_MAX} members; remove one first")
+        if not self._is_caught_up(node):
+            raise MembershipChangeRejected(f"node {node} has not caught up with the log; retry when it is ready")
         return {**self._members, node: address}
 
     def _without(self, node: str) -> Members:
-        """The library counts the leader itself in every majority."""
+        """Return the members without `node`. The leader cannot be removed: PySyncObj counts it in every quorum."""
         if node == self._node:
-            raise MembershipChangeRejected(f"node {node} leads; hand the leadership over first")
+            raise MembershipChangeRejected(f"node {node} is the leader; transfer leadership first")
         return {member: address for member, address in self._members.items() if member != node}
 
     def _could_commit(self, members: Members) -> bool:
-        """A change that its own majority cannot commit would stop the cluster, and could not be taken back."""
-        return sum(map(self._keeps_up, members)) >= majority_of(members)
+        """Return True if a quorum of `members` is caught up. Otherwise the change would block the cluster for good."""
+        return sum(map(self._is_caught_up, members)) >= majority_of(members)
 
-    def _keeps_up(self, node: str) -> bool:
+    def _is_caught_up(self, node: str) -> bool:
         if not self.is_connected(node) or not self._followers[node].has_joined:
             return node == self._node
         peer, oldest = self._known[node], self._clock() - self._config.leader_fallback_s
-        was_sent_all = guards.may_succeed(self._SyncObj__raftNextIndex[peer], self._journal.last_index)
-        return was_sent_all and self._answered_since(peer, oldest)
+        was_sent_all = guards.was_sent_whole_log(self._SyncObj__raftNextIndex[peer], self._journal.last_index)
+        return was_sent_all and self._responded_since(peer, oldest)
 
     # Inputs.
 
@@ -94,7 +95,7 @@ class MemberChanges(StateCopies):
         elif self._known[peer] in self._peers:
             self._outbox._onNodeConnected(self._known[peer])
         self._followers[peer].connected()
-        self._maybe_tell_members(peer)
+        self._maybe_send_members(peer)
 
     def peer_disconnected(self, peer: str) -> None:
         if self._known[peer] in self._peers:
@@ -103,77 +104,86 @@ class MemberChanges(StateCopies):
             self._learner_disconnected(peer)
 
     def _learner_connected(self, peer: str) -> None:
-        """It is sent what members are sent, and is counted nowhere: the library calls such a node read-only."""
+        """Register a learner as a PySyncObj read-only node, which receives entries but counts toward no quorum."""
         self._known[peer] = PeerNode(peer)
-        self._followers[peer] = Follower(reset_floor=self._append_seq)
+        self._followers[peer] = Progress(rejection_floor=self._append_seq)
         self._outbox._onReadonlyNodeConnected(self._known[peer])
 
     def _learner_disconnected(self, peer: str) -> None:
-        """Nothing is kept for one that has gone: it may never come back, or under another name."""
+        """Delete all state for a learner, because it may never return under the same ID."""
         node = self._known.pop(peer)
         del self._followers[peer]
         self._catching_up.pop(peer, None)
         self._SyncObj__lastResponseTime.pop(node, None)
         self._outbox._onReadonlyNodeDisconnected(node)
 
-    def _maybe_tell_members(self, peer: str) -> None:
-        """Only the leader sends entries, and nobody calls a learner: one that missed the leader's being added would
-        never find it."""
-        if self._journal.roster.changes_after(0) and self.is_connected(peer):
+    def _maybe_send_members(self, peer: str) -> None:
+        """Send the current membership to a peer.
+
+        Only the leader sends entries and no node dials a learner, so a learner that missed the addition of the current
+        leader could not otherwise find it.
+        """
+        if self._journal.membership.changes_after(0) and self.is_connected(peer):
             self._outbox.put(peer, {"type": "members", "members": self._members})
 
     def _on_members(self, node: PeerNode, message: Message) -> None:
         self._followers[node.id].members = message["members"]
 
-    def _check_founders(self, peer: str, founders: Members) -> None:
-        """Two stores that were bootstrapped with different peers may each find a majority of its own."""
-        own = self._journal.roster.founders
-        if self._joining.has_joined() and founders.keys() != own.keys():
+    def _check_initial_members(self, peer: str, initial_members: Members) -> None:
+        """Reject a peer with different initial members, because each group could form its own quorum."""
+        own = self._journal.membership.initial_members
+        if self._joining.has_joined() and initial_members.keys() != own.keys():
             raise MessageRejected(
-                f"the cluster of {peer} was founded by {', '.join(founders)}, this node's by {', '.join(own)}; "
-                "whichever is new must start with an empty data directory, and without --bootstrap"
+                f"the cluster of {peer} has initial members {', '.join(initial_members)}, but this node's has "
+                f"{', '.join(own)}; restart the newer node with an empty data directory and without --bootstrap"
             )
 
     def _may_count(self) -> bool:
-        """A worker under a member's id never stands: what it helped to commit, nobody might be left to lead."""
+        """Return True if this node's acknowledgements may count toward a quorum.
+
+        Those of a worker that uses a member's ID must not: it never campaigns, so entries committed with its help could
+        leave the cluster without an electable node.
+        """
         return self._joining.has_joined() and not (self._is_learner and self._node in self._members)
 
-    # In a tick.
+    # Tick.
 
     def _maybe_append_change(self) -> None:
-        wanted, self._wanted = self._wanted, None
+        wanted, self._pending_change = self._pending_change, None
         if wanted is None or wanted[0] != self.term() or not self.is_leader():
             return
-        if not self.is_handing_over() and self._could_commit(wanted[1]):
+        if not self.is_transferring() and self._could_commit(wanted[1]):
             self._journal.add(encode_change(wanted[1]), self._journal.last_index + 1, self.term())
-            self._follow_roster()
+            self._sync_membership()
 
-    def _must_wait(self, peer: PeerNode) -> bool:
-        """Who is removed hears of it only when that is committed. Else it might alone have the entry: it would neither
-        stand, nor vote for the others' shorter logs."""
-        return peer.id not in self._members and self._is_changing()
+    def _must_withhold_entries(self, peer: PeerNode) -> bool:
+        """Return True if `peer` is being removed and must not receive entries until the removal is committed.
 
-    def _follow_roster(self) -> None:
-        """After whatever may have appended, cut off or installed: count among those that the log names now."""
-        former, self._members = self._members, self._journal.roster.members
-        if former is self._members or former.keys() == self._members.keys():
+        Otherwise it could be the only node with the entry, and would neither campaign nor vote for a shorter log.
+        """
+        return peer.id not in self._members and self._has_uncommitted_change()
+
+    def _sync_membership(self) -> None:
+        """Adopt the membership in the log. Called after any append, truncation or snapshot installation."""
+        previous, self._members = self._members, self._journal.membership.members
+        if previous is self._members or previous.keys() == self._members.keys():
             return
-        logger.info("the members are %s", ", ".join(self._members))
-        for node in sorted(former.keys() - self._members.keys() - {self._node}):
+        logger.info("membership changed to %s", ", ".join(self._members))
+        for node in sorted(previous.keys() - self._members.keys() - {self._node}):
             self._demote(self._known[node])
-        for node in sorted(self._members.keys() - former.keys() - {self._node}):
+        for node in sorted(self._members.keys() - previous.keys() - {self._node}):
             self._promote(self._known.setdefault(node, PeerNode(node)))
         self._majority = self._pre_votes.majority = majority_of(self._members)
-        self._pre_votes.forget()
+        self._pre_votes.reset()
         for peer in self._known:
-            self._maybe_tell_members(peer)
+            self._maybe_send_members(peer)
 
     def _promote(self, peer: PeerNode) -> None:
-        """What is known of it as a learner stays; of one that is not connected nothing is."""
+        """Turn a learner into a voter, keeping its replication progress if it has any."""
         self._peers.append(peer)
         self._SyncObj__readonlyNodes.discard(peer)
         self._SyncObj__otherNodes.add(peer)
-        self._followers.setdefault(peer.id, Follower(reset_floor=self._append_seq))
+        self._followers.setdefault(peer.id, Progress(rejection_floor=self._append_seq))
         self._SyncObj__raftNextIndex.setdefault(peer, self._journal.last_index + 1)
         self._SyncObj__raftMatchIndex.setdefault(peer, 0)
         self._SyncObj__lastResponseTime.setdefault(peer, self._clock())

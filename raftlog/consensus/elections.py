@@ -1,12 +1,13 @@
-"""The half of the consensus that is about leaders: who stands, who is voted for, who hands over. Core is the other.
+"""Leader election: pre-vote, voting, leader stickiness and leadership transfer.
 
-A node stands after a majority has said that it would vote for it (the pre-vote, at the term that it has), or when its
-leader tells it to. It neither grants nor votes while it hears a leader of its term (stickiness), unless that leader
-hands over. Together: who is merely deaf, or was away, cannot depose a leader that serves the others.
+A node campaigns only after a quorum grants its pre-vote, or when the leader sends it timeout_now. A node that has
+recently heard from the leader of its term grants neither pre-votes nor votes, except for a leadership transfer.
+Together, these rules prevent a partitioned or restarted node from deposing a healthy leader.
 """
 
 from __future__ import annotations
 
+import logging
 from math import inf
 
 from pysyncobj import syncobj
@@ -16,47 +17,13 @@ from raftlog.base.interface import Role
 from raftlog.base.members import majority_of
 from raftlog.consensus import guards
 from raftlog.consensus.joining import Joining
-from raftlog.consensus.leader_transfer import Handover
+from raftlog.consensus.leader_transfer import LeaderTransfer
 from raftlog.consensus.outbox import Message, Outbox
-from raftlog.consensus.pysyncobj_bindings import PeerNode, Seams, library_settings
-from raftlog.consensus.replication import Ballots
+from raftlog.consensus.pysyncobj_bindings import LibraryContext, PeerNode, library_settings
+from raftlog.consensus.replication import VoteTracker
 from raftlog.storage.journal import LmdbJournal
 
-
-class PreVotes:
-    """The grants of one round, counted by voter. A round is asked in again and again until it is won, forgotten or too
-    old: what a voter granted long ago says little about now.
-
-    Grants bind nobody and need not be durable: they decide when to stand, never who leads."""
-
-    def __init__(self, *, majority: int, round_s: float) -> None:
-        self.majority = majority
-        self._round_s = round_s
-        self._round = 0
-        self._ends_at = float("-inf")
-        self._granted: set[str] = set()
-
-    def round_to_ask_in(self, now: float) -> int:
-        """The round under way, or a new one without any grant."""
-        if now >= self._ends_at:
-            self._round += 1
-            self._granted = set()
-            self._ends_at = now + self._round_s
-        return self._round
-
-    def grant(self, voter: str, round_number: int, now: float) -> None:
-        """A grant to another round counts for nothing."""
-        if round_number == self._round and now < self._ends_at:
-            self._granted.add(voter)
-
-    def is_won(self) -> bool:
-        return 1 + len(self._granted) >= self.majority
-
-    def forget(self) -> None:
-        """The round is over: this node stands, has heard a leader, or was asked to vote for another."""
-        self._ends_at = float("-inf")
-        self._granted = set()
-
+logger = logging.getLogger(__name__)
 
 _LEADER: int = syncobj._RAFT_STATE.LEADER
 _ROLES = {
@@ -66,8 +33,44 @@ _ROLES = {
 }
 
 
+class PreVotes:
+    """The pre-votes granted in the current round, counted once per voter.
+
+    Requests are repeated within a round until it is won, reset or expires. Pre-votes need not be durable: they decide
+    when to campaign, never who leads.
+    """
+
+    def __init__(self, *, majority: int, round_s: float) -> None:
+        self.majority = majority
+        self._round_s = round_s
+        self._round = 0
+        self._ends_at = float("-inf")
+        self._granted: set[str] = set()
+
+    def current_round(self, now: float) -> int:
+        """Return the current round number, starting a new round if the last one has expired."""
+        if now >= self._ends_at:
+            self._round += 1
+            self._granted = set()
+            self._ends_at = now + self._round_s
+        return self._round
+
+    def grant(self, voter: str, round_number: int, now: float) -> None:
+        """Record a pre-vote. Grants for other rounds are ignored."""
+        if round_number == self._round and now < self._ends_at:
+            self._granted.add(voter)
+
+    def is_won(self) -> bool:
+        return 1 + len(self._granted) >= self.majority
+
+    def reset(self) -> None:
+        """End the round, for example because this node campaigns, hears from a leader or votes for another node."""
+        self._ends_at = float("-inf")
+        self._granted = set()
+
+
 class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untyped
-    """See the module's head. No properties: the library's constructor reads every attribute (trap 9)."""
+    """The election layer of `Core`. It must not define properties; see `Core`."""
 
     _SyncObj__raftState: int
     _SyncObj__raftCurrentTerm: int
@@ -78,32 +81,32 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         *,
         identity: Identity,
         config: RaftConfig,
-        seams: Seams,
+        context: LibraryContext,
         journal: LmdbJournal,
         joining: Joining,
         outbox: Outbox,
     ) -> None:
         self._config = config
-        self._clock = seams.clock
-        self._random = seams.random
+        self._clock = context.clock
+        self._random = context.random
         self._journal = journal
         self._joining = joining
         self._outbox = outbox
         self._node = identity.node
-        self._members = journal.roster.members
+        self._members = journal.membership.members
         self._majority = majority_of(self._members)
-        self._ballots = Ballots()
+        self._votes = VoteTracker()
         self._pre_votes = PreVotes(majority=self._majority, round_s=config.election_max_s)
-        self._handover = Handover()
-        self._told_to_stand = False
+        self._leader_transfer = LeaderTransfer()
+        self._forced_campaign = False
         self._heard_leader_at = -inf
         self._is_learner = identity.learner
         self._peers = [PeerNode(peer) for peer in sorted(self._members) if peer != identity.node]
         self._known = {peer.id: peer for peer in self._peers}
-        """The other members, and the learners that are connected."""
+        """The other members and the connected learners."""
         super().__init__(PeerNode(identity.node), self._peers, library_settings(config), transport=outbox)
 
-    # What the node asks.
+    # Queries.
 
     def role(self) -> Role:
         return _ROLES[self._SyncObj__raftState]
@@ -122,48 +125,51 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
         return peer in self._known and self._known[peer] in self._SyncObj__connectedNodes
 
     def has_quorum(self) -> bool:
-        """Leader: a majority answered within the fallback timeout. Others: a leader was heard within it."""
+        """Return True if a quorum (on a leader) or the leader (elsewhere) was heard within `leader_fallback_s`."""
         oldest = self._clock() - self._config.leader_fallback_s
         if not self.is_leader():
             return self.leader() is not None and self._heard_leader_at > oldest
-        return 1 + sum(self._answered_since(peer, oldest) for peer in self._peers) >= self._majority
+        return 1 + sum(self._responded_since(peer, oldest) for peer in self._peers) >= self._majority
 
     def next_deadline(self) -> float:
-        """When the library's timers, or a handover, are next due; infinity if none is."""
+        """Return the time of the next heartbeat, election or transfer timeout, or infinity if there is none."""
         if self.is_leader():
-            return min(float(self._SyncObj__newAppendEntriesTime), self._handover.ends_at)
-        return float(self._SyncObj__raftElectionDeadline) if self._may_stand() else inf
+            return min(float(self._SyncObj__newAppendEntriesTime), self._leader_transfer.ends_at)
+        return float(self._SyncObj__raftElectionDeadline) if self._may_campaign() else inf
 
-    def _answered_since(self, peer: PeerNode, oldest: float) -> bool:
+    def _responded_since(self, peer: PeerNode, oldest: float) -> bool:
         return bool(self._SyncObj__lastResponseTime.get(peer, -inf) > oldest)
 
-    # Standing.
+    # Campaigning.
 
-    def _may_stand(self) -> bool:
-        """Whether standing makes sense: with the votes of a majority within reach."""
+    def _may_campaign(self) -> bool:
+        """Return True if this node is a voter and is connected to a quorum."""
         if self._is_learner or self._node not in self._members or not self._joining.has_joined():
             return False
         return 1 + sum(self.is_connected(peer.id) for peer in self._peers) >= self._majority
 
     def _SyncObj__connectedToAnyone(self) -> bool:  # noqa: N802
-        """The library asks this when the election timer has run out, and stands if it is true."""
-        if not self._may_stand():
-            self._pre_votes.forget()
+        """Run the pre-vote. PySyncObj calls this on an election timeout and campaigns if it returns True."""
+        if not self._may_campaign():
+            self._pre_votes.reset()
             return False
-        if self._told_to_stand or self._pre_votes.is_won():
-            self._pre_votes.forget()
-            self._outbox.by_transfer = self._told_to_stand
+        if self._forced_campaign or self._pre_votes.is_won():
+            self._pre_votes.reset()
+            self._outbox.for_transfer = self._forced_campaign
             return True
-        self._ask_pre_votes()
+        self._send_pre_votes()
         return False
 
-    def _ask_pre_votes(self) -> None:
-        """Ask soon again while nobody leads: it disturbs nobody, and the others may have heard the former leader a
-        little later. Not in step with them: two that stand at once split the votes."""
+    def _send_pre_votes(self) -> None:
+        """Send pre-vote requests and schedule a retry.
+
+        The retry comes soon, because pre-votes are harmless and other nodes may have heard the old leader slightly
+        later. Its jitter makes split votes unlikely.
+        """
         now = self._clock()
         self._SyncObj__raftElectionDeadline = now + self._config.heartbeat_s * (1.0 + self._random.random())
         self._SyncObj__raftLeader = None
-        round_number = self._pre_votes.round_to_ask_in(now)
+        round_number = self._pre_votes.current_round(now)
         last_term, last_index = self._last_entry()
         for peer in self._peers:
             self._outbox.put(
@@ -172,27 +178,27 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
                     "type": "pre_vote",
                     "term": self.term(),
                     "round": round_number,
-                    "founders": self._journal.roster.founders,
+                    "founders": self._journal.membership.initial_members,
                     "last_log_index": last_index,
                     "last_log_term": last_term,
                 },
             )
 
     def _last_entry(self) -> tuple[int, int]:
-        """(term, index): of two logs the one with the larger pair is newer."""
+        """Return the last entry's (term, index). The log with the greater pair is more up to date."""
         return self._journal.entry(self._journal.last_index)[2], self._journal.last_index
 
-    def _stand_if_told(self) -> None:
-        """Before the tick: at once, whatever the election timer says."""
-        if self._told_to_stand and self._may_stand():
+    def _start_forced_campaign(self) -> None:
+        """Expire the election timer if timeout_now was received. Called before the tick."""
+        if self._forced_campaign and self._may_campaign():
             self._SyncObj__raftElectionDeadline = -inf
 
-    def _has_stood_if_told(self) -> None:
-        """After the tick: in this tick or not at all."""
-        self._told_to_stand = self._outbox.by_transfer = False
+    def _clear_forced_campaign(self) -> None:
+        """Discard a timeout_now after the tick, whether or not it started a campaign."""
+        self._forced_campaign = self._outbox.for_transfer = False
 
     def _SyncObj__setState(self, newState: int) -> None:  # noqa: N802, N803
-        """A leader that steps down waits like everybody else before it stands again: its own deadline is long past."""
+        """Change the role. A leader that steps down restarts its election timer, which expired long ago."""
         if self.is_leader() and newState != _LEADER:
             self._SyncObj__raftElectionDeadline = self._clock() + self._SyncObj__generateRaftTimeout()
         super()._SyncObj__setState(newState)
@@ -204,93 +210,104 @@ class Elections(syncobj.SyncObj):  # type: ignore[misc]  # the library is untype
 
     # Voting.
 
-    def _pass_on(self, node: PeerNode, message: Message) -> None:
+    def _delegate(self, node: PeerNode, message: Message) -> None:
         super()._SyncObj__onMessageReceived(node, message)
 
-    def _serves_a_leader(self) -> bool:
-        """Leads, or has heard the leader of its term lately. Of its term: whoever is terms ahead of a leader must not
-        hold on to it, since that leader cannot lead it (trap 5)."""
+    def _has_active_leader(self) -> bool:
+        """Return True if this node is the leader or has recently heard from the leader of its current term.
+
+        A leader of an older term does not count, because it can no longer lead this node ("ignored stale leader").
+        """
         heard_lately = self._heard_leader_at > self._clock() - self._config.election_min_s
         return self.is_leader() or (self.leader() is not None and heard_lately)
 
     def _on_vote_request(self, node: PeerNode, message: Message) -> None:
-        """A store that may have forgotten what it acknowledged must not help elect a leader without it (S5). And nobody
-        deposes a leader that serves: neither by this vote nor by the request's higher term."""
-        if not self._joining.has_joined() or (self._serves_a_leader() and not message["transfer"]):
-            return
-        self._pre_votes.forget()
-        self._pass_on(node, message)
+        """Pass a vote request to PySyncObj, or ignore it, including its higher term.
 
-    def _counts(self, voter: PeerNode) -> bool:
+        It is ignored if this node has not joined ("wiped-disk vote") or has an active leader ("disruptive node").
+        """
+        if not self._joining.has_joined() or (self._has_active_leader() and not message["transfer"]):
+            return
+        self._pre_votes.reset()
+        self._delegate(node, message)
+
+    def _is_voter(self, voter: PeerNode) -> bool:
         return voter.id in self._members
 
     def _on_vote(self, node: PeerNode, message: Message) -> None:
-        if self._counts(node) and message["term"] == self.term() and self._ballots.is_first(message["term"], node.id):
-            self._pass_on(node, message)
+        if self._is_voter(node) and message["term"] == self.term() and self._votes.is_first(message["term"], node.id):
+            self._delegate(node, message)
 
     def _on_pre_vote(self, node: PeerNode, message: Message) -> None:
-        answer = {"type": "pre_vote_answer", "term": self.term(), "round": message["round"]}
-        self._outbox.put(node.id, answer | {"granted": self._would_vote(message)})
+        response = {"type": "pre_vote_answer", "term": self.term(), "round": message["round"]}
+        self._outbox.put(node.id, response | {"granted": self._would_vote(message)})
 
     def _would_vote(self, message: Message) -> bool:
-        if not self._joining.has_joined() or self._serves_a_leader() or message["term"] < self.term():
+        if not self._joining.has_joined() or self._has_active_leader() or message["term"] < self.term():
             return False
         return (message["last_log_term"], message["last_log_index"]) >= self._last_entry()
 
-    def _on_pre_vote_answer(self, node: PeerNode, message: Message) -> None:
-        """A refusal may come from a node that is terms ahead but has an older log: nobody could ever be elected if this
-        one, which could, did not catch up with the term."""
-        if self._serves_a_leader():
+    def _on_pre_vote_response(self, node: PeerNode, message: Message) -> None:
+        """Count a granted pre-vote, or adopt the responder's higher term.
+
+        The responder may have a higher term but an older log. No node could win unless this one adopts that term.
+        """
+        if self._has_active_leader():
             return
         if message["term"] > self.term():
-            self._pre_votes.forget()
+            self._pre_votes.reset()
             self._step_down(message["term"])
-        elif message["granted"] and self._counts(node):
+        elif message["granted"] and self._is_voter(node):
             self._pre_votes.grant(node.id, message["round"], self._clock())
             if self._pre_votes.is_won():
                 self._SyncObj__raftElectionDeadline = -inf
 
-    # Handing over.
+    # Leadership transfer.
 
-    def hand_over(self, peer: str | None) -> None:
-        """Begin to hand the leadership to `peer`, or to the follower that has most of the log. Does nothing if this
-        node does not lead, if a handover is under way, or if there is no such follower that answers and has, or is
-        about to have, all of the log."""
-        if not self.is_leader() or self._handover.is_under_way():
+    def start_transfer(self, peer: str | None) -> None:
+        """Start transferring leadership to `peer`, or to the most up-to-date follower.
+
+        Does nothing if this node is not the leader, a transfer is in progress, or no responsive follower has been sent
+        the whole log.
+        """
+        if not self.is_leader() or self._leader_transfer.in_progress():
             return
         now = self._clock()
-        able = [
+        eligible = [
             follower
             for follower in self._peers
             if peer in (None, follower.id)
             and self.is_connected(follower.id)
-            and self._answered_since(follower, now - self._config.election_min_s)
-            and guards.may_succeed(self._SyncObj__raftNextIndex[follower], self._journal.last_index)
+            and self._responded_since(follower, now - self._config.election_min_s)
+            and guards.was_sent_whole_log(self._SyncObj__raftNextIndex[follower], self._journal.last_index)
         ]
-        if able:
-            target = max(able, key=lambda follower: (self._SyncObj__raftMatchIndex[follower], follower.id))
-            self._handover.begin(target.id, now + self._config.election_min_s)
+        if eligible:
+            target = max(eligible, key=lambda follower: (self._SyncObj__raftMatchIndex[follower], follower.id))
+            self._leader_transfer.start(target.id, now + self._config.election_min_s)
+            logger.info("%s started transferring leadership to %s in term %d", self._node, target.id, self.term())
 
-    def is_handing_over(self) -> bool:
-        """Whether this leader appends nothing for the moment."""
-        return self._handover.is_under_way()
+    def is_transferring(self) -> bool:
+        """Return True during a leadership transfer, when the leader appends nothing."""
+        return self._leader_transfer.in_progress()
 
-    def _go_on_with_handover(self) -> None:
-        """After the tick: tell the target once it has everything; give up when it has had its time."""
-        target = self._handover.target
+    def _advance_transfer(self) -> None:
+        """Send timeout_now once the target has every entry, or end the transfer on timeout. Called after the tick."""
+        target = self._leader_transfer.target
         if target is None:
             return
-        if not self.is_leader() or self._clock() >= self._handover.ends_at:
-            self._handover.end()
-        elif not self._handover.told and self._has_everything(self._known[target]):
-            self._handover.told = True
+        if not self.is_leader() or self._clock() >= self._leader_transfer.ends_at:
+            self._leader_transfer.end()
+        elif not self._leader_transfer.timeout_now_sent and self._has_all_entries(self._known[target]):
+            self._leader_transfer.timeout_now_sent = True
             self._outbox.put(target, {"type": "timeout_now", "term": self.term()})
 
-    def _has_everything(self, peer: PeerNode) -> bool:
+    def _has_all_entries(self, peer: PeerNode) -> bool:
         return bool(self._SyncObj__raftMatchIndex[peer] == self._journal.last_index)
 
     def _on_timeout_now(self, node: PeerNode, message: Message) -> None:
-        """Only from the leader in office, and in the same tick or never: an order that waited would depose a leader who
-        has long given up handing over."""
+        """Campaign in this tick if the current leader requests it.
+
+        A deferred campaign could depose a leader that has already abandoned the transfer.
+        """
         if message["term"] == self.term() and self.leader() == node.id:
-            self._told_to_stand = True
+            self._forced_campaign = True

@@ -1,5 +1,4 @@
-"""Whether this store may vote, and counts: a store that lost what it acknowledged must not help elect a leader without
-it, nor help a leader of before to go on."""
+"""Protection against a node that lost its disk and returns under the same ID ("wiped-disk vote" in DESIGN.md)."""
 
 from __future__ import annotations
 
@@ -7,21 +6,22 @@ from raftlog.storage.meta import MetaStore
 
 
 class Joining:
-    """An empty store that was not started with the bootstrap flag has forgotten what a node of its id may have
-    acknowledged or voted for. It neither votes nor stands, and its answers count for nothing, until
+    """The decision whether this node may vote, campaign and count toward a quorum.
 
-    - a majority without it has confirmed that its leader leads, after this node first heard of it: else it may be one
-      that was deposed with the help of the lost store; and
-    - it has applied everything that this leader had in its log when first heard, an entry of the leader's own term
-      included: whatever was committed with the help of the lost store is in there.
+    An empty store started without the bootstrap flag may have lost earlier votes and acknowledgements. It joins,
+    durably, once both conditions hold:
 
-    From then on, durably, it is a member like any other."""
+    1. A quorum without it has confirmed the leader after this node first heard from that leader. Otherwise the leader
+    might have been deposed with the lost store's help.
+    2. It has applied everything that the leader's log held at that time, including an entry of the leader's term. That
+    covers everything committed with the lost store's help.
+    """
 
     def __init__(self, meta: MetaStore) -> None:
         self._meta = meta
         self._joined = meta.joined()
         self._term: int | None = None
-        """The term of the leader heard last; none yet."""
+        """The term of the last leader heard from, or None."""
         self._first_seq = self._target_index = 0
         self._is_confirmed = self._has_applied = False
 
@@ -29,8 +29,7 @@ class Joining:
         return self._joined
 
     def heard(self, term: int, leader_last_index: int, seq: int, confirmed_seq: int) -> None:
-        """A leader of `term` was heard; its log reached to `leader_last_index`. It sent its append_entries `seq`, and
-        knew that it led when it sent `confirmed_seq`."""
+        """Record append_entries `seq` from the leader of `term`. A quorum has echoed up to `confirmed_seq`."""
         if self._joined:
             return
         if term != self._term:
@@ -40,7 +39,7 @@ class Joining:
         self._maybe_join()
 
     def applied(self, entry_term: int, index: int) -> None:
-        """The entry at `index` was applied; part of the same transaction."""
+        """Record that the entry at `index` was applied. Joining is written in the same transaction."""
         if not self._joined and entry_term == self._term and index >= self._target_index:
             self._has_applied = True
             self._maybe_join()

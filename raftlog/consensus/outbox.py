@@ -1,4 +1,4 @@
-"""What a step wants to send, in the two classes that durability needs."""
+"""Outgoing messages, split into those sent before the tick's commit and those sent after it."""
 
 from __future__ import annotations
 
@@ -16,34 +16,36 @@ IMMEDIATE: Final = frozenset(
         *("snapshot_offer", "snapshot_chunk", "members"),
     }
 )
-"""They promise nothing about this node's disk: entries are counted by their receiver's acknowledgement only, a
-barrier's index is committed on a majority already, a copy is read from what is on the disk, and pre-votes bind
-nobody."""
+"""Messages that claim nothing about this node's disk. Entries count only when the receiver acknowledges them, a read
+index is already committed, a snapshot is read from committed state, and pre-votes are not binding.
+"""
 HELD: Final = frozenset({"next_node_idx", "request_vote", "response_vote", "result", "snapshot_answer"})
-"""They promise that something is on this node's disk: they leave after the tick's commit."""
+"""Messages that claim something is durable on this node. They are sent after the tick's commit."""
 
 
 class Outgoing(NamedTuple):
-    """Send `message` to `peer` over its current connection, in the order of the list; drop it if there is none."""
+    """A message to send, in list order, on the peer's current connection. It is dropped if there is none."""
 
     peer: str
     message: Message
 
 
 class Outbox(Transport):  # type: ignore[misc]  # the library is untyped
-    """The library's transport: it only collects. Sending can therefore not fail, close a connection or call back in the
-    middle of the library's loops; and no utility verb is ever registered, so none answers."""
+    """A PySyncObj transport that only collects messages.
+
+    Sending therefore cannot fail, close a connection or call back into PySyncObj ("re-entrant send").
+    """
 
     def __init__(self) -> None:
         super().__init__(None, None, ())
         self.immediate: list[Outgoing] = []
         self.held: list[Outgoing] = []
-        self.by_transfer = False
-        """Whether the votes asked for now are asked for at the leader's own wish."""
+        self.for_transfer = False
+        """True while the vote requests being sent belong to a leadership transfer."""
 
     def send(self, node: Any, message: Message) -> bool:
         if message["type"] == "request_vote":
-            message = message | {"transfer": self.by_transfer}
+            message = message | {"transfer": self.for_transfer}
         self.put(node.id, message)
         return True
 
@@ -54,13 +56,13 @@ class Outbox(Transport):  # type: ignore[misc]  # the library is untyped
         elif kind in IMMEDIATE:
             self.immediate.append(Outgoing(peer, message))
         else:
-            raise LogFatalError(f"a message of type {kind!r} is in neither class")
+            raise LogFatalError(f"message type {kind!r} is neither immediate nor held")
 
     def take(self) -> tuple[list[Outgoing], list[Outgoing]]:
-        """(immediate, held), and begin anew."""
+        """Return and clear the (immediate, held) messages."""
         taken = self.immediate, self.held
         self.immediate, self.held = [], []
         return taken
 
     def setOnUtilityMessageCallback(self, message: str, callback: Any) -> None:  # noqa: N802
-        """Nothing: status, add, remove, set_version and transfer are not offered."""
+        """Ignore PySyncObj's utility commands: status, add, remove, set_version and transfer."""

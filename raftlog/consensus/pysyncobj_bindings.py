@@ -1,8 +1,8 @@
-"""The only door to the library's insides: what its module reaches for, and the private names that raftlog relies on.
+"""The private PySyncObj names that raftlog depends on, and the patches to PySyncObj's module globals.
 
-The library reads clock, random numbers, poller, journal and serializer from its module's globals. They are replaced
-here by ones that ask the node at work (`Seams`, entered around every call into the library), so that nodes with clocks
-of their own can live in one process. What must never happen (pickle, sleeping) raises.
+PySyncObj takes its clock, random numbers, poller, journal and serializer from module globals. Importing this module
+replaces them. The clock, random numbers and journal come from the active `LibraryContext`, so that one process can run
+several nodes with separate clocks. Any use of pickle or sleep raises.
 """
 
 from __future__ import annotations
@@ -21,9 +21,6 @@ from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogFatalError, LogStartError
 
 PINNED_VERSION: Final = "0.3.17"
-REGULAR: Final = b"\x00"
-NO_OP: Final = b"\x01"
-"""The library's type bytes that a log entry may begin with; its others change members or code, by pickle."""
 
 _P: Final = "_SyncObj"
 OVERRIDDEN: Final = {
@@ -37,7 +34,7 @@ OVERRIDDEN: Final = {
     f"{_P}__setState": f"{_P}__onMessageReceived",
     f"{_P}__sendNextNodeIdx": f"{_P}__onMessageReceived",
 }
-"""Methods that raftlog replaces, and a caller of each: an override that nobody calls would guard nothing."""
+"""Each overridden method and one PySyncObj method that calls it. An override that is never called has no effect."""
 
 CALLED: Final = (
     f"{_P}__setCurrentTerm",
@@ -60,16 +57,25 @@ ATTRIBUTES: Final = (
     f"{_P}__raftState",
     f"{_P}__readonlyNodes",
 )
-SEAMS: Final = ("monotonicTime", "random", "time", "createPoller", "createJournal", "Serializer", "pickle", "logger")
+MODULE_GLOBALS: Final = (
+    "monotonicTime",
+    "random",
+    "time",
+    "createPoller",
+    "createJournal",
+    "Serializer",
+    "pickle",
+    "logger",
+)
 
 
 def verify_library() -> None:
-    """Raise LogStartError unless PySyncObj is the pinned version with every expected name."""
+    """Raise LogStartError unless PySyncObj is the pinned version and has every expected name."""
     if pysyncobj.version.VERSION != PINNED_VERSION:
         raise LogStartError(f"pysyncobj {PINNED_VERSION} is required, {pysyncobj.version.VERSION} is installed")
-    missing = [*_missing_methods(), *_missing_attributes(), *_missing_seams()]
+    missing = [*_missing_methods(), *_missing_attributes(), *_missing_globals()]
     if missing:
-        raise LogStartError(f"pysyncobj {PINNED_VERSION} is not what it should be; missing: {', '.join(missing)}")
+        raise LogStartError(f"pysyncobj {PINNED_VERSION} has been modified; missing: {', '.join(missing)}")
 
 
 def _missing_methods() -> list[str]:
@@ -85,8 +91,8 @@ def _missing_attributes() -> list[str]:
     return [name for name in ATTRIBUTES if name not in made]
 
 
-def _missing_seams() -> list[str]:
-    return [f"module name {name}" for name in SEAMS if not hasattr(syncobj, name)]
+def _missing_globals() -> list[str]:
+    return [f"module name {name}" for name in MODULE_GLOBALS if not hasattr(syncobj, name)]
 
 
 def _names_in(function: Any) -> frozenset[str]:
@@ -95,7 +101,7 @@ def _names_in(function: Any) -> frozenset[str]:
 
 
 class PeerNode(pysyncobj.node.Node):  # type: ignore[misc]  # the library is untyped
-    """A member, by id. Its hash is the same in every process: the library's sets iterate in a repeatable order."""
+    """A peer, identified by ID. Its hash is stable across processes, so PySyncObj's sets iterate deterministically."""
 
     id: str
 
@@ -129,8 +135,8 @@ def library_settings(config: RaftConfig) -> Any:
     )
 
 
-class Seams:
-    """What the library gets from one node. `with seams:` around every call into the library; calls do not nest."""
+class LibraryContext:
+    """One node's clock, random source and journal. Enter it around every call into PySyncObj. Not re-entrant."""
 
     def __init__(self, *, clock: Callable[[], float], random: random_module.Random, journal: Any) -> None:
         self.clock = clock
@@ -138,25 +144,25 @@ class Seams:
         self.journal = journal
 
     def __enter__(self) -> None:
-        global _at_work
-        if _at_work is not None:
-            raise LogFatalError("a node was called from inside a node's step")
-        _at_work = self
+        global _active
+        if _active is not None:
+            raise LogFatalError("re-entrant call into PySyncObj")
+        _active = self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        global _at_work
-        _at_work = None
+        global _active
+        _active = None
 
 
-_at_work: Seams | None = None
+_active: LibraryContext | None = None
 
 
-def _current() -> Seams:
-    if _at_work is None:
-        raise LogFatalError("the library was called without a node at work")
-    return _at_work
+def _current() -> LibraryContext:
+    if _active is None:
+        raise LogFatalError("PySyncObj was called outside a LibraryContext")
+    return _active
 
 
 class _Random:
@@ -165,22 +171,22 @@ class _Random:
 
 
 class _Forbidden:
-    """Stands for a module that the library must not use here."""
+    """A replacement for a module that PySyncObj must not use."""
 
     def __init__(self, name: str) -> None:
         self._name = name
 
     def __getattr__(self, attribute: str) -> NoReturn:
-        raise LogFatalError(f"the library reached for {self._name}.{attribute}")
+        raise LogFatalError(f"PySyncObj used the forbidden {self._name}.{attribute}")
 
 
 class _NoPoller:
     def poll(self, timeout: float) -> None:
-        """Nothing: the driver waits, not the library."""
+        """Return immediately: the driver does the waiting."""
 
 
 class _NoSerializer:
-    """There are no dumps: the state is on the disk beside the log."""
+    """A stub serializer. No dump files are needed, because the state is stored with the log."""
 
     def __init__(self, *_: Any) -> None:
         pass
@@ -194,7 +200,7 @@ def _install() -> None:
     syncobj.createPoller = lambda kind: _NoPoller()
     syncobj.createJournal = lambda path: _current().journal
     syncobj.Serializer = _NoSerializer
-    # Its one message on this path warns of a truncation that the journal does not do; what matters is raised here.
+    # PySyncObj's only message on these code paths warns of a truncation that this journal does not perform.
     syncobj.logger = logging.getLogger("raftlog.pysyncobj")
     syncobj.logger.disabled = True
 

@@ -1,4 +1,4 @@
-"""What a leader has sent to each follower and not heard back of, and what a follower answers."""
+"""Replication bookkeeping: follower progress, append responses and received votes."""
 
 from __future__ import annotations
 
@@ -13,27 +13,26 @@ Message = dict[str, Any]
 
 
 @dataclass(kw_only=True, slots=True)
-class Follower:
-    """One follower as the leader sees it. Sequence numbers count the leader's append_entries; each answer echoes
-    one."""
+class Progress:
+    """The leader's view of one follower. Each append_entries has a sequence number, which the response echoes."""
 
     in_flight: deque[tuple[int, int]] = field(default_factory=deque)
-    """(seq, bytes) of what was sent and not answered."""
+    """The (seq, bytes) of each unacknowledged append_entries."""
     in_flight_bytes: int = 0
     sent_seq: int = 0
     sent_commit_index: int = 0
     echoed_seq: int = 0
-    """Of a member that has joined: an empty store's answers say nothing about who leads."""
-    reset_floor: int = 0
-    """Rejections of what was sent before the last rejection was acted upon say nothing new."""
+    """Updated only after the follower has joined, because an empty store's responses do not confirm leadership."""
+    rejection_floor: int = 0
+    """Rejections of messages up to this sequence number have already been handled."""
     has_joined: bool = False
-    """As it last said on this connection; see joining.py."""
+    """The value last reported on this connection; see `Joining`."""
     members: Members = field(default_factory=dict)
-    """Whom it last said that it takes for the members; followers keep that of one another, too."""
+    """The membership that this peer last reported. Followers also track it for each other."""
 
     def connected(self) -> None:
         self.has_joined = False
-        self.forget_in_flight()
+        self.clear_in_flight()
 
     def sent(self, seq: int, size: int, commit_index: int) -> None:
         self.sent_seq, self.sent_commit_index = seq, commit_index
@@ -48,14 +47,14 @@ class Follower:
         while self.in_flight and self.in_flight[0][0] <= seq:
             self.in_flight_bytes -= self.in_flight.popleft()[1]
 
-    def forget_in_flight(self) -> None:
-        """What was under way is lost with its connection, or was rejected."""
+    def clear_in_flight(self) -> None:
+        """Discard the in-flight messages after a lost connection or a rejection."""
         self.in_flight.clear()
         self.in_flight_bytes = 0
 
 
-class Answer(NamedTuple):
-    """A next_node_idx in the making: the answer to the append_entries `seq` of a leader in `term`."""
+class AppendResponse(NamedTuple):
+    """The response to append_entries `seq`, sent as a next_node_idx message."""
 
     term: int
     seq: int
@@ -63,7 +62,7 @@ class Answer(NamedTuple):
     reset: bool
     success: bool
     joined: bool = True
-    """See joining.py."""
+    """See `Joining`."""
 
     def message(self) -> Message:
         return {
@@ -77,34 +76,37 @@ class Answer(NamedTuple):
         }
 
 
-class Answers:
-    """The answers of one tick, one or two a leader however many append_entries it sent."""
+class ResponseBuffer:
+    """The append responses of one tick, merged into at most two per leader."""
 
     def __init__(self) -> None:
-        self._pending: dict[str, list[Answer]] = {}
+        self._pending: dict[str, list[AppendResponse]] = {}
 
-    def add(self, peer: str, answer: Answer) -> None:
-        self._pending[peer] = _merged(self._pending[peer], answer) if peer in self._pending else [answer]
+    def add(self, peer: str, response: AppendResponse) -> None:
+        self._pending[peer] = _merged(self._pending[peer], response) if peer in self._pending else [response]
 
     def take(self) -> list[tuple[str, Message]]:
-        """(leader, message), and begin anew."""
+        """Return and clear the (leader, message) pairs."""
         taken, self._pending = self._pending, {}
-        return [(peer, answer.message()) for peer, answers in taken.items() for answer in answers]
+        return [(peer, response.message()) for peer, responses in taken.items() for response in responses]
 
 
-def _merged(earlier: list[Answer], answer: Answer) -> list[Answer]:
-    """What is left to say after one more answer. Within a term an acknowledgement stays true, so the furthest one is
-    kept and a rejection before it is settled by it; a rejection after it is said as well."""
-    same_term = [former for former in earlier if former.term == answer.term]
-    accepted = [former for former in same_term if former.success]
-    if answer.success:
-        furthest = max(former.next_index for former in (*accepted, answer))
-        return [answer._replace(next_index=furthest)]
-    return [*accepted, answer]
+def _merged(earlier: list[AppendResponse], response: AppendResponse) -> list[AppendResponse]:
+    """Merge a response into the pending ones.
+
+    An acknowledgement stays valid within a term, so the highest one is kept and supersedes earlier rejections. A later
+    rejection is sent as well.
+    """
+    same_term = [previous for previous in earlier if previous.term == response.term]
+    accepted = [previous for previous in same_term if previous.success]
+    if response.success:
+        furthest = max(previous.next_index for previous in (*accepted, response))
+        return [response._replace(next_index=furthest)]
+    return [*accepted, response]
 
 
-class Ballots:
-    """Who voted for this node in the current term: a vote that is delivered twice counts once (S12)."""
+class VoteTracker:
+    """The voters for this node in the current term, so that a repeated vote counts once ("duplicate vote")."""
 
     def __init__(self) -> None:
         self._term = 0
@@ -119,5 +121,5 @@ class Ballots:
         return True
 
 
-def is_reset_to_act_upon(follower: Follower, message: Message) -> bool:
-    return bool(message["reset"]) and guards.is_new_reset(message, follower.reset_floor)
+def is_actionable_rejection(follower: Progress, message: Message) -> bool:
+    return bool(message["reset"]) and guards.is_new_rejection(message, follower.rejection_floor)

@@ -1,8 +1,8 @@
-"""A copy of the leader's state on its way in: received beside the state, chunk by chunk, in the ticks' own commits.
+"""The follower's side of a snapshot transfer.
 
-How far it has come is durable with what has come, so a transfer goes on after a lost connection and after a restart. A
-copy that another leader offers, or a later one of the same leader, begins anew: the room beside the state is emptied
-first, a part of it a tick.
+Chunks are written to a staging area as part of each tick's commit, together with the progress, so a transfer resumes
+after a lost connection or a restart. A different snapshot starts from the beginning, after the staging area has been
+cleared incrementally.
 """
 
 from __future__ import annotations
@@ -21,129 +21,129 @@ logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class Receiving:
-    """The copy that is being received."""
+class IncomingSnapshot:
+    """The snapshot being received."""
 
     term: int
     snapshot: int
-    """With the term: which copy."""
+    """The snapshot's number. Together with `term`, it identifies the snapshot."""
     index: int
     index_term: int
-    """The entry that it stands at."""
+    """The term of the entry at `index`, the last one included."""
     chunk: int = 0
-    """The next one; those before it are here."""
+    """The number of the next expected chunk."""
     digest: bytes = b""
-    """Of those."""
+    """The running digest of the chunks received."""
     members: Members | None = None
-    """At its index; None: the founders."""
+    """The membership at `index`, or None for the initial members."""
 
-    def is_of(self, message: Message) -> bool:
+    def matches(self, message: Message) -> bool:
         return (self.term, self.snapshot) == (message["term"], message["snapshot"])
 
 
 class SnapshotReceiver:
-    """One follower's side of a transfer. Every write is part of the tick's transaction."""
+    """The receiver of snapshots. Every write is part of the tick's transaction."""
 
     def __init__(self, *, disk: Disk, meta: MetaStore, applier: Applier) -> None:
         self._disk = disk
         self._meta = meta
         self._applier = applier
-        self._room_is_empty = False
-        """Not known at the start: the state before the last copy may still be there."""
-        self._offer: tuple[str, Receiving] | None = None
-        """To begin with when there is room."""
-        self._answer: tuple[str, Message] | None = None
+        self._staging_is_empty = False
+        """False at startup, because the staging area may still hold the state that the last snapshot replaced."""
+        self._offer: tuple[str, IncomingSnapshot] | None = None
+        """The offer to accept once the staging area is empty."""
+        self._response: tuple[str, Message] | None = None
         stored = meta.receiving()
-        self._receiving = None if stored is None else Receiving(*stored)
+        self._receiving = None if stored is None else IncomingSnapshot(*stored)
 
-    def waits_for_room(self) -> bool:
-        """Whether `work` should be called soon: a leader waits."""
+    def has_pending_offer(self) -> bool:
+        """Return True if a leader is waiting for the staging area to be cleared, so `step` should be called soon."""
         return self._offer is not None
 
     def offered(self, peer: str, message: Message, commit_index: int) -> None:
-        """The leader says what it would send."""
-        if not guards.is_news(message["index"], commit_index):
+        """Handle a snapshot_offer."""
+        if not guards.is_newer_snapshot(message["index"], commit_index):
             self.decline(peer, message, commit_index + 1)
-        elif self._receiving is not None and self._receiving.is_of(message):
-            self._say(peer, message, chunk=self._receiving.chunk, ready=True)
+        elif self._receiving is not None and self._receiving.matches(message):
+            self._respond(peer, message, chunk=self._receiving.chunk, ready=True)
         else:
             self._drop()
-            named = {name: message[name] for name in ("term", "snapshot", "index", "index_term")}
-            self._offer = peer, Receiving(**named, members=message.get("members"))
-            self._say(peer, message, ready=False)
+            header = {name: message[name] for name in ("term", "snapshot", "index", "index_term")}
+            self._offer = peer, IncomingSnapshot(**header, members=message.get("members"))
+            self._respond(peer, message, ready=False)
 
-    def received(self, peer: str, message: Message, commit_index: int) -> Receiving | None:
-        """A chunk came. Returns the copy if that was the last one and it is the state now."""
+    def received(self, peer: str, message: Message, commit_index: int) -> IncomingSnapshot | None:
+        """Handle a snapshot_chunk. Return the snapshot if this chunk completed it and it was installed."""
         receiving = self._receiving
-        if receiving is None or not receiving.is_of(message):
-            # Given up here, because the log served after all: the leader is to ask, or it would wait for a sign.
-            self._say(peer, message, ready=False)
+        if receiving is None or not receiving.matches(message):
+            # This node dropped the snapshot because the log was sufficient. Respond, or the leader would keep waiting.
+            self._respond(peer, message, ready=False)
             return None
-        if not guards.is_news(receiving.index, commit_index):
+        if not guards.is_newer_snapshot(receiving.index, commit_index):
             self.decline(peer, message, commit_index + 1)
             return None
         if message["chunk"] != receiving.chunk:
-            self._say(peer, message, chunk=receiving.chunk, ready=True)
+            self._respond(peer, message, chunk=receiving.chunk, ready=True)
             return None
         if not self._applier.receive(self._disk.transaction, message["data"]):
-            self._refuse(peer, message, "a chunk of it is none")
+            self._reject(peer, message, "invalid chunk")
             return None
-        digest = guards.digest_behind(receiving.digest, message["data"])
+        digest = guards.extend_digest(receiving.digest, message["data"])
         receiving = replace(receiving, chunk=receiving.chunk + 1, digest=digest)
         if message["digest"]:
             return self._complete(peer, message, receiving)
         self._put(receiving)
-        self._say(peer, message, chunk=receiving.chunk, ready=True)
+        self._respond(peer, message, chunk=receiving.chunk, ready=True)
         return None
 
-    def _complete(self, peer: str, message: Message, receiving: Receiving) -> Receiving | None:
-        if not guards.is_whole_copy(receiving.digest, message["digest"]):
-            self._refuse(peer, message, "it is not what was read there")
+    def _complete(self, peer: str, message: Message, receiving: IncomingSnapshot) -> IncomingSnapshot | None:
+        if not guards.digests_match(receiving.digest, message["digest"]):
+            self._reject(peer, message, "digest mismatch")
             return None
         if not self._applier.install(self._disk.transaction, index=receiving.index):
-            self._refuse(peer, message, f"it does not stand at {receiving.index}")
+            self._reject(peer, message, f"its index is not {receiving.index}")
             return None
         self._put(None)
-        self._room_is_empty = False
+        self._staging_is_empty = False
         return receiving
 
-    def _refuse(self, peer: str, message: Message, reason: str) -> None:
-        logger.error("the copy of %s's state is dropped and asked for again: %s", peer, reason)
+    def _reject(self, peer: str, message: Message, reason: str) -> None:
+        logger.error("discarded the snapshot from %s and requested it again: %s", peer, reason)
         self._drop()
-        self._say(peer, message, ready=False)
+        self._respond(peer, message, ready=False)
 
     def decline(self, peer: str, message: Message, next_index: int) -> None:
-        """No copy is needed (any more): the log from `next_index` on is."""
+        """Respond that no snapshot is needed and request the log from `next_index`."""
         self._drop()
-        self._say(peer, message, ready=False, next_index=next_index)
+        self._respond(peer, message, ready=False, next_index=next_index)
 
-    def work(self, commit_index: int) -> None:
-        """Once a tick: empty a part of the room, and begin when it is empty."""
-        if self._receiving is not None and not guards.is_news(self._receiving.index, commit_index):
+    def step(self, commit_index: int) -> None:
+        """Clear part of the staging area, and accept a pending offer once it is empty. Called once per tick."""
+        if self._receiving is not None and not guards.is_newer_snapshot(self._receiving.index, commit_index):
             self._drop()
-        if self._receiving is None and not self._room_is_empty:
-            self._room_is_empty = self._applier.discard(self._disk.transaction)
-        if self._offer is not None and self._room_is_empty:
+        if self._receiving is None and not self._staging_is_empty:
+            self._staging_is_empty = self._applier.discard(self._disk.transaction)
+        if self._offer is not None and self._staging_is_empty:
             (peer, receiving), self._offer = self._offer, None
             self._put(receiving)
-            self._say(peer, {"term": receiving.term, "snapshot": receiving.snapshot}, ready=True)
+            self._respond(peer, {"term": receiving.term, "snapshot": receiving.snapshot}, ready=True)
 
-    def take_answer(self) -> tuple[str, Message] | None:
-        """What to say to the leader once this tick is committed: of several answers the last holds."""
-        answer, self._answer = self._answer, None
-        return answer
+    def take_response(self) -> tuple[str, Message] | None:
+        """Return the tick's last response, to be sent after the commit."""
+        response, self._response = self._response, None
+        return response
 
-    def _say(self, peer: str, to: Message, *, ready: bool, chunk: int = 0, next_index: int = 0) -> None:
-        named = {"type": "snapshot_answer", "term": to["term"], "snapshot": to["snapshot"]}
-        self._answer = peer, named | {"ready": ready, "chunk": chunk, "next_index": next_index}
+    def _respond(self, peer: str, to: Message, *, ready: bool, chunk: int = 0, next_index: int = 0) -> None:
+        header = {"type": "snapshot_answer", "term": to["term"], "snapshot": to["snapshot"]}
+        self._response = peer, header | {"ready": ready, "chunk": chunk, "next_index": next_index}
 
     def _drop(self) -> None:
-        """What was received is worth nothing any more."""
+        """Discard the pending offer and any partial snapshot."""
         self._offer = None
         if self._receiving is not None:
             self._put(None)
-            self._room_is_empty = False
+            self._staging_is_empty = False
 
-    def _put(self, receiving: Receiving | None) -> None:
+    def _put(self, receiving: IncomingSnapshot | None) -> None:
         self._receiving = receiving
         self._meta.put_receiving(None if receiving is None else list(astuple(receiving)))

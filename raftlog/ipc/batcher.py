@@ -1,8 +1,7 @@
-"""Group commit, sans-IO: commands that wait are packed into proposals, a few of which are under way at a time.
+"""Group commit: queued commands are batched into proposals, with a few in flight at a time. Sans-IO.
 
-The fewer are under way, the larger the groups: while the log works on some, the others gather. A proposal's number is
-its name for ever; `acknowledged` tells the appliers which results nobody will ask for again. Each lane has a queue and
-room under way of its own, so that none waits for another here; how much depends on how fast the log is (window.py).
+Batches grow under load, because commands accumulate while earlier proposals are in flight. Each lane has its own queue
+and flow control window, so lanes do not block each other here.
 """
 
 from __future__ import annotations
@@ -14,186 +13,189 @@ from raftlog.base.config import RaftConfig
 from raftlog.base.errors import CommandTooLarge, LogOverloaded
 from raftlog.base.interface import Lane
 from raftlog.ipc.fair_queue import FairQueue
-from raftlog.ipc.flow_control import Window
+from raftlog.ipc.flow_control import FlowControlWindow
 
 HEADER_BYTES: Final = 512
-"""Room for the envelope's fields around the commands."""
+"""Space reserved for the envelope's own fields."""
 COMMAND_HEADER_BYTES: Final = 5
 FLOW_TURN_BYTES: Final = 16 * 1024
 
 
-class Waiting:
-    """A command that has no result yet. `slot` is its owner's (a future)."""
+class PendingCommand:
+    """A command without a result. `slot` belongs to the caller, which stores a future in it."""
 
-    __slots__ = ("command", "flow", "group", "lane", "slot")
+    __slots__ = ("batch", "command", "flow", "lane", "slot")
 
     def __init__(self, command: bytes, slot: Any, lane: Lane, flow: str) -> None:
         self.flow = flow
         self.command = command
         self.slot = slot
         self.lane = lane
-        self.group: Group | None = None
-        """The proposal that it was sent in; None while it was not sent."""
+        self.batch: Batch | None = None
+        """The batch in which the command was sent, or None while it is queued."""
 
 
-class Group:
-    """The commands of one proposal, all of one lane."""
+class Batch:
+    """The commands of one proposal, all from one lane."""
 
-    __slots__ = ("acknowledged", "lane", "members", "open_count", "sent_s", "seq", "size")
+    __slots__ = ("acknowledged", "items", "lane", "open_count", "sent_s", "seq", "size")
 
-    def __init__(self, *, seq: int, acknowledged: int, lane: Lane, members: list[Waiting], sent_s: float) -> None:
+    def __init__(self, *, seq: int, acknowledged: int, lane: Lane, items: list[PendingCommand], sent_s: float) -> None:
         self.seq = seq
         self.acknowledged = acknowledged
         self.lane = lane
-        self.members = members
+        self.items = items
         self.sent_s = sent_s
-        self.size = sum(len(waiting.command) for waiting in members)
-        """Bytes of the commands."""
-        self.open_count = len(members)
-        """Members that somebody still waits for."""
+        self.size = sum(len(waiting.command) for waiting in items)
+        """Total size of the commands in bytes."""
+        self.open_count = len(items)
+        """The number of commands that a caller is still waiting for."""
 
     @property
     def commands(self) -> list[bytes]:
-        return [waiting.command for waiting in self.members]
+        return [waiting.command for waiting in self.items]
 
 
 class _Queue:
-    """One lane: what waits in it, and what it has under way."""
+    """The queued commands and in-flight totals of one lane."""
 
     def __init__(self, config: RaftConfig, lane: Lane) -> None:
         self._config = config
         self._waiting_bytes_max = config.client_waiting_bytes_max if lane is Lane.CLIENT else config.waiting_bytes_max
         self.window = _window(config, lane)
-        self.waiting: FairQueue[Waiting] = FairQueue(FLOW_TURN_BYTES)
+        self.waiting: FairQueue[PendingCommand] = FairQueue(FLOW_TURN_BYTES)
         self.waiting_bytes = 0
-        self.groups_under_way = 0
-        self.bytes_under_way = 0
+        self.batches_in_flight = 0
+        self.bytes_in_flight = 0
 
-    def add(self, waiting: Waiting) -> None:
+    def add(self, waiting: PendingCommand) -> None:
         if len(self.waiting) >= self._config.proposals_waiting_max or self.waiting_bytes > self._waiting_bytes_max:
-            raise LogOverloaded(f"{len(self.waiting)} commands wait for the log")
+            raise LogOverloaded(f"too many queued commands ({len(self.waiting)})")
         self.waiting.push(waiting.flow, waiting, len(waiting.command))
         self.waiting_bytes += len(waiting.command)
 
-    def remove(self, waiting: Waiting) -> None:
+    def remove(self, waiting: PendingCommand) -> None:
         if self.waiting.discard(waiting.flow, waiting):
             self.waiting_bytes -= len(waiting.command)
 
-    def has_turn(self) -> bool:
-        """Whether something waits and may go: something always may while nothing is under way."""
-        room = self.groups_under_way < self._config.proposals_in_flight_max
-        return bool(self.waiting) and room and self.bytes_under_way < self.window.bytes
+    def can_send(self) -> bool:
+        """Return True if a command is queued and the lane is below its limits, as an idle lane always is."""
+        capacity = self.batches_in_flight < self._config.proposals_in_flight_max
+        return bool(self.waiting) and capacity and self.bytes_in_flight < self.window.bytes
 
-    def take_members(self) -> list[Waiting]:
-        """Half a window at most: the log works on one half while the other gathers."""
-        members: list[Waiting] = []
-        room = self._config.envelope_bytes_max - HEADER_BYTES
-        wanted = room - min(self._config.group_bytes_max, self.window.bytes // 2)
-        while self.waiting and len(members) < self._config.envelope_commands_max:
+    def take_batch(self) -> list[PendingCommand]:
+        """Dequeue at most half a window, so that the next batch can form while this one is in flight."""
+        items: list[PendingCommand] = []
+        capacity = self._config.envelope_bytes_max - HEADER_BYTES
+        wanted = capacity - min(self._config.batch_bytes_max, self.window.bytes // 2)
+        while self.waiting and len(items) < self._config.envelope_commands_max:
             first = next(iter(self.waiting))
-            room -= len(first.command) + COMMAND_HEADER_BYTES
-            if room < (wanted if members else 0):
+            capacity -= len(first.command) + COMMAND_HEADER_BYTES
+            if capacity < (wanted if items else 0):
                 break
             self.waiting.pop()
             self.waiting_bytes -= len(first.command)
-            members.append(first)
-        return members
+            items.append(first)
+        return items
 
-    def sent(self, group: Group) -> None:
-        self.groups_under_way += 1
-        self.bytes_under_way += group.size
+    def sent(self, batch: Batch) -> None:
+        self.batches_in_flight += 1
+        self.bytes_in_flight += batch.size
 
-    def ended(self, group: Group) -> None:
-        self.groups_under_way -= 1
-        self.bytes_under_way -= group.size
+    def ended(self, batch: Batch) -> None:
+        self.batches_in_flight -= 1
+        self.bytes_in_flight -= batch.size
 
 
-class Grouping:
-    """Numbers the proposals of one incarnation, from 1. `now_s` is any clock that does not go back, the same always."""
+class Batcher:
+    """The batcher for one incarnation. Proposals are numbered from 1, and `now_s` comes from one monotonic clock."""
 
     def __init__(self, config: RaftConfig) -> None:
         self._config = config
         self._lanes = {lane: _Queue(config, lane) for lane in Lane}
-        self._under_way: dict[int, Group] = {}
+        self._in_flight: dict[int, Batch] = {}
         self._last_seq = 0
 
     def __len__(self) -> int:
-        """Commands without a result, sent or not."""
+        """Return the number of commands without a result, whether queued or in flight."""
         waiting = sum(len(queue.waiting) for queue in self._lanes.values())
-        return waiting + sum(group.open_count for group in self._under_way.values())
+        return waiting + sum(batch.open_count for batch in self._in_flight.values())
 
-    def add(self, command: bytes, slot: Any, lane: Lane = Lane.CLIENT, flow: str = "") -> Waiting:
-        """Raises CommandTooLarge or LogOverloaded."""
+    def add(self, command: bytes, slot: Any, lane: Lane = Lane.CLIENT, flow: str = "") -> PendingCommand:
+        """Queue a command. Raises CommandTooLarge or LogOverloaded."""
         if len(command) > self._config.command_bytes_max:
-            raise CommandTooLarge(f"a command of {len(command)} bytes; the limit is {self._config.command_bytes_max}")
-        waiting = Waiting(command, slot, lane, flow)
+            raise CommandTooLarge(
+                f"command of {len(command)} bytes exceeds the limit of {self._config.command_bytes_max}"
+            )
+        waiting = PendingCommand(command, slot, lane, flow)
         self._lanes[lane].add(waiting)
         return waiting
 
-    def next_group(self, now_s: float) -> Group | None:
-        """The next proposal to send, of the first lane that has a turn; None if nothing waits or enough is under
-        way."""
+    def next_batch(self, now_s: float) -> Batch | None:
+        """Return the next batch from the highest-priority lane that can send, or None."""
         for lane, queue in self._lanes.items():
-            if queue.has_turn():
+            if queue.can_send():
                 return self._send(lane, queue, now_s)
         return None
 
-    def resolve(self, seq: int, now_s: float) -> Sequence[Waiting]:
-        """A proposal's result is there, in the order of its members; none if nobody waits for it any more."""
-        group = self._ended(seq)
-        if group is None:
+    def resolve(self, seq: int, now_s: float) -> Sequence[PendingCommand]:
+        """Complete a proposal and return its commands in order, or nothing if it was abandoned."""
+        batch = self._ended(seq)
+        if batch is None:
             return ()
-        queue = self._lanes[group.lane]
-        queue.window.answered(sent_s=group.sent_s, now_s=now_s, more_waits=bool(queue.waiting))
-        return group.members
+        queue = self._lanes[batch.lane]
+        queue.window.on_result(sent_s=batch.sent_s, now_s=now_s, has_backlog=bool(queue.waiting))
+        return batch.items
 
-    def give_up(self, waiting: Waiting) -> int | None:
-        """Nobody waits for this command any more. An unsent one never will be; returns the number of its proposal if
-        that is to be cancelled, since nobody waits for any of it."""
-        group = waiting.group
-        if group is None:
+    def abandon(self, waiting: PendingCommand) -> int | None:
+        """Stop waiting for a command. If it is still queued, it will never be sent.
+
+        Returns the seq of its proposal if every command in it is now abandoned, so that the caller can cancel it.
+        """
+        batch = waiting.batch
+        if batch is None:
             self._lanes[waiting.lane].remove(waiting)
             return None
-        group.open_count -= 1
-        if group.open_count or self._ended(group.seq) is None:
+        batch.open_count -= 1
+        if batch.open_count or self._ended(batch.seq) is None:
             return None
-        return group.seq
+        return batch.seq
 
-    def take_all(self) -> tuple[list[Waiting], list[Waiting]]:
-        """The end: (never sent, sent without a result)."""
+    def take_all(self) -> tuple[list[PendingCommand], list[PendingCommand]]:
+        """Remove all commands and return them as (queued, in flight)."""
         unsent = [waiting for queue in self._lanes.values() for waiting in queue.waiting]
-        sent = [waiting for group in self._under_way.values() for waiting in group.members]
+        sent = [waiting for batch in self._in_flight.values() for waiting in batch.items]
         self._lanes = {lane: _Queue(self._config, lane) for lane in Lane}
-        self._under_way.clear()
+        self._in_flight.clear()
         return unsent, sent
 
-    def _send(self, lane: Lane, queue: _Queue, now_s: float) -> Group:
+    def _send(self, lane: Lane, queue: _Queue, now_s: float) -> Batch:
         self._last_seq += 1
-        group = Group(
+        batch = Batch(
             seq=self._last_seq,
             acknowledged=self._acknowledged(),
             lane=lane,
-            members=queue.take_members(),
+            items=queue.take_batch(),
             sent_s=now_s,
         )
-        for waiting in group.members:
-            waiting.group = group
-        self._under_way[group.seq] = group
-        queue.sent(group)
-        return group
+        for waiting in batch.items:
+            waiting.batch = batch
+        self._in_flight[batch.seq] = batch
+        queue.sent(batch)
+        return batch
 
-    def _ended(self, seq: int) -> Group | None:
-        group = self._under_way.pop(seq, None)
-        if group is not None:
-            self._lanes[group.lane].ended(group)
-        return group
+    def _ended(self, seq: int) -> Batch | None:
+        batch = self._in_flight.pop(seq, None)
+        if batch is not None:
+            self._lanes[batch.lane].ended(batch)
+        return batch
 
     def _acknowledged(self) -> int:
-        """Everything up to here has a result that was seen, or nobody who would ask for it."""
-        return min(self._under_way, default=self._last_seq) - 1
+        """Return the highest seq up to which every proposal is resolved or abandoned."""
+        return min(self._in_flight, default=self._last_seq) - 1
 
 
-def _window(config: RaftConfig, lane: Lane) -> Window:
-    """The urgent lane yields to nothing."""
+def _window(config: RaftConfig, lane: Lane) -> FlowControlWindow:
+    """Create a lane's window. The urgent lane has no latency target, so its window never shrinks."""
     target_s = {Lane.URGENT: float("inf"), Lane.WORK: config.work_target_s, Lane.CLIENT: config.client_target_s}[lane]
-    return Window(target_s=target_s, bytes_min=config.lane_bytes_min, bytes_max=config.lane_bytes_max)
+    return FlowControlWindow(target_s=target_s, bytes_min=config.lane_bytes_min, bytes_max=config.lane_bytes_max)

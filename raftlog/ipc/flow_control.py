@@ -1,8 +1,8 @@
-"""How much a lane may have under way, found out by how long its proposals take: overload shows as time.
+"""Latency-based flow control for proposal lanes.
 
-The log works off what it is given in order, so whatever one lane has under way is what every other lane waits behind.
-Additive increase, multiplicative decrease (D.-M. Chiu and R. Jain, 1989): several nodes that share one leader come to
-fair shares without telling each other.
+The log is processed in order, so one lane's in-flight proposals delay every other lane. The window uses additive
+increase and multiplicative decrease (Chiu and Jain, 1989), so nodes that share a leader converge on fair shares without
+coordination.
 """
 
 from __future__ import annotations
@@ -10,12 +10,12 @@ from __future__ import annotations
 from typing import Final
 
 GROWTH_BYTES: Final = 8 * 1024
-"""Added with every proposal that was fast enough, while more was waiting."""
+"""The increase for each proposal that meets the latency target while more commands are queued."""
 SHRINK_FACTOR: Final = 0.7
 
 
-class Window:
-    """Bytes that may be under way. `target_s` is how long a proposal may take from its sending to its result."""
+class FlowControlWindow:
+    """The number of bytes that a lane may have in flight. `target_s` is the target latency from send to result."""
 
     def __init__(self, *, target_s: float, bytes_min: int, bytes_max: int) -> None:
         self.bytes = bytes_max // 4
@@ -24,10 +24,10 @@ class Window:
         self._bytes_max = bytes_max
         self._shrunk_s = float("-inf")
 
-    def answered(self, *, sent_s: float, now_s: float, more_waits: bool) -> None:
-        """A proposal has its result. Those that were sent before the last decrease say nothing new."""
+    def on_result(self, *, sent_s: float, now_s: float, has_backlog: bool) -> None:
+        """Adjust the window for a completed proposal. One sent before the last decrease does not shrink it again."""
         if now_s - sent_s <= self._target_s:
-            if more_waits:
+            if has_backlog:
                 self.bytes = min(self.bytes + GROWTH_BYTES, self._bytes_max)
         elif sent_s >= self._shrunk_s:
             self.bytes = max(int(self.bytes * SHRINK_FACTOR), self._bytes_min)

@@ -1,21 +1,21 @@
-"""What the node process and its log process say to each other over the Unix socket: msgpack lists, the kind first.
+"""The protocol between the node process and its Raft process: msgpack lists that start with the message kind.
 
-    node process                                   log process
+    node process                                   Raft process
     hello, version                        ─▶
                                           ◀─       hello, version, incarnation, status
     propose, seq, acknowledged, commands  ─▶
                                           ◀─       reply, seq, replies   |   refused, seq, error name, reason
-    cancel, seq                           ─▶       (no reply is wanted any more)
-    barrier, id                           ─▶
+    cancel, seq                           ─▶       (stop retrying; no reply follows)
+    barrier, id                           ─▶       (read index request)
                                           ◀─       barrier, id, index    |   no_barrier, id, reason
-    transfer, node id or ""               ─▶       (the leadership; the status tells the end)
-    member, node id, address or ""        ─▶       (to be one, or no more; the status tells the end)
+    transfer, node ID or ""               ─▶       (leadership transfer; the status shows the outcome)
+    member, node ID, address or ""        ─▶       (add or remove a member; the status shows the outcome)
                                           ◀─       member, error name or "", reason
     subscribe, topic                      ─▶
                                           ◀─       events, applied index, topic, bodies
                                           ◀─       status, status
 
-Either side closing its end is the end of both processes' work together; there is no reconnect.
+There is no reconnection: when either side closes the socket, both processes exit.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ from raftlog.base.wire import WireError, unpack
 
 VERSION: Final = 1
 SOCKET_NAME: Final = "log.sock"
-"""In the data directory, readable and writable by its owner only."""
+"""The socket's name in the data directory. Only its owner can access it."""
 
 HELLO: Final = "hello"
 PROPOSE: Final = "propose"
 REPLY: Final = "reply"
-REFUSED: Final = "refused"
+REJECTED: Final = "refused"
 CANCEL: Final = "cancel"
-BARRIER: Final = "barrier"
-NO_BARRIER: Final = "no_barrier"
+READ_INDEX: Final = "barrier"
+READ_INDEX_REJECTED: Final = "no_barrier"
 TRANSFER: Final = "transfer"
 MEMBER: Final = "member"
 SUBSCRIBE: Final = "subscribe"
@@ -51,16 +51,16 @@ def socket_path(data_dir: Path) -> Path:
 
 
 def parse(content: bytes, shapes: dict[str, tuple[type, ...]]) -> tuple[str, list[Any]]:
-    """Kind and fields of a message. Raises WireError if it is not one of `shapes`."""
+    """Return a message's kind and fields. Raises WireError unless it matches one of `shapes`."""
     message = unpack(content)
     if type(message) is not list or not message or type(message[0]) is not str:
-        raise WireError("a local message is a list that begins with its kind")
+        raise WireError("a local message must be a list that starts with its kind")
     kind, *fields = message
     shape = shapes.get(kind)
     if shape is None or len(fields) != len(shape):
         raise WireError(f"unknown local message {kind[:32]!r}")
     if any(type(value) is not expected for value, expected in zip(fields, shape, strict=True)):
-        raise WireError(f"a local {kind} message with wrong fields")
+        raise WireError(f"invalid fields in local {kind} message")
     return kind, fields
 
 

@@ -1,4 +1,4 @@
-"""The log process' side of the local socket: one client, the node process. When it goes, the log process ends."""
+"""The Unix socket server of the Raft process. It has one client, the node process, and finishes when that leaves."""
 
 from __future__ import annotations
 
@@ -18,47 +18,45 @@ from raftlog.transport.framed_socket import FramedSocket
 logger = logging.getLogger(__name__)
 
 CLIENT_WAIT_S: Final = 30.0
-"""A log process that nobody connects to ends after this time: its node process died in between."""
+"""The Raft process exits if no client connects within this time, because the node process has probably died."""
 OUTGOING_BYTES_MAX: Final = 128 * 1024 * 1024
-"""What may wait for a node process that is stopped or busy; beyond it the node ends, since it cannot keep up."""
+"""Maximum bytes buffered for a stopped or busy node process. Beyond this it cannot keep up, and the node exits."""
 
 
 class LogServer(LogService):
-    """Takes the node process' requests in (the selector's callbacks) and hands out what a step gave (`deliver`).
-
-    Raises OSError if the socket cannot be made."""
+    """A `LogService` on a Unix socket. Raises OSError if the socket cannot be created."""
 
     def __init__(
         self, path: Path, *, node: LogNode, selector: selectors.BaseSelector, clock: Callable[[], float]
     ) -> None:
         self.finished: str | None = None
-        """Why the log process is to end; None while it is to run."""
+        """The reason for the Raft process to exit, or None while it should keep running."""
         super().__init__(node=node, clock=clock)
         self._path = path
         self._selector = selector
-        self._give_up_s = clock() + CLIENT_WAIT_S
+        self._connect_deadline_s = clock() + CLIENT_WAIT_S
         self._client: FramedSocket | None = None
         self._listener = _listener(path)
         selector.register(self._listener, selectors.EVENT_READ, self._on_accept)
 
-    # --- the driver's side -------------------------------------------------------------------------------------------
+    # --- called by the driver ----------------------------------------------------------------------------------------
 
     def turn(self) -> None:
-        if self._client is None and self.finished is None and self._clock() >= self._give_up_s:
+        if self._client is None and self.finished is None and self._clock() >= self._connect_deadline_s:
             self.finished = f"no node process connected within {CLIENT_WAIT_S:g} s"
 
     def next_turn_s(self) -> float:
-        return self._give_up_s if self._client is None else float("inf")
+        return self._connect_deadline_s if self._client is None else float("inf")
 
     def close(self) -> None:
-        """Give up the socket; its file goes too."""
+        """Close the socket and delete its file."""
         if self._client is not None:
-            self._client.close("the log process ends")
+            self._client.close("the Raft process is exiting")
         self._selector.unregister(self._listener)
         self._listener.close()
         self._path.unlink(missing_ok=True)
 
-    # --- the client's side -------------------------------------------------------------------------------------------
+    # --- socket callbacks --------------------------------------------------------------------------------------------
 
     def _on_accept(self, mask: int) -> None:
         try:
@@ -67,7 +65,7 @@ class LogServer(LogService):
             logger.warning("cannot accept on %s: %s", self._path, error.strerror)
             return
         if self._client is not None or self.finished:
-            logger.warning("a second client of %s was refused: it belongs to one node process", self._path)
+            logger.warning("rejected a second client on %s: only one node process may connect", self._path)
             sock.close()
             return
         sock.setblocking(False)
@@ -81,20 +79,20 @@ class LogServer(LogService):
         self.attach(self._client)
 
     def bytes_received(self) -> None:
-        """Silence of the node process means nothing: its socket closes with it."""
+        """Do nothing: this socket needs no idle timeout, because it closes when the node process exits."""
 
-    def socket_closed(self, reason: str, *, refused: bool) -> None:
-        self.finished = self.finished or f"the node process has gone: {reason}"
+    def socket_closed(self, reason: str, *, rejected: bool) -> None:
+        self.finished = self.finished or f"the node process disconnected: {reason}"
 
 
 def _listener(path: Path) -> socket.socket:
-    """A socket file left by a killed process is replaced: whoever holds the data directory's lock owns it."""
+    """Bind the socket. A stale socket file is replaced, which is safe under the data directory lock."""
     path.unlink(missing_ok=True)
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         sock.setblocking(False)
         with short_address(path) as address:
-            mask = os.umask(0o177)  # before there is a file that others could open
+            mask = os.umask(0o177)  # a chmod after bind would leave the file briefly accessible
             try:
                 sock.bind(address)
             finally:

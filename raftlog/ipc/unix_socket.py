@@ -1,5 +1,4 @@
-"""A Unix socket's address is at most 107 bytes long, but a data directory's path may be longer: such a socket is
-reached through a descriptor of its directory."""
+"""A workaround for the 107-byte limit on Unix socket addresses."""
 
 from __future__ import annotations
 
@@ -13,8 +12,10 @@ ADDRESS_BYTES_MAX = 107
 
 @contextmanager
 def short_address(path: Path) -> Iterator[str]:
-    """An address of the socket at `path` for bind or connect, good within the context. Raises OSError if the directory
-    is not there."""
+    """Yield an address for binding or connecting to `path`, valid within the context.
+
+    A long path is reached through a file descriptor of its directory. Raises OSError if the directory is missing.
+    """
     if len(os.fsencode(path)) <= ADDRESS_BYTES_MAX:
         yield str(path)
         return

@@ -1,14 +1,14 @@
-"""How much room a node's disk has, and what is given up, in which order, when it runs out.
+"""Disk space monitoring and graceful degradation.
 
-    enough     everything
-    low        this node's clients are refused (`DiskFull`), and a leader hands over to a member that has room. When
-               fewer than a majority have room, no node takes clients. Leases, results and deletes go on everywhere.
-    out        the node stands aside: it proposes nothing and is cut off from the others, so it writes nothing. They go
-               on without it, as without one that is dead, and it can still say why.
+    OK      Normal operation.
+    LOW     This node rejects client writes (`DiskFull`), and a leader transfers leadership to a member with space.
+            If fewer than a quorum have space, every node rejects client writes. Leases, results and deletes continue.
+    FULL    The node proposes nothing and disconnects from its peers, so it writes nothing. The others treat it as
+            down, but it can still report its status.
 
-Both end by themselves when there is room again. The members tell each other who is low (`disk` messages), so that a
-leader knows whom to hand over to before it has to. The levels are kept well above what a commit needs; one that fails
-all the same ends the process, with nothing lost that was acknowledged (storage_faults.py).
+A node recovers automatically when space is freed. Members exchange `disk` messages, so a leader knows in advance which
+of them have space. The thresholds are well above what one commit needs. If a commit fails anyway, the process exits
+without losing acknowledged data.
 """
 
 from __future__ import annotations
@@ -31,65 +31,65 @@ from raftlog.transport.connection import Message
 
 logger = logging.getLogger(__name__)
 
-LOOK_PERIOD_S: Final = 0.1
-"""Between two looks at the disk. Writing 100 MB/s takes 10 MB meanwhile, a sixth of what is kept free at the least."""
-HAND_OVER_PERIOD_S: Final = 2.0
-"""Between two attempts of a leader to get rid of its office: each holds clients up for 0.6 s if it fails."""
+CHECK_PERIOD_S: Final = 0.1
+"""Interval between disk checks. At 100 MB/s, 10 MB is written meanwhile: a sixth of the lower threshold."""
+TRANSFER_PERIOD_S: Final = 2.0
+"""Interval between leadership transfer attempts. Each failed attempt blocks clients for 0.6 s."""
 READERS_PERIOD_S: Final = 10.0
-"""Between two looks for readers that died in a transaction."""
-STAND_ASIDE_AFTER_S: Final = 1.0
-"""How long a leader whose disk is out tries to hand over before it leaves the others to notice that it is gone."""
+"""Interval between checks for readers that died in a transaction."""
+ISOLATE_AFTER_S: Final = 1.0
+"""Time that a leader with a full disk spends on leadership transfer before it disconnects."""
 META_PAGES: Final = 2
-"""At the head of the file."""
+"""LMDB's meta pages at the start of the file."""
 MESSAGE: Final = "disk"
-"""The type of what members tell each other: {"type": "disk", "low": bool}."""
+"""The type of the message {"type": "disk", "low": bool}."""
 
 
-class Room(NamedTuple):
-    """Bytes that can still be written, of how many there are."""
+class DiskSpace(NamedTuple):
+    """Available and total bytes."""
 
     free_bytes: int
     total_bytes: int
 
 
 class Level(IntEnum):
-    ENOUGH = 0
+    OK = 0
     LOW = 1
-    OUT = 2
+    FULL = 2
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class SpaceLimits:
-    """The levels, in bytes free. On a small file system they shrink together, until the reserve is `share` of it."""
+class DiskLimits:
+    """Free space thresholds. On a small file system both scale down, so that the reserve is at most `share` of it."""
 
     reserve_bytes: int = 256 * MIB
-    """Below it the disk is low. A busy cluster's own work writes a few MB/s: minutes to free something."""
+    """The LOW threshold. A busy cluster's own work writes a few MB/s, which leaves minutes to free space."""
     stop_bytes: int = 64 * MIB
-    """Below it the disk is out. The largest commits write some MiB, and what is committed still has to be applied."""
+    """The FULL threshold. The largest commits write several MiB, and committed entries must still be applied."""
     share: float = 0.1
     recovery: float = 1.25
-    """A level ends only at so many times its bytes, or it would come and go with each page."""
+    """Hysteresis: a level ends only when free space reaches this multiple of its threshold."""
 
     def validate(self) -> None:
-        """Raises ValueError naming the relation that does not hold."""
+        """Raise ValueError naming the violated constraint."""
         if not 0 < self.stop_bytes < self.reserve_bytes:
-            raise ValueError("the limits of the disk do not fit: 0 < stop_bytes < reserve_bytes")
+            raise ValueError("invalid disk limits: expected 0 < stop_bytes < reserve_bytes")
         if not 0 < self.share < 1 <= self.recovery:
-            raise ValueError("the limits of the disk do not fit: 0 < share < 1 <= recovery")
+            raise ValueError("invalid disk limits: expected 0 < share < 1 <= recovery")
 
-    def level(self, room: Room, former: Level) -> Level:
-        """The level at this room, coming from the former one."""
-        reserve = min(float(self.reserve_bytes), self.share * room.total_bytes)
+    def level(self, space: DiskSpace, previous: Level) -> Level:
+        """Return the level for the measured space, given the previous level."""
+        reserve = min(float(self.reserve_bytes), self.share * space.total_bytes)
         stop = reserve * self.stop_bytes / self.reserve_bytes
-        if room.free_bytes < stop * (self.recovery if former >= Level.OUT else 1.0):
-            return Level.OUT
-        if room.free_bytes < reserve * (self.recovery if former >= Level.LOW else 1.0):
+        if space.free_bytes < stop * (self.recovery if previous >= Level.FULL else 1.0):
+            return Level.FULL
+        if space.free_bytes < reserve * (self.recovery if previous >= Level.LOW else 1.0):
             return Level.LOW
-        return Level.ENOUGH
+        return Level.OK
 
 
 class WatchedNode(Protocol):
-    """The Raft node, as it is seen from its peers and its node process."""
+    """The part of `RaftNode` that peers and the node process use."""
 
     @property
     def incarnation(self) -> int: ...
@@ -107,101 +107,102 @@ class WatchedNode(Protocol):
 
     def cancel(self, *, incarnation: int, seq: int) -> None: ...
 
-    def barrier(self, barrier_id: int) -> None: ...
+    def request_read_index(self, read_id: int) -> None: ...
 
     def transfer(self, peer: str | None = None) -> None: ...
 
     def change_member(self, node: str, address: str | None) -> None: ...
 
 
-class SpaceWatch:
-    """Stands between a Raft node and whoever talks to it: its peers (a PeerInput) and its node process (a LogNode).
+class DiskMonitor:
+    """A wrapper around `RaftNode` that enforces the disk pressure levels. It implements PeerInput and LogNode.
 
-    `room` looks at the disk; it is called in `turn`, between two transactions."""
+    `measure` is called from `turn`, between transactions.
+    """
 
     def __init__(
-        self, node: WatchedNode, *, room: Callable[[], Room], clock: Callable[[], float], limits: SpaceLimits
+        self, node: WatchedNode, *, measure: Callable[[], DiskSpace], clock: Callable[[], float], limits: DiskLimits
     ) -> None:
         limits.validate()
         self._node = node
-        self._room = room
+        self._measure = measure
         self._clock = clock
         self._limits = limits
         self._connections: dict[str, int] = {}
         self._low: dict[str, bool] = {}
-        """What the connected nodes said of their disks."""
-        self._told: dict[str, bool] = {}
-        """What they were told of this one."""
-        self._level = Level.ENOUGH
+        """The disk state reported by each connected peer."""
+        self._sent_low: dict[str, bool] = {}
+        """The disk state last sent to each peer."""
+        self._level = Level.OK
         self._free_bytes: int | None = None
-        self._refused_clients = False
-        """As last told."""
-        self._look_at_s = clock()
-        self._hand_over_at_s = float("-inf")
-        self._out_since_s = float("-inf")
+        self._rejected_clients = False
+        """The value in the last status delivered."""
+        self._check_at_s = clock()
+        self._transfer_at_s = float("-inf")
+        self._full_since_s = float("-inf")
 
-    # --- the driver's side -------------------------------------------------------------------------------------------
+    # --- called by the driver ----------------------------------------------------------------------------------------
 
     def turn(self) -> Sequence[Outgoing]:
-        """Look at the disk, if it is time, and do what its level asks for; returns what the peers are to be told."""
+        """Check the disk if a check is due, act on the level, and return the messages to send to peers."""
         now_s = self._clock()
-        if now_s >= self._look_at_s:
-            self._look_at_s = now_s + LOOK_PERIOD_S
-            self._look(now_s)
-        if self.is_low and now_s >= self._hand_over_at_s and self._leads():
-            self._hand_over(now_s)
-        return self._news()
+        if now_s >= self._check_at_s:
+            self._check_at_s = now_s + CHECK_PERIOD_S
+            self._check(now_s)
+        if self.is_low and now_s >= self._transfer_at_s and self._leads():
+            self._transfer_leadership(now_s)
+        return self._updates()
 
-    def stands_aside(self) -> bool:
-        """Whether the node is to be cut off from its peers now."""
-        if self._level < Level.OUT:
+    def should_isolate(self) -> bool:
+        """Return True if the node should now disconnect from its peers."""
+        if self._level < Level.FULL:
             return False
-        trying = self._leads() and bool(self._successors())
-        return not trying or self._clock() >= self._out_since_s + STAND_ASIDE_AFTER_S
+        trying = self._leads() and bool(self._transferees())
+        return not trying or self._clock() >= self._full_since_s + ISOLATE_AFTER_S
 
     @property
     def is_low(self) -> bool:
         return self._level >= Level.LOW
 
-    def _look(self, now_s: float) -> None:
-        room = self._room()
-        self._free_bytes = room.free_bytes
-        former, self._level = self._level, self._limits.level(room, self._level)
-        if self._level is Level.OUT > former:
-            self._out_since_s = now_s
-        if self._level is not former:
-            logger.log(*_line(self._level, room.free_bytes))
+    def _check(self, now_s: float) -> None:
+        space = self._measure()
+        self._free_bytes = space.free_bytes
+        previous, self._level = self._level, self._limits.level(space, self._level)
+        if self._level is Level.FULL > previous:
+            self._full_since_s = now_s
+        if self._level is not previous:
+            logger.log(*_level_message(self._level, space.free_bytes))
 
     def _leads(self) -> bool:
         return self._node.status.role is Role.LEADER
 
-    def _successors(self) -> list[str]:
+    def _transferees(self) -> list[str]:
         return sorted(peer for peer, low in self._low.items() if not low and peer in self._node.status.members)
 
-    def _hand_over(self, now_s: float) -> None:
-        """To each in turn: the first one may lag behind."""
-        successors = self._successors()
-        if successors:
-            successor = successors[int(now_s / HAND_OVER_PERIOD_S) % len(successors)]
-            logger.warning("the disk of this node is nearly full: its leadership is handed to %s", successor)
-            self._hand_over_at_s = now_s + HAND_OVER_PERIOD_S
-            self._node.transfer(successor)
+    def _transfer_leadership(self, now_s: float) -> None:
+        """Transfer leadership to each candidate in rotation, because the first one may be lagging."""
+        transferees = self._transferees()
+        if transferees:
+            transferee = transferees[int(now_s / TRANSFER_PERIOD_S) % len(transferees)]
+            logger.warning("disk space is low; transferring leadership to %s", transferee)
+            self._transfer_at_s = now_s + TRANSFER_PERIOD_S
+            self._node.transfer(transferee)
 
-    def _news(self) -> list[Outgoing]:
-        untold = [peer for peer in self._connections if self._told.get(peer) != self.is_low]
-        self._told.update(dict.fromkeys(untold, self.is_low))
-        return [Outgoing(peer, {"type": MESSAGE, "low": self.is_low}) for peer in untold]
+    def _updates(self) -> list[Outgoing]:
+        outdated = [peer for peer in self._connections if self._sent_low.get(peer) != self.is_low]
+        self._sent_low.update(dict.fromkeys(outdated, self.is_low))
+        return [Outgoing(peer, {"type": MESSAGE, "low": self.is_low}) for peer in outdated]
 
-    # --- the peers' side ---------------------------------------------------------------------------------------------
+    # --- called for peers --------------------------------------------------------------------------------------------
 
     def peer_connected(self, peer: str) -> int:
-        self._forget(peer)
+        self._remove_peer(peer)
         number = self._connections[peer] = self._node.peer_connected(peer)
         return number
 
     def peer_disconnected(self, peer: str, *, connection: int) -> None:
         if self._connections.get(peer) == connection:
-            self._forget(peer)
+            self._remove_peer(peer)
         self._node.peer_disconnected(peer, connection=connection)
 
     def receive(self, peer: str, message: Message, *, connection: int) -> None:
@@ -209,15 +210,15 @@ class SpaceWatch:
         if message.get("type") != MESSAGE:
             self._node.receive(peer, message, connection=connection)
         elif message.keys() != {"type", "low"} or type(message["low"]) is not bool:
-            raise MessageRejected("a disk message with wrong fields")
+            raise MessageRejected("disk: invalid fields")
         elif self._connections.get(peer) == connection:
             self._low[peer] = message["low"]
 
-    def _forget(self, peer: str) -> None:
-        for known in (self._connections, self._low, self._told):
+    def _remove_peer(self, peer: str) -> None:
+        for known in (self._connections, self._low, self._sent_low):
             known.pop(peer, None)
 
-    # --- the node process' side --------------------------------------------------------------------------------------
+    # --- called for the node process ---------------------------------------------------------------------------------
 
     @property
     def incarnation(self) -> int:
@@ -228,10 +229,10 @@ class SpaceWatch:
         return self._completed(self._node.status)
 
     def completed(self, ready: Ready) -> Ready:
-        """With what the node itself does not know in its status."""
+        """Return `ready` with the disk fields of its status filled in."""
         status = self._completed(ready.status)
-        changed = ready.status_changed or status.rejects_clients != self._refused_clients
-        self._refused_clients = status.rejects_clients
+        changed = ready.status_changed or status.rejects_clients != self._rejected_clients
+        self._rejected_clients = status.rejects_clients
         return replace(ready, status=status, status_changed=changed)
 
     def _completed(self, status: LogStatus) -> LogStatus:
@@ -242,24 +243,24 @@ class SpaceWatch:
             status,
             disk_free_bytes=self._free_bytes,
             low_disks=tuple(sorted(low)),
-            rejects_clients=self.is_low or (bool(low) and self._have_room(status) <= len(status.members) // 2),
+            rejects_clients=self.is_low or (bool(low) and self._members_with_space(status) <= len(status.members) // 2),
         )
 
-    def _have_room(self, status: LogStatus) -> int:
-        """Members known to have room. Who is not connected may be one that stands aside."""
-        return int(not self.is_low and status.node in status.members) + len(self._successors())
+    def _members_with_space(self, status: LogStatus) -> int:
+        """Count the members known to have space. A disconnected member may have isolated itself, so it is excluded."""
+        return int(not self.is_low and status.node in status.members) + len(self._transferees())
 
     def propose(self, proposal: Proposal) -> None:
-        """See RaftNode.propose. Raises DiskFull besides: nothing whatever is proposed while the disk is out."""
-        if self._level is Level.OUT:
+        """See `RaftNode.propose`. Also raises DiskFull, for every lane, while the level is FULL."""
+        if self._level is Level.FULL:
             raise DiskFull("the disk of this node is full")
         self._node.propose(proposal)
 
     def cancel(self, *, incarnation: int, seq: int) -> None:
         self._node.cancel(incarnation=incarnation, seq=seq)
 
-    def barrier(self, barrier_id: int) -> None:
-        self._node.barrier(barrier_id)
+    def request_read_index(self, read_id: int) -> None:
+        self._node.request_read_index(read_id)
 
     def transfer(self, peer: str | None = None) -> None:
         self._node.transfer(peer)
@@ -268,35 +269,34 @@ class SpaceWatch:
         self._node.change_member(node, address)
 
 
-def _line(level: Level, free_bytes: int) -> tuple[int, str, float]:
-    """What the log says of a change: its severity, the line, what it is about."""
+def _level_message(level: Level, free_bytes: int) -> tuple[int, str, float]:
+    """Return the log severity, format and argument for a level change."""
     return {
-        Level.ENOUGH: (logging.WARNING, "the disk has room again: %.1f MiB free"),
-        Level.LOW: (logging.ERROR, "the disk is nearly full, %.1f MiB free: clients of this node are refused"),
-        Level.OUT: (
+        Level.OK: (logging.WARNING, "disk space recovered: %.1f MiB free"),
+        Level.LOW: (logging.ERROR, "disk space is low (%.1f MiB free): rejecting client writes"),
+        Level.FULL: (
             logging.CRITICAL,
-            "the disk is full, %.1f MiB free: this node stands aside; make room, and it goes on by itself",
+            "disk is full (%.1f MiB free): disconnecting from peers until space is freed",
         ),
     }[level] + (free_bytes / MIB,)
 
 
-# --- looking at the disk ---------------------------------------------------------------------------------------------
-
-
 class DiskGauge:
-    """Looks at the room of an LMDB environment: what the file system has left or the map, whichever is less, and the
-    pages of the file that are free (it never shrinks; what was deleted is used again). These are counted only when the
-    rest is less than the reserve."""
+    """A gauge of the space available to an LMDB environment.
 
-    def __init__(self, environment: Any, *, clock: Callable[[], float], limits: SpaceLimits) -> None:
+    That is the smaller of the free space in the file system and in the map, plus the free pages inside the file, which
+    never shrinks. Free pages are counted only when the rest is below the reserve.
+    """
+
+    def __init__(self, environment: Any, *, clock: Callable[[], float], limits: DiskLimits) -> None:
         self._environment = environment
         self._clock = clock
         self._reserve_bytes = limits.reserve_bytes * limits.recovery
         self._readers_at_s = float("-inf")
 
-    def __call__(self) -> Room:
-        """Not while a write transaction is open. Raises OSError, lmdb.Error."""
-        self._maybe_forget_dead_readers()
+    def __call__(self) -> DiskSpace:
+        """Measure the space. No write transaction may be open. Raises OSError or lmdb.Error."""
+        self._maybe_clear_stale_readers()
         system = os.statvfs(self._environment.path())
         info, page_bytes = self._environment.info(), self._environment.stat()["psize"]
         pages = info["last_pgno"] + 1
@@ -304,21 +304,20 @@ class DiskGauge:
         free_bytes = min(system.f_bavail * system.f_frsize, info["map_size"] - pages * page_bytes)
         if free_bytes < self._reserve_bytes:
             free_bytes += (pages - _used_pages(self._environment)) * page_bytes
-        return Room(free_bytes, total_bytes)
+        return DiskSpace(free_bytes, total_bytes)
 
-    def _maybe_forget_dead_readers(self) -> None:
-        """A reader that was killed in a transaction would keep every page that was freed since from being used
-        again."""
+    def _maybe_clear_stale_readers(self) -> None:
+        """Release the slots of readers killed in a transaction, which would prevent page reuse forever."""
         now_s = self._clock()
         if now_s >= self._readers_at_s:
             self._readers_at_s = now_s + READERS_PERIOD_S
             dead = self._environment.reader_check()
             if dead:
-                logger.warning("%d readers of the database were killed; what they kept is free again", dead)
+                logger.warning("released %d stale LMDB readers", dead)
 
 
 def _used_pages(environment: Any) -> int:
-    """Pages that hold something, of the named databases and of the one that lists them."""
+    """Count the pages used by the named databases and the main database."""
     with environment.begin() as transaction, transaction.cursor() as cursor:
         names = [bytes(name) for name in cursor.iternext(values=False)]
     handles = [environment.open_db(name, create=False) for name in names]

@@ -1,18 +1,16 @@
-"""One node of the replicated log, sans-IO: inputs in, `step()`, a `Ready` of values out. No socket, thread or clock.
+"""A sans-IO Raft node: it takes inputs, and `step()` returns a `Ready` with the outputs.
 
-A driver's tick:
-    node.peer_connected / peer_disconnected / receive / propose / barrier ...    (any number of inputs)
+The driver runs each tick in this order, on input or at `next_deadline()`:
+
+    node.peer_connected / peer_disconnected / receive / propose / request_read_index ...
     ready = node.step()
-    send ready.immediate            (promises nothing about this node's disk)
-    node.commit()                   (ONE LMDB commit with fsync; nothing was written: nothing is synced)
-    send ready.held                 (acknowledgements, votes, results: what they say is on the disk now)
-    hand out ready.results, ready.barriers, ready.events, ready.status
-and the next tick begins with an input, or at `next_deadline()` at the latest. Steps and commits alternate.
-An exception from anything but `propose` (CommandTooLarge, LogOverloaded), `barrier` (LogOverloaded) and `receive`
-(MessageRejected: close that connection) means that the process must end at once: the node is broken, refuses every
-further call with LogFatalError, and its open transaction is aborted.
+    send ready.immediate        (these claim nothing about this node's disk)
+    node.commit()               (one LMDB commit, with an fsync if anything was written)
+    send ready.held             (acknowledgements, votes and results, which are now durable)
+    deliver ready.results, ready.read_states, ready.events and ready.status
 
-The messages are described in ready.py.
+Any exception other than RECOVERABLE_ERRORS aborts the open transaction and closes the node. Every later call raises
+LogFatalError, and the process must exit. The peer messages are listed in ready.py.
 """
 
 from __future__ import annotations
@@ -37,57 +35,66 @@ from raftlog.base.members import Members
 from raftlog.consensus import guards
 from raftlog.consensus.core import Core, Hooks
 from raftlog.consensus.outbox import Message, Outbox, Outgoing
-from raftlog.consensus.pysyncobj_bindings import Seams, verify_library
-from raftlog.replica.proposals import LeaderProposals, LocalProposals, Result, Route, name_of
-from raftlog.replica.read_index import BarrierPassed, LeaderBarriers, LocalBarriers
+from raftlog.consensus.pysyncobj_bindings import LibraryContext, verify_library
+from raftlog.replica.proposals import LeaderProposals, LocalProposals, Result, Route, id_of
+from raftlog.replica.read_index import LeaderReads, LocalReads, ReadState
 from raftlog.replica.ready import AppliedEvents, Ready, grouped
 from raftlog.storage.disk import Disk
 from raftlog.storage.envelope import proposal_in
 from raftlog.storage.journal import Entry, LmdbJournal
 from raftlog.storage.meta import MetaStore
 
-REFUSALS = (CommandTooLarge, LogOverloaded, MembershipChangeBusy, MembershipChangeRejected, MessageRejected)
-"""Errors that leave the node as it was."""
+__all__ = ["AppliedEvents", "Message", "Outgoing", "RaftNode", "ReadState", "Ready", "Result"]
+
+logger = logging.getLogger(__name__)
+
+RECOVERABLE_ERRORS = (CommandTooLarge, LogOverloaded, MembershipChangeBusy, MembershipChangeRejected, MessageRejected)
+"""Errors that leave the node unchanged and usable."""
+TIMER_SLACK_S = 0.001
+"""PySyncObj's timers fire strictly after their deadline."""
+INCARNATIONS_SKIPPED = 1000
+"""A generous bound on the incarnations of a lost store whose proposals are not yet visible in the state."""
 
 
-class AtWork:
-    """An exception in the middle leaves half a tick behind: `close` is called, and the node refuses to go on (trap 8).
-    Made once a node and entered some hundred times a second, so it is no generator."""
+class CallGuard:
+    """A context for every call into the node. It closes the node on an unexpected exception ("partial tick").
 
-    def __init__(self, seams: Seams, close: Callable[[], None]) -> None:
-        self._seams = seams
+    It is entered hundreds of times per second, so it is a reusable object instead of a generator.
+    """
+
+    def __init__(self, context: LibraryContext, close: Callable[[], None]) -> None:
+        self._context = context
         self._close = close
-        self.is_over = False
-        """The node is closed."""
+        self.is_closed = False
 
     def __enter__(self) -> None:
-        if self.is_over:
-            raise LogFatalError("the log is closed, or an earlier error has broken it")
-        self._seams.__enter__()
+        if self.is_closed:
+            raise LogFatalError("the log is closed or has failed")
+        self._context.__enter__()
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._seams.__exit__(kind, error, trace)
-        if error is not None and not isinstance(error, REFUSALS):
+        self._context.__exit__(kind, error, trace)
+        if error is not None and not isinstance(error, RECOVERABLE_ERRORS):
             self._close()
 
 
 class ConnectionNumbers:
-    """A peer's connections are numbered from 1. The numbers go on when it comes back."""
+    """Connection numbers per peer, starting at 1 and increasing with each reconnection."""
 
     def __init__(self) -> None:
         self._last: dict[str, int] = {}
         self._open: set[str] = set()
 
     def open(self, peer: str) -> int:
-        """A connection in the place of any other."""
+        """Register a connection that replaces any other, and return its number."""
         self._open.add(peer)
         number = self._last[peer] = self.last(peer) + 1
         return number
 
     def close(self, peer: str, number: int) -> bool:
-        """Whether that was the open one."""
+        """Close a connection. Return True if it was the open one."""
         was_open = self.is_open(peer, number)
         if was_open:
             self._open.discard(peer)
@@ -97,22 +104,12 @@ class ConnectionNumbers:
         return peer in self._open and number == self._last[peer]
 
     def last(self, peer: str) -> int:
-        """The number of the last one; 0: there was none."""
+        """Return the number of the latest connection, or 0 if there was none."""
         return self._last.get(peer, 0)
 
 
-__all__ = ["AppliedEvents", "BarrierPassed", "Message", "Outgoing", "RaftNode", "Ready", "Result"]
-
-logger = logging.getLogger(__name__)
-
-TIMER_SLACK_S = 0.001
-"""The library's timers fire strictly after their time."""
-INCARNATIONS_SKIPPED = 1000
-"""Starts of a store that was lost which may have proposed something that no state shows yet, as a generous bound."""
-
-
 class RaftNode:
-    """See the module's head. Not thread-safe; several nodes with clocks of their own may live in one process."""
+    """One Raft node. It is not thread-safe, but one process can run several nodes with separate clocks."""
 
     def __init__(
         self,
@@ -124,9 +121,10 @@ class RaftNode:
         clock: Callable[[], float],
         random: random_module.Random,
     ) -> None:
-        """Opens the journal on `disk`, counts the incarnation up and commits that. `clock` is monotonic seconds.
+        """Open the journal on `disk` and durably increment the incarnation. `clock` returns monotonic seconds.
 
-        Raises ValueError for settings that do not fit, LogStartError for a store of another cluster, node or format."""
+        Raises ValueError for invalid settings, and LogStartError for a store of another cluster, node or format.
+        """
         identity.validate()
         config.validate()
         verify_library()
@@ -138,7 +136,7 @@ class RaftNode:
         self._outbox = Outbox()
         self._proposals = LocalProposals(config)
         self._leader_proposals = LeaderProposals(config)
-        self._leader_barriers = LeaderBarriers()
+        self._leader_reads = LeaderReads()
         self._results: list[Result] = []
         self._events: list[AppliedEvents] = []
         self._connections = ConnectionNumbers()
@@ -150,24 +148,24 @@ class RaftNode:
         except BaseException:
             disk.abort()
             raise
-        self._at_work = AtWork(self._seams, self.close)
+        self._call_guard = CallGuard(self._context, self.close)
         self._core.committed()
-        self._barriers = LocalBarriers(config, self._incarnation)
+        self._reads = LocalReads(config, self._incarnation)
         self._status = self._current_status()
 
     def _open_store(self, random: random_module.Random) -> Core:
         meta = MetaStore(self._disk)
         self._journal = LmdbJournal(self._disk, meta, cache_bytes=self._config.journal_cache_bytes)
         self._incarnation = meta.open(self._identity)
-        self._journal.roster.open(self._identity)
+        self._journal.membership.open(self._identity)
         self._meta = meta
-        self._is_nameless = not meta.joined()
-        self._seams = Seams(clock=self._clock, random=random, journal=self._journal)
-        with self._seams:
+        self._needs_incarnation = not meta.joined()
+        self._context = LibraryContext(clock=self._clock, random=random, journal=self._journal)
+        with self._context:
             return Core(
                 identity=self._identity,
                 config=self._config,
-                seams=self._seams,
+                context=self._context,
                 journal=self._journal,
                 meta=meta,
                 disk=self._disk,
@@ -179,145 +177,158 @@ class RaftNode:
 
     @property
     def incarnation(self) -> int:
-        """Durable; rises with every start of this node, also if its disk was lost in between: once, then, while it
-        runs, before it takes in anything."""
+        """A durable counter that increases with every start.
+
+        After a disk loss it increases once more when the node joins, before the node accepts any proposal.
+        """
         return self._incarnation
 
     @property
     def status(self) -> LogStatus:
-        """As of the last step."""
+        """The status after the last step."""
         return self._status
 
-    def to_reach(self) -> Members:
-        """Whom this node needs links to. While it hears no leader, what it knows of the members may be long past."""
-        members = self._journal.roster.members
+    def peers_to_connect(self) -> Members:
+        """Return the nodes to connect to. Without a leader, the membership may be stale, so other hints are added."""
+        members = self._journal.membership.members
         return (
-            members if self._status.quorum else {**self._identity.addresses, **members, **self._core.rumoured_members()}
+            members if self._status.quorum else {**self._identity.addresses, **members, **self._core.reported_members()}
         )
 
     # Inputs.
 
     def peer_connected(self, peer: str) -> int:
-        """A connection to a node was established, in the place of any older one. Returns its number, to be named in
-        `receive` and `peer_disconnected`. Who is no member is a learner."""
-        with self._at_work:
+        """Register a connection that replaces any older one. A peer that is not a member is a learner.
+
+        Returns the connection number to pass to `receive` and `peer_disconnected`.
+        """
+        with self._call_guard:
             number = self._connections.open(peer)
             self._core.peer_connected(peer)
             return number
 
     def peer_disconnected(self, peer: str, *, connection: int) -> None:
-        """The connection was lost: messages of it are dropped from now on. Ignored if a newer one has replaced it."""
-        with self._at_work:
+        """Register the loss of a connection and drop its later messages. Ignored if it was already replaced."""
+        with self._call_guard:
             if self._connections.close(peer, connection):
                 self._core.peer_disconnected(peer)
 
     def receive(self, peer: str, message: Message, *, connection: int) -> None:
-        """Take in one message, in the order of the connection. Dropped silently if the connection is not open.
+        """Handle one message, in connection order. It is dropped if the connection is not open.
 
-        Raises MessageRejected (nothing of it was used) for what no member of this version sends."""
-        with self._at_work:
+        Raises MessageRejected for an invalid message; the caller must then close the connection.
+        """
+        with self._call_guard:
             if self._connections.is_open(peer, connection):
                 guards.check_message(message, self._config)
                 _RECEIVERS.get(message["type"], RaftNode._receive_consensus)(self, peer, message)
 
     def propose(self, proposal: Proposal) -> None:
-        """Take in a local proposal (proposal.node is this node). It is kept and sent again, under the same id, until
-        its result comes in a Ready or it is cancelled. Repeating a pending one does nothing.
+        """Accept a local proposal and retry it until a Ready contains its result or it is cancelled.
 
-        Raises CommandTooLarge or LogOverloaded (`proposals_pending_max`); both definite: it was not taken in."""
-        with self._at_work:
+        Repeating a pending proposal does nothing. Raises CommandTooLarge or LogOverloaded if it was not accepted.
+        """
+        with self._call_guard:
             if proposal.node != self._identity.node:
-                raise LogFatalError(f"node {self._identity.node} proposes in the name of {proposal.node}")
-            self._check_named()
+                raise LogFatalError(f"node {self._identity.node} was given a proposal of node {proposal.node}")
+            self._check_incarnation()
             self._proposals.add(proposal)
 
     def cancel(self, *, incarnation: int, seq: int) -> None:
-        """Forget a pending proposal: it is not sent again and gives no Result. What was sent may still be applied."""
+        """Stop retrying a proposal and drop its result. If it was already sent, it may still be applied."""
         self._proposals.cancel((self._identity.node, incarnation, seq))
 
-    def barrier(self, barrier_id: int) -> None:
-        """Ask for a read barrier; answered by a BarrierPassed in some later Ready, or never.
-        `barrier_id` is the caller's, unique among the pending ones. Raises LogOverloaded (`barriers_pending_max`)."""
-        with self._at_work:
-            self._check_named()
-            self._barriers.add(barrier_id)
+    def request_read_index(self, read_id: int) -> None:
+        """Request a read index. A later Ready contains its ReadState once a quorum has confirmed it.
+
+        `read_id` must be unique among pending requests. Raises LogOverloaded.
+        """
+        with self._call_guard:
+            self._check_incarnation()
+            self._reads.add(read_id)
 
     def transfer(self, peer: str | None = None) -> None:
-        """Hand the leadership to another member: `peer`, or the one that has most of the log. Meanwhile this leader
-        appends nothing, for the shortest election timeout at most; if nobody else leads by then it goes on. Does
-        nothing if this node does not lead, or if there is no such member that answers. The status tells the end."""
-        with self._at_work:
-            self._core.hand_over(peer)
+        """Start transferring leadership to `peer`, or to the most up-to-date member. The status shows the outcome.
+
+        The leader stops appending for at most `election_min_s`, and resumes if no member has taken over. Does nothing
+        if this node is not the leader or no member is eligible.
+        """
+        with self._call_guard:
+            self._core.start_transfer(peer)
 
     def change_member(self, node: str, address: str | None) -> None:
-        """Have the next step make a learner a member, reached at `address`; or, with None, a member a learner. The
-        status tells when that is committed. Raises MembershipChangeBusy or MembershipChangeRejected; both definite."""
-        with self._at_work:
+        """Promote a learner to a member at `address`, or demote a member if `address` is None, in the next step.
+
+        The status shows when the change is committed. Raises MembershipChangeBusy or MembershipChangeRejected.
+        """
+        with self._call_guard:
             self._core.change_member(node, address)
 
-    # A tick.
+    # Tick.
 
     def step(self) -> Ready:
-        """Process the inputs, elect, replicate, apply a slice. Must be followed by `commit()`."""
-        with self._at_work:
+        """Run elections, replication and apply. Must be followed by `commit()`."""
+        with self._call_guard:
             if self._stepped:
-                raise LogFatalError("a step without the commit of the one before")
+                raise LogFatalError("step() was called before the previous step was committed")
             self._stepped = True
             self._route_own()
             self._core.tick()
-            self._maybe_take_name()
-            self._lead_or_forget()
+            self._maybe_renew_incarnation()
+            self._run_leader_work()
             self._core.send_snapshots()
-            self._core.flush_answers()
+            self._core.flush_responses()
             return self._take_ready()
 
     def commit(self) -> None:
-        """Make the step durable: one commit with fsync, or nothing if nothing was written."""
+        """Make the step durable with one commit. No fsync occurs if nothing was written."""
         if not self._stepped:
-            raise LogFatalError("a commit without a step")
+            raise LogFatalError("commit() was called without a step")
         self._stepped = False
-        with self._at_work:
+        with self._call_guard:
             began = self._clock()
             if self._disk.commit():
                 self._commit_seconds = self._core.last_commit_s = self._clock() - began
             self._core.committed()
 
     def next_deadline(self) -> float:
-        """The time, on `clock`, by which step() must be called again; not later than now when work is left over."""
+        """Return the time, on `clock`, by which `step()` must be called again. It is now if work remains."""
         now = self._clock()
-        if self._core.has_backlog() or (self._leader_proposals.waits and not self._core.is_handing_over()):
+        if self._core.has_backlog() or (self._leader_proposals.waits and not self._core.is_transferring()):
             return now
         routed = inf
         if self._route() is not None:
-            routed = min(self._proposals.next_deadline(), self._barriers.next_deadline())
+            routed = min(self._proposals.next_deadline(), self._reads.next_deadline())
         timer = self._core.next_deadline() + TIMER_SLACK_S
         return max(now, min(now + self._config.tick_wait_max_s, routed, timer))
 
     def close(self) -> None:
-        """Abort an open transaction and refuse further calls. The disk stays open: it is its opener's."""
-        self._at_work.is_over = True
+        """Abort any open transaction and reject further calls. The caller remains responsible for closing the disk."""
+        self._call_guard.is_closed = True
         self._core.snapshots_out.close()
         self._disk.abort()
 
-    # Inside: names that were never used before.
+    # Proposal IDs after a disk loss.
 
-    def _check_named(self) -> None:
-        if self._is_nameless:
-            raise LogOverloaded("this node's disk is new: it is still catching up")
+    def _check_incarnation(self) -> None:
+        if self._needs_incarnation:
+            raise LogOverloaded("this node has a new data directory and is still catching up")
 
-    def _maybe_take_name(self) -> None:
-        """What this node proposed and asked before its disk was lost must not be taken for what it does now, nor be
-        answered to it. Once it has joined, its state knows under which incarnations that was."""
-        if self._is_nameless and self._meta.joined():
+    def _maybe_renew_incarnation(self) -> None:
+        """Move to an unused incarnation once a new store has joined and its state shows the earlier ones.
+
+        Otherwise new proposals and reads could be confused with those from before the disk was lost.
+        """
+        if self._needs_incarnation and self._meta.joined():
             used = self._applier.incarnation_of(self._disk.transaction, self._identity.node)
             self._incarnation = self._meta.next_incarnation(least=used + INCARNATIONS_SKIPPED)
-            self._barriers.begin(self._incarnation)
-            self._is_nameless = False
+            self._reads.start(self._incarnation)
+            self._needs_incarnation = False
 
-    # Inside: the way of proposals and barriers.
+    # Routing of proposals and read index requests.
 
     def _route(self) -> Route | None:
-        """Where proposals and questions go now: this leader, or a leader that can be reached."""
+        """Return the route to the current leader, which may be this node, or None if no leader is reachable."""
         leader = self._core.leader()
         if leader is None or not (self._core.is_leader() or self._core.is_connected(leader)):
             return None
@@ -330,39 +341,39 @@ class RaftNode:
         now = self._clock()
         for pending in self._proposals.take_due(now, route):
             if self._core.is_leader():
-                self._leader_proposals.offer(self._identity.node, pending.name, pending.envelope)
+                self._leader_proposals.offer(self._identity.node, pending.proposal_id, pending.envelope)
             else:
                 self._outbox.put(route[0], {"type": "propose", "envelope": pending.envelope})
-        self._route_barriers(now, route)
+        self._route_reads(now, route)
 
-    def _route_barriers(self, now: float, route: Route) -> None:
-        round_number = self._barriers.take_round(now, route)
+    def _route_reads(self, now: float, route: Route) -> None:
+        round_number = self._reads.take_round(now, route)
         if round_number is None:
             return
         if self._core.is_leader():
-            self._leader_barriers.ask(self._identity.node, round_number)
+            self._leader_reads.add(self._identity.node, round_number)
         else:
             self._outbox.put(route[0], {"type": "barrier", "id": round_number})
 
-    def _lead_or_forget(self) -> None:
-        """After the tick: a leader answers and sends; anybody else owes the former followers nothing."""
+    def _run_leader_work(self) -> None:
+        """Send appends and confirm reads on a leader, or discard the leader's state on any other node."""
         if not self._core.is_leader():
-            self._leader_proposals.forget()
-            self._leader_barriers.forget()
+            self._leader_proposals.reset()
+            self._leader_reads.reset()
             return
         if self._core.has_applied_own_term():
-            self._leader_barriers.number(self._core.commit_index(), self._core.next_append_seq())
-        self._core.send_where_wanted(self._leader_barriers.wanted_seq())
-        for question in self._leader_barriers.take_confirmed(self._core.is_echoed):
-            self._answer_barrier(question.origin, question.round_number, question.read_index)
+            self._leader_reads.number(self._core.commit_index(), self._core.next_append_seq())
+        self._core.send_pending_appends(self._leader_reads.wanted_seq())
+        for request in self._leader_reads.take_confirmed(self._core.is_echoed):
+            self._respond_to_read(request.origin, request.round_number, request.read_index)
 
-    def _answer_barrier(self, origin: str, round_number: int, read_index: int) -> None:
+    def _respond_to_read(self, origin: str, round_number: int, read_index: int) -> None:
         if origin == self._identity.node:
-            self._barriers.answer(round_number, read_index)
+            self._reads.confirm(round_number, read_index)
         else:
             self._outbox.put(origin, {"type": "barrier_result", "id": round_number, "index": read_index})
 
-    # Inside: messages.
+    # Message handlers.
 
     def _receive_consensus(self, peer: str, message: Message) -> None:
         self._core.receive(peer, message)
@@ -370,19 +381,19 @@ class RaftNode:
     def _receive_propose(self, peer: str, message: Message) -> None:
         if self._core.is_leader():
             proposal = guards.forwarded_proposal(peer, message["envelope"])
-            self._leader_proposals.offer(peer, name_of(proposal), message["envelope"])
+            self._leader_proposals.offer(peer, id_of(proposal), message["envelope"])
 
     def _receive_result(self, peer: str, message: Message) -> None:
         self._resolve(message["incarnation"], message["seq"], message["replies"])
 
-    def _receive_barrier(self, peer: str, message: Message) -> None:
+    def _receive_read_request(self, peer: str, message: Message) -> None:
         if self._core.is_leader():
-            self._leader_barriers.ask(peer, message["id"])
+            self._leader_reads.add(peer, message["id"])
 
-    def _receive_barrier_result(self, peer: str, message: Message) -> None:
-        self._barriers.answer(message["id"], message["index"])
+    def _receive_read_response(self, peer: str, message: Message) -> None:
+        self._reads.confirm(message["id"], message["index"])
 
-    # Inside: applying.
+    # Applying.
 
     def _apply_entry(self, entry: Entry) -> None:
         payload, index, _ = entry
@@ -393,12 +404,17 @@ class RaftNode:
             self._settle(proposal, applied)
 
     def _settle(self, proposal: Proposal, applied: Applied) -> None:
-        """Hand the replies to whoever waits for them: here, or the node that forwarded the proposal to this leader."""
-        origin = self._leader_proposals.applied(name_of(proposal))
+        """Deliver the replies to the local proposer, or to the node that forwarded the proposal to this leader."""
+        origin = self._leader_proposals.applied(id_of(proposal))
         if len(applied.replies) != len(proposal.commands):
-            # Another proposal under a name that was used: the applier answers the first one. Being in the log, it must
-            # not stop the nodes, or no restart would get past it.
-            logger.error("%d replies to %d commands of %s", len(applied.replies), len(proposal.commands), proposal.node)
+            # Two proposals used the same ID, so the applier returned the first one's replies. The entry is committed,
+            # so raising here would stop every node again on each restart.
+            logger.error(
+                "proposal from %s reused an ID: %d replies to %d commands",
+                proposal.node,
+                len(applied.replies),
+                len(proposal.commands),
+            )
         elif proposal.node == self._identity.node:
             self._resolve(proposal.incarnation, proposal.seq, applied.replies)
         elif origin is not None and sum(map(len, applied.replies)) <= self._config.result_bytes_max:
@@ -410,21 +426,24 @@ class RaftNode:
         if result is not None:
             self._results.append(result)
 
-    # Inside: what comes out.
+    # Outputs.
 
     def _take_ready(self) -> Ready:
         immediate, held = self._outbox.take()
-        former, self._status = self._status, self._current_status()
+        previous, self._status = self._status, self._current_status()
+        status_changed = _key_fields(previous) != _key_fields(self._status)
+        if status_changed:
+            _log_election_events(previous, self._status)
         results, self._results = self._results, []
         events, self._events = self._events, []
         return Ready(
             immediate=immediate,
             held=held,
             results=results,
-            barriers=self._barriers.take_passed(self._core.applied_index()),
+            read_states=self._reads.take_completed(self._core.applied_index()),
             events=events,
             status=self._status,
-            status_changed=_standing(former) != _standing(self._status),
+            status_changed=status_changed,
         )
 
     def _current_status(self) -> LogStatus:
@@ -450,10 +469,26 @@ class RaftNode:
 _RECEIVERS: dict[str, Callable[[RaftNode, str, Message], None]] = {
     "propose": RaftNode._receive_propose,
     "result": RaftNode._receive_result,
-    "barrier": RaftNode._receive_barrier,
-    "barrier_result": RaftNode._receive_barrier_result,
+    "barrier": RaftNode._receive_read_request,
+    "barrier_result": RaftNode._receive_read_response,
 }
 
 
-def _standing(status: LogStatus) -> tuple[object, ...]:
+def _key_fields(status: LogStatus) -> tuple[object, ...]:
+    """Return the fields whose changes are reported immediately."""
     return status.role, status.leader, status.term, status.quorum, status.members, status.snapshots_received
+
+
+def _log_election_events(before: LogStatus, after: LogStatus) -> None:
+    """Log changes of role, term and leader, in the style of etcd."""
+    node, term = after.node, after.term
+    if (before.role, before.term) != (after.role, term):
+        logger.info("%s became %s in term %d", node, after.role.value, term)
+    if before.leader == after.leader:
+        return
+    if after.leader is None:
+        logger.info("%s lost leader %s in term %d", node, before.leader, term)
+    elif before.leader is None:
+        logger.info("%s elected leader %s in term %d", node, after.leader, term)
+    else:
+        logger.info("%s changed leader from %s to %s in term %d", node, before.leader, after.leader, term)

@@ -1,4 +1,4 @@
-"""Proposals on their way: this node's own until they have a result, and those that a leader appends for others."""
+"""Pending proposals: this node's own, and those that it appends as leader."""
 
 from __future__ import annotations
 
@@ -13,64 +13,67 @@ from raftlog.base.errors import CommandTooLarge, LogOverloaded
 from raftlog.base.interface import Proposal
 from raftlog.storage.envelope import encode
 
-Name = tuple[str, int, int]
-"""(node, incarnation, seq)."""
+ProposalId = tuple[str, int, int]
+"""A proposal ID: (node, incarnation, seq)."""
 
 Route = tuple[str, int, int]
-"""(leader, term, connection): where proposals go. What was sent on another connection may be lost with it."""
+"""The route to the leader: (leader, term, connection). Anything sent on an earlier route may have been lost."""
 
 
 class Result(NamedTuple):
-    """The applier's replies to a local proposal, one a command. Handed out once a proposal."""
+    """The applier's replies to a local proposal, one per command. Delivered at most once."""
 
     incarnation: int
     seq: int
     replies: Sequence[bytes]
 
 
-def name_of(proposal: Proposal) -> Name:
+def id_of(proposal: Proposal) -> ProposalId:
     return proposal.node, proposal.incarnation, proposal.seq
 
 
 @dataclass(kw_only=True, slots=True)
 class Pending:
-    name: Name
+    proposal_id: ProposalId
     envelope: bytes
     sent_at: float | None = None
 
 
 class LocalProposals:
-    """This node's proposals without a result. Each is sent when there is a leader, again on every new route, and again
-    after `retry_s`, always under the same name: the applier drops repeats."""
+    """This node's proposals without a result.
+
+    Each is sent once there is a leader, and again on every new route and after `retry_s`. The applier drops duplicates
+    by ID.
+    """
 
     def __init__(self, config: RaftConfig) -> None:
         self._config = config
-        self._pending: dict[Name, Pending] = {}
+        self._pending: dict[ProposalId, Pending] = {}
         self._route: Route | None = None
 
     def __len__(self) -> int:
         return len(self._pending)
 
     def add(self, proposal: Proposal) -> None:
-        """Raises CommandTooLarge or LogOverloaded. Repeating a pending one does nothing."""
-        name = name_of(proposal)
-        if name in self._pending:
+        """Add a proposal unless it is already pending. Raises CommandTooLarge or LogOverloaded."""
+        proposal_id = id_of(proposal)
+        if proposal_id in self._pending:
             return
         if len(self._pending) >= self._config.proposals_pending_max:
-            raise LogOverloaded(f"{len(self._pending)} proposals are waiting for a result")
-        self._pending[name] = Pending(name=name, envelope=self._sized_envelope(proposal))
+            raise LogOverloaded(f"too many pending proposals ({len(self._pending)})")
+        self._pending[proposal_id] = Pending(proposal_id=proposal_id, envelope=self._sized_envelope(proposal))
 
-    def cancel(self, name: Name) -> None:
-        self._pending.pop(name, None)
+    def cancel(self, proposal_id: ProposalId) -> None:
+        self._pending.pop(proposal_id, None)
 
-    def resolve(self, name: Name, replies: Sequence[bytes]) -> Result | None:
-        """The result to hand out, unless it was handed out or cancelled before."""
-        if self._pending.pop(name, None) is None:
+    def resolve(self, proposal_id: ProposalId, replies: Sequence[bytes]) -> Result | None:
+        """Complete a proposal and return its result, or None if it was already completed or cancelled."""
+        if self._pending.pop(proposal_id, None) is None:
             return None
-        return Result(name[1], name[2], replies)
+        return Result(proposal_id[1], proposal_id[2], replies)
 
     def take_due(self, now: float, route: Route) -> list[Pending]:
-        """What is to be sent on this route now."""
+        """Return the proposals to send on this route now, and mark them as sent."""
         if route != self._route:
             self._route = route
             for pending in self._pending.values():
@@ -81,7 +84,7 @@ class LocalProposals:
         return due
 
     def next_deadline(self) -> float:
-        """When something is due next, given a route."""
+        """Return the time of the next send, assuming that there is a route."""
         return min(map(self._due_at, self._pending.values())) if self._pending else inf
 
     def _due_at(self, pending: Pending) -> float:
@@ -90,51 +93,55 @@ class LocalProposals:
     def _sized_envelope(self, proposal: Proposal) -> bytes:
         largest = max(map(len, proposal.commands), default=0)
         if largest > self._config.command_bytes_max:
-            raise CommandTooLarge(f"a command of {largest} bytes; the limit is {self._config.command_bytes_max}")
+            raise CommandTooLarge(f"command of {largest} bytes exceeds the limit of {self._config.command_bytes_max}")
         if len(proposal.commands) > self._config.envelope_commands_max:
             raise CommandTooLarge(
-                f"{len(proposal.commands)} commands; the limit is {self._config.envelope_commands_max}"
+                f"batch of {len(proposal.commands)} commands exceeds the limit of {self._config.envelope_commands_max}"
             )
         envelope = encode(proposal)
         if len(envelope) > self._config.envelope_bytes_max:
-            raise CommandTooLarge(f"commands of {len(envelope)} bytes; the limit is {self._config.envelope_bytes_max}")
+            raise CommandTooLarge(
+                f"batch of {len(envelope)} bytes exceeds the limit of {self._config.envelope_bytes_max}"
+            )
         return envelope
 
 
 class LeaderProposals:
-    """What a leader is to append, and what it has appended and not applied: of that, a repeat is not appended again.
-    Everything is forgotten with the leadership; the proposers send again."""
+    """The proposals that a leader has queued or appended but not yet applied. Duplicates of them are ignored.
+
+    They are discarded when leadership is lost, and the proposers resend them.
+    """
 
     def __init__(self, config: RaftConfig) -> None:
         self._waiting: deque[bytes] = deque()
         self._waiting_max = config.forwarded_waiting_max
         self._appended_bytes_max = config.appended_bytes_max
-        self._origins: dict[Name, str] = {}
+        self._origins: dict[ProposalId, str] = {}
 
-    def offer(self, origin: str, name: Name, envelope: bytes) -> None:
-        """Queue for appending; ignored if it is under way already or too much is waiting (its node sends it again)."""
-        if name not in self._origins and len(self._waiting) < self._waiting_max:
-            self._origins[name] = origin
+    def offer(self, origin: str, proposal_id: ProposalId, envelope: bytes) -> None:
+        """Queue a proposal unless it is a duplicate or the queue is full. Its node will resend it if necessary."""
+        if proposal_id not in self._origins and len(self._waiting) < self._waiting_max:
+            self._origins[proposal_id] = origin
             self._waiting.append(envelope)
 
     @property
     def waits(self) -> bool:
-        """Whether the next step has something to append."""
+        """True if the next step has proposals to append."""
         return bool(self._waiting)
 
     def take(self) -> list[bytes]:
-        """What to append now, in order: as much as one commit should carry."""
+        """Dequeue the envelopes for one commit, in order."""
         taken: list[bytes] = []
-        room = self._appended_bytes_max
-        while self._waiting and room > 0:
+        capacity = self._appended_bytes_max
+        while self._waiting and capacity > 0:
             taken.append(self._waiting.popleft())
-            room -= len(taken[-1])
+            capacity -= len(taken[-1])
         return taken
 
-    def applied(self, name: Name) -> str | None:
-        """The node that waits for this proposal's result, if it was appended here in this leadership."""
-        return self._origins.pop(name, None)
+    def applied(self, proposal_id: ProposalId) -> str | None:
+        """Remove an applied proposal and return the node that sent it, or None if this leader did not append it."""
+        return self._origins.pop(proposal_id, None)
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         self._waiting.clear()
         self._origins.clear()

@@ -1,25 +1,27 @@
-"""What a node wants done after a step, and the messages between nodes.
+"""The output of a step, and the reference for messages between nodes.
 
-Messages between nodes are dicts of msgpack types. Field types: int unless said otherwise.
-    append_entries  term, commit_index, prevLogIdx, prevLogTerm, entries: [[payload: bytes, index, term], ...],
-                    seq, last_index, confirmed_seq, founders                 (founders: until it says it has joined)
-    next_node_idx   term, next_node_idx, reset: bool, success: bool, seq     (the answer; seq echoes the append's)
-    request_vote    term, last_log_index, last_log_term, transfer: bool      (transfer: the leader told it to stand)
-    response_vote   term
-    pre_vote        term, round, last_log_index, last_log_term, founders     (would you vote for me? in no new term)
-    pre_vote_answer term, round, granted: bool
-    timeout_now     term                                                     (the leader's: stand at once)
-    snapshot_offer  term, snapshot, index, index_term, members or None       (a copy of the state at this entry)
-    snapshot_chunk  term, snapshot, chunk, data: bytes, digest: bytes        (digest: of all of it, in the last chunk)
-    snapshot_answer term, snapshot, chunk, ready: bool, next_index           (chunk: the next one wanted, when ready;
-                                                                              next_index: no copy is needed, or 0)
-    propose         envelope: bytes                                          (forwarded to the leader; see envelope.py)
-    result          incarnation, seq, replies: [bytes, ...]                  (the leader's answer to it)
-    barrier         id                                                       (forwarded to the leader)
-    barrier_result  id, index
-    members         members                                                  (whom the sender takes for them)
-    disk            low: bool                                                (space.py's: the sender is short of room)
-Members and founders are {node id: address}. All integers are >= 0 and < 2**63. Anything else is refused.
+Messages are dicts of msgpack values. Fields are integers in [0, 2**63) unless noted. Anything else is rejected.
+
+    append_entries   term, commit_index, prevLogIdx, prevLogTerm, entries: [[payload: bytes, index, term], ...],
+                     seq, last_index, confirmed_seq, founders (only until the follower has joined)
+    next_node_idx    term, next_node_idx, seq, reset: bool, success: bool, joined: bool
+                     The response to append_entries. `reset` means rejection, and `seq` echoes the request's.
+    request_vote     term, last_log_index, last_log_term, transfer: bool (true in a leadership transfer)
+    response_vote    term
+    pre_vote         term, round, last_log_index, last_log_term, founders
+    pre_vote_answer  term, round, granted: bool
+    timeout_now      term
+    snapshot_offer   term, snapshot, index, index_term, members or None
+    snapshot_chunk   term, snapshot, chunk, data: bytes, digest: bytes (empty except in the last chunk)
+    snapshot_answer  term, snapshot, ready: bool, chunk (the next one needed), next_index (0 while a snapshot is needed)
+    propose          envelope: bytes                           A proposal forwarded to the leader; see envelope.py.
+    result           incarnation, seq, replies: [bytes, ...]   The leader's response to it.
+    barrier          id                                        A read index request; `id` is the round.
+    barrier_result   id, index                                 The leader's response to it.
+    members          members                                   The sender's view of the membership.
+    disk             low: bool                                 The sender's disk pressure; see disk_pressure.py.
+
+`members` and `initial_members` (the initial members) map node IDs to addresses.
 """
 
 from __future__ import annotations
@@ -32,11 +34,11 @@ from msgspec import Struct
 from raftlog.base.interface import Event, LogStatus
 from raftlog.consensus.outbox import Outgoing
 from raftlog.replica.proposals import Result
-from raftlog.replica.read_index import BarrierPassed
+from raftlog.replica.read_index import ReadState
 
 
 class AppliedEvents(NamedTuple):
-    """Events of one topic that applying the entry at `applied_index` gave."""
+    """The events of one topic produced by applying the entry at `applied_index`."""
 
     applied_index: int
     topic: str
@@ -44,20 +46,20 @@ class AppliedEvents(NamedTuple):
 
 
 class Ready(Struct, frozen=True, kw_only=True):
-    """What one step wants done; see the module's head for the order."""
+    """The output of one step. See node.py for the order in which to handle it."""
 
     immediate: Sequence[Outgoing]
     held: Sequence[Outgoing]
     results: Sequence[Result]
-    barriers: Sequence[BarrierPassed]
+    read_states: Sequence[ReadState]
     events: Sequence[AppliedEvents]
     status: LogStatus
     status_changed: bool
-    """Role, leader, term, quorum or snapshots_received differ from the last step's."""
+    """True if the role, leader, term, quorum, members or snapshots_received changed in this step."""
 
 
 def grouped(applied_index: int, events: Sequence[Event]) -> list[AppliedEvents]:
-    """One AppliedEvents a topic, in the order of the topics' first events."""
+    """Group events by topic, in order of each topic's first event."""
     by_topic: dict[str, list[bytes]] = {}
     for event in events:
         by_topic.setdefault(event.topic, []).append(event.body)

@@ -1,4 +1,4 @@
-"""The LMDB environment that log, term, vote and state share, and the one write transaction of a tick."""
+"""The LMDB environment shared by the log, Raft metadata and state, with one write transaction per tick."""
 
 from __future__ import annotations
 
@@ -11,21 +11,22 @@ import lmdb
 from raftlog.storage.corruption import DATA_NAME, check_files, check_length
 
 MAP_BYTES = 64 * 1024**3
-"""Address space, not disk: the file is sparse and grows with what is written."""
+"""The size of the memory map. It reserves address space only; the file grows as data is written."""
 DATABASES_MAX = 128
 READERS_MAX = 512
 AHEAD_BYTES = 16 * 1024**2
-"""The file is kept longer than what LMDB uses of it, by this at the least after a commit; the rest is a hole. LMDB
-leaves pages unwritten that a commit took and freed again, so by itself the file may be shorter than its index says.
-Kept longer, only one that was cut is (storage_faults.py); to read behind a file's end kills the process."""
+"""Minimum sparse padding after the last used page. LMDB does not write pages that a commit allocates and frees again,
+so a valid file could be shorter than its metadata says. With padding, a short file always means truncation (see
+corruption.py).
+"""
 
 
 class Disk(Protocol):
-    """Where a node keeps everything. The transaction is begun by its first use and ends with `commit` or `abort`."""
+    """A node's storage. The write transaction starts on first use and ends with `commit` or `abort`."""
 
     @property
     def environment(self) -> Any:
-        """The lmdb.Environment (to open named databases, and for readers)."""
+        """The lmdb.Environment, for opening named databases and read transactions."""
         ...
 
     @property
@@ -34,26 +35,25 @@ class Disk(Protocol):
         ...
 
     def database(self, name: str) -> Any:
-        """The handle of a named database, made if it is missing. Not while a transaction is open."""
+        """Open or create a named database. No write transaction may be open."""
         ...
 
     def commit(self) -> bool:
-        """Make everything since the last commit durable. Costs no fsync if nothing was written; says whether it was."""
+        """Make all pending writes durable. Return False, without an fsync, if there were none."""
         ...
 
     def abort(self) -> None:
-        """Forget everything since the last commit."""
+        """Discard all writes since the last commit."""
         ...
 
     def close(self) -> None: ...
 
 
 class LmdbDisk:
-    """A Disk on an LMDB directory. `synchronous=False` leaves syncing to the operating system: for simulators, where a
-    crash is an abort."""
+    """A `Disk` in an LMDB directory. `synchronous=False` skips fsync, for simulators that model a crash as an abort."""
 
     def __init__(self, path: Path, *, map_bytes: int = MAP_BYTES, synchronous: bool = True) -> None:
-        """Raises LogStartError for files that are damaged or not ours; OSError, lmdb.Error."""
+        """Open the directory. Raises LogStartError for corrupt or inaccessible files, OSError or lmdb.Error."""
         path.mkdir(parents=True, exist_ok=True)
         check_files(path)
         self.environment: Any = lmdb.open(

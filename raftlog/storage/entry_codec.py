@@ -1,19 +1,24 @@
-"""How an entry of the log stands on the disk: its term, a check over all of it, its command.
+"""The on-disk format of a log entry: term, checksum and payload.
 
-LMDB trusts the disk: a bit that flips inside a value is handed out as if it had been written. An entry is sent to
-others and applied on them, so it is checked whenever it is read from the disk: the damage stays where it is. CRC-32
-finds every burst of 32 bits, and all but one in four billion of what is larger; nobody is expected to forge it here.
+LMDB has no checksums, so it returns corrupted values unnoticed. Entries are replicated and applied on other nodes, so
+each is verified when read from disk to keep corruption from spreading. CRC-32 detects every burst of up to 32 bits and
+all but one in four billion larger errors. It is not a defence against tampering.
 """
 
 from __future__ import annotations
 
 import struct
 from binascii import crc32
+from typing import Final
 
 from raftlog.base.errors import LogCorrupted
 
 Entry = tuple[bytes, int, int]
-"""(command, index, term), in the library's order."""
+"""(payload, index, term), in PySyncObj's order."""
+
+REGULAR: Final = b"\x00"
+NO_OP: Final = b"\x01"
+"""The PySyncObj type bytes that a payload may start with. Its other types use pickle and are rejected."""
 
 _HEAD = struct.Struct(">QI")
 _NUMBERS = struct.Struct(">QQ")
@@ -25,17 +30,17 @@ def stored(entry: Entry) -> bytes:
 
 
 def read(index: int, value: bytes) -> Entry:
-    """The entry that was stored at an index. Raises LogCorrupted if it is another one now."""
+    """Decode the entry stored at `index`. Raises LogCorrupted if it fails verification."""
     if len(value) < _HEAD.size:
-        raise LogCorrupted(f"entry {index} of the log has {len(value)} bytes")
+        raise LogCorrupted(f"log entry {index} is truncated to {len(value)} bytes")
     term, check = _HEAD.unpack_from(value)
     command = value[_HEAD.size :]
-    if not is_whole(check, _check(index, term, command)):
-        raise LogCorrupted(f"entry {index} of the log is not what was written")
+    if not checksum_matches(check, _check(index, term, command)):
+        raise LogCorrupted(f"log entry {index} has a checksum mismatch")
     return command, index, term
 
 
-def is_whole(check: int, expected: int) -> bool:
+def checksum_matches(check: int, expected: int) -> bool:
     return check == expected
 
 

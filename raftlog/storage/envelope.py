@@ -1,7 +1,7 @@
-"""The content of a log entry: one proposer's commands and the name under which they may be repeated.
+"""The encoding of a proposal in a log entry.
 
-msgpack [version, node, incarnation, seq, acknowledged, [command, ...]]; in the log it stands behind the library's type
-byte.
+An envelope is the msgpack list [version, node, incarnation, seq, acknowledged, [command, ...]]. In the log, it follows
+PySyncObj's type byte.
 """
 
 from __future__ import annotations
@@ -12,16 +12,16 @@ import msgpack
 
 from raftlog.base.interface import Proposal
 from raftlog.base.members import CHANGE
-from raftlog.consensus.pysyncobj_bindings import NO_OP, REGULAR
+from raftlog.storage.entry_codec import NO_OP, REGULAR
 
 ENVELOPE_VERSION = 1
 NUMBER_MAX = 2**63 - 1
-"""Of every integer that travels between nodes."""
+"""The upper bound of every integer sent between nodes."""
 _FIELDS = 6
 
 
 class EnvelopeMalformed(ValueError):
-    """These bytes are no envelope of a version that this node knows."""
+    """The bytes are not an envelope of a supported version."""
 
 
 def encode(proposal: Proposal) -> bytes:
@@ -38,21 +38,23 @@ def encode(proposal: Proposal) -> bytes:
 
 
 def decode(envelope: bytes) -> Proposal:
-    """Raises EnvelopeMalformed for everything that `encode` does not make: a proposal is checked in full BEFORE it
-    enters the log, because what is in the log must be applicable everywhere."""
+    """Decode an envelope. Raises EnvelopeMalformed for anything that `encode` would not produce.
+
+    Proposals are fully validated before they enter the log, because every node must be able to apply every entry.
+    """
     content = _unpacked(envelope)
     if type(content) is not list or len(content) != _FIELDS or content[0] != ENVELOPE_VERSION:
-        raise EnvelopeMalformed("not an envelope of this version")
+        raise EnvelopeMalformed("unsupported envelope format or version")
     _, node, incarnation, seq, acknowledged, commands = content
     if type(node) is not str or not all(type(number) is int and 0 <= number <= NUMBER_MAX for number in content[2:5]):
-        raise EnvelopeMalformed("a name that is not (node, incarnation, seq)")
+        raise EnvelopeMalformed("invalid proposal ID")
     if type(commands) is not list or not all(type(command) is bytes for command in commands):
-        raise EnvelopeMalformed("commands that are not bytes")
+        raise EnvelopeMalformed("commands must be a list of bytes")
     return Proposal(node=node, incarnation=incarnation, seq=seq, acknowledged=acknowledged, commands=commands)
 
 
 def proposal_in(payload: bytes) -> Proposal | None:
-    """Of an entry of the log; None for one without commands: a new leader's first, or a change of members."""
+    """Return the proposal in an entry's payload, or None for a no-op or a membership change."""
     return None if payload == NO_OP or payload.startswith(CHANGE) else decode(payload[len(REGULAR) :])
 
 
@@ -60,4 +62,4 @@ def _unpacked(envelope: bytes) -> Any:
     try:
         return msgpack.unpackb(envelope, raw=False)
     except (ValueError, msgpack.UnpackException) as error:
-        raise EnvelopeMalformed(f"not msgpack: {type(error).__name__}") from error
+        raise EnvelopeMalformed(f"invalid msgpack: {type(error).__name__}") from error

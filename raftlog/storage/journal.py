@@ -1,14 +1,13 @@
-"""The log on LMDB, behind the journal interface of the library.
+"""The Raft log in LMDB, implementing PySyncObj's journal interface.
 
-It differs from the library's own journals where those lose data:
-- `add` settles conflicts entry by entry: what is there already, with the same term, stays (a delayed append_entries
-  must not cut off what was acknowledged behind it); another term cuts off from there. `deleteEntriesFrom` therefore
-  does nothing.
-- Nothing at or below the commit index is ever cut off: that stops the process.
-- Term and vote are part of the same transaction.
-- `trim` takes away the oldest entries, a few at a time; the first one that is kept says which term came before the
-  next. `install` begins the log behind a copy of the state.
-- Recent entries are cached and `journal[i:]` reads lazily, so no call costs more than what it looks at.
+It differs from PySyncObj's journals as follows:
+
+- `add` resolves conflicts per entry and truncates only on a term mismatch, so a delayed append_entries cannot remove
+  acknowledged entries. `deleteEntriesFrom` therefore does nothing.
+- An attempt to truncate a committed entry stops the process.
+- The term and vote are written in the same transaction as the entries.
+- `compact` removes the oldest entries incrementally, and `install` restarts the log after a snapshot.
+- Recent entries are cached and `journal[i:]` is lazy, so a call reads only the entries that it uses.
 """
 
 from __future__ import annotations
@@ -20,25 +19,33 @@ from typing import Any, overload
 from pysyncobj.journal import Journal
 
 from raftlog.base.errors import LogFatalError, LogStartError
-from raftlog.consensus import guards
 from raftlog.storage import entry_codec
 from raftlog.storage.disk import Disk
-from raftlog.storage.membership_log import Roster
+from raftlog.storage.membership_log import MembershipLog
 from raftlog.storage.meta import MetaStore
 
 Entry = entry_codec.Entry
 
 FIRST_COMMIT_INDEX = 1
-"""Entry 1 is the same no-op on every node, so it counts as committed from the start."""
+"""Entry 1 is the same no-op on every node, so it is committed from the start."""
 
 CONTENT_UNKNOWN = b""
-"""Stands for the entry that an installed copy of the state stands at: nobody is to send or apply it."""
+"""The placeholder payload at an installed snapshot's index. It is never sent or applied."""
 _NOTHING: Entry = (b"", 0, 0)
 _KEY = struct.Struct(">Q")
 
 
+def keeps_log(held_term: int | None, term: int) -> bool:
+    """Return True if the log must survive a snapshot installation because it contains the snapshot's last entry.
+
+    Later entries may have been acknowledged ("snapshot discards acknowledged entries" in DESIGN.md). `held_term` is
+    the term of the local entry at the snapshot's index, or None if there is none.
+    """
+    return held_term == term
+
+
 class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
-    """The named database `raft/log`: index (u64 big-endian) → the entry, see stored_entries.py."""
+    """The `raft/log` database, which maps a big-endian 64-bit index to an entry (see entry_codec.py)."""
 
     def __init__(self, disk: Disk, meta: MetaStore, *, cache_bytes: int) -> None:
         self._disk = disk
@@ -49,17 +56,16 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
         self._cache_bytes_max = cache_bytes
         self._first, self._last = self._bounds()
         self._cache_first = self._last[1] + 1
-        """Cached are the entries from here to the last."""
-        self._term, self._vote = meta.ballot()
+        """The first cached index. The cache holds every entry from here to the end."""
+        self._term, self._vote = meta.term_and_vote()
         self._commit_index = self._stored_commit_index()
-        self.roster = Roster(meta)
+        self.membership = MembershipLog(meta)
 
-    # What raftlog asks.
+    # Methods used by raftlog.
 
     @property
     def first_index(self) -> int:
-        """Of the entries that are kept. Unless it is 1 the first one serves for its term only: it may have come without
-        its content, with a copy of the state."""
+        """The oldest retained index. Unless it is 1, only its term is usable: it may be a snapshot placeholder."""
         return self._first[1] or 1
 
     @property
@@ -67,20 +73,20 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
         return self._last[1]
 
     def disk_bytes(self) -> int:
-        """What the log takes on the disk: whole pages."""
+        """Return the size of the log on disk, in bytes of whole pages."""
         stat = self._disk.transaction.stat(self._database)
         pages = stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
         return int(stat["psize"] * pages)
 
     def entry(self, index: int) -> Entry:
-        """The entry at an index, which must be in the log."""
+        """Return the entry at `index`, which must be in the log."""
         if index == self._last[1]:
             return self._last
         cached = self._cache.get(index)
         return self._read(index) if cached is None else cached
 
     def batch(self, start_index: int, bytes_max: int) -> list[Entry]:
-        """Entries from an index on, until their commands together reach `bytes_max` or the log ends."""
+        """Return entries from `start_index` until their payloads reach `bytes_max` or the log ends."""
         entries: list[Entry] = []
         size = 0
         for index in range(start_index, self.last_index + 1):
@@ -91,19 +97,18 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
         return entries
 
     def checked(self, applied_index: int) -> int:
-        """The index that the state stands at, which was made from this log: it is neither ahead of it nor behind it.
-        Raises LogStartError for a disk that was put together by hand."""
+        """Return `applied_index` if it lies within the log. Raises LogStartError if the state and log do not match."""
         if applied_index > min(self.last_index, self._commit_index):
-            raise LogStartError(f"the state stands at {applied_index}, its log ends at {self.last_index}")
+            raise LogStartError(f"the state is at index {applied_index}, but the log ends at {self.last_index}")
         if applied_index < self.first_index and self.first_index > 1:
-            raise LogStartError(f"the state stands at {applied_index}, its log begins at {self.first_index}")
+            raise LogStartError(f"the state is at index {applied_index}, but the log starts at {self.first_index}")
         return applied_index
 
-    def trim(self, first_index: int, entries_max: int) -> None:
-        """Take away entries before `first_index`, the oldest ones, so many at most. They must be part of the state."""
+    def compact(self, first_index: int, entries_max: int) -> None:
+        """Delete up to `entries_max` of the oldest entries before `first_index`. They must have been applied."""
         if first_index > self._commit_index:
             raise LogFatalError(
-                f"entry {first_index} is not committed (up to {self._commit_index}) and would come first"
+                f"cannot compact to uncommitted entry {first_index} (commit index {self._commit_index})"
             )
         first_index = min(first_index, self.first_index + entries_max)
         with self._disk.transaction.cursor(db=self._database) as cursor:
@@ -114,47 +119,46 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
                 self._cache_bytes -= len(entry[0]) if entry else 0
         self._cache_first = max(self._cache_first, first_index)
         self._first = self.entry(first_index)
-        self.roster.trimmed(first_index)
+        self.membership.compacted(first_index)
 
     def install(self, index: int, term: int) -> None:
-        """Begin behind a copy of the state that stands at this entry of the leader's log. If this log has the same one
-        it is kept, with what follows it: that may have been acknowledged (S3)."""
+        """Continue the log after a snapshot at (`index`, `term`). The log is kept if it contains that entry."""
         if index <= self._commit_index:
-            raise LogFatalError(f"a copy at {index} is older than what is committed here ({self._commit_index})")
+            raise LogFatalError(f"snapshot at index {index} is not newer than commit index {self._commit_index}")
         held_term = self.entry(index)[2] if self.first_index <= index <= self.last_index else None
-        if not guards.keeps_log(held_term, term):
+        if not keeps_log(held_term, term):
             self._disk.transaction.drop(self._database, delete=False)
-            self.roster.truncated(index)
+            self.membership.truncated(index)
             self._cache.clear()
             self._cache_bytes, self._cache_first = 0, index
             self._first = self._last = _NOTHING
             self._append((CONTENT_UNKNOWN, index, term))
         self.setRaftCommitIndex(index)
 
-    # What the library asks (names are its own; positions count from the first entry kept).
+    # PySyncObj's journal interface. Positions are relative to the first retained entry.
 
     def add(self, command: bytes, idx: int, term: int) -> None:
-        """Append, or keep what is there already (same index and term), or replace a conflicting uncommitted tail."""
+        """Append an entry, keep an identical existing one, or replace a conflicting uncommitted tail."""
         if idx <= self.last_index:
             if self._holds(command, idx, term):
                 return
             self._truncate_from(idx)
         if idx != self.last_index + 1:
-            raise LogFatalError(f"entry {idx} would leave a gap behind {self.last_index}")
+            raise LogFatalError(f"entry {idx} would leave a gap after {self.last_index}")
         self._append((command, idx, term))
 
     def deleteEntriesFrom(self, entryFrom: int) -> None:  # noqa: N802, N803
-        """Nothing: the library asks for it before every append behind existing entries, whether they differ or not."""
+        """Do nothing. PySyncObj calls this before every overlapping append, even when the entries match."""
 
     def deleteEntriesTo(self, entryTo: int) -> None:  # noqa: N802, N803
-        raise LogFatalError("the library does not trim the log")
+        raise LogFatalError("PySyncObj must not compact the log")
 
     def clear(self) -> None:
-        raise LogFatalError("the library installs no snapshot")
+        raise LogFatalError("PySyncObj must not install snapshots")
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:  # noqa: N802, N803
         if raftCommitIndex < self._commit_index:
-            raise LogFatalError(f"the commit index would fall from {self._commit_index} to {raftCommitIndex}")
+            raise LogFatalError(f"the commit index cannot decrease from {self._commit_index} to {raftCommitIndex}")
         if raftCommitIndex != self._commit_index:
             self._commit_index = raftCommitIndex
             self._meta.put_commit_index(raftCommitIndex)
@@ -164,10 +168,10 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:  # noqa: N802, N803
         if term < self._term:
-            raise LogFatalError(f"the term would fall from {self._term} to {term}")
+            raise LogFatalError(f"the term cannot decrease from {self._term} to {term}")
         if (term, votedForNodeId) != (self._term, self._vote):
             self._term, self._vote = term, votedForNodeId
-            self._meta.put_ballot(term, votedForNodeId)
+            self._meta.put_term_and_vote(term, votedForNodeId)
 
     def getCurrentTerm(self) -> int:  # noqa: N802
         return self._term
@@ -176,7 +180,7 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
         return self._vote
 
     def _destroy(self) -> None:
-        """Nothing: the disk is its opener's."""
+        """Do nothing. The journal does not own the disk."""
 
     def __len__(self) -> int:
         return self.last_index - self.first_index + 1
@@ -187,7 +191,7 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
     def __getitem__(self, item: slice) -> list[Entry] | Tail: ...
     def __getitem__(self, item: int | slice) -> Entry | list[Entry] | Tail:
         if self._first is not _NOTHING and item in (0, -1):
-            return self._last if item else self._first  # the library asks for these before every look at the log
+            return self._last if item else self._first  # fast path: PySyncObj reads these constantly
         if isinstance(item, slice):
             start, stop, _ = item.indices(len(self))
             tail = Tail(self, self.first_index + start)
@@ -197,10 +201,10 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
             raise IndexError(item)
         return self.entry(index)
 
-    # Inside.
+    # Internal helpers.
 
     def _bounds(self) -> tuple[Entry, Entry]:
-        """(first entry, last entry); both a placeholder at 0 for an empty log."""
+        """Return the first and last entries, or two placeholders at index 0 if the log is empty."""
         with self._disk.transaction.cursor(db=self._database) as cursor:
             if not cursor.first():
                 return _NOTHING, _NOTHING
@@ -209,7 +213,7 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
             return first, entry_codec.read(_KEY.unpack(cursor.key())[0], cursor.value())
 
     def _stored_commit_index(self) -> int:
-        """Never ahead of the log: the library counts everything below it as verified."""
+        """Return the stored commit index, capped at the last entry ("commit index past the log" in DESIGN.md)."""
         return max(FIRST_COMMIT_INDEX, min(self._meta.commit_index(), self.last_index))
 
     def _holds(self, command: bytes, index: int, term: int) -> bool:
@@ -222,20 +226,20 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
 
     def _truncate_from(self, index: int) -> None:
         if index <= self._commit_index:
-            raise LogFatalError(f"entry {index} is committed (up to {self._commit_index}) and would be cut off")
+            raise LogFatalError(f"cannot truncate committed entry {index} (commit index {self._commit_index})")
         for cut in range(index, self.last_index + 1):
             self._disk.transaction.delete(_KEY.pack(cut), db=self._database)
             entry = self._cache.pop(cut, None)
             self._cache_bytes -= len(entry[0]) if entry else 0
         self._cache_first = min(self._cache_first, index)
         self._last = self.entry(index - 1)
-        self.roster.truncated(index)
+        self.membership.truncated(index)
 
     def _append(self, entry: Entry) -> None:
         command, index, _ = entry
         self._disk.transaction.put(_KEY.pack(index), entry_codec.stored(entry), append=True, db=self._database)
         self._last = entry
-        self.roster.appended(index, command)
+        self.membership.appended(index, command)
         if self._first is _NOTHING:
             self._first = entry
         self._cache[index] = entry
@@ -252,7 +256,7 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
 
 
 class Tail:
-    """The journal from an index on, as the library's `journal[i:]`: nothing is read before it is asked for."""
+    """A lazy view of the journal from an index onward, returned for `journal[i:]`."""
 
     def __init__(self, journal: LmdbJournal, start_index: int) -> None:
         self._journal = journal

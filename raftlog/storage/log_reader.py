@@ -1,5 +1,4 @@
-"""Read-only access to the log of a data directory, from beside the log process that writes it: for whoever compares
-what nodes have. Each call is a read transaction of its own."""
+"""Read-only access to the log of a running node, for comparing replicas. Each call uses its own transaction."""
 
 from __future__ import annotations
 
@@ -20,7 +19,7 @@ _KEY = struct.Struct(">Q")
 
 
 class LogMissing(Exception):
-    """There is no log in this directory (yet)."""
+    """The directory does not contain a log yet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,18 +30,17 @@ class LoggedEntry:
 
     @property
     def has_content(self) -> bool:
-        """False for the one that stands before the log that goes on behind a copy of the state: only its term is
-        known."""
+        """False for the placeholder at a snapshot's index, of which only the term is known."""
         return self.payload != b""
 
     @property
     def proposal(self) -> Proposal | None:
-        """None for an entry without commands."""
+        """The entry's proposal, or None for a no-op or a membership change."""
         return proposal_in(self.payload)
 
 
 class Committed(NamedTuple):
-    """What a node knows to be committed, as far as it was asked for. `first_index`: the oldest entry that it keeps."""
+    """A range of committed entries, with the log's oldest retained index and its commit index."""
 
     first_index: int
     commit_index: int
@@ -50,10 +48,10 @@ class Committed(NamedTuple):
 
 
 class LogReader:
-    """The log in `path`, an LMDB directory. No process may open it twice: other readers take `environment`."""
+    """A reader for the LMDB directory `path`. A process may open it only once, so share `environment`."""
 
     def __init__(self, path: Path) -> None:
-        """Raises LogMissing."""
+        """Open the log. Raises LogMissing."""
         try:
             self.environment: Any = lmdb.open(
                 str(path), map_size=MAP_BYTES, max_dbs=DATABASES_MAX, max_readers=READERS_MAX, readonly=True
@@ -68,8 +66,7 @@ class LogReader:
             raise LogMissing(f"no log in {path}") from error
 
     def committed(self, from_index: int, *, entries_max: int) -> Committed:
-        """Entries from `from_index` on (or the oldest that is kept, if that is later), up to the commit index. Raises
-        LogCorrupted."""
+        """Return up to `entries_max` retained, committed entries from `from_index` on. Raises LogCorrupted."""
         with self.environment.begin() as transaction:
             stored = transaction.get(b"commit_index", db=self._meta)
             with transaction.cursor(db=self._log) as cursor:

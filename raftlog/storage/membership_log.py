@@ -1,4 +1,4 @@
-"""Who the members are at each index of this log. The journal tells it of every entry that comes and goes."""
+"""The membership at each log index. The journal reports every append, truncation and compaction to it."""
 
 from __future__ import annotations
 
@@ -12,36 +12,43 @@ from raftlog.storage.meta import MetaStore
 logger = logging.getLogger(__name__)
 
 
-class Roster:
-    """A change counts from the moment in which it is appended, committed or not, and is undone when its entry is cut
-    off (trap 12). What it holds is written with the entries, so a start reads no log for it."""
+class MembershipLog:
+    """The history of membership changes.
+
+    A change takes effect when it is appended, before it is committed, and is reverted if its entry is truncated. The
+    history is stored in the same transaction as the entries, so startup does not scan the log.
+    """
 
     def __init__(self, meta: MetaStore) -> None:
         self._meta = meta
         self._changes = meta.member_changes()
-        """(index, members), the oldest first: those in the log, and the last one before it."""
-        self.founders: Members = {}
+        """The (index, members) of each change in the log and of the last one before it, oldest first."""
+        self.initial_members: Members = {}
         """The members before any change."""
 
     def open(self, identity: Identity) -> None:
-        """After the store was opened. Raises LogStartError for a member's store that is to be a learner's."""
-        self.founders = {node: identity.addresses.get(node, kept) for node, kept in self._meta.founders().items()}
+        """Load the initial members. Raises LogStartError if a member's store is opened as a learner."""
+        self.initial_members = {
+            node: identity.addresses.get(node, kept) for node, kept in self._meta.initial_members().items()
+        }
         if identity.learner and self._meta.joined() and identity.node in self.members:
             raise LogStartError(
-                f"by its data directory {identity.node} is a member; a worker needs another id and an empty directory"
+                f"the data directory shows that {identity.node} is a member; "
+                "a worker needs a different node ID and an empty directory"
             )
         if not self.members.keys() <= {*identity.members} <= {*self.members, identity.node}:
             logger.warning(
-                "the members are %s, whatever --peers says; see `horae cluster add`", ", ".join(self.members)
+                "--peers differs from the stored membership (%s), which takes precedence; see `horae cluster add`",
+                ", ".join(self.members),
             )
 
     @property
     def members(self) -> Members:
-        """Those among whom majorities are counted now."""
-        return self._changes[-1][1] if self._changes else self.founders
+        """The members that currently count toward a quorum."""
+        return self._changes[-1][1] if self._changes else self.initial_members
 
     def changed_members_at(self, index: int) -> Members | None:
-        """The members at an index that is in the log; None if they are the founders still."""
+        """Return the members at a retained index, or None if they are still the initial members."""
         for changed_index, members in reversed(self._changes):
             if changed_index <= index:
                 return members
@@ -50,11 +57,11 @@ class Roster:
     def changes_after(self, index: int) -> bool:
         return bool(self._changes) and self._changes[-1][0] > index
 
-    def heard_founders(self, founders: Members) -> None:
-        """A new store takes the leader's word: whom it was started with says only where to ask."""
-        if founders.keys() != self.founders.keys():
-            self.founders = founders
-            self._meta.put_founders(founders)
+    def adopt_initial_members(self, initial_members: Members) -> None:
+        """Adopt the leader's initial members. On a new store, the configured peers are only addresses to dial."""
+        if initial_members.keys() != self.initial_members.keys():
+            self.initial_members = initial_members
+            self._meta.put_initial_members(initial_members)
 
     def appended(self, index: int, payload: bytes) -> None:
         if (members := decode_change(payload)) is not None:
@@ -63,12 +70,12 @@ class Roster:
     def truncated(self, from_index: int) -> None:
         self._keep([change for change in self._changes if change[0] < from_index])
 
-    def trimmed(self, first_index: int) -> None:
+    def compacted(self, first_index: int) -> None:
         before = sum(index <= first_index for index, _ in self._changes)
         self._keep(self._changes[max(before - 1, 0) :])
 
     def installed(self, index: int, members: Members | None) -> None:
-        """A copy of the state stands for all up to `index`; `members` is its sender's `changed_members_at`."""
+        """Replace the history up to a snapshot's `index`. `members` is the sender's `changed_members_at(index)`."""
         later = [change for change in self._changes if change[0] > index]
         self._keep(later if members is None else [(index, members), *later])
 

@@ -1,4 +1,4 @@
-"""What a store remembers beside its log: whose it is, how often it was started, term and vote, may it vote."""
+"""Persistent Raft metadata: identity, incarnation, term, vote, commit index and membership."""
 
 from __future__ import annotations
 
@@ -12,35 +12,35 @@ from raftlog.base.members import Members
 from raftlog.storage.disk import Disk
 
 FORMAT_VERSION = 2
-"""Of everything in `raft/log` and `raft/meta`."""
+"""The version of everything in `raft/log` and `raft/meta`."""
 
 _FORMAT = b"format"
 _CLUSTER = b"cluster_id"
 _NODE = b"node"
 _MEMBERS = b"members"
-_FOUNDERS = b"founders"
+_INITIAL_MEMBERS = b"founders"
 _MEMBER_CHANGES = b"member_changes"
 _INCARNATION = b"incarnation"
-_BALLOT = b"term_and_vote"
+_TERM_AND_VOTE = b"term_and_vote"
 _COMMIT_INDEX = b"commit_index"
 _JOINED = b"joined"
 _RECEIVING = b"receiving"
 
 
 class MetaStore:
-    """The named database `raft/meta`. Every write is part of the tick's transaction."""
+    """The `raft/meta` database. Every write is part of the tick's transaction."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
         self._database = disk.database("raft/meta")
 
-    def ballot(self) -> tuple[int, str | None]:
-        """The current term and who got this node's vote in it."""
-        term, vote = self._get(_BALLOT, (0, None))
+    def term_and_vote(self) -> tuple[int, str | None]:
+        """Return the current term and the node that this node voted for in it."""
+        term, vote = self._get(_TERM_AND_VOTE, (0, None))
         return term, vote
 
-    def put_ballot(self, term: int, vote: str | None) -> None:
-        self._put(_BALLOT, (term, vote))
+    def put_term_and_vote(self, term: int, vote: str | None) -> None:
+        self._put(_TERM_AND_VOTE, (term, vote))
 
     def commit_index(self) -> int:
         index: int = self._get(_COMMIT_INDEX, 0)
@@ -50,42 +50,43 @@ class MetaStore:
         self._put(_COMMIT_INDEX, index)
 
     def joined(self) -> bool:
-        """Whether this node may vote and stand; see `joining.py`."""
+        """Return True if this node may vote and campaign; see `Joining`."""
         return bool(self._get(_JOINED, False))
 
     def put_joined(self) -> None:
         self._put(_JOINED, True)
 
     def receiving(self) -> list[Any] | None:
-        """The copy of the state that is being received; see `snapshot_receiving.py`."""
+        """Return the stored fields of the `IncomingSnapshot`, or None."""
         fields: list[Any] | None = self._get(_RECEIVING, None)
         return fields
 
     def put_receiving(self, fields: list[Any] | None) -> None:
         self._put(_RECEIVING, fields)
 
-    def founders(self) -> Members:
-        """The members before any change: those that this store was first started with, unless a leader knew better."""
-        founders: Members = self._get(_FOUNDERS, None) or dict.fromkeys(self._get(_MEMBERS, ()), "")
-        return founders
+    def initial_members(self) -> Members:
+        """Return the initial members: those adopted from a leader, or else those configured on the first start."""
+        initial_members: Members = self._get(_INITIAL_MEMBERS, None) or dict.fromkeys(self._get(_MEMBERS, ()), "")
+        return initial_members
 
-    def put_founders(self, founders: Members) -> None:
-        self._put(_FOUNDERS, founders)
+    def put_initial_members(self, initial_members: Members) -> None:
+        self._put(_INITIAL_MEMBERS, initial_members)
 
     def member_changes(self) -> list[tuple[int, Members]]:
-        """See `roster.py`."""
+        """Return the history kept by `MembershipLog`."""
         return [(index, members) for index, members in self._get(_MEMBER_CHANGES, ())]
 
     def put_member_changes(self, changes: list[tuple[int, Members]]) -> None:
         self._put(_MEMBER_CHANGES, changes)
 
     def open(self, identity: Identity) -> int:
-        """Check that the store is this node's, or make a new one its own; count the start. Returns the incarnation.
+        """Verify or initialize the store's identity and return the new incarnation. The caller commits.
 
-        Raises LogStartError for a store of another format, cluster or node. The caller commits."""
+        Raises LogStartError for a store of another format, cluster or node.
+        """
         stored_format = self._get(_FORMAT, None)
         if stored_format is None:
-            self._found(identity)
+            self._initialize(identity)
         else:
             self._check(stored_format, identity)
         return self.next_incarnation()
@@ -95,7 +96,7 @@ class MetaStore:
         self._put(_INCARNATION, incarnation)
         return incarnation
 
-    def _found(self, identity: Identity) -> None:
+    def _initialize(self, identity: Identity) -> None:
         self._put(_FORMAT, FORMAT_VERSION)
         self._put(_CLUSTER, identity.cluster_id)
         self._put(_NODE, identity.node)
@@ -105,12 +106,14 @@ class MetaStore:
 
     def _check(self, stored_format: int, identity: Identity) -> None:
         if stored_format != FORMAT_VERSION:
-            raise LogStartError(f"the data directory has format {stored_format}, this version reads {FORMAT_VERSION}")
+            raise LogStartError(
+                f"the data directory has format {stored_format}, but this version requires {FORMAT_VERSION}"
+            )
         cluster_id, node = self._get(_CLUSTER, None), self._get(_NODE, None)
         if cluster_id != identity.cluster_id:
             raise LogStartError("the data directory belongs to another cluster (or the cluster secret was changed)")
         if node != identity.node:
-            raise LogStartError(f"the data directory belongs to node {node!r}, this is {identity.node!r}")
+            raise LogStartError(f"the data directory belongs to node {node!r}, not {identity.node!r}")
 
     def _get(self, key: bytes, default: Any) -> Any:
         stored = self._disk.transaction.get(key, db=self._database)

@@ -1,7 +1,8 @@
-"""A store that begins with a state instead of a log: for a new cluster that is made of a backup of another.
+"""Initialization of a new cluster's store from a backup.
 
-Every member must be made of the same one: a member that votes with a past that the others do not share could undo what
-they have acknowledged (trap 13)."""
+Every member must be restored from the same backup. A member with a different history could vote to undo acknowledged
+entries ("partial restore" in DESIGN.md).
+"""
 
 from __future__ import annotations
 
@@ -10,16 +11,17 @@ from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import MetaStore
 
 INCARNATIONS_SKIPPED = 1000
-"""Starts of the members after the backup was taken, as a generous bound: their names for proposals must not come
-again."""
+"""A generous bound on member restarts since the backup, so that proposal IDs are not reused."""
 
 
 def init_from_state(disk: Disk, *, index: int, term: int, incarnation: int) -> None:
-    """Give an empty store a log that begins behind the state at `index`, made in `term`. `incarnation`: the newest that
-    the state knows of any member. The caller has put the state there, and commits."""
+    """Start an empty store's log after the restored state at (`index`, `term`).
+
+    `incarnation` is the highest one that the state records for any member. The caller writes the state and commits.
+    """
     meta = MetaStore(disk)
     journal = LmdbJournal(disk, meta, cache_bytes=0)
-    assert journal.last_index == 0, "only an empty store is founded"
+    assert journal.last_index == 0, "the store must be empty"
     journal.setCurrentTerm(term, None)
     journal.install(index, term)
     meta.next_incarnation(least=incarnation + INCARNATIONS_SKIPPED)

@@ -1,16 +1,15 @@
-"""Who is at the other end: a challenge-response both ways with the cluster secret, then a MAC on every frame. Sans-IO.
+"""Mutual challenge-response authentication with the cluster secret, followed by a MAC on every frame. Sans-IO.
 
-    dialer                                   acceptor
-      hello     version, cluster, both ids, nonce  ─▶
-      ◀─  challenge  cluster, both ids, nonce
-      proof     HMAC(secret, "dialer" + transcript)  ─▶
-      ◀─  welcome    HMAC(secret, "acceptor" + transcript)
+    dialer                                                 acceptor
+    hello: version, cluster, both IDs, nonce       ─▶
+                                                   ◀─      challenge: cluster, both IDs, nonce
+    proof: HMAC(secret, "dialer" + transcript)     ─▶
+                                                   ◀─      welcome: HMAC(secret, "acceptor" + transcript)
 
-The dialer proves itself first, so that a stranger who connects learns nothing to try secrets against. Both nonces are
-in the transcript (no replay), both ids (no relay to a third node), and the role is in each proof (no reflection). The
-keys of the two directions come from the same transcript; a frame's MAC covers its number in its direction, so a frame
-that is repeated, dropped, reordered or sent back is refused. Frames are authentic, not secret: encryption is the
-business of TLS around them.
+The dialer authenticates first, so an unauthenticated client receives no proof to guess secrets against. The transcript
+contains both nonces (against replay) and both IDs (against relaying), and each proof contains the role (against
+reflection). The key for each direction derives from the transcript. A frame's MAC covers its sequence number, so
+replayed, dropped, reordered and reflected frames are detected. Frames are not encrypted; TLS provides that.
 """
 
 from __future__ import annotations
@@ -21,13 +20,13 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
+from raftlog.base.members import NODE_ID_LENGTH_MAX
 from raftlog.base.wire import WireError, pack
 
 PROTOCOL_VERSION = 1
 NONCE_BYTES = 32
 MAC_BYTES = 16
 SECRET_BYTES_MIN = 16
-NODE_ID_LENGTH_MAX = 64
 
 _HELLO: Final = "hello"
 _CHALLENGE: Final = "challenge"
@@ -35,17 +34,17 @@ _PROOF: Final = "proof"
 _WELCOME: Final = "welcome"
 
 
-class HandshakeRefused(WireError):
-    """The peer did not prove that it belongs to this cluster, or is not who was expected."""
+class HandshakeRejected(WireError):
+    """The peer failed authentication or is not the expected node."""
 
 
 class FrameForged(WireError):
-    """A frame's MAC does not fit its content, its place in the stream, or the session."""
+    """A frame's MAC does not match its content, position or session."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Credentials:
-    """Who we are to our peers. The secret never shows in a repr, and so in no log."""
+    """This node's identity and the cluster secret. The secret is excluded from the repr to keep it out of logs."""
 
     node: str
     cluster_id: str
@@ -55,17 +54,17 @@ class Credentials:
         if len(self.secret) < SECRET_BYTES_MIN:
             raise ValueError(f"the cluster secret must have at least {SECRET_BYTES_MIN} bytes")
         if not 0 < len(self.node) <= NODE_ID_LENGTH_MAX:
-            raise ValueError(f"a node id has 1 to {NODE_ID_LENGTH_MAX} characters")
+            raise ValueError(f"a node ID must have 1 to {NODE_ID_LENGTH_MAX} characters")
 
 
 def cluster_id_of(secret: bytes) -> str:
-    """All nodes with the same secret agree on it without talking, and it tells nothing about the secret."""
+    """Derive the cluster ID from the secret with a one-way function, so that nodes agree without coordination."""
     key = secret if len(secret) <= blake2b.MAX_KEY_SIZE else blake2b(secret).digest()
     return blake2b(b"horae cluster id", digest_size=8, key=key).hexdigest()
 
 
-class Sealer:
-    """Puts the MAC and, by it, the number on frames of one direction."""
+class FrameSigner:
+    """The signer of outgoing frames. Each MAC covers the frame's sequence number."""
 
     __slots__ = ("_count", "_key")
 
@@ -73,14 +72,14 @@ class Sealer:
         self._key = key
         self._count = 0
 
-    def seal(self, body: bytes) -> bytes:
+    def sign(self, body: bytes) -> bytes:
         mac = _frame_mac(self._key, self._count, body)
         self._count += 1
         return mac + body
 
 
-class Opener:
-    """Checks frames of one direction, each exactly once and in order."""
+class FrameVerifier:
+    """The verifier of incoming frames. It accepts each frame once, in order."""
 
     __slots__ = ("_count", "_key")
 
@@ -88,25 +87,25 @@ class Opener:
         self._key = key
         self._count = 0
 
-    def open(self, content: bytes) -> bytes:
-        """The body. Raises FrameForged; the stream is worthless from there on."""
+    def verify(self, content: bytes) -> bytes:
+        """Verify a frame and return its body. Raises FrameForged, after which the stream is unusable."""
         body = content[MAC_BYTES:]
         if not hmac.compare_digest(content[:MAC_BYTES], _frame_mac(self._key, self._count, body)):
-            raise FrameForged(f"frame {self._count} is not authentic")
+            raise FrameForged(f"frame {self._count} failed authentication")
         self._count += 1
         return body
 
 
 class Session(NamedTuple):
-    """The outcome of a handshake: the proven peer and the two directions."""
+    """The result of a handshake: the authenticated peer and the MAC state for both directions."""
 
     peer: str
-    sealer: Sealer
-    opener: Opener
+    signer: FrameSigner
+    verifier: FrameVerifier
 
 
 class DialerHandshake:
-    """The side that connected. `nonce` must be fresh random bytes; `peer` is whom we mean to reach."""
+    """The connecting side of the handshake. `peer` is the expected node, and `nonce` must be fresh random bytes."""
 
     def __init__(self, credentials: Credentials, peer: str, nonce: bytes) -> None:
         self._credentials = credentials
@@ -116,13 +115,15 @@ class DialerHandshake:
         self.session: Session | None = None
 
     def start(self) -> bytes:
-        """The first message to send."""
+        """Return the hello message."""
         mine = self._credentials
         return pack([_HELLO, PROTOCOL_VERSION, mine.cluster_id, mine.node, self.peer, self._nonce])
 
     def receive(self, message: Any) -> bytes | None:
-        """Take the acceptor's next message; returns what to answer. `session` is set once the peer is proven.
-        Raises HandshakeRefused."""
+        """Handle the acceptor's next message and return the response, if any. Raises HandshakeRejected.
+
+        Sets `session` once the peer is authenticated.
+        """
         if self._transcript is None:
             return self._challenged(message)
         (proof,) = _fields(message, _WELCOME, (bytes,))
@@ -134,13 +135,13 @@ class DialerHandshake:
         cluster, acceptor, dialer, nonce = _fields(message, _CHALLENGE, (str, str, str, bytes))
         _check_cluster(self._credentials, cluster)
         if acceptor != self.peer or dialer != self._credentials.node:
-            raise HandshakeRefused(f"node {_shown(acceptor)} answered where {self.peer} was expected")
+            raise HandshakeRejected(f"expected node {self.peer}, but reached {_printable(acceptor)}")
         self._transcript = _transcript(self._credentials, self._credentials.node, acceptor, self._nonce, nonce)
         return pack([_PROOF, _proof(self._credentials, b"dialer", self._transcript)])
 
 
 class AcceptorHandshake:
-    """The side that was connected to. `may_dial` says whether a node may connect."""
+    """The accepting side of the handshake. `may_dial` decides whether a node may connect."""
 
     def __init__(self, credentials: Credentials, may_dial: Callable[[str], bool], nonce: bytes) -> None:
         self._credentials = credentials
@@ -151,8 +152,10 @@ class AcceptorHandshake:
         self.session: Session | None = None
 
     def receive(self, message: Any) -> bytes | None:
-        """Take the dialer's next message; returns what to answer. `session` is set once the peer is proven.
-        Raises HandshakeRefused."""
+        """Handle the dialer's next message and return the response. Raises HandshakeRejected.
+
+        Sets `session` once the peer is authenticated.
+        """
         if self._transcript is None:
             return self._greeted(message)
         (proof,) = _fields(message, _PROOF, (bytes,))
@@ -163,47 +166,49 @@ class AcceptorHandshake:
     def _greeted(self, message: Any) -> bytes:
         version, cluster, dialer, acceptor, nonce = _fields(message, _HELLO, (int, str, str, str, bytes))
         if version != PROTOCOL_VERSION:
-            raise HandshakeRefused(f"protocol version {version}; this node speaks {PROTOCOL_VERSION}")
+            raise HandshakeRejected(f"unsupported protocol version {version}; expected {PROTOCOL_VERSION}")
         _check_cluster(self._credentials, cluster)
         if acceptor != self._credentials.node:
-            raise HandshakeRefused(f"the peer looks for node {_shown(acceptor)}; this is {self._credentials.node}")
+            raise HandshakeRejected(
+                f"the peer expected node {_printable(acceptor)}, but this is {self._credentials.node}"
+            )
         if not self._may_dial(dialer):
-            raise HandshakeRefused(f"node {_shown(dialer)} is not one that dials this node")
+            raise HandshakeRejected(f"node {_printable(dialer)} is not allowed to dial this node")
         self._dialer = dialer
         self._transcript = _transcript(self._credentials, dialer, acceptor, nonce, self._nonce)
         return pack([_CHALLENGE, self._credentials.cluster_id, acceptor, dialer, self._nonce])
 
 
 def _fields(message: Any, kind: str, types: tuple[type, ...]) -> list[Any]:
-    """The fields of a handshake message of the expected kind and shape (exact types: True is no version)."""
+    """Return the fields of a handshake message. Types must match exactly, so that True is not accepted as an int."""
     if type(message) is not list or len(message) != len(types) + 1 or message[0] != kind:
-        raise HandshakeRefused(f"expected a {kind} message")
+        raise HandshakeRejected(f"expected a {kind} message")
     fields = message[1:]
     if any(type(value) is not expected for value, expected in zip(fields, types, strict=True)):
-        raise HandshakeRefused(f"a {kind} message with wrong fields")
+        raise HandshakeRejected(f"invalid fields in {kind} message")
     return fields
 
 
 def _check_cluster(credentials: Credentials, cluster: str) -> None:
     if cluster != credentials.cluster_id:
-        raise HandshakeRefused("another cluster's id (another cluster, or another cluster secret)")
+        raise HandshakeRejected("cluster ID mismatch: the peer has another cluster secret or is in another cluster")
 
 
 def _check_proof(credentials: Credentials, role: bytes, transcript: bytes, proof: bytes) -> None:
     if not hmac.compare_digest(proof, _proof(credentials, role, transcript)):
-        raise HandshakeRefused("the peer does not know the cluster secret")
+        raise HandshakeRejected("the peer does not know the cluster secret")
 
 
 def _checked_nonce(nonce: bytes) -> bytes:
     if len(nonce) != NONCE_BYTES:
-        raise HandshakeRefused(f"a nonce has {NONCE_BYTES} bytes")
+        raise HandshakeRejected(f"a nonce must have {NONCE_BYTES} bytes")
     return nonce
 
 
 def _transcript(
     credentials: Credentials, dialer: str, acceptor: str, dialer_nonce: bytes, acceptor_nonce: bytes
 ) -> bytes:
-    """msgpack is prefix-free, so no two different handshakes give the same bytes."""
+    """Encode the handshake. msgpack is prefix-free, so different handshakes have different transcripts."""
     nonces = (_checked_nonce(dialer_nonce), _checked_nonce(acceptor_nonce))
     return pack([PROTOCOL_VERSION, credentials.cluster_id, dialer, acceptor, *nonces])
 
@@ -217,7 +222,7 @@ def _session(credentials: Credentials, peer: str, transcript: bytes, *, dialer: 
         return hmac.digest(credentials.secret, b"horae raft frames of the " + sender + b"\0" + transcript, "sha256")
 
     ours, theirs = (b"dialer", b"acceptor") if dialer else (b"acceptor", b"dialer")
-    return Session(peer, Sealer(key(ours)), Opener(key(theirs)))
+    return Session(peer, FrameSigner(key(ours)), FrameVerifier(key(theirs)))
 
 
 def _frame_mac(key: bytes, count: int, body: bytes) -> bytes:
@@ -226,6 +231,6 @@ def _frame_mac(key: bytes, count: int, body: bytes) -> bytes:
     return mac.digest()
 
 
-def _shown(text: str) -> str:
-    """A stranger's text, short and printable, for a log line."""
+def _printable(text: str) -> str:
+    """Truncate and escape untrusted text for logging."""
     return repr(text[:NODE_ID_LENGTH_MAX])

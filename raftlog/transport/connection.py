@@ -1,7 +1,7 @@
-"""One TCP connection to a peer: the handshake first, then sealed messages, until the first thing that is wrong.
+"""One TCP connection to a peer: a handshake followed by authenticated messages.
 
-Nothing is repaired here: a connection that misbehaves, overflows or falls silent is closed, and Raft sends again on the
-next one.
+There is no error recovery. A connection that misbehaves, overflows or times out is closed, and Raft resends on the next
+one.
 """
 
 from __future__ import annotations
@@ -19,26 +19,26 @@ from raftlog.transport.tls import TlsLayer
 from raftlog.transport.tls_socket import TlsFramedSocket
 
 OUTGOING_BYTES_MAX = 16 * 1024 * 1024
-"""What may wait for a slow peer; beyond it the connection is dropped: Raft repairs a gap, but not a full memory."""
+"""Maximum bytes buffered for a slow peer. Beyond this the connection is closed, and Raft resends later."""
 
 Message = dict[str, Any]
 
 
 class ConnectionOwner(Protocol):
-    """Who is told what happens on a connection."""
+    """The receiver of connection events."""
 
     def established(self, connection: Connection) -> None:
-        """The peer is proven."""
+        """Handle a completed handshake."""
 
     def received(self, connection: Connection, message: Any) -> None:
-        """An authentic message; raises WireError or MessageRejected to have the connection closed for it."""
+        """Handle an authenticated message. Raise WireError or MessageRejected to close the connection."""
 
-    def closed(self, connection: Connection, reason: str, *, refused: bool) -> None:
-        """Told exactly once. `refused`: something came that no honest peer sends."""
+    def closed(self, connection: Connection, reason: str, *, rejected: bool) -> None:
+        """Handle closure, exactly once. `rejected` is true if the peer violated the protocol."""
 
 
 class Connection:
-    """A connection being made, or established once `session` is set. With `layer`, TLS is beneath all of it."""
+    """A peer connection, established once `session` is set. It runs over TLS if `layer` is given."""
 
     def __init__(
         self,
@@ -64,20 +64,20 @@ class Connection:
             self,
             frame_bytes_max=HANDSHAKE_FRAME_BYTES_MAX,
             outgoing_bytes_max=OUTGOING_BYTES_MAX,
-            on_connected=self._say_hello if isinstance(handshake, DialerHandshake) else None,
+            on_connected=self._send_hello if isinstance(handshake, DialerHandshake) else None,
         )
 
     @property
     def peer(self) -> str | None:
-        """The proven peer; None before."""
+        """The authenticated peer's ID, or None during the handshake."""
         return self.session.peer if self.session else None
 
     @property
     def is_closed(self) -> bool:
         return self._socket.is_closed
 
-    def dies_at_s(self, timeout_s: float) -> float:
-        """When to give it up: the handshake as a whole must not take longer, later no silence."""
+    def deadline_s(self, timeout_s: float) -> float:
+        """Return the deadline: `timeout_s` after opening during the handshake, or after the last data later on."""
         return (self._heard_s if self.session else self.opened_s) + timeout_s
 
     @property
@@ -87,43 +87,42 @@ class Connection:
     def __str__(self) -> str:
         if isinstance(self._handshake, DialerHandshake):
             return f"to {self._handshake.peer} at {self._remote}"
-        return f"from {self.peer or 'a stranger'} at {self._remote}"
+        return f"from {self.peer or 'an unauthenticated peer'} at {self._remote}"
 
     def send(self, message: Message) -> None:
-        """Queue a message; `flush` puts it on its way. Closes the connection if too much waits already.
-        Raises FrameTooLarge if the message can never be sent."""
+        """Queue a message until `flush`. Closes the connection if its buffer is full. Raises FrameTooLarge."""
         self._send_body(pack(message))
 
     def ping(self) -> None:
-        """An empty authentic frame: shows the peer that we are alive."""
+        """Queue an empty authenticated frame as a keepalive."""
         self._send_body(b"")
 
     def flush(self) -> None:
         self._socket.flush()
 
-    def close(self, reason: str, *, refused: bool = False) -> None:
-        self._socket.close(reason, refused=refused)
+    def close(self, reason: str, *, rejected: bool = False) -> None:
+        self._socket.close(reason, rejected=rejected)
 
     def bytes_received(self) -> None:
         self._heard_s = self._clock()
 
     def frame_received(self, content: bytes) -> None:
         if self.session is None:
-            self._shake_hands(content)
-        elif body := self.session.opener.open(content):
+            self._advance_handshake(content)
+        elif body := self.session.verifier.verify(content):
             self._owner.received(self, unpack(body))
 
-    def socket_closed(self, reason: str, *, refused: bool) -> None:
-        self._owner.closed(self, reason, refused=refused)
+    def socket_closed(self, reason: str, *, rejected: bool) -> None:
+        self._owner.closed(self, reason, rejected=rejected)
 
-    def _say_hello(self) -> None:
+    def _send_hello(self) -> None:
         assert isinstance(self._handshake, DialerHandshake)
         self._socket.write(self._handshake.start())
 
-    def _shake_hands(self, content: bytes) -> None:
-        answer = self._handshake.receive(unpack(content))
-        if answer is not None:
-            self._socket.write(answer)
+    def _advance_handshake(self, content: bytes) -> None:
+        response = self._handshake.receive(unpack(content))
+        if response is not None:
+            self._socket.write(response)
             self._socket.flush()
         if self._handshake.session is not None and not self.is_closed:
             self.session = self._handshake.session
@@ -131,8 +130,8 @@ class Connection:
             self._owner.established(self)
 
     def _send_body(self, body: bytes) -> None:
-        assert self.session is not None, "only a proven peer is sent anything"
-        if len(body) > FRAME_BYTES_MAX - MAC_BYTES:  # before sealing: the seal uses up a frame's number
-            raise FrameTooLarge(f"a message of {len(body)} bytes; the limit is {FRAME_BYTES_MAX - MAC_BYTES}")
+        assert self.session is not None, "the peer must be authenticated"
+        if len(body) > FRAME_BYTES_MAX - MAC_BYTES:  # check first: signing consumes a sequence number
+            raise FrameTooLarge(f"message of {len(body)} bytes exceeds the limit of {FRAME_BYTES_MAX - MAC_BYTES}")
         self.sent_s = self._clock()
-        self._socket.write(self.session.sealer.seal(body))
+        self._socket.write(self.session.signer.sign(body))

@@ -1,4 +1,4 @@
-"""A non-blocking stream socket that carries frames: what the links between nodes and the local socket share."""
+"""A non-blocking stream socket that carries frames, used for peer connections and the local socket."""
 
 from __future__ import annotations
 
@@ -14,27 +14,28 @@ from raftlog.base.wire import FrameParser, WireError, frame
 
 RECEIVE_BYTES = 256 * 1024
 RECEIVES_MAX = 8
-"""Reads a turn, so that one busy peer cannot keep the others waiting."""
+"""Maximum reads per readiness event, so that one busy peer cannot starve the others."""
 BUFFERS_PER_WRITE = 64
 
 
 class FrameOwner(Protocol):
-    """Who is told what happens on a socket."""
+    """The receiver of socket events."""
 
     def bytes_received(self) -> None:
-        """Something came, if only a part of a frame."""
+        """Handle the arrival of any data, even a partial frame."""
 
     def frame_received(self, content: bytes) -> None:
-        """A frame. Raises WireError or MessageRejected to have the socket closed for it."""
+        """Handle a frame. Raise WireError or MessageRejected to close the socket."""
 
-    def socket_closed(self, reason: str, *, refused: bool) -> None:
-        """Told exactly once. `refused`: something came that no honest peer sends."""
+    def socket_closed(self, reason: str, *, rejected: bool) -> None:
+        """Handle closure, exactly once. `rejected` is true if the peer violated the protocol."""
 
 
 class FramedSocket:
-    """`on_ready` is the selector's data. With `on_connected` the socket is still connecting.
+    """A framed socket that registers `on_ready` with the selector. Pass `on_connected` if it is still connecting.
 
-    Once closed, it delivers nothing more, whatever the socket still holds."""
+    After it is closed, it delivers no more frames, even buffered ones.
+    """
 
     def __init__(
         self,
@@ -60,7 +61,7 @@ class FramedSocket:
         selector.register(sock, self._interest, self.on_ready)
 
     def raise_frame_limit(self, frame_bytes_max: int) -> None:
-        """From the next frame on, both ways."""
+        """Raise the size limit in both directions, starting with the next frame."""
         self.frame_bytes_max = self._parser.limit_bytes = frame_bytes_max
 
     def on_ready(self, mask: int) -> None:
@@ -74,19 +75,18 @@ class FramedSocket:
             self.flush()
 
     def write(self, content: bytes) -> None:
-        """Queue a frame; `flush` puts it on its way. Closes the socket if too much waits already.
-        Raises FrameTooLarge if the frame can never be sent."""
+        """Queue a frame until `flush`. Closes the socket if its buffer is full. Raises FrameTooLarge."""
         framed = frame(content, self.frame_bytes_max)
         if self.is_closed:
             return
         self.outgoing_bytes += len(framed)
         if self.outgoing_bytes > self._outgoing_bytes_max:
-            self.close(f"more than {self._outgoing_bytes_max} bytes wait to be sent")
+            self.close(f"the send buffer exceeds {self._outgoing_bytes_max} bytes")
             return
         self._outgoing.append(framed)
 
     def flush(self) -> None:
-        """Write what the socket takes now; the rest follows when it is writable."""
+        """Write as much as the socket accepts now. The rest is written when it becomes writable."""
         if self.is_closed:
             return
         try:
@@ -99,14 +99,14 @@ class FramedSocket:
             return
         self._watch(selectors.EVENT_READ | (selectors.EVENT_WRITE if self._outgoing else 0))
 
-    def close(self, reason: str, *, refused: bool = False) -> None:
+    def close(self, reason: str, *, rejected: bool = False) -> None:
         if self.is_closed:
             return
         self.is_closed = True
         self._selector.unregister(self._sock)
         self._sock.close()
         self._outgoing.clear()
-        self._owner.socket_closed(reason, refused=refused)
+        self._owner.socket_closed(reason, rejected=rejected)
 
     def _connected(self, on_connected: Callable[[], None]) -> None:
         error = self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
@@ -126,7 +126,7 @@ class FramedSocket:
                 self.close(f"cannot receive: {error.strerror}")
                 return
             if not data:
-                self.close("closed by the other side")
+                self.close("closed by the peer")
                 return
             self._received(data)
             if self.is_closed or len(data) < RECEIVE_BYTES:
@@ -139,7 +139,7 @@ class FramedSocket:
             while not self.is_closed and (content := self._parser.next_frame()) is not None:
                 self._owner.frame_received(content)
         except (WireError, MessageRejected) as error:
-            self.close(str(error), refused=True)
+            self.close(str(error), rejected=True)
 
     def _sent(self, count: int) -> None:
         self.outgoing_bytes -= count

@@ -1,4 +1,4 @@
-"""What a node knows about one of its peers: where it is, the connection to it, and when to try again."""
+"""Per-peer connection state and reconnect backoff."""
 
 from __future__ import annotations
 
@@ -8,31 +8,31 @@ from raftlog.base.addresses import Address
 from raftlog.transport.connection import Connection
 
 PING_PERIOD_S = 1.0
-"""Two followers have nothing to say to each other; this keeps their connection known to live."""
+"""Keepalive interval. Two followers exchange no other traffic."""
 BACKOFF_MIN_S = 0.05
 BACKOFF_MAX_S = 1.0
-DEFERENCE_S = 2 * BACKOFF_MAX_S
-"""How long the node whose turn it is not waits for the other's call: that may not know of it, or where it is."""
+PASSIVE_DIAL_DELAY_S = 2 * BACKOFF_MAX_S
+"""Extra delay before the passive side dials. It dials eventually, because the peer may not know its address."""
 
 
 @dataclass(kw_only=True, slots=True)
 class Link:
-    """`dials`: it is this node's turn to make the connection."""
+    """The link to one peer. `dials` is true if this node is the side that normally connects."""
 
     peer: str
     dials: bool
     addresses: tuple[Address, ...] = ()
-    """Where it is said to be, tried in turn; none for a learner, which is not dialled."""
+    """Addresses to try in rotation. Empty for a learner, which is never dialled."""
     connection: Connection | None = None
-    """Established, or being dialled."""
+    """The connection, whether established or still connecting."""
     epoch: int | None = None
-    """The number that the Raft node knows the established connection by; None once the loss has been announced."""
+    """The Raft node's number for the established connection, or None once its loss has been reported."""
     resolving: bool = False
     attempts: int = 0
-    """Dials since the last connection that lasted."""
+    """Dial attempts since the last stable connection."""
     dial_at_s: float = 0.0
     failure: str = ""
-    """Why the last dial failed: the same reason is not logged twice in a row."""
+    """The reason for the last failure, kept to avoid logging it twice in a row."""
 
     @property
     def live(self) -> Connection | None:
@@ -42,11 +42,11 @@ class Link:
 
     @property
     def address(self) -> Address:
-        """Of this attempt."""
+        """The address for the current attempt."""
         return self.addresses[self.attempts % len(self.addresses)]
 
     def dial_after(self, earliest_s: float) -> None:
-        self.dial_at_s = earliest_s if self.dials else earliest_s + DEFERENCE_S
+        self.dial_at_s = earliest_s if self.dials else earliest_s + PASSIVE_DIAL_DELAY_S
 
     def may_dial(self, now_s: float) -> bool:
         return bool(self.addresses) and self.connection is None and not self.resolving and now_s >= self.dial_at_s
@@ -57,8 +57,11 @@ class Link:
         self.failure = ""
 
     def failed(self, reason: str, now_s: float, jitter: float, *, lasted_s: float = 0.0) -> None:
-        """Try again later: twice as late each time, with jitter (0 to 1) so that two nodes do not keep step. That a
-        peer proved itself is no reason to dial faster, if it misbehaved right after (`lasted_s`)."""
+        """Schedule the next dial with exponential backoff and `jitter` (0 to 1).
+
+        The backoff resets only after a connection that lasted (`lasted_s`), because a peer may authenticate and then
+        misbehave immediately.
+        """
         if lasted_s > BACKOFF_MAX_S:
             self.attempts = 0
         self.connection = None
@@ -68,9 +71,9 @@ class Link:
         self.dial_after(now_s + backoff_s * (0.5 + jitter / 2))
 
     def next_turn_s(self, timeout_s: float) -> float:
-        """When this link needs attention though nothing comes in."""
+        """Return the time of the next dial, keepalive or timeout."""
         connection = self.connection
         if connection is None:
             return self.dial_at_s if self.addresses and not self.resolving else float("inf")
-        dies_at_s = connection.dies_at_s(timeout_s)
-        return min(dies_at_s, connection.sent_s + PING_PERIOD_S) if connection.session else dies_at_s
+        deadline_s = connection.deadline_s(timeout_s)
+        return min(deadline_s, connection.sent_s + PING_PERIOD_S) if connection.session else deadline_s

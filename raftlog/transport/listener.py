@@ -1,4 +1,4 @@
-"""The port on which the peers are accepted."""
+"""The listening socket for peer connections."""
 
 from __future__ import annotations
 
@@ -7,38 +7,36 @@ import socket
 from collections.abc import Callable
 
 from raftlog.base.addresses import Address, numeric_target, prepare, stream_socket
-from raftlog.transport.log_throttle import RefusalLog
+from raftlog.transport.log_throttle import ThrottledLog
 
 LISTEN_BACKLOG = 64
 ACCEPT_PAUSE_S = 0.5
-"""After accept failed (as a rule: no file descriptors left), so that the loop does not spin."""
+"""Pause after accept() fails, usually from running out of file descriptors, so that the loop does not spin."""
 
 
 class Listener:
-    """Hands each accepted socket, and the host that it comes from, to `accepted`.
-
-    Raises OSError if the address is taken."""
+    """A listener that passes each socket and its remote host to `accepted`. Raises OSError if it cannot bind."""
 
     def __init__(
         self,
         listen: Address,
         selector: selectors.BaseSelector,
         clock: Callable[[], float],
-        refusals: RefusalLog,
+        warnings: ThrottledLog,
         accepted: Callable[[socket.socket, str], None],
     ) -> None:
         self._selector = selector
         self._clock = clock
-        self._refusals = refusals
+        self._warnings = warnings
         self._accepted = accepted
         self._resume_s: float | None = None
-        """When to accept again; None while accepting."""
+        """The time to resume accepting, or None if not paused."""
         self._sock = _bound(listen)
         self._watch()
 
     @property
     def port(self) -> int:
-        """The port that is listened on (the one asked for, unless that was 0)."""
+        """The bound port, which the system chooses if port 0 was requested."""
         port: int = self._sock.getsockname()[1]
         return port
 
@@ -70,7 +68,7 @@ class Listener:
         self._accepted(sock, remote[0])
 
     def _pause(self, error: OSError) -> None:
-        self._refusals.warning(f"cannot accept connections: {error.strerror}; again in {ACCEPT_PAUSE_S:g} s")
+        self._warnings.warning(f"cannot accept connections: {error.strerror}; retrying in {ACCEPT_PAUSE_S:g} s")
         self._selector.unregister(self._sock)
         self._resume_s = self._clock() + ACCEPT_PAUSE_S
 

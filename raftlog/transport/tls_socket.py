@@ -1,4 +1,4 @@
-"""A framed socket with TLS beneath its frames; one without TLS has nothing of this in its way."""
+"""A framed socket over TLS. It is a subclass so that unencrypted sockets have no TLS overhead."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ import ssl
 from collections.abc import Callable
 
 from raftlog.transport.framed_socket import FramedSocket, FrameOwner
-from raftlog.transport.tls import TlsLayer, why
+from raftlog.transport.tls import TlsLayer, describe_tls_error
 
-SEALED_BYTES_MAX = 256 * 1024
-"""Beyond it no more is sealed before the socket has taken it, so that what waits is counted once."""
+CIPHERTEXT_BYTES_MAX = 256 * 1024
+"""Maximum bytes encrypted ahead of the socket. The rest stays queued, where it counts toward the buffer limit."""
 
 
 class TlsFramedSocket(FramedSocket):
@@ -28,7 +28,7 @@ class TlsFramedSocket(FramedSocket):
         on_connected: Callable[[], None] | None = None,
     ) -> None:
         self._layer = layer
-        self._sealed = memoryview(b"")
+        self._ciphertext = memoryview(b"")
         super().__init__(
             sock,
             selector,
@@ -39,61 +39,61 @@ class TlsFramedSocket(FramedSocket):
         )
 
     def flush(self) -> None:
-        """Write what the socket takes now; the rest follows when it is writable, or when hands are shaken."""
+        """Write as much as the socket accepts now. The rest follows when it is writable and the handshake is done."""
         if self.is_closed:
             return
         try:
             if not self._layer.is_up:
-                self._layer.shake_hands()
-            while self._send_sealed() and self._layer.is_up and self._outgoing:
-                self._seal()
+                self._layer.do_handshake()
+            while self._send_ciphertext() and self._layer.is_up and self._outgoing:
+                self._encrypt_queued()
         except (BlockingIOError, InterruptedError):
             pass
         except ssl.SSLError as error:
-            self._refuse(error)
+            self._reject(error)
             return
         except OSError as error:
             self.close(f"cannot send: {error.strerror}")
             return
-        self._watch(selectors.EVENT_READ | (selectors.EVENT_WRITE if self._sealed else 0))
+        self._watch(selectors.EVENT_READ | (selectors.EVENT_WRITE if self._ciphertext else 0))
 
-    def _seal(self) -> None:
-        sealed_bytes = 0
-        while self._outgoing and sealed_bytes < SEALED_BYTES_MAX:
-            piece = memoryview(self._outgoing[0])[:SEALED_BYTES_MAX]
-            self._layer.say(piece)
+    def _encrypt_queued(self) -> None:
+        encrypted_bytes = 0
+        while self._outgoing and encrypted_bytes < CIPHERTEXT_BYTES_MAX:
+            piece = memoryview(self._outgoing[0])[:CIPHERTEXT_BYTES_MAX]
+            self._layer.encrypt(piece)
             self._sent(len(piece))
-            sealed_bytes += len(piece)
+            encrypted_bytes += len(piece)
 
-    def _send_sealed(self) -> bool:
-        """All of it; raises BlockingIOError if the socket takes no more."""
-        while self._sealed or self._take_sealed():
-            self._sealed = self._sealed[self._sock.send(self._sealed) :]
+    def _send_ciphertext(self) -> bool:
+        """Send all pending ciphertext. Raises BlockingIOError if the socket is full."""
+        while self._ciphertext or self._take_ciphertext():
+            self._ciphertext = self._ciphertext[self._sock.send(self._ciphertext) :]
         return True
 
-    def _take_sealed(self) -> bool:
-        self._sealed = memoryview(self._layer.sealed())
-        return bool(self._sealed)
+    def _take_ciphertext(self) -> bool:
+        self._ciphertext = memoryview(self._layer.take_ciphertext())
+        return bool(self._ciphertext)
 
     def _received(self, data: bytes) -> None:
-        """What the socket gave is still sealed."""
+        """Decrypt received data and parse its frames."""
         self._layer.feed(data)
-        self.flush()  # shakes hands as far as they go, and answers
+        self.flush()  # advances the handshake and sends its response
         if self.is_closed or not self._layer.is_up:
             return
         try:
-            for said in self._layer.said():
-                if not said:
-                    self.close("closed by the other side")
+            for plaintext in self._layer.decrypt():
+                if not plaintext:
+                    self.close("closed by the peer")
                     return
-                super()._received(said)
+                super()._received(plaintext)
                 if self.is_closed:
                     return
         except ssl.SSLError as error:
-            self._refuse(error)
+            self._reject(error)
 
-    def _refuse(self, error: ssl.SSLError) -> None:
-        """The peer is told why, if its socket takes it now."""
+    def _reject(self, error: ssl.SSLError) -> None:
+        """Try to send the TLS alert to the peer, then close."""
         with contextlib.suppress(OSError):
-            self._send_sealed()
-        self.close(why(error), refused=True)
+            self._send_ciphertext()
+        self.close(describe_tls_error(error), rejected=True)

@@ -1,5 +1,4 @@
-"""Makes this directory's own modules (raftlog_bench, raftlog_simulator, …) importable by its tests, and its
-fixtures."""
+"""Shared fixtures for the raftlog tests."""
 
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, nullcontext
@@ -13,19 +12,20 @@ from tests.support.raftlog.bench import Bench
 
 
 class Guard:
-    """A directed test runs twice: with the guard it is about, and with that guard removed, when it must fail."""
+    """A switch that runs a test twice: normally, and with a safety guard removed, when the scenario must fail."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *, removed: bool) -> None:
         self._monkeypatch = monkeypatch
         self.removed = removed
 
     def remove(self, owner: Any, name: str, replacement: Any) -> None:
-        """In the second run, put `replacement` in the guard's place."""
+        """Replace a guard in the second run. It must exist in both runs, so that a rename cannot go unnoticed."""
+        assert hasattr(owner, name), f"{owner!r} has no guard named {name!r}"
         if self.removed:
-            self._monkeypatch.setattr(owner, name, replacement, raising=False)
+            self._monkeypatch.setattr(owner, name, replacement)
 
     def verdict(self) -> AbstractContextManager[Any]:
-        """Around the scenario: without the guard it must break an assertion, the scenario's own or the log's."""
+        """Return a context for the scenario that expects a failed assertion or invariant if the guard is removed."""
         return pytest.raises((AssertionError, LogFatalError)) if self.removed else nullcontext()
 
 

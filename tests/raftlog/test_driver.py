@@ -1,4 +1,4 @@
-"""The order of a tick, its wake-ups, and what an error in it does."""
+"""The driver's order of operations, sleep times and error handling."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ TWO = Outgoing("n3", {"type": "barrier", "id": 2})
 
 
 class Selector(selectors.DefaultSelector):
-    """Notes how long it was to wait, and does not."""
+    """A selector that records its timeouts instead of waiting."""
 
     waits: list[float | None]
 
@@ -28,7 +28,7 @@ class Selector(selectors.DefaultSelector):
 
 
 class Script:
-    """Node, peers and server at once: everything that the driver calls is written down in one list."""
+    """A fake node and peers that record every call from the driver in one list."""
 
     def __init__(self) -> None:
         self.calls: list[Any] = []
@@ -43,7 +43,7 @@ class Script:
             node=self,
             peers=self,
             server=Server(self),
-            space=Space(self),
+            disk_monitor=Monitor(self),
             selector=self.selector,
             clock=lambda: self.now_s,  # type: ignore[arg-type]
         )
@@ -55,7 +55,7 @@ class Script:
 
     def step(self) -> Ready:
         self.call("step")
-        return Ready(**self.out, results=[], barriers=[], events=[], status=STATUS, status_changed=False)
+        return Ready(**self.out, results=[], read_states=[], events=[], status=STATUS, status_changed=False)
 
     def commit(self) -> None:
         self.call("commit")
@@ -75,14 +75,14 @@ class Script:
     def flush(self) -> None:
         self.call("flush")
 
-    def to_reach(self) -> dict[str, str]:
+    def peers_to_connect(self) -> dict[str, str]:
         return {"n2": ""}
 
     def reach(self, members: dict[str, str]) -> None:
         self.call(f"reach {', '.join(members)}")
 
-    def stand_aside(self, aside: bool) -> None:
-        self.call(f"stand aside: {aside}")
+    def set_isolated(self, isolated: bool) -> None:
+        self.call(f"isolated: {isolated}")
 
 
 class Server:
@@ -104,8 +104,8 @@ class Server:
         self.script.finished = "done"
 
 
-class Space:
-    """It looks at the disk between two transactions: after the commit, before anything else comes in."""
+class Monitor:
+    """A fake DiskMonitor. The real one must run between transactions, right after the commit."""
 
     def __init__(self, script: Script) -> None:
         self.script = script
@@ -114,10 +114,10 @@ class Space:
         return ready
 
     def turn(self) -> list[Outgoing]:
-        self.script.call("space turn")
+        self.script.call("monitor turn")
         return []
 
-    def stands_aside(self) -> bool:
+    def should_isolate(self) -> bool:
         return False
 
 
@@ -128,21 +128,21 @@ def script() -> Iterator[Script]:
     script.selector.close()
 
 
-def test_what_is_held_leaves_after_the_commit_and_results_last(script: Script) -> None:
+def test_held_messages_follow_the_commit_and_results_come_last(script: Script) -> None:
     assert script.driver.run() == "done"
     assert script.calls == [
         "peers turn", "server turn", "step", "send 1", "flush", "commit", "send 2", "flush", "deliver",
-        "space turn", "reach n2", "stand aside: False",
+        "monitor turn", "reach n2", "isolated: False",
     ]  # fmt: skip
 
 
-def test_nothing_to_send_costs_no_flush(script: Script) -> None:
+def test_no_flush_without_messages(script: Script) -> None:
     script.out = {"immediate": [], "held": []}
     script.driver.turn()
     assert "flush" not in script.calls
 
 
-def test_input_is_taken_before_the_step(script: Script) -> None:
+def test_input_is_read_before_the_step(script: Script) -> None:
     one, other = socket.socketpair()
     with one, other:
         other.send(b"x")
@@ -152,20 +152,20 @@ def test_input_is_taken_before_the_step(script: Script) -> None:
 
 
 @pytest.mark.parametrize("first", ["node", "peers", "server"])
-def test_it_sleeps_exactly_until_the_first_deadline(script: Script, first: str) -> None:
+def test_driver_sleeps_until_the_earliest_deadline(script: Script, first: str) -> None:
     script.deadlines[first] = 100.25
     script.driver.turn()
     assert script.selector.waits == [0.25]
 
 
-def test_it_does_not_sleep_when_work_is_left_over(script: Script) -> None:
+def test_driver_does_not_sleep_while_work_remains(script: Script) -> None:
     script.deadlines["node"] = 99.0
     script.driver.turn()
     assert script.selector.waits == [0.0]
 
 
 @pytest.mark.parametrize("failing", ["peers turn", "server turn", "step", "send 1", "flush"])
-def test_an_error_before_the_commit_leaves_no_commit_behind(script: Script, failing: str) -> None:
+def test_error_before_the_commit_prevents_the_commit(script: Script, failing: str) -> None:
     script.failing = failing
     with pytest.raises(RuntimeError):
         script.driver.run()
@@ -174,7 +174,7 @@ def test_an_error_before_the_commit_leaves_no_commit_behind(script: Script, fail
     assert "send 2" not in script.calls
 
 
-def test_an_error_in_the_commit_acknowledges_nothing(script: Script) -> None:
+def test_failed_commit_acknowledges_nothing(script: Script) -> None:
     script.failing = "commit"
     with pytest.raises(RuntimeError):
         script.driver.run()

@@ -1,4 +1,4 @@
-"""A real log process: its start, its refusals, and the ways it ends."""
+"""Startup, startup failures and shutdown of a real Raft process."""
 
 from __future__ import annotations
 
@@ -21,7 +21,14 @@ from raftlog.base.errors import LogClosed, LogStartError, OutcomeUnknown
 from raftlog.child import start_raft_process
 from raftlog.ipc import protocol as local
 from raftlog.ipc.client import LogClient
-from raftlog.process import EXIT_BROKEN, EXIT_DONE, EXIT_REFUSED, RaftProcessSettings, data_dir_locked, database_path
+from raftlog.process import (
+    EXIT_DONE,
+    EXIT_FATAL,
+    EXIT_START_FAILED,
+    RaftProcessSettings,
+    data_dir_locked,
+    database_path,
+)
 from tests.support.raftlog import ledger
 from tests.support.raftlog.log_cluster import LogCluster, free_port
 
@@ -30,7 +37,7 @@ pytestmark = pytest.mark.cluster
 
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[LogCluster]:
-    """One node, running."""
+    """A running single-node cluster."""
     cluster = LogCluster(tmp_path, 1)
     await cluster.start()
     yield cluster
@@ -43,7 +50,7 @@ async def start(data_dir: Path, port: int | None = None, *, secret: bytes = ledg
 
 
 async def exit_code(argv: list[str]) -> tuple[int, str, str]:
-    """Run a log process by itself; nobody connects."""
+    """Run a Raft process without a client. Return its exit code, standard output and standard error."""
     process = await asyncio.create_subprocess_exec(
         *argv, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE
     )
@@ -57,7 +64,7 @@ def argv(data_dir: Path, port: int | None = None) -> list[str]:
 
 
 async def gone(process_id: int) -> None:
-    """Wait for the end of a process that is not our child."""
+    """Wait for a process that is not our child to exit."""
     try:
         descriptor = pidfd_open(process_id)
     except ProcessLookupError:
@@ -74,77 +81,77 @@ async def gone(process_id: int) -> None:
 
 
 class TestStart:
-    async def test_every_start_is_a_new_incarnation_of_the_same_state(self, tmp_path: Path) -> None:
+    async def test_each_start_keeps_the_state_and_increments_the_incarnation(self, tmp_path: Path) -> None:
         for life in (1, 2, 3):
             client = await start(tmp_path)
             assert client.incarnation == life
             assert await client.propose(b"command %d" % life) == b"%d" % life
             await client.close()
 
-    async def test_the_files_are_their_owners_only(self, cluster: LogCluster) -> None:
+    async def test_files_are_accessible_only_to_their_owner(self, cluster: LogCluster) -> None:
         data_dir = cluster.data_dir("n1")
         assert stat.S_IMODE(data_dir.stat().st_mode) == 0o700
         assert stat.S_IMODE(local.socket_path(data_dir).stat().st_mode) == 0o600
         assert stat.S_IMODE((data_dir / "lock").stat().st_mode) == 0o600
 
-    async def test_a_data_directory_in_use_is_refused_and_its_holder_named(self, cluster: LogCluster) -> None:
+    async def test_locked_data_directory_reports_its_holder(self, cluster: LogCluster) -> None:
         holder = cluster.clients["n1"].process_id
         with pytest.raises(LogStartError, match=f"in use by process {holder}"):
             await start(cluster.data_dir("n1"))
         assert await cluster.clients["n1"].propose(b"still there") == b"1"
 
-    async def test_a_raft_address_in_use_is_refused(self, tmp_path: Path) -> None:
+    async def test_start_fails_if_the_address_is_in_use(self, tmp_path: Path) -> None:
         with socket.create_server(("127.0.0.1", 0)) as taken:
             port = taken.getsockname()[1]
             with pytest.raises(LogStartError, match=rf"listen .* 127\.0\.0\.1:{port}: Address already in use"):
                 await start(tmp_path, port)
 
-    async def test_the_data_of_another_cluster_is_refused(self, tmp_path: Path) -> None:
+    async def test_start_fails_on_another_clusters_data(self, tmp_path: Path) -> None:
         await (await start(tmp_path)).close()
         with pytest.raises(LogStartError, match="cluster"):
             await start(tmp_path, secret=b"the secret of another cluster")
 
-    async def test_an_address_that_is_none_is_refused(self, tmp_path: Path) -> None:
+    async def test_start_fails_on_an_invalid_address(self, tmp_path: Path) -> None:
         with pytest.raises(LogStartError, match="host:port"):
             await start_raft_process(ledger.argv(tmp_path, "n1", {"n1": "nowhere"}), tmp_path, RaftConfig())
 
-    async def test_a_directory_that_cannot_be_made_is_refused(self, tmp_path: Path) -> None:
+    async def test_start_fails_if_the_directory_cannot_be_created(self, tmp_path: Path) -> None:
         (tmp_path / "file").write_text("")
         with pytest.raises(LogStartError, match="file"):
             await start(tmp_path / "file" / "below")
 
-    async def test_a_damaged_store_is_refused(self, tmp_path: Path) -> None:
+    async def test_start_fails_on_a_corrupt_store(self, tmp_path: Path) -> None:
         database = database_path(tmp_path)
         database.mkdir(parents=True)
         (database / "data.mdb").write_bytes(b"not a database" * 1000)
         with pytest.raises(LogStartError, match="LMDB"):
             await start(tmp_path)
 
-    async def test_a_program_that_is_no_log_process(self, tmp_path: Path) -> None:
+    async def test_early_exit_reports_the_exit_code(self, tmp_path: Path) -> None:
         with pytest.raises(LogStartError, match="code 7"):
             await start_raft_process([sys.executable, "-c", "raise SystemExit(7)"], tmp_path, RaftConfig())
 
-    async def test_a_refusal_is_said_in_the_log_and_by_the_exit_code_without_a_traceback(self, tmp_path: Path) -> None:
+    async def test_start_failure_is_logged_without_a_traceback(self, tmp_path: Path) -> None:
         with data_dir_locked(tmp_path):
             code, out, err = await exit_code(argv(tmp_path))
-        assert code == EXIT_REFUSED
+        assert code == EXIT_START_FAILED
         assert out == f"refused: the data directory {tmp_path} is in use by process {os.getpid()}\n"
-        assert "does not start" in err
+        assert "failed to start" in err
         assert "Traceback" not in err
 
-    async def test_a_long_path_is_no_obstacle(self, tmp_path: Path) -> None:
+    async def test_long_data_directory_path_is_supported(self, tmp_path: Path) -> None:
         client = await start(tmp_path / ("d" * 120))
         assert await client.propose(b"x") == b"1"
         await client.close()
 
-    def test_the_secret_does_not_show_in_the_settings(self) -> None:
+    def test_settings_repr_hides_the_secret(self) -> None:
         settings = RaftProcessSettings(
             data_dir=Path("d"), node="n1", listen="", peers={"n1": ""}, secret=b"do not tell it 12"
         )
         assert "do not tell" not in repr(settings)
 
 
-def test_a_client_on_uvloop(tmp_path: Path) -> None:
+def test_client_works_on_uvloop(tmp_path: Path) -> None:
     async def live() -> None:
         client = await start(tmp_path)
         assert await asyncio.gather(*(client.propose(b"%d" % number) for number in range(100)))
@@ -157,8 +164,8 @@ def test_a_client_on_uvloop(tmp_path: Path) -> None:
         runner.run(live())
 
 
-class TestTheEnd:
-    async def test_closing_the_client_ends_it_in_order(self, cluster: LogCluster) -> None:
+class TestShutdown:
+    async def test_closing_the_client_stops_the_process_cleanly(self, cluster: LogCluster) -> None:
         client = cluster.clients.pop("n1")
         await client.propose(b"x")
         assert client.process_id is not None
@@ -167,22 +174,22 @@ class TestTheEnd:
             os.kill(client.process_id, 0)
         assert not local.socket_path(cluster.data_dir("n1")).exists()
 
-    async def test_signals_that_mean_the_node_process_do_not_end_it(self, cluster: LogCluster) -> None:
+    async def test_termination_signals_are_ignored(self, cluster: LogCluster) -> None:
         client = cluster.clients["n1"]
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
             cluster.signal_to(client, number)
         assert await client.propose(b"x") == b"1"
         assert not client.closed.done()
 
-    async def test_its_death_is_told(self, cluster: LogCluster) -> None:
+    async def test_client_detects_process_death(self, cluster: LogCluster) -> None:
         client = cluster.clients["n1"]
         cluster.signal_to(client, signal.SIGKILL)
         async with asyncio.timeout(10):
-            assert "gone" in await client.closed
+            assert "lost the connection" in await client.closed
         with pytest.raises(LogClosed):
             await client.propose(b"x")
 
-    async def test_a_broken_invariant_ends_it_and_what_was_acknowledged_stays(
+    async def test_invariant_violation_exits_and_keeps_acknowledged_writes(
         self, capfd: pytest.CaptureFixture[str], tmp_path: Path
     ) -> None:
         client = await start(tmp_path)
@@ -192,14 +199,14 @@ class TestTheEnd:
         await client.closed
         await client.close()
         err = capfd.readouterr().err
-        assert "CRITICAL the log process of n1 is broken; its last tick is not committed" in err
+        assert "CRITICAL Raft process of n1 failed" in err
         assert "a broken invariant" in err
         kept = ledger.Ledger(tmp_path)
         assert kept.commands() == {b"before": 1}
         kept.close()
 
-    async def test_it_dies_with_its_parent(self, tmp_path: Path) -> None:
-        """Even when it is stopped and cannot see its socket close."""
+    async def test_process_dies_with_its_parent(self, tmp_path: Path) -> None:
+        """This holds even if it is stopped and cannot see its socket close."""
         program = f"""
 import asyncio, sys
 sys.path[:0] = {[str(Path(ledger.__file__).parent)]!r}
@@ -221,23 +228,23 @@ asyncio.run(main())
         await parent.wait()
         await gone(child)
 
-    async def test_without_a_client_it_ends_cleanly_by_itself(self, tmp_path: Path) -> None:
-        """The parent died between the start and the connection; here its patience is shortened."""
-        told = json.dumps({"data_dir": str(tmp_path), "node": "n1", "peers": {"n1": f"127.0.0.1:{free_port()}"}})
+    async def test_process_exits_cleanly_if_no_client_connects(self, tmp_path: Path) -> None:
+        """This simulates a parent that dies before connecting, with a shortened timeout."""
+        arguments = json.dumps({"data_dir": str(tmp_path), "node": "n1", "peers": {"n1": f"127.0.0.1:{free_port()}"}})
         program = f"""
 import sys
 sys.path[:0] = {[str(Path(ledger.__file__).parent)]!r}
 import ledger, json
 from raftlog.ipc import server
 server.CLIENT_WAIT_S = 0.05
-sys.argv = ["ledger", json.dumps(json.loads({told!r}) | {{"secret": ledger.SECRET.decode()}})]
+sys.argv = ["ledger", json.dumps(json.loads({arguments!r}) | {{"secret": ledger.SECRET.decode()}})]
 sys.exit(ledger.main())
 """
         code, out, err = await exit_code([sys.executable, "-c", program])
         assert (code, out) == (EXIT_DONE, "ready\n")
         assert "no node process connected" in err
 
-    async def test_an_error_of_the_state_machine_at_start_is_no_refusal(self, tmp_path: Path) -> None:
+    async def test_state_machine_bug_at_startup_exits_as_fatal(self, tmp_path: Path) -> None:
         program = f"""
 import sys
 sys.path[:0] = {[str(Path(ledger.__file__).parent)]!r}
@@ -249,11 +256,11 @@ sys.argv = {argv(tmp_path)[1:]!r}
 sys.exit(ledger.main())
 """
         code, out, err = await exit_code([sys.executable, "-c", program])
-        assert (code, out) == (EXIT_BROKEN, "")
+        assert (code, out) == (EXIT_FATAL, "")
         assert "a bug" in err
 
 
-def test_the_lock_is_free_again_after_its_holder(tmp_path: Path) -> None:
+def test_data_directory_lock_is_released(tmp_path: Path) -> None:
     with data_dir_locked(tmp_path), pytest.raises(LogStartError), data_dir_locked(tmp_path):
         pass
     with data_dir_locked(tmp_path):

@@ -8,9 +8,9 @@ from chaos.history.events import SessionOpened
 from chaos.truth.replica_log import Replica, SharedLog
 from chaos.truth.replica_replay import replay
 from raftlog.base.interface import Proposal
-from raftlog.consensus.pysyncobj_bindings import NO_OP, REGULAR
 from raftlog.process import database_path
 from raftlog.storage.disk import LmdbDisk
+from raftlog.storage.entry_codec import NO_OP, REGULAR
 from raftlog.storage.envelope import encode
 from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.log_reader import LoggedEntry

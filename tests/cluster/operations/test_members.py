@@ -42,7 +42,7 @@ async def test_a_leader_is_replaced_by_a_new_node_and_no_tick_is_lost(cluster: L
     await api.call("POST", "/v1/cluster:transfer", node="n4", json={"to": "n4"})
     await api.call("POST", "/v1/jobs", node="w1", json={"name": "by-the-worker", "idempotency_key": "k", **DAILY})
     assert former not in await roles(api)
-    with pytest.raises(Refused, match=f"no majority would be left without {members[0]}"):
+    with pytest.raises(Refused, match=f"no quorum without {members[0]}"):
         await api.call("DELETE", f"{PATH}?node={members[1]}")
 
     end_s = int(time.time())

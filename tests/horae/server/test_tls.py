@@ -126,7 +126,7 @@ def test_mismatched_key_is_logged_once(authority: Authority, caplog: pytest.LogC
     shutil.copy(authority.issue("n2")[1], key)
     assert [watched.reload() for _ in range(3)] == [False] * 3
     [record] = caplog.records
-    assert f"{certificate}, tls-key {key}: the key is not that of the certificate" in record.getMessage()
+    assert f"{certificate}, tls-key {key}: the key does not match the certificate" in record.getMessage()
 
 
 def test_file_changed_during_a_load_is_reloaded(tmp_path: Path) -> None:
@@ -150,7 +150,7 @@ def test_error_names_the_unusable_file(authority: Authority, tmp_path: Path) -> 
         ((nothing, key), rf"tls-cert {nothing}: No such file"),
         ((certificate, nothing), rf"tls-key {nothing}: No such file"),
         ((text, key), f"tls-cert {text}"),
-        ((certificate, authority.issue("n2")[1]), "tls-cert .*: the key is not that of the certificate"),
+        ((certificate, authority.issue("n2")[1]), "tls-cert .*: the key does not match the certificate"),
     ):
         with pytest.raises(TlsFilesError, match=expected):
             server_context(*wrong)
@@ -158,7 +158,7 @@ def test_error_names_the_unusable_file(authority: Authority, tmp_path: Path) -> 
             tls_of(tmp_path, tls_cert=wrong[0], tls_key=wrong[1])
         with pytest.raises(ConfigError, match=f"raft-{expected}"):
             tls_of(tmp_path, raft_tls_cert=wrong[0], raft_tls_key=wrong[1], raft_tls_ca=authority.file)
-    with pytest.raises(TlsFilesError, match=f"tls-ca {text}: holds no certificates in PEM"):
+    with pytest.raises(TlsFilesError, match=f"tls-ca {text}: contains no PEM certificates"):
         client_context(text)
 
 
@@ -169,5 +169,5 @@ def test_encrypted_key_is_rejected_without_a_prompt(authority: Authority, tmp_pa
     plain = serialization.load_pem_private_key(key.read_bytes(), None)
     locked = serialization.BestAvailableEncryption(b"secret")
     key.write_bytes(plain.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, locked))
-    with pytest.raises(TlsFilesError, match="asks for a password"):
+    with pytest.raises(TlsFilesError, match="password-protected"):
         server_context(certificate, key)

@@ -10,7 +10,7 @@ from raftlog.base.members import majority_of
 from raftlog.consensus.pysyncobj_bindings import library_settings
 
 
-def test_the_defaults_fit() -> None:
+def test_default_config_is_valid() -> None:
     RaftConfig().validate()
     library_settings(RaftConfig()).validate()
 
@@ -27,47 +27,47 @@ def test_the_defaults_fit() -> None:
         ({"retry_s": 0.1}, "retry_s > heartbeat_s"),
         ({"apply_slice_max_s": 0.1}, "apply_slice_max_s < heartbeat_s"),
         ({"apply_slice_s": 0.09}, "apply_slice_s <= apply_slice_max_s"),
-        ({"group_bytes_max": 512 * 1024}, "group_bytes_max <= envelope_bytes_max"),
+        ({"batch_bytes_max": 512 * 1024}, "batch_bytes_max <= envelope_bytes_max"),
         ({"lane_bytes_min": 1024 * 1024}, "lane_bytes_min <= lane_bytes_max"),
         ({"client_target_s": 1.0}, "client_target_s <= work_target_s"),
         ({"client_waiting_bytes_max": 1024}, "command_bytes_max < client_waiting_bytes_max"),
         ({"appended_bytes_max": 0}, "appended_bytes_max > 0"),
         ({"tick_wait_max_s": 1.0}, "tick_wait_max_s <= election_min_s"),
-        ({"command_bytes_max": 256 * 1024}, "a command and its header fit an envelope"),
+        ({"command_bytes_max": 256 * 1024}, "command_bytes_max .+ <= envelope_bytes_max"),
         ({"append_batch_bytes": 256 * 1024}, "envelope_bytes_max < append_batch_bytes"),
         ({"in_flight_bytes_max": 1024 * 1024}, "append_batch_bytes < in_flight_bytes_max"),
         ({"envelope_commands_max": 0}, "envelope_commands_max >= 1"),
-        ({"proposals_in_flight_max": 65}, "in flight <= pending"),
-        ({"log_keep_bytes": 0}, "log_keep_... > 0"),
-        ({"log_keep_entries": 0}, "log_keep_... > 0"),
-        ({"log_trim_entries_max": 0}, "log_keep_... > 0"),
-        ({"log_keep_follower_times": 0}, "1 <= log_keep_follower_times"),
-        ({"log_keep_snapshot_times": 1}, "log_keep_follower_times <= log_keep_snapshot_times"),
+        ({"proposals_in_flight_max": 65}, "proposals_in_flight_max <= proposals_pending_max"),
+        ({"log_keep_bytes": 0}, "log_keep_bytes.* > 0"),
+        ({"log_keep_entries": 0}, "log_keep_entries.* > 0"),
+        ({"compaction_entries_max": 0}, "compaction_entries_max > 0"),
+        ({"log_keep_follower_factor": 0}, "1 <= log_keep_follower_factor"),
+        ({"log_keep_snapshot_factor": 1}, "log_keep_follower_factor <= log_keep_snapshot_factor"),
         ({"snapshot_chunk_bytes": 2 * 1024 * 1024}, "snapshot_chunk_bytes < snapshot_chunk_bytes_max"),
         ({"snapshot_chunks_in_flight_max": 0}, "snapshot_chunks_in_flight_max > 0"),
         ({"snapshot_slice_s": 0.1}, "snapshot_slice_s < heartbeat_s"),
         ({"snapshot_idle_s": 4.0}, "connection_timeout_s < snapshot_idle_s"),
-        ({"snapshot_life_s": 30.0}, "snapshot_idle_s < snapshot_life_s"),
+        ({"snapshot_lifetime_s": 30.0}, "snapshot_idle_s < snapshot_lifetime_s"),
     ],
 )
-def test_each_relation_is_checked(change: dict[str, Any], relation: str) -> None:
+def test_each_config_constraint_is_checked(change: dict[str, Any], relation: str) -> None:
     with pytest.raises(ValueError, match=relation.split(":")[0]):
         dataclasses.replace(RaftConfig(), **change).validate()
 
 
-def test_a_node_must_be_a_member() -> None:
+def test_voter_must_be_among_the_members() -> None:
     with pytest.raises(ValueError, match="not among the members"):
         Identity(node="n4", members=("n1", "n2"), cluster_id="c").validate()
 
 
-def test_ids_are_distinct_and_the_cluster_is_named() -> None:
-    with pytest.raises(ValueError, match="same id"):
+def test_duplicate_member_and_empty_cluster_id_are_rejected() -> None:
+    with pytest.raises(ValueError, match="duplicate"):
         Identity(node="n1", members=("n1", "n2", "n2"), cluster_id="c").validate()
     with pytest.raises(ValueError, match="cluster id"):
         Identity(node="n1", members=("n1",), cluster_id="").validate()
 
 
 @pytest.mark.parametrize(("size", "majority"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3)])
-def test_a_majority_is_more_than_half(size: int, majority: int) -> None:
+def test_majority_is_more_than_half(size: int, majority: int) -> None:
     members = tuple(f"n{number}" for number in range(size))
     assert majority_of(members) == majority

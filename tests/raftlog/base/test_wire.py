@@ -1,4 +1,4 @@
-"""Frames: cut right whatever the pieces, refused when too long, and only plain values come out."""
+"""Frame parsing, size limits and safe decoding."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def frames_of(parser: FrameParser) -> list[bytes]:
 
 
 @given(st.lists(st.binary(max_size=200)), st.data())
-def test_a_stream_cut_anywhere_gives_the_same_frames(contents: list[bytes], data: st.DataObject) -> None:
+def test_frames_do_not_depend_on_how_the_stream_is_split(contents: list[bytes], data: st.DataObject) -> None:
     stream = b"".join(frame(content, LIMIT_BYTES) for content in contents)
     parser = FrameParser(LIMIT_BYTES)
     seen: list[bytes] = []
@@ -48,7 +48,7 @@ def test_a_stream_cut_anywhere_gives_the_same_frames(contents: list[bytes], data
 
 
 @given(st.binary(min_size=1, max_size=300), st.integers(1, 20))
-def test_garbage_never_holds_more_than_one_frame_and_what_was_fed(garbage: bytes, piece: int) -> None:
+def test_parser_memory_is_bounded_for_garbage(garbage: bytes, piece: int) -> None:
     parser = FrameParser(64)
     try:
         for start in range(0, len(garbage), piece):
@@ -59,14 +59,14 @@ def test_garbage_never_holds_more_than_one_frame_and_what_was_fed(garbage: bytes
         pass
 
 
-def test_a_frame_over_the_limit_is_refused_at_its_length_already() -> None:
+def test_oversized_frame_is_rejected_at_its_length_prefix() -> None:
     parser = FrameParser(HANDSHAKE_FRAME_BYTES_MAX)
     parser.feed((HANDSHAKE_FRAME_BYTES_MAX + 1).to_bytes(4, "big"))
     with pytest.raises(FrameTooLarge):
         parser.next_frame()
 
 
-def test_the_limit_may_be_raised_between_two_frames() -> None:
+def test_limit_can_be_raised_between_frames() -> None:
     parser = FrameParser(4)
     parser.feed(frame(b"1234", 4) + frame(b"12345", 5))
     assert parser.next_frame() == b"1234"
@@ -74,12 +74,12 @@ def test_the_limit_may_be_raised_between_two_frames() -> None:
     assert parser.next_frame() == b"12345"
 
 
-def test_a_frame_that_the_other_side_must_refuse_is_not_made() -> None:
+def test_oversized_frame_is_not_encoded() -> None:
     with pytest.raises(FrameTooLarge):
         frame(b"12345", 4)
 
 
-def test_consumed_bytes_are_given_back_while_a_frame_is_incomplete() -> None:
+def test_consumed_bytes_are_released_while_a_frame_is_incomplete() -> None:
     parser = FrameParser(COMPACT_BYTES_MIN * 2)
     parser.feed(frame(bytes(COMPACT_BYTES_MIN), COMPACT_BYTES_MIN) + b"\0")
     assert len(frames_of(parser)) == 1
@@ -87,12 +87,12 @@ def test_consumed_bytes_are_given_back_while_a_frame_is_incomplete() -> None:
 
 
 @given(plain_values)
-def test_plain_values_survive(value: Any) -> None:
+def test_plain_values_round_trip(value: Any) -> None:
     assert unpack(pack(value)) == value
 
 
 @given(st.binary(max_size=400))
-def test_any_bytes_are_a_plain_value_or_refused(content: bytes) -> None:
+def test_arbitrary_bytes_decode_to_a_plain_value_or_are_rejected(content: bytes) -> None:
     try:
         value = unpack(content)
     except WireError:
@@ -131,10 +131,10 @@ def assert_plain(value: Any) -> None:
         "huge array", "bad text", "pickle",
     ],
 )  # fmt: skip
-def test_what_is_not_a_message_is_refused(content: bytes) -> None:
+def test_malformed_message_is_rejected(content: bytes) -> None:
     with pytest.raises(WireError):
         unpack(content)
 
 
-def test_a_timestamp_is_no_more_than_a_number() -> None:
+def test_timestamp_decodes_as_a_number() -> None:
     assert unpack(msgpack.packb(msgpack.Timestamp(1))) == 1.0

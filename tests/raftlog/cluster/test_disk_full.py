@@ -1,5 +1,7 @@
-"""Trap 11 with real log processes on real small file systems: a full disk costs its own node, for as long as it is
-full, and nothing that was acknowledged. (Without the watermark: the last class, and test_space.py's trap 11.)"""
+"""Disk pressure with real Raft processes on small file systems.
+
+A full disk affects only its own node, only while it is full, and loses no acknowledged data.
+"""
 
 from __future__ import annotations
 
@@ -15,6 +17,7 @@ from raftlog.base.errors import DiskFull, LogError, LogStartError, OutcomeUnknow
 from raftlog.base.interface import Lane
 from raftlog.child import start_raft_process
 from raftlog.ipc.client import LogClient
+from raftlog.storage.corruption import FREE_SPACE
 from tests.support.raftlog import ledger
 from tests.support.raftlog.log_cluster import LogCluster, free_port
 from tests.support.raftlog.small_disk import SmallDisk
@@ -22,11 +25,10 @@ from tests.support.raftlog.small_disk import SmallDisk
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 DISK_BYTES = 64 * MIB
-"""The reserve is a tenth of it, the node stands aside below 1.6 MiB."""
+"""The LOW threshold is a tenth of this, and the FULL threshold is 1.6 MiB."""
 LOW_BYTES = 4 * MIB
-OUT_BYTES = MIB
-"""Below that level, and enough for the commits until the next look at the disk: what takes the last byte at once ends
-the process, see TestACommitThatFails."""
+FULL_BYTES = MIB
+"""Below the FULL threshold, but enough for the commits until the next disk check."""
 SMALL_BYTES = 40 * MIB
 AGAIN_AFTER_S = 0.02
 
@@ -52,12 +54,12 @@ async def cluster(tmp_path: Path, disks: dict[str, SmallDisk]) -> AsyncIterator[
 
 
 class Writers:
-    """Clients of every node, which write as fast as they are answered and remember what they were told."""
+    """Clients that write through every node as fast as possible and record the outcomes."""
 
     def __init__(self, cluster: LogCluster) -> None:
         self.acknowledged: list[bytes] = []
         self._answered = asyncio.Event()
-        self.refused: dict[str, list[LogError]] = {node: [] for node in cluster.clients}
+        self.rejected: dict[str, list[LogError]] = {node: [] for node in cluster.clients}
         self.tasks = [asyncio.create_task(self._write(node, client)) for node, client in cluster.clients.items()]
 
     async def _write(self, node: str, client: LogClient) -> None:
@@ -68,14 +70,14 @@ class Writers:
             try:
                 await client.propose(command, timeout_s=5)
             except LogError as error:
-                self.refused[node].append(error)
+                self.rejected[node].append(error)
                 await asyncio.wait((client.closed,), timeout=AGAIN_AFTER_S)
             else:
                 self.acknowledged.append(command[: ledger.NAME_BYTES])
                 self._answered.set()
 
     async def more(self, count: int) -> None:
-        """Until so many more were acknowledged."""
+        """Wait until `count` more commands are acknowledged."""
         wanted = len(self.acknowledged) + count
         async with asyncio.timeout(30):
             while len(self.acknowledged) < wanted:
@@ -88,11 +90,11 @@ class Writers:
         await asyncio.gather(*self.tasks, return_exceptions=True)
 
 
-def refuses(client: LogClient) -> bool:
+def rejects_clients(client: LogClient) -> bool:
     return client.status.rejects_clients
 
 
-async def test_a_leader_with_little_room_hands_over_and_refuses_its_own_clients_only(
+async def test_leader_with_low_disk_transfers_leadership_and_rejects_only_its_own_clients(
     cluster: LogCluster, disks: dict[str, SmallDisk]
 ) -> None:
     low = await cluster.leader()
@@ -102,26 +104,26 @@ async def test_a_leader_with_little_room_hands_over_and_refuses_its_own_clients_
     disks[low].fill(leave_bytes=LOW_BYTES)
     others = [node for node in cluster.clients if node != low]
     new = await cluster.leader(among=others)
-    await cluster.until(lambda: refuses(cluster.clients[low]))
-    assert cluster.clients[new].status.term == term + 1, "one handover, not election after election"
+    await cluster.until(lambda: rejects_clients(cluster.clients[low]))
+    assert cluster.clients[new].status.term == term + 1, "exactly one leadership transfer"
     await writers.more(100)
-    assert not any(refuses(cluster.clients[node]) for node in others)
-    with pytest.raises(DiskFull, match=rf"{low} .*nearly full") as refusal:
+    assert not any(rejects_clients(cluster.clients[node]) for node in others)
+    with pytest.raises(DiskFull, match=low) as rejection:
         await cluster.clients[low].propose(b"a client's")
-    assert refusal.value.definite
+    assert rejection.value.definite
     await cluster.clients[low].propose(b"a result", lane=Lane.WORK)
     await cluster.clients[low].propose(b"a lease", lane=Lane.URGENT)
     disks[low].free()
-    await cluster.until(lambda: not refuses(cluster.clients[low]))
+    await cluster.until(lambda: not rejects_clients(cluster.clients[low]))
     await cluster.clients[low].propose(b"a client's, again")
     await writers.end()
-    assert all(type(error) is DiskFull for error in writers.refused[low])
-    await cluster.equal_standing()
+    assert all(type(error) is DiskFull for error in writers.rejected[low])
+    await cluster.wait_converged()
     assert cluster.ledger_of(low).keys() >= {*writers.acknowledged, b"a result", b"a client's, again"}
 
 
 @pytest.mark.parametrize("whose", ["a follower's", "the leader's"])
-async def test_a_node_whose_disk_is_full_stands_aside_and_comes_back(
+async def test_node_with_full_disk_isolates_itself_and_recovers(
     cluster: LogCluster, disks: dict[str, SmallDisk], whose: str
 ) -> None:
     leader = await cluster.leader()
@@ -129,7 +131,7 @@ async def test_a_node_whose_disk_is_full_stands_aside_and_comes_back(
     others = [node for node in cluster.clients if node != full]
     before = [f"before {number}".encode() for number in range(20)]
     await asyncio.gather(*(cluster.clients[full].propose(command) for command in before))
-    disks[full].fill(leave_bytes=OUT_BYTES)
+    disks[full].fill(leave_bytes=FULL_BYTES)
     await cluster.until(lambda: not cluster.clients[full].status.quorum)
     await cluster.leader(among=others)
     for number in range(50):
@@ -137,35 +139,35 @@ async def test_a_node_whose_disk_is_full_stands_aside_and_comes_back(
     for lane in Lane:
         with pytest.raises(DiskFull):
             await cluster.clients[full].propose(b"anything", lane=lane)
-    assert not cluster.clients[full].closed.done(), "it does not die of it"
+    assert not cluster.clients[full].closed.done(), "the process must survive"
     disks[full].free()
-    await cluster.until(lambda: cluster.clients[full].status.quorum and not refuses(cluster.clients[full]))
+    await cluster.until(lambda: cluster.clients[full].status.quorum and not rejects_clients(cluster.clients[full]))
     await cluster.clients[full].propose(b"after")
-    await cluster.equal_standing()
+    await cluster.wait_converged()
     assert cluster.ledger_of(full).keys() >= {*before, b"after"}
 
 
-async def test_when_two_of_three_are_short_of_room_no_node_takes_clients(
+async def test_all_nodes_reject_clients_when_a_quorum_is_low_on_disk(
     cluster: LogCluster, disks: dict[str, SmallDisk]
 ) -> None:
     await cluster.leader()
     for node in ("n1", "n2"):
         disks[node].fill(leave_bytes=LOW_BYTES)
-    await cluster.until(lambda: all(map(refuses, cluster.clients.values())))
+    await cluster.until(lambda: all(map(rejects_clients, cluster.clients.values())))
     await cluster.until(lambda: all(one.status.low_disks == ("n1", "n2") for one in cluster.clients.values()))
     with pytest.raises(DiskFull, match="n1, n2"):
         await cluster.clients["n3"].propose(b"a client's")
     for node, client in cluster.clients.items():
         await client.propose(f"{node}'s own".encode(), lane=Lane.WORK)
-    assert await cluster.leader() == "n3", "who has room leads"
+    assert await cluster.leader() == "n3", "the node with space must lead"
     disks["n2"].free()
-    await cluster.until(lambda: not refuses(cluster.clients["n3"]))
+    await cluster.until(lambda: not rejects_clients(cluster.clients["n3"]))
     await cluster.clients["n3"].propose(b"a client's")
-    await cluster.equal_standing()
+    await cluster.wait_converged()
 
 
-class TestACommitThatFails:
-    """What the watermark is there to prevent: here it is switched off, and the same load ends the process."""
+class TestFailedCommit:
+    """A disk that fills completely, with and without disk monitoring."""
 
     @pytest.fixture
     def disk(self, tmp_path: Path) -> Iterator[SmallDisk]:
@@ -179,7 +181,7 @@ class TestACommitThatFails:
         return await start_raft_process(argv, disk.place, RaftConfig())
 
     async def load(self, client: LogClient, size: int = 30_000) -> tuple[list[bytes], LogError]:
-        """Write until it is refused, or the end."""
+        """Write until an error occurs. Return the acknowledged commands and the error."""
         acknowledged: list[bytes] = []
         while True:
             command = (b"%d" % len(acknowledged)).ljust(ledger.NAME_BYTES)
@@ -189,8 +191,8 @@ class TestACommitThatFails:
                 return acknowledged, error
             acknowledged.append(command)
 
-    async def test_watched_it_does_not_come_to_that(self, disk: SmallDisk) -> None:
-        """The disk fills slowly enough for a look ten times a second: what fills it at once ends the process, too."""
+    async def test_monitoring_rejects_writes_before_a_commit_fails(self, disk: SmallDisk) -> None:
+        """The disk fills slowly enough for checks at 10 Hz. A disk that fills at once still stops the process."""
         client = await self.start(disk, watches_disk=True)
         disk.fill(leave_bytes=SMALL_BYTES // 4)
         acknowledged, error = await self.load(client, 3_000)
@@ -199,7 +201,7 @@ class TestACommitThatFails:
         await client.propose(b"a lease", lane=Lane.URGENT)
         await client.close()
 
-    async def test_it_ends_the_process_with_a_clear_line_and_loses_nothing(
+    async def test_failed_commit_exits_with_a_clear_message_and_loses_nothing(
         self, disk: SmallDisk, capfd: pytest.CaptureFixture[str]
     ) -> None:
         client = await self.start(disk, watches_disk=False)
@@ -209,9 +211,8 @@ class TestACommitThatFails:
         await client.close()
         assert client.end == "exit code 74"
         err = capfd.readouterr().err
-        assert "the log process of n1 ends: the disk under" in err
-        assert "is full" in err
-        assert "make room there and start this node again" in err
+        assert f"{disk.place}/db is full" in err
+        assert FREE_SPACE in err
         assert "Traceback" not in err
         disk.grow(DISK_BYTES)
         client = await self.start(disk, watches_disk=True)
@@ -221,11 +222,11 @@ class TestACommitThatFails:
         assert kept.commands().keys() >= {*acknowledged}
         kept.close()
 
-    async def test_a_start_without_any_room_is_refused_in_one_line(
+    async def test_start_on_a_full_disk_fails_without_a_traceback(
         self, disk: SmallDisk, capfd: pytest.CaptureFixture[str]
     ) -> None:
         disk.fill()
-        with pytest.raises(LogStartError, match=r"is full .*make room there"):
+        with pytest.raises(LogStartError, match=f"is full .*{FREE_SPACE}"):
             await self.start(disk, watches_disk=True)
         assert "Traceback" not in capfd.readouterr().err
         disk.free()

@@ -1,4 +1,4 @@
-"""Seeded runs of real nodes under faults; raftlog_simulator.py says what is judged."""
+"""Seeded simulations of real nodes under faults. See tests/support/raftlog/simulator.py for the checks."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from tests.support.raftlog.machine import Plan
 from tests.support.raftlog.simulator import Simulator
 
 EARLY_ACKNOWLEDGEMENT_SEEDS = (9, 14, 42, 138, 181, 184)
-EARLY_BARRIER_SEEDS = (1, 9, 14, 20, 25, 35)
+STALE_READ_SEEDS = (1, 9, 14, 20, 25, 35)
 DEPOSED_LEADER_SEEDS = (1, 22, 31, 34)
-"""Seeds that failed without the guard when they were picked; after a change of the simulator's draws, pick others (3 in
-100 fail without held-back acknowledgements, 11 without the wait for a leader's own entry, 12 without pre-votes and
-stickiness)."""
+"""Seeds that fail without the respective guard. Pick new ones if the simulator's random draws change. About 3%, 11% and
+12% of seeds fail, respectively.
+"""
 SEEDS = 60
 LONG_SEEDS = 3000
 SEEDS_A_TEST = 6
@@ -52,16 +52,16 @@ def run(seed: int, root: Path, plan: Plan | None = None) -> Simulator:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first_seed", range(0, SEEDS, SEEDS_A_TEST))
-def test_nothing_acknowledged_is_lost(tmp_path: Path, first_seed: int) -> None:
+def test_no_acknowledged_write_is_lost(tmp_path: Path, first_seed: int) -> None:
     acknowledged = 0
     for seed in range(first_seed, first_seed + SEEDS_A_TEST):
-        acknowledged += len(run(seed, tmp_path / str(seed)).judge.acknowledged)
+        acknowledged += len(run(seed, tmp_path / str(seed)).checker.acknowledged)
     assert acknowledged > 20 * SEEDS_A_TEST, "a run that commits nothing proves nothing"
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("first_seed", range(SEEDS, LONG_SEEDS, 20))
-def test_nothing_acknowledged_is_lost_in_many_more_runs(tmp_path: Path, first_seed: int) -> None:
+def test_no_acknowledged_write_is_lost_with_many_seeds(tmp_path: Path, first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 20):
         run(seed, tmp_path / str(seed))
 
@@ -75,18 +75,18 @@ def with_changing_members(seed: int, root: Path) -> Simulator:
 @pytest.mark.parametrize(
     "first_seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(12, 600, 12))]
 )
-def test_nothing_acknowledged_is_lost_while_members_change(tmp_path: Path, first_seed: int) -> None:
+def test_no_acknowledged_write_is_lost_during_membership_changes(tmp_path: Path, first_seed: int) -> None:
     runs = [with_changing_members(seed, tmp_path) for seed in range(first_seed, first_seed + 12)]
     assert sum(one.faults.member_changes for one in runs) > 2 * len(runs)
 
 
 @pytest.mark.slow
-def test_a_seed_tells_the_whole_story(tmp_path: Path) -> None:
-    """The same seed gives the same trace, here and in processes whose text hashes are salted otherwise."""
+def test_simulation_is_deterministic(tmp_path: Path) -> None:
+    """A seed produces the same trace in processes with different hash seeds."""
     here = [_trace(seed, tmp_path / f"here {seed}") for seed in (3, 5)]
     script = "import sys, tests.raftlog.cluster.test_simulation as t; t.print_traces(sys.argv[1], 3, 5)"
     for salt in ("1", "2"):
-        told = subprocess.run(
+        printed = subprocess.run(
             [sys.executable, "-c", script, str(tmp_path / salt)],
             cwd=ROOT,
             env=os.environ | {"PYTHONHASHSEED": salt},
@@ -94,7 +94,7 @@ def test_a_seed_tells_the_whole_story(tmp_path: Path) -> None:
             text=True,
             check=True,
         )
-        assert told.stdout.split() == here
+        assert printed.stdout.split() == here
     assert here[0] != here[1]
 
 
@@ -108,10 +108,8 @@ def print_traces(root: str, *seeds: int) -> None:
 
 
 @pytest.mark.slow
-def test_the_simulator_finds_acknowledgements_that_leave_too_early(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A run that must fail: it proves that the judge can. Nothing is held back until the commit here."""
+def test_simulator_detects_early_acknowledgements(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Send all messages before the commit, to show that the checker can fail."""
     monkeypatch.setattr(outbox, "IMMEDIATE", outbox.IMMEDIATE | outbox.HELD)
     monkeypatch.setattr(outbox, "HELD", frozenset())
     with pytest.raises((AssertionError, LogFatalError, MessageRejected)):
@@ -120,25 +118,24 @@ def test_the_simulator_finds_acknowledgements_that_leave_too_early(
 
 
 @pytest.mark.slow
-def test_the_simulator_finds_barriers_that_pass_too_early(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A run that must fail: a new leader answers before its own first entry is applied."""
+def test_simulator_detects_stale_read_indexes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a new leader serve read index requests before it has applied its no-op."""
     monkeypatch.setattr(Core, "has_applied_own_term", lambda self: self.is_leader())
-    with pytest.raises(AssertionError, match="passed a barrier"):
-        for seed in EARLY_BARRIER_SEEDS:
+    with pytest.raises(AssertionError, match="stale read index"):
+        for seed in STALE_READ_SEEDS:
             run(seed, tmp_path / str(seed))
 
 
 @pytest.mark.slow
-def test_the_simulator_finds_leaders_deposed_without_a_reason(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A run that must fail: neither pre-votes nor stickiness, on a network whose round trip is longer than a
-    heartbeat."""
-    monkeypatch.setattr(Elections, "_SyncObj__connectedToAnyone", _stands_without_asking)
-    monkeypatch.setattr(Elections, "_serves_a_leader", lambda self: False)
+def test_simulator_detects_needless_leader_changes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Disable pre-vote and stickiness on a network whose round trip exceeds the heartbeat interval."""
+    monkeypatch.setattr(Elections, "_SyncObj__connectedToAnyone", _campaign_without_pre_vote)
+    monkeypatch.setattr(Elections, "_has_active_leader", lambda self: False)
     with pytest.raises(AssertionError, match="a leader was deposed"):
         for seed in DEPOSED_LEADER_SEEDS:
             run(seed, tmp_path / str(seed))
 
 
-def _stands_without_asking(core: Elections) -> bool:
-    core._outbox.by_transfer = core._told_to_stand
-    return core._may_stand()
+def _campaign_without_pre_vote(core: Elections) -> bool:
+    core._outbox.for_transfer = core._forced_campaign
+    return core._may_campaign()

@@ -1,7 +1,8 @@
-"""Who stands, who is voted for, and who is left in peace: pre-votes and stickiness, with each and without it."""
+"""Leader election: pre-vote, leader stickiness and one-way network failures."""
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterable
 from typing import Any
 
@@ -17,7 +18,7 @@ Link = tuple[str, str]
 
 
 def run_with_cuts(bench: Bench, cuts: Iterable[Link], seconds: float, *, pace: float = 0.05) -> set[tuple[str, int]]:
-    """The clock goes on while what is sent on the links `cuts` gets lost. Returns who led, and in which term."""
+    """Advance the clock while dropping messages on the links in `cuts`. Return every (leader, term) seen."""
     leaders: set[tuple[str, int]] = set()
     end = bench.now + seconds
     while bench.now < end:
@@ -44,8 +45,8 @@ def terms_of(bench: Bench) -> set[int]:
 
 
 def without_pre_votes(core: Elections) -> bool:
-    core._outbox.by_transfer = core._told_to_stand
-    return core._may_stand()
+    core._outbox.for_transfer = core._forced_campaign
+    return core._may_campaign()
 
 
 def remove_pre_votes(guard: Any) -> None:
@@ -53,16 +54,30 @@ def remove_pre_votes(guard: Any) -> None:
 
 
 def remove_stickiness(guard: Any) -> None:
-    guard.remove(Elections, "_serves_a_leader", lambda self: False)
+    guard.remove(Elections, "_has_active_leader", lambda self: False)
 
 
-# Pre-votes.
+def test_elections_and_leader_changes_are_logged(bench: Bench, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.INFO, logger="raftlog")
+    bench.elect("n1")
+    assert {"n1 became leader in term 1", "n2 elected leader n1 in term 1"} <= set(caplog.messages)
+    caplog.clear()
+    bench.run(2.0)
+    assert caplog.messages == [], "a stable cluster logs nothing"
+    bench.elect("n2")
+    assert {"n2 became candidate in term 2", "n1 became follower in term 2"} <= set(caplog.messages)
+    assert "n2 lost leader n1 in term 2" in caplog.messages
+
+
+# Pre-vote.
 
 
 @pytest.mark.parametrize("hears", [(), ("n3",)], ids=["nobody", "all but the leader"])
 @pytest.mark.slow
-def test_trap_15_a_half_deaf_follower_elects_no_leaders(bench: Bench, guard: Any, hears: tuple[str, ...]) -> None:
-    """n2 is heard but does not hear: without guards it stands again and again, and each time it deposes somebody."""
+def test_follower_that_cannot_receive_does_not_disrupt_the_leader(
+    bench: Bench, guard: Any, hears: tuple[str, ...]
+) -> None:
+    """n2 can send but not receive. Without the guards, it campaigns repeatedly and deposes a leader each time."""
     remove_pre_votes(guard)
     remove_stickiness(guard)
     bench.elect("n1")
@@ -72,8 +87,8 @@ def test_trap_15_a_half_deaf_follower_elects_no_leaders(bench: Bench, guard: Any
         assert leaders == {("n1", 1)}, f"{len(leaders)} leaders"
 
 
-def test_a_node_that_was_cut_off_does_not_depose_the_leader_when_it_is_back(bench: Bench, guard: Any) -> None:
-    """Its connections last, so it has somebody to ask, but nothing comes through: its term must be what it was."""
+def test_partitioned_node_does_not_depose_the_leader_when_it_returns(bench: Bench, guard: Any) -> None:
+    """Its connections stay open but drop every message, so it keeps trying. Its term must not increase."""
     remove_pre_votes(guard)
     bench.elect("n1")
     cuts = {(source, "n2") for source in ("n1", "n3")} | {("n2", target) for target in ("n1", "n3")}
@@ -85,8 +100,8 @@ def test_a_node_that_was_cut_off_does_not_depose_the_leader_when_it_is_back(benc
         assert terms_of(bench) == {1}
 
 
-def test_asking_raises_no_term_and_writes_nothing(bench: Bench) -> None:
-    bench.lose_patience("n1")
+def test_pre_vote_does_not_increase_the_term(bench: Bench) -> None:
+    bench.expire_election_timer("n1")
     ready = bench.step("n1")
     assert [(peer, message["type"]) for peer, message in ready.immediate] == [("n2", "pre_vote"), ("n3", "pre_vote")]
     assert not ready.held
@@ -99,29 +114,29 @@ def test_asking_raises_no_term_and_writes_nothing(bench: Bench) -> None:
     assert [(message["type"], message["transfer"]) for _, message in ready.held] == [("request_vote", False)] * 2
 
 
-def answer_to_pre_vote(bench: Bench, asking: str, asked: str) -> Any:
-    bench.lose_patience(asking)
-    bench.step(asking)
-    bench.deliver(asking, asked)
-    *_, answer = [message for _, message in bench.step(asked).immediate if message["type"] == "pre_vote_answer"]
-    return answer
+def pre_vote_response(bench: Bench, requester: str, asked: str) -> Any:
+    bench.expire_election_timer(requester)
+    bench.step(requester)
+    bench.deliver(requester, asked)
+    *_, response = [message for _, message in bench.step(asked).immediate if message["type"] == "pre_vote_answer"]
+    return response
 
 
-def test_nobody_grants_who_hears_a_leader(bench: Bench, guard: Any) -> None:
+def test_pre_vote_is_denied_while_a_leader_is_active(bench: Bench, guard: Any) -> None:
     remove_stickiness(guard)
     bench.elect("n1")
     bench.now += bench.config.election_min_s - 0.01
-    bench.settle()  # the leader is heard
+    bench.settle()  # delivers a heartbeat
     bench.now += bench.config.election_min_s - 0.01
     with guard.verdict():
-        assert not answer_to_pre_vote(bench, "n2", "n3")["granted"]
-        assert not answer_to_pre_vote(bench, "n2", "n1")["granted"], "nor does the leader itself"
+        assert not pre_vote_response(bench, "n2", "n3")["granted"]
+        assert not pre_vote_response(bench, "n2", "n1")["granted"], "the leader also denies it"
     bench.links["n2", "n3"].clear()
     bench.now += 0.02
-    assert answer_to_pre_vote(bench, "n2", "n3")["granted"]
+    assert pre_vote_response(bench, "n2", "n3")["granted"]
 
 
-def test_nobody_grants_whose_log_is_newer(bench: Bench, guard: Any) -> None:
+def test_pre_vote_is_denied_to_an_older_log(bench: Bench, guard: Any) -> None:
     guard.remove(Elections, "_last_entry", lambda self: (0, 0))
     bench.elect("n1")
     bench.disconnect("n1", "n2")
@@ -132,12 +147,12 @@ def test_nobody_grants_whose_log_is_newer(bench: Bench, guard: Any) -> None:
     bench.connect("n2", "n3")
     bench.now += bench.config.election_max_s
     with guard.verdict():
-        assert not answer_to_pre_vote(bench, "n2", "n3")["granted"]
-        assert answer_to_pre_vote(bench, "n3", "n2")["granted"]
+        assert not pre_vote_response(bench, "n2", "n3")["granted"]
+        assert pre_vote_response(bench, "n3", "n2")["granted"]
 
 
-def test_a_refusal_tells_the_term_without_which_nobody_could_be_elected(bench: Bench, guard: Any) -> None:
-    """n2 is terms ahead, but its log is older; n3, which could lead, would stand in a term that is over for n2."""
+def test_pre_vote_rejection_propagates_a_higher_term(bench: Bench, guard: Any) -> None:
+    """n2 has a higher term but an older log. n3 can win only after it adopts that term."""
     guard.remove(Elections, "_step_down", lambda self, term: None)
     bench.elect("n1")
     bench.disconnect("n1", "n2")
@@ -145,7 +160,7 @@ def test_a_refusal_tells_the_term_without_which_nobody_could_be_elected(bench: B
     bench.propose("n1", 1)
     bench.settle()
     bench.crash("n1")
-    with bench.nodes["n2"]._seams:
+    with bench.nodes["n2"]._context:
         bench.nodes["n2"]._core._SyncObj__setCurrentTerm(7, None)
     bench.connect("n2", "n3")
     with guard.verdict():
@@ -154,37 +169,37 @@ def test_a_refusal_tells_the_term_without_which_nobody_could_be_elected(bench: B
         assert terms_of(bench) == {8}
 
 
-def test_a_grant_is_for_one_round() -> None:
+def test_pre_vote_grant_is_valid_for_one_round() -> None:
     pre_votes = PreVotes(majority=3, round_s=1.0)
-    first = pre_votes.round_to_ask_in(10.0)
+    first = pre_votes.current_round(10.0)
     pre_votes.grant("n2", first, 10.1)
     pre_votes.grant("n2", first, 10.2)
     assert not pre_votes.is_won(), "a voter counts once"
-    assert pre_votes.round_to_ask_in(10.9) == first, "a refusal may be a grant a little later"
-    second = pre_votes.round_to_ask_in(11.0)
+    assert pre_votes.current_round(10.9) == first, "retries stay in the same round"
+    second = pre_votes.current_round(11.0)
     pre_votes.grant("n3", first, 11.1)
     assert second != first
-    assert not pre_votes.is_won(), "what was granted long ago says nothing"
+    assert not pre_votes.is_won(), "grants from an old round do not count"
     pre_votes.grant("n2", second, 11.2)
     pre_votes.grant("n3", second, 11.3)
     assert pre_votes.is_won()
-    pre_votes.forget()
+    pre_votes.reset()
     pre_votes.grant("n2", second, 11.4)
     pre_votes.grant("n3", second, 11.4)
     assert not pre_votes.is_won()
 
 
-def test_a_leader_that_is_heard_ends_the_asking(bench: Bench, guard: Any) -> None:
-    """n2 has just won its round when n1 is heard again: the next time it must ask anew, not use up an old victory."""
-    guard.remove(PreVotes, "forget", lambda self: None)
+def test_heartbeat_resets_the_pre_vote_round(bench: Bench, guard: Any) -> None:
+    """n2 wins its pre-vote just as n1's heartbeat arrives. Its next timeout must start a new round."""
+    guard.remove(PreVotes, "reset", lambda self: None)
     bench.elect("n1")
     bench.now += bench.config.election_max_s
-    assert answer_to_pre_vote(bench, "n2", "n3")["granted"]
+    assert pre_vote_response(bench, "n2", "n3")["granted"]
     bench.step("n1")
     bench.deliver("n3", "n2")
     bench.deliver("n1", "n2")
     assert bench.step("n2").status.leader == "n1"
-    bench.lose_patience("n2")
+    bench.expire_election_timer("n2")
     with guard.verdict():
         assert bench.step("n2").status.role is Role.FOLLOWER
 
@@ -197,7 +212,7 @@ def vote_request(term: int, *, transfer: bool = False) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("asked", ["n1", "n3"], ids=["the leader", "a follower"])
-def test_a_leader_that_serves_is_not_deposed_by_a_vote(bench: Bench, guard: Any, asked: str) -> None:
+def test_vote_request_does_not_depose_an_active_leader(bench: Bench, guard: Any, asked: str) -> None:
     remove_stickiness(guard)
     bench.elect("n1")
     bench.now += bench.config.election_min_s / 2
@@ -208,7 +223,7 @@ def test_a_leader_that_serves_is_not_deposed_by_a_vote(bench: Bench, guard: Any,
         assert not ready.held
 
 
-def test_a_leader_that_was_not_heard_may_be_deposed(bench: Bench) -> None:
+def test_vote_is_granted_after_the_leader_goes_silent(bench: Bench) -> None:
     bench.elect("n1")
     bench.now += bench.config.election_min_s + 0.01
     bench.nodes["n3"].receive("n2", vote_request(5), connection=bench.connections["n2", "n3"])
@@ -217,11 +232,11 @@ def test_a_leader_that_was_not_heard_may_be_deposed(bench: Bench) -> None:
     assert [message["type"] for _, message in ready.held] == ["response_vote"]
 
 
-def test_trap_5_a_node_terms_ahead_does_not_hold_on_to_a_former_leader(bench: Bench, guard: Any) -> None:
-    """n3 heard the leader of term 1 a moment ago and has term 7 since: it must vote, since n1 cannot lead it."""
-    guard.remove(Elections, "_serves_a_leader", heard_any_leader_lately)
+def test_stickiness_ignores_a_leader_of_an_older_term(bench: Bench, guard: Any) -> None:
+    """n3 just heard from the leader of term 1 but is now in term 7. It must vote, because n1 cannot lead it."""
+    guard.remove(Elections, "_has_active_leader", heard_any_leader_lately)
     bench.elect("n1")
-    with bench.nodes["n3"]._seams:
+    with bench.nodes["n3"]._context:
         bench.nodes["n3"]._core._step_down(7)
     with guard.verdict():
         bench.nodes["n3"].receive("n2", vote_request(8), connection=bench.connections["n2", "n3"])
@@ -245,20 +260,20 @@ def heard_any_leader_lately(core: Elections) -> bool:
         {"type": "timeout_now", "term": True},
     ],
 )
-def test_malformed_messages_are_refused(bench: Bench, message: dict[str, Any]) -> None:
+def test_malformed_election_message_is_rejected(bench: Bench, message: dict[str, Any]) -> None:
     with must_raise(MessageRejected):
         bench.nodes["n1"].receive("n2", message, connection=bench.connections["n2", "n1"])
     assert bench.step("n1").status.term == 0
 
 
-# Failures of one direction.
+# One-way failures.
 
 ELECTED_S = 2 * RaftConfig().election_max_s + RaftConfig().leader_fallback_s
-"""A new leader is there by then, whichever way the old one was cut off."""
+"""The time within which a new leader is elected after any kind of partition."""
 
 
 @pytest.mark.parametrize("size", [3, 5])
-def test_a_leader_that_cannot_hear_is_followed_by_another(request: pytest.FixtureRequest, size: int) -> None:
+def test_leader_that_cannot_receive_is_replaced(request: pytest.FixtureRequest, size: int) -> None:
     bench: Bench = request.getfixturevalue("bench" if size == 3 else "bench_of_five")
     bench.elect("n1")
     cuts = {(source, "n1") for source in bench.members}
@@ -270,8 +285,8 @@ def test_a_leader_that_cannot_hear_is_followed_by_another(request: pytest.Fixtur
 
 
 @pytest.mark.parametrize("size", [3, 5])
-def test_a_leader_that_cannot_be_heard_is_followed_by_another(request: pytest.FixtureRequest, size: int) -> None:
-    """It still hears the others, so their new leader is the first to tell it."""
+def test_leader_that_cannot_send_is_replaced(request: pytest.FixtureRequest, size: int) -> None:
+    """It can still receive, so it learns of the change from the new leader."""
     bench: Bench = request.getfixturevalue("bench" if size == 3 else "bench_of_five")
     bench.elect("n1")
     run_with_cuts(bench, {("n1", target) for target in bench.members}, ELECTED_S - 0.5)
@@ -280,12 +295,12 @@ def test_a_leader_that_cannot_be_heard_is_followed_by_another(request: pytest.Fi
     assert bench.nodes["n1"].status.leader == leader
     bench.propose("n1", 1)
     run_with_cuts(bench, (), 1.0)
-    assert leaders_of(bench) == [leader], "it is not deposed when the cut is over"
+    assert leaders_of(bench) == [leader], "the new leader must survive the end of the partition"
     assert [result.seq for result in bench.results["n1"]] == [1]
 
 
-def test_a_leader_that_only_a_minority_hears_is_followed_by_another(bench_of_five: Bench) -> None:
-    """n2 hears n1 and sticks to it; the three that do not are enough."""
+def test_leader_that_reaches_only_a_minority_is_replaced(bench_of_five: Bench) -> None:
+    """n2 still receives from n1 and stays loyal, but the other three form a quorum."""
     bench = bench_of_five
     bench.elect("n1")
     run_with_cuts(bench, {("n1", target) for target in ("n3", "n4", "n5")}, ELECTED_S)
@@ -294,14 +309,14 @@ def test_a_leader_that_only_a_minority_hears_is_followed_by_another(bench_of_fiv
     assert bench.nodes["n1"].status.leader == leader
 
 
-def test_a_leader_that_a_minority_does_not_hear_stays(bench_of_five: Bench) -> None:
+def test_leader_that_reaches_a_quorum_stays(bench_of_five: Bench) -> None:
     bench = bench_of_five
     bench.elect("n1")
     leaders = run_with_cuts(bench, {("n1", target) for target in ("n4", "n5")}, 10.0)
     assert leaders == {("n1", 1)}
 
 
-def test_two_nodes_that_can_only_speak_one_way_have_no_leader_and_recover(tmp_path: Any) -> None:
+def test_two_nodes_with_a_one_way_link_lose_their_leader_and_recover(tmp_path: Any) -> None:
     bench = Bench(tmp_path, 2)
     bench.connect_all()
     bench.elect("n1")

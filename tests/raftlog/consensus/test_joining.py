@@ -1,4 +1,4 @@
-"""A store that lost what it acknowledged (S5)."""
+"""A node that lost its disk and returns under the same ID ("wiped-disk vote" in DESIGN.md)."""
 
 from __future__ import annotations
 
@@ -16,15 +16,14 @@ from tests.support.raftlog.bench import Bench
 
 
 def wiped(bench: Bench, name: str) -> None:
-    """The node comes back under its old id with an empty disk, as after a replacement without thought."""
+    """Restart a node under its old ID with an empty disk."""
     bench.crash(name)
     shutil.rmtree(bench.root / name)
     bench.start(name, bootstrap=False)
 
 
-def test_S5_a_wiped_node_does_not_elect_a_leader_without_what_it_acknowledged(bench: Bench, guard: Any) -> None:
-    """n1 and n2 hold entry 3, acknowledged; n2 is wiped while n1 is away; n3, which never saw entry 3, asks it to
-    vote."""
+def test_wiped_node_does_not_elect_a_leader_that_lacks_committed_entries(bench: Bench, guard: Any) -> None:
+    """n1 and n2 commit entry 3. n2 is wiped while n1 is down, and n3, which lacks the entry, campaigns."""
     guard.remove(Joining, "has_joined", lambda self: True)
     bench.elect("n1")
     bench.disconnect("n1", "n3")
@@ -45,8 +44,7 @@ def test_S5_a_wiped_node_does_not_elect_a_leader_without_what_it_acknowledged(be
 
 
 def deposed_with_the_lost_store(bench: Bench) -> None:
-    """n1 leads, and does not know yet that n2 does, whom n3 had elected: what n2 committed stood on n2, which is down,
-    and on the disk of n3, which is empty now and reaches n1 only."""
+    """Depose n1 without its knowledge, let n2 commit with n3, then crash n2, wipe n3 and connect it to n1 only."""
     bench.elect("n1")
     bench.disconnect("n1", "n2")
     bench.disconnect("n1", "n3")
@@ -59,30 +57,25 @@ def deposed_with_the_lost_store(bench: Bench) -> None:
     bench.connect("n1", "n3")
 
 
-def _counts_from_the_first_word(
-    joining: Joining, term: int, leader_last_index: int, seq: int, confirmed_seq: int
-) -> None:
+def _join_on_first_contact(joining: Joining, term: int, leader_last_index: int, seq: int, confirmed_seq: int) -> None:
     joining._joined = True
 
 
 @pytest.mark.parametrize("entries", [0, 1])
-def test_S5_a_wiped_node_does_not_help_a_leader_that_was_deposed_with_its_help(
-    bench: Bench, guard: Any, entries: int
-) -> None:
-    """Nor by what it acknowledges, nor by confirming to the leader that it leads; also if all that the leader has in
-    its log is committed, so that nothing seems to be missing."""
-    guard.remove(Joining, "heard", _counts_from_the_first_word)
+def test_wiped_node_does_not_support_a_deposed_leader(bench: Bench, guard: Any, entries: int) -> None:
+    """It neither acknowledges entries nor confirms reads, even if the leader's whole log is committed."""
+    guard.remove(Joining, "heard", _join_on_first_contact)
     deposed_with_the_lost_store(bench)
     with guard.verdict():
         for seq in range(1, entries + 1):
             bench.propose("n1", seq)
         bench.now += 0.2
         bench.settle()
-        bench.nodes["n1"].barrier(7)
+        bench.nodes["n1"].request_read_index(7)
         bench.propose("n1", entries + 1)
         bench.now += 0.2
         bench.settle()
-        assert (bench.results["n1"], bench.barriers["n1"]) == ([], [])
+        assert (bench.results["n1"], bench.read_states["n1"]) == ([], [])
         assert not bench.nodes["n3"]._core._joining.has_joined()
         bench.start("n2")
         bench.connect_all()
@@ -93,7 +86,7 @@ def test_S5_a_wiped_node_does_not_help_a_leader_that_was_deposed_with_its_help(
         assert bench.nodes["n3"]._core._joining.has_joined()
 
 
-def test_a_wiped_node_votes_again_once_it_has_caught_up(bench: Bench) -> None:
+def test_wiped_node_votes_again_after_catching_up(bench: Bench) -> None:
     bench.elect("n1")
     for seq in range(1, 4):
         bench.propose("n1", seq)
@@ -105,15 +98,15 @@ def test_a_wiped_node_votes_again_once_it_has_caught_up(bench: Bench) -> None:
     assert bench.nodes["n3"]._core._joining.has_joined()
     bench.crash("n3")
     bench.start("n3", bootstrap=False)
-    assert bench.nodes["n3"]._core._joining.has_joined(), "it is durable"
+    assert bench.nodes["n3"]._core._joining.has_joined(), "joining is durable"
     bench.connect_all()
     bench.crash("n1")
     bench.run(5.0)
     assert {node.status.leader for node in bench.nodes.values()} < {"n2", "n3"}
 
 
-def test_catching_up_is_to_reach_what_the_leader_had_when_it_was_first_heard(bench: Bench, guard: Any) -> None:
-    """An entry of the leader's own term is not enough: this one acknowledged a later one in the same term."""
+def test_joining_requires_the_leaders_whole_log_at_first_contact(bench: Bench, guard: Any) -> None:
+    """One entry of the leader's term is not enough, because the lost store acknowledged later ones."""
     guard.remove(Joining, "applied", _joins_with_any_entry_of_the_term)
     bench.elect("n1")
     bench.disconnect("n1", "n2")
@@ -150,10 +143,9 @@ def _joins_with_any_entry_of_the_term(joining: Joining, entry_term: int, index: 
         joining._joined = True
 
 
-def test_a_wiped_node_uses_no_name_of_its_earlier_life(bench: Bench, guard: Any) -> None:
-    """Its disk counted its starts. Counted anew, its proposals would bear names of earlier ones, be dropped as their
-    repeats, and answered with their results."""
-    guard.remove(RaftNode, "_maybe_take_name", lambda self: setattr(self, "_is_nameless", False))
+def test_wiped_node_does_not_reuse_proposal_ids(bench: Bench, guard: Any) -> None:
+    """The incarnation counter was lost with the disk. Reused IDs would be dropped as duplicates of old proposals."""
+    guard.remove(RaftNode, "_maybe_renew_incarnation", lambda self: setattr(self, "_needs_incarnation", False))
     bench.elect("n1")
     bench.propose("n3", 1, b"before")
     bench.settle()
@@ -161,7 +153,7 @@ def test_a_wiped_node_uses_no_name_of_its_earlier_life(bench: Bench, guard: Any)
     with pytest.raises(LogOverloaded):
         bench.propose("n3", 1, b"too early")
     with pytest.raises(LogOverloaded):
-        bench.nodes["n3"].barrier(1)
+        bench.nodes["n3"].request_read_index(1)
     bench.connect_all()
     bench.run(0.5)
     with guard.verdict():
@@ -171,11 +163,11 @@ def test_a_wiped_node_uses_no_name_of_its_earlier_life(bench: Bench, guard: Any)
     incarnation = bench.nodes["n3"].incarnation
     bench.crash("n3")
     bench.start("n3", bootstrap=False)
-    assert bench.nodes["n3"].incarnation == incarnation + 1, "it is durable"
+    assert bench.nodes["n3"].incarnation == incarnation + 1, "the incarnation is durable"
 
 
-def test_a_cluster_without_bootstrap_elects_nobody(tmp_path: Path) -> None:
-    """Three empty stores may be three lost ones."""
+def test_cluster_without_bootstrap_elects_no_leader(tmp_path: Path) -> None:
+    """Three empty stores could be three lost ones."""
     bench = Bench(tmp_path, bootstrap=False)
     bench.connect_all()
     bench.run(5.0)

@@ -1,4 +1,4 @@
-"""Learners: nodes that follow the log and propose, and are counted nowhere. Whether they come or go, nobody cares."""
+"""Learners, which replicate the log and propose but never count toward a quorum."""
 
 from __future__ import annotations
 
@@ -26,23 +26,23 @@ def with_learner(bench: Bench, *more: str) -> Bench:
     return bench
 
 
-# What it does.
+# Replication.
 
 
-def test_a_learner_follows_proposes_and_asks(bench: Bench) -> None:
+def test_learner_replicates_proposes_and_reads(bench: Bench) -> None:
     with_learner(bench)
     bench.propose("n2", 1)
     bench.propose("w1", 1)
-    bench.nodes["w1"].barrier(7)
+    bench.nodes["w1"].request_read_index(7)
     bench.run(0.5)
     assert [result.seq for result in bench.results["w1"]] == [1]
-    assert [barrier.barrier_id for barrier in bench.barriers["w1"]] == [7]
+    assert [read.read_id for read in bench.read_states["w1"]] == [7]
     assert len(set(bench.digests().values())) == 1
     status = bench.nodes["w1"].status
     assert (status.role, status.leader, status.quorum, status.members) == (Role.FOLLOWER, "n1", True, bench.members)
 
 
-def test_a_learner_gets_a_copy_of_the_state_when_the_log_is_trimmed(tmp_path: Path) -> None:
+def test_learner_receives_a_snapshot_after_compaction(tmp_path: Path) -> None:
     bench = Bench(tmp_path, config=RaftConfig(log_keep_entries=5))
     bench.connect_all()
     bench.elect("n1")
@@ -58,7 +58,7 @@ def test_a_learner_gets_a_copy_of_the_state_when_the_log_is_trimmed(tmp_path: Pa
     bench.close()
 
 
-def test_a_learner_follows_the_next_leader(bench: Bench) -> None:
+def test_learner_follows_a_new_leader(bench: Bench) -> None:
     with_learner(bench)
     bench.crash("n1")
     bench.run(5.0)
@@ -69,7 +69,7 @@ def test_a_learner_follows_the_next_leader(bench: Bench) -> None:
     assert len(set(bench.digests().values())) == 1
 
 
-def test_a_learner_comes_back_under_its_name(bench: Bench) -> None:
+def test_learner_restarts_under_the_same_id(bench: Bench) -> None:
     with_learner(bench)
     bench.crash("w1")
     bench.propose("n1", 1)
@@ -82,11 +82,11 @@ def test_a_learner_comes_back_under_its_name(bench: Bench) -> None:
     assert len(set(bench.digests().values())) == 1
 
 
-# What it does not do.
+# Exclusion from quorums.
 
 
-def test_a_learner_counts_for_no_majority(bench: Bench, guard: Any) -> None:
-    """Two of three members are gone: what the learners have is on the disk of one member."""
+def test_learner_does_not_count_toward_a_quorum(bench: Bench, guard: Any) -> None:
+    """Two of three members are down, so the entry is on only one member's disk."""
     guard.remove(Core, "_learner_connected", _as_a_member)
     with_learner(bench, "w2")
     commit_index = bench.nodes["n1"].status.commit_index
@@ -96,9 +96,9 @@ def test_a_learner_counts_for_no_majority(bench: Bench, guard: Any) -> None:
     with guard.verdict():
         bench.run(1.0)
         assert bench.nodes["n1"].status.commit_index == commit_index
-        bench.nodes["n1"].barrier(1)
+        bench.nodes["n1"].request_read_index(1)
         bench.run(5.0)
-        assert bench.barriers["n1"] == []
+        assert bench.read_states["n1"] == []
         assert not bench.nodes["n1"].status.quorum
         assert bench.nodes["n1"].status.role is not Role.LEADER
 
@@ -113,11 +113,11 @@ def _as_a_member(core: Core, peer: str) -> None:
 _learner_connected = Core._learner_connected
 
 
-def test_a_learner_never_stands(bench: Bench, guard: Any) -> None:
-    """Without a leader it would have the newest log and the votes of all."""
-    guard.remove(Elections, "_may_stand", lambda self: True)
+def test_learner_never_campaigns(bench: Bench, guard: Any) -> None:
+    """Its log is up to date, so it would otherwise win."""
+    guard.remove(Elections, "_may_campaign", lambda self: True)
     with_learner(bench)
-    bench.lose_patience("w1")
+    bench.expire_election_timer("w1")
     with guard.verdict():
         bench.crash("n1")
         bench.nodes["w1"]._core._SyncObj__raftElectionDeadline = bench.now - 1
@@ -127,20 +127,20 @@ def test_a_learner_never_stands(bench: Bench, guard: Any) -> None:
         assert ready.status.role is Role.FOLLOWER
 
 
-def test_a_learners_vote_elects_nobody(bench: Bench, guard: Any) -> None:
-    guard.remove(Elections, "_counts", lambda self, voter: True)
+def test_vote_from_a_learner_is_ignored(bench: Bench, guard: Any) -> None:
+    guard.remove(Elections, "_is_voter", lambda self, voter: True)
     with_learner(bench)
-    bench.stand("n2")
+    bench.campaign("n2")
     vote = {"type": "response_vote", "term": bench.step("n2").status.term}
     bench.nodes["n2"].receive("w1", vote, connection=bench.connections["w1", "n2"])
     with guard.verdict():
         assert bench.step("n2").status.role is Role.CANDIDATE
 
 
-def test_a_learners_grant_makes_nobody_stand(bench: Bench, guard: Any) -> None:
-    guard.remove(Elections, "_counts", lambda self, voter: True)
+def test_pre_vote_from_a_learner_is_ignored(bench: Bench, guard: Any) -> None:
+    guard.remove(Elections, "_is_voter", lambda self, voter: True)
     with_learner(bench)
-    bench.lose_patience("n2")
+    bench.expire_election_timer("n2")
     asked = bench.step("n2").immediate[0].message
     grant = {"type": "pre_vote_answer", "term": asked["term"], "round": asked["round"], "granted": True}
     bench.nodes["n2"].receive("w1", grant, connection=bench.connections["w1", "n2"])
@@ -148,14 +148,14 @@ def test_a_learners_grant_makes_nobody_stand(bench: Bench, guard: Any) -> None:
         assert bench.step("n2").status.role is Role.FOLLOWER
 
 
-def test_the_leadership_is_not_handed_to_a_learner(bench: Bench) -> None:
+def test_leadership_is_not_transferred_to_a_learner(bench: Bench) -> None:
     with_learner(bench)
     bench.nodes["n1"].transfer("w1")
     bench.run(2.0)
     assert bench.nodes["n1"].status.role is Role.LEADER
 
 
-def test_learners_that_come_and_go_leave_nothing_behind(bench: Bench) -> None:
+def test_departed_learners_leak_no_state(bench: Bench) -> None:
     with_learner(bench)
     core = bench.nodes["n1"]._core
     kept = [core._known, core._followers, core._SyncObj__raftMatchIndex, core._SyncObj__lastResponseTime]
@@ -169,8 +169,8 @@ def test_learners_that_come_and_go_leave_nothing_behind(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("name", ["w1", "n2"])
-def test_a_message_that_comes_after_its_connection_has_ended_is_nobodys(bench: Bench, name: str) -> None:
-    """Found by a simulated seed: a worker left, and what it had said last ended a member."""
+def test_message_after_disconnect_is_dropped(bench: Bench, name: str) -> None:
+    """Regression test: a departed worker's last message crashed a member in the simulator."""
     with_learner(bench)
     core, connection = bench.nodes["n1"]._core, bench.connections[name, "n1"]
     echoed_seq = core._followers[name].echoed_seq
@@ -185,25 +185,25 @@ def test_a_message_that_comes_after_its_connection_has_ended_is_nobodys(bench: B
     assert bench.nodes["n1"].status.role is Role.LEADER
 
 
-# Who is one.
+# Identity.
 
 
 @pytest.mark.parametrize(
-    ("node", "members", "settings", "fault"),
+    ("node", "members", "settings", "message"),
     [
         ("w1", ("n1",), {}, "not among the members"),
-        ("n1", ("n1",), {"learner": True}, "is to be a learner"),
-        ("w1", ("n1",), {"learner": True, "bootstrap": True}, "does not bootstrap"),
-        ("w1", (), {"learner": True}, "has members"),
+        ("n1", ("n1",), {"learner": True}, "is a learner"),
+        ("w1", ("n1",), {"learner": True, "bootstrap": True}, "bootstrap"),
+        ("w1", (), {"learner": True}, "empty"),
     ],
 )
-def test_who_cannot_be(node: str, members: tuple[str, ...], settings: Any, fault: str) -> None:
-    with pytest.raises(ValueError, match=fault):
+def test_invalid_identity_is_rejected(node: str, members: tuple[str, ...], settings: Any, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
         Identity(node=node, members=members, cluster_id="c", **settings).validate()
 
 
-def test_the_disk_of_a_member_does_not_become_a_learners(bench: Bench) -> None:
-    """What it promised as a member it would not keep."""
+def test_members_store_cannot_be_opened_as_a_learner(bench: Bench) -> None:
+    """A learner would not honour the member's votes and acknowledgements."""
     bench.crash("n3")
     bench.members = ("n1", "n2")
     with pytest.raises(LogStartError, match="n3 is a member"):
@@ -231,7 +231,7 @@ async def test_learners_join_propose_and_die_without_an_election(cluster: LogClu
     for node in ("w1", "w2"):
         await cluster.until(lambda: cluster.clients[node].status.applied_index >= index)  # noqa: B023
         await cluster.clients[node].propose(b"of %s" % node.encode())
-    await cluster.equal_standing()
+    await cluster.wait_converged()
     assert set(cluster.ledger_of("n1")) == set(cluster.ledger_of("w1")) == {b"of w1", b"of w2"}
     await cluster.kill("w1")
     await cluster.clients["w2"].propose(b"after w1")

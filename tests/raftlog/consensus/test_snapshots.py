@@ -1,4 +1,4 @@
-"""Copies of the state for followers that lack what was trimmed: the usual way, and what happens around it."""
+"""Snapshot transfer to followers that need compacted entries."""
 
 from __future__ import annotations
 
@@ -14,12 +14,11 @@ from raftlog.consensus import guards
 from raftlog.consensus.snapshot_sender import SnapshotSender
 from raftlog.replica.node import RaftNode
 from tests.support.raftlog.bench import Bench, must_raise
-from tests.support.raftlog.ledger import LedgerApplier
-from tests.support.raftlog.left_behind import (
+from tests.support.raftlog.lagging_follower import (
     CONFIG,
     ENTRIES,
     all_equal,
-    chunks_under_way,
+    chunks_in_flight,
     connect,
     cut_off,
     installed,
@@ -30,31 +29,32 @@ from tests.support.raftlog.left_behind import (
     until_installed,
     write,
 )
+from tests.support.raftlog.ledger import LedgerApplier
 
 
 @pytest.fixture
 def bench(tmp_path: Path) -> Iterator[Bench]:
-    """Three connected nodes that keep ten entries and send copies in tiny chunks."""
+    """Three connected nodes that keep ten entries and send snapshots in tiny chunks."""
     made = small_log_bench(tmp_path)
     yield made
     made.close()
 
 
-def test_a_follower_behind_the_trimmed_log_gets_the_state(bench: Bench) -> None:
+def test_follower_behind_the_compacted_log_receives_a_snapshot(bench: Bench) -> None:
     left_behind(bench)
     term = bench.nodes["n1"].status.term
     until_installed(bench)
     assert bench.nodes["n3"].status.first_index > 50
     assert all_equal(bench)
-    assert bench.nodes["n1"].status.term == term, "heartbeats went on"
+    assert bench.nodes["n1"].status.term == term, "heartbeats must continue"
     assert [bench.nodes[name].status.snapshots_sent for name in ("n1", "n2", "n3")] == [1, 0, 0]
     assert installed(bench) == 1
     write(bench, "n1", 1000, 3)
     assert all_equal(bench)
 
 
-def test_an_installed_copy_is_told_at_once(bench: Bench) -> None:
-    """Its entries were never applied here, so their events were never told."""
+def test_snapshot_installation_is_reported_immediately(bench: Bench) -> None:
+    """The entries that it covers produce no events on this node."""
     left_behind(bench)
     told = []
     for _ in range(200):
@@ -70,7 +70,7 @@ def test_an_installed_copy_is_told_at_once(bench: Bench) -> None:
     assert told[-1] == 1
 
 
-def test_heartbeats_go_on_beside_the_chunks(bench: Bench) -> None:
+def test_heartbeats_continue_during_a_transfer(bench: Bench) -> None:
     left_behind(bench)
     until_chunks_flow(bench)
     for _ in range(5):
@@ -81,29 +81,29 @@ def test_heartbeats_go_on_beside_the_chunks(bench: Bench) -> None:
         step_round(bench)
 
 
-def test_a_chunk_is_acknowledged_when_it_is_on_the_disk(bench: Bench) -> None:
+def test_chunk_is_acknowledged_after_the_commit(bench: Bench) -> None:
     left_behind(bench)
     until_chunks_flow(bench)
     bench.deliver("n1", "n3")
     ready = bench.nodes["n3"].step()
-    answers = [message for _, message in ready.held if message["type"] == "snapshot_answer"]
-    assert len(answers) == 1, "merged"
+    responses = [message for _, message in ready.held if message["type"] == "snapshot_answer"]
+    assert len(responses) == 1, "merged"
     assert not [message for _, message in ready.immediate if message["type"] == "snapshot_answer"]
     bench.nodes["n3"].commit()
     assert bench.nodes["n3"]._core._snapshots_in._receiving is not None
-    assert answers[0]["chunk"] == bench.nodes["n3"]._core._snapshots_in._receiving.chunk
+    assert responses[0]["chunk"] == bench.nodes["n3"]._core._snapshots_in._receiving.chunk
 
 
-def test_no_more_chunks_are_in_flight_than_may_be(bench: Bench) -> None:
+def test_chunks_in_flight_are_limited(bench: Bench) -> None:
     left_behind(bench)
     until_chunks_flow(bench)
     for _ in range(5):
         bench.now += 0.11
         bench.step("n1")
-    assert len(chunks_under_way(bench)) <= CONFIG.snapshot_chunks_in_flight_max
+    assert len(chunks_in_flight(bench)) <= CONFIG.snapshot_chunks_in_flight_max
 
 
-def test_two_followers_share_one_copy(tmp_path: Path) -> None:
+def test_two_followers_share_one_snapshot(tmp_path: Path) -> None:
     bench = small_log_bench(tmp_path, 5)
     bench.elect("n1")
     for name in ("n4", "n5"):
@@ -114,14 +114,14 @@ def test_two_followers_share_one_copy(tmp_path: Path) -> None:
     connect(bench, "n5")
     until_installed(bench, "n5")
     until_installed(bench, "n4")
-    assert bench.nodes["n1"]._core.snapshots_out._copies == 1
+    assert bench.nodes["n1"]._core.snapshots_out._snapshot_count == 1
     assert all_equal(bench)
-    assert bench.nodes["n1"]._core.snapshots_out._copy is None, "closed when nobody needs it"
+    assert bench.nodes["n1"]._core.snapshots_out._snapshot is None, "an unused snapshot must be closed"
     bench.close()
 
 
-def test_a_restart_behind_a_copy_goes_on_from_it(bench: Bench) -> None:
-    """The log begins at its entry, of which only the term is known: enough to compare, to vote and to lead."""
+def test_node_restarts_from_an_installed_snapshot(bench: Bench) -> None:
+    """The log starts with a placeholder that has only a term, which is enough to replicate, vote and lead."""
     left_behind(bench)
     until_installed(bench)
     bench.crash("n3")
@@ -136,14 +136,14 @@ def test_a_restart_behind_a_copy_goes_on_from_it(bench: Bench) -> None:
     assert all_equal(bench)
 
 
-def test_a_state_behind_its_log_is_refused(bench: Bench) -> None:
-    """What lies between them is nowhere: such a disk was put together by hand."""
+def test_state_older_than_the_log_is_rejected_at_startup(bench: Bench) -> None:
+    """The entries in between are missing, which only manual changes to the disk can cause."""
     left_behind(bench)
     until_installed(bench)
     bench.crash("n3")
     applier = bench.make_applier
     bench.make_applier = lambda disk: _Stale(disk.environment)
-    with pytest.raises(LogStartError, match="its log begins at"):
+    with pytest.raises(LogStartError, match="log starts at"):
         bench.start("n3")
     bench.make_applier = applier
     bench.disks.pop("n3").close()
@@ -154,8 +154,8 @@ class _Stale(LedgerApplier):
         return 1
 
 
-def test_proposals_and_barriers_under_way_are_answered_behind_a_copy(bench: Bench) -> None:
-    """n3 proposed before it was cut off; whether it was applied is in the copy, and a repeat finds the same answer."""
+def test_pending_proposals_and_reads_complete_after_a_snapshot(bench: Bench) -> None:
+    """n3 proposed before the partition. The snapshot holds the stored result, which a retry returns."""
     bench.elect("n1")
     bench.propose("n3", 1, b"before the cut")
     bench.step("n3")
@@ -164,17 +164,17 @@ def test_proposals_and_barriers_under_way_are_answered_behind_a_copy(bench: Benc
     cut_off(bench, "n3")
     write(bench, "n1", 1, ENTRIES)
     assert bench.results["n3"] == []
-    bench.nodes["n3"].barrier(7)
+    bench.nodes["n3"].request_read_index(7)
     bench.propose("n3", 2, b"while cut off")
     connect(bench, "n3")
     until_installed(bench)
     bench.run(2.0)
     assert [(result.seq, result.replies) for result in bench.results["n3"]] == [(1, [b"1"]), (2, [b"62"])]
-    assert [barrier.barrier_id for barrier in bench.barriers["n3"]] == [7]
+    assert [read.read_id for read in bench.read_states["n3"]] == [7]
     assert all_equal(bench)
 
 
-def test_S5_an_empty_store_votes_once_its_copy_and_the_log_behind_it_reach_far_enough(bench: Bench) -> None:
+def test_wiped_node_joins_after_a_snapshot_and_the_following_entries(bench: Bench) -> None:
     left_behind(bench)
     bench.crash("n3")
     for file in (bench.root / "n3").iterdir():
@@ -188,60 +188,60 @@ def test_S5_an_empty_store_votes_once_its_copy_and_the_log_behind_it_reach_far_e
     assert bench.nodes["n3"]._core._joining.has_joined()
 
 
-def test_a_leader_does_not_hand_over_to_a_follower_that_gets_a_copy(bench: Bench, guard: Any) -> None:
-    """It would append nothing until the follower has everything, or the time is over."""
-    guard.remove(guards, "may_succeed", lambda next_index, last_index: True)
+def test_leadership_is_not_transferred_to_a_snapshot_recipient(bench: Bench, guard: Any) -> None:
+    """The leader would stop appending until the follower caught up or the transfer timed out."""
+    guard.remove(guards, "was_sent_whole_log", lambda next_index, last_index: True)
     left_behind(bench)
     until_chunks_flow(bench)
     node = bench.nodes["n1"]
     with guard.verdict():
         node.transfer("n3")
-        assert not node._core.is_handing_over()
+        assert not node._core.is_transferring()
         node.transfer()
-        assert node._core._handover.target == "n2"
+        assert node._core._leader_transfer.target == "n2"
 
 
-def test_chunks_wait_for_the_next_step_when_reading_takes_long(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slow_chunk_reads_continue_in_the_next_step(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     left_behind(bench)
     until_chunks_flow(bench)
     sender: SnapshotSender = bench.nodes["n1"]._core.snapshots_out
-    assert sender._copy is not None
-    read = sender._copy.chunk
+    assert sender._snapshot is not None
+    read = sender._snapshot.chunk
 
     def slow(number: int) -> Any:
         bench.now += 0.02
         return read(number)
 
-    monkeypatch.setattr(type(sender._copy), "chunk", lambda self, number: slow(number))
+    monkeypatch.setattr(type(sender._snapshot), "chunk", lambda self, number: slow(number))
     bench.deliver("n1", "n3")
     bench.step("n3")
     bench.deliver("n3", "n1")
     bench.step("n1")
-    assert len(chunks_under_way(bench)) == 1
-    assert bench.nodes["n1"].next_deadline() == bench.now, "at once"
+    assert len(chunks_in_flight(bench)) == 1
+    assert bench.nodes["n1"].next_deadline() == bench.now, "the next step is due immediately"
 
 
-def answer(node: RaftNode, **changed: Any) -> dict[str, Any]:
+def response(node: RaftNode, **changed: Any) -> dict[str, Any]:
     usual = {"type": "snapshot_answer", "term": node.status.term, "snapshot": 1, "chunk": 0, "ready": True}
     return usual | {"next_index": 0} | changed
 
 
 @pytest.mark.parametrize("changed", [{"chunk": 10**6}, {"next_index": 10**6}, {"ready": 1}, {"chunk": -1}])
-def test_an_answer_about_what_does_not_exist_is_refused(bench: Bench, changed: dict[str, Any]) -> None:
+def test_invalid_snapshot_response_is_rejected(bench: Bench, changed: dict[str, Any]) -> None:
     left_behind(bench)
     until_chunks_flow(bench)
     node = bench.nodes["n1"]
     with must_raise(MessageRejected):
-        node.receive("n3", answer(node, **changed), connection=bench.connections["n3", "n1"])
+        node.receive("n3", response(node, **changed), connection=bench.connections["n3", "n1"])
     bench.connect("n1", "n3")
     with must_raise(MessageRejected):
-        node.receive("n3", answer(node, **changed), connection=bench.connections["n3", "n1"])
+        node.receive("n3", response(node, **changed), connection=bench.connections["n3", "n1"])
 
 
-def test_an_answer_of_a_later_term_deposes(bench: Bench) -> None:
+def test_snapshot_response_with_a_higher_term_deposes_the_leader(bench: Bench) -> None:
     left_behind(bench)
     node = bench.nodes["n1"]
-    node.receive("n3", answer(node, term=node.status.term + 1), connection=bench.connections["n3", "n1"])
+    node.receive("n3", response(node, term=node.status.term + 1), connection=bench.connections["n3", "n1"])
     assert bench.step("n1").status.role is Role.FOLLOWER
 
 
@@ -263,7 +263,7 @@ def test_an_answer_of_a_later_term_deposes(bench: Bench) -> None:
         },
     ],
 )
-def test_what_no_leader_sends_is_refused(bench: Bench, message: dict[str, Any]) -> None:
+def test_invalid_offer_or_chunk_is_rejected(bench: Bench, message: dict[str, Any]) -> None:
     bench.elect("n1")
     with pytest.raises(MessageRejected):
         bench.nodes["n3"].receive("n1", message, connection=bench.connections["n1", "n3"])

@@ -1,4 +1,4 @@
-"""LogClient before real log processes behaves as every log does: alone, beside the leader, and beside a follower."""
+"""The conformance suite, run against LogClient with a single node, a leader and a follower."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class ProcessHarness:
         return self._cluster.clients[self._node]
 
     def applied(self) -> tuple[int, int]:
-        return self._ledger.standing()[:2]
+        return self._ledger.summary()[:2]
 
     async def restart(self) -> None:
         await self.log.close()
@@ -61,4 +61,4 @@ async def harness(role: tuple[str, LogCluster]) -> AsyncIterator[ProcessHarness]
 
 
 class TestLogClient(LogConformance):
-    """The cases are in raftlog_conformance.py."""
+    """The cases are in tests/support/raftlog/conformance.py."""

@@ -1,4 +1,4 @@
-"""The way of a proposal through nodes, and what they tell of it."""
+"""The path of a proposal through the cluster."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from raftlog.storage.envelope import decode, encode
 from tests.support.raftlog.bench import Bench, must_raise
 
 
-def test_a_leaders_own_proposal_is_answered_when_a_majority_has_it(bench: Bench) -> None:
+def test_leaders_proposal_completes_once_a_quorum_has_it(bench: Bench) -> None:
     bench.elect("n1")
     bench.propose("n1", 1, b"a", b"b")
     assert bench.step("n1").results == []
@@ -22,8 +22,8 @@ def test_a_leaders_own_proposal_is_answered_when_a_majority_has_it(bench: Bench)
     assert bench.step("n1").results == [Result(1, 1, [b"1", b"2"])]
 
 
-def test_a_followers_proposal_is_answered_by_the_leader_before_it_applies_itself(bench: Bench) -> None:
-    """A node that lags must not make its clients wait for its own apply."""
+def test_forwarded_proposal_completes_before_the_follower_applies_it(bench: Bench) -> None:
+    """Clients of a lagging node must not wait for it to apply."""
     bench.elect("n1")
     bench.propose("n2", 1)
     bench.step("n2")
@@ -42,7 +42,7 @@ def test_a_followers_proposal_is_answered_by_the_leader_before_it_applies_itself
     assert ready.status.applied_index == 2
 
 
-def test_a_result_leaves_after_the_leaders_commit(bench: Bench) -> None:
+def test_result_is_sent_after_the_leaders_commit(bench: Bench) -> None:
     bench.elect("n1")
     bench.propose("n2", 1)
     bench.step("n2")
@@ -56,7 +56,7 @@ def test_a_result_leaves_after_the_leaders_commit(bench: Bench) -> None:
     assert "result" in [message["type"] for _, message in ready.held]
 
 
-def test_a_result_too_large_for_a_message_comes_from_the_proposers_own_apply(bench: Bench) -> None:
+def test_oversized_result_comes_from_the_proposers_own_apply(bench: Bench) -> None:
     bench.elect("n1")
     bench.nodes["n1"]._config = RaftConfig(result_bytes_max=0)
     bench.propose("n2", 1)
@@ -64,7 +64,7 @@ def test_a_result_too_large_for_a_message_comes_from_the_proposers_own_apply(ben
     assert bench.results["n2"] == [Result(1, 1, [b"1"])]
 
 
-def test_a_proposal_waits_for_a_leader(bench: Bench) -> None:
+def test_proposal_waits_for_a_leader(bench: Bench) -> None:
     bench.propose("n2", 1)
     bench.propose("n1", 1)
     bench.settle()
@@ -74,8 +74,8 @@ def test_a_proposal_waits_for_a_leader(bench: Bench) -> None:
     assert [result.seq for result in bench.results["n1"] + bench.results["n2"]] == [1, 1]
 
 
-def test_a_proposal_survives_a_change_of_leader_under_its_name(bench: Bench) -> None:
-    """n1 appended it and went down; n2 asks the next leader; it takes effect once, wherever the first copy went."""
+def test_proposal_is_applied_once_across_a_leader_change(bench: Bench) -> None:
+    """n1 appends the proposal and crashes, and n2 resends it to the next leader."""
     bench.elect("n1")
     bench.propose("n2", 1, b"once")
     bench.step("n2")
@@ -89,7 +89,7 @@ def test_a_proposal_survives_a_change_of_leader_under_its_name(bench: Bench) -> 
     assert {bench.appliers[name].count(bench.disks[name].transaction) for name in ("n2", "n3")} == {1}
 
 
-def test_a_cancelled_proposal_gives_no_result(bench: Bench) -> None:
+def test_cancelled_proposal_has_no_result(bench: Bench) -> None:
     bench.propose("n2", 1)
     bench.nodes["n2"].cancel(incarnation=1, seq=1)
     bench.elect("n1")
@@ -98,7 +98,7 @@ def test_a_cancelled_proposal_gives_no_result(bench: Bench) -> None:
     assert bench.nodes["n2"].status.proposals_pending == 0
 
 
-def test_too_many_proposals_are_refused_and_the_node_works_on(bench: Bench) -> None:
+def test_pending_proposals_are_limited(bench: Bench) -> None:
     for seq in range(bench.config.proposals_pending_max):
         bench.propose("n2", seq)
     with pytest.raises(LogOverloaded):
@@ -108,10 +108,10 @@ def test_too_many_proposals_are_refused_and_the_node_works_on(bench: Bench) -> N
     assert len(bench.results["n2"]) == bench.config.proposals_pending_max
 
 
-def test_a_proposal_in_another_nodes_name_is_refused(bench: Bench) -> None:
+def test_proposal_for_another_node_is_rejected(bench: Bench) -> None:
     bench.elect("n1")
     foreign = encode(Proposal(node="n3", incarnation=1, seq=1, acknowledged=0, commands=[b"x"]))
-    with pytest.raises(MessageRejected, match="in the name of 'n3'"):
+    with pytest.raises(MessageRejected, match="'n3'"):
         bench.nodes["n1"].receive(
             "n2", {"type": "propose", "envelope": foreign}, connection=bench.connections["n2", "n1"]
         )
@@ -119,7 +119,7 @@ def test_a_proposal_in_another_nodes_name_is_refused(bench: Bench) -> None:
         bench.nodes["n1"].propose(decode(foreign))
 
 
-def test_a_malformed_proposal_never_enters_the_log(bench: Bench) -> None:
+def test_malformed_proposal_does_not_enter_the_log(bench: Bench) -> None:
     bench.elect("n1")
     with pytest.raises(MessageRejected):
         bench.nodes["n1"].receive(
@@ -129,8 +129,8 @@ def test_a_malformed_proposal_never_enters_the_log(bench: Bench) -> None:
     assert bench.nodes["n1"].status.last_index == 2
 
 
-def test_a_name_used_for_another_number_of_commands_gets_no_result(bench: Bench) -> None:
-    """The applier answers the first one; nodes must live with it, since it is in the log of all of them."""
+def test_reused_id_with_a_different_command_count_has_no_result(bench: Bench) -> None:
+    """The applier returns the first proposal's replies. The entry is committed, so every node must survive it."""
     bench.elect("n1")
     bench.propose("n2", 1, b"one")
     bench.settle()
@@ -140,7 +140,7 @@ def test_a_name_used_for_another_number_of_commands_gets_no_result(bench: Bench)
     assert len({node.status.applied_index for node in bench.nodes.values()}) == 1
 
 
-def test_events_come_with_the_entry_that_gave_them_on_every_node(bench: Bench) -> None:
+def test_events_are_delivered_with_their_index_on_every_node(bench: Bench) -> None:
     bench.elect("n1")
     bench.propose("n2", 1, b"event:n3", b"event:", b"silent", b"event:n3")
     bench.settle()

@@ -1,4 +1,4 @@
-"""What a node finds on its disk."""
+"""Restarting a node from its disk."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.raftlog.applier import ChainApplier
 from tests.support.raftlog.bench import MAP_BYTES, Bench
 
 
-def test_a_restart_resumes_at_the_applied_index(bench: Bench) -> None:
+def test_restart_resumes_at_the_applied_index(bench: Bench) -> None:
     bench.elect("n1")
     for seq in range(1, 6):
         bench.propose("n1", seq)
@@ -42,8 +42,8 @@ def test_term_and_vote_survive_a_restart(bench: Bench) -> None:
     assert bench.nodes["n2"]._journal.getVotedForNodeId() == "n1"
 
 
-def test_a_state_ahead_of_its_log_is_refused(tmp_path: Path) -> None:
-    """Such as a log that was deleted, or a state copied from elsewhere."""
+def test_state_ahead_of_the_log_is_rejected_at_startup(tmp_path: Path) -> None:
+    """This happens if the log was deleted or the state was copied from elsewhere."""
     bench = Bench(tmp_path, 1)
     bench.now += 2
     bench.step("n1")
@@ -54,11 +54,11 @@ def test_a_state_ahead_of_its_log_is_refused(tmp_path: Path) -> None:
     applier._put(disk.transaction, b"index", 99)
     disk.commit()
     disk.close()
-    with pytest.raises(LogStartError, match="the state stands at 99"):
+    with pytest.raises(LogStartError, match="index 99"):
         bench.start("n1")
 
 
-def test_a_refused_start_leaves_the_store_as_it_was(tmp_path: Path) -> None:
+def test_failed_start_leaves_the_store_unchanged(tmp_path: Path) -> None:
     disk = LmdbDisk(tmp_path, map_bytes=MAP_BYTES, synchronous=False)
     applier = ChainApplier(disk)
 
@@ -79,6 +79,6 @@ def test_a_refused_start_leaves_the_store_as_it_was(tmp_path: Path) -> None:
     disk.close()
 
 
-def test_settings_that_do_not_fit_are_refused(tmp_path: Path) -> None:
+def test_invalid_config_is_rejected_at_startup(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="heartbeat"):
         Bench(tmp_path, config=RaftConfig(heartbeat_s=0.0))

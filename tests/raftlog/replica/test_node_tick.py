@@ -17,7 +17,7 @@ from tests.support.raftlog.applier import ChainApplier
 from tests.support.raftlog.bench import MAP_BYTES, Bench, must_raise
 
 
-def test_steps_and_commits_alternate(bench: Bench) -> None:
+def test_steps_and_commits_must_alternate(bench: Bench) -> None:
     node = bench.nodes["n1"]
     with must_raise(LogFatalError):
         node.commit()
@@ -26,8 +26,8 @@ def test_steps_and_commits_alternate(bench: Bench) -> None:
         node.step()
 
 
-def test_inputs_between_step_and_commit_belong_to_the_next_step(bench: Bench) -> None:
-    """A driver that finds a broken socket while sending says so at once."""
+def test_input_between_step_and_commit_applies_to_the_next_step(bench: Bench) -> None:
+    """A driver may report a broken socket while it is sending."""
     node = bench.elect("n1")
     bench.propose("n1", 1)
     ready = node.step()
@@ -38,7 +38,7 @@ def test_inputs_between_step_and_commit_belong_to_the_next_step(bench: Bench) ->
     assert {target for target, _ in bench.step("n1").immediate} == {"n3"}
 
 
-def test_a_closed_node_refuses_calls_and_leaves_the_disk_open(bench: Bench) -> None:
+def test_closed_node_rejects_calls_and_leaves_the_disk_open(bench: Bench) -> None:
     bench.nodes["n1"].close()
     with must_raise(LogFatalError):
         bench.nodes["n1"].step()
@@ -46,8 +46,8 @@ def test_a_closed_node_refuses_calls_and_leaves_the_disk_open(bench: Bench) -> N
         assert bench.appliers["n1"].applied_index(transaction) == 0
 
 
-def test_an_idle_tick_writes_nothing_and_reads_next_to_nothing(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whatever the length of the log: no tick is O(log)."""
+def test_idle_tick_writes_nothing_and_reads_few_entries(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The cost of a tick must not depend on the length of the log."""
     bench.elect("n1")
     for _ in range(20):
         for seq in range(1, 65):
@@ -65,7 +65,7 @@ def test_an_idle_tick_writes_nothing_and_reads_next_to_nothing(bench: Bench, mon
     assert [disk.environment.info()["last_txnid"] for disk in bench.disks.values()] == numbers
 
 
-def test_a_tick_of_many_messages_is_answered_once(bench: Bench) -> None:
+def test_many_appends_in_a_tick_get_one_response(bench: Bench) -> None:
     bench.elect("n1")
     for seq in range(1, 6):
         bench.propose("n1", seq)
@@ -73,12 +73,12 @@ def test_a_tick_of_many_messages_is_answered_once(bench: Bench) -> None:
     assert len(bench.links["n1", "n2"]) == 5
     bench.deliver("n1", "n2")
     bench.step("n2")
-    (answer,) = bench.links["n2", "n1"]
-    assert answer["next_node_idx"] == 8
+    (response,) = bench.links["n2", "n1"]
+    assert response["next_node_idx"] == 8
 
 
-def test_nodes_with_clocks_of_their_own_live_in_one_process(tmp_path: Path) -> None:
-    """Two clusters of one node, a thousand seconds apart: each is elected by its own clock."""
+def test_nodes_in_one_process_have_separate_clocks(tmp_path: Path) -> None:
+    """Two single-node clusters run a thousand seconds apart, and only one clock advances."""
     nodes = []
     times = [0.0, 1000.0]
     for number in range(2):
@@ -100,7 +100,7 @@ def test_nodes_with_clocks_of_their_own_live_in_one_process(tmp_path: Path) -> N
     assert [node.status.role for node in nodes] == [Role.FOLLOWER, Role.LEADER]
 
 
-def test_two_leaders_of_one_term_stop_the_process(bench: Bench) -> None:
+def test_two_leaders_in_one_term_is_fatal(bench: Bench) -> None:
     bench.elect("n1")
     message = {
         "type": "append_entries",
@@ -117,8 +117,8 @@ def test_two_leaders_of_one_term_stop_the_process(bench: Bench) -> None:
         bench.nodes["n2"].receive("n3", message, connection=bench.connections["n3", "n2"])
 
 
-def test_a_node_cut_off_from_all_does_not_raise_its_term(bench: Bench) -> None:
-    """It could not win; and with a higher term it would disturb the others when it comes back."""
+def test_isolated_node_does_not_increase_its_term(bench: Bench) -> None:
+    """It could not win, and a higher term would disrupt the cluster when it returns."""
     bench.elect("n1")
     bench.disconnect("n3", "n1")
     bench.disconnect("n3", "n2")
@@ -130,8 +130,8 @@ def test_a_node_cut_off_from_all_does_not_raise_its_term(bench: Bench) -> None:
     assert {node.status.term for node in bench.nodes.values()} == {1}
 
 
-def test_a_leader_that_differs_in_what_is_committed_stops_the_process(bench: Bench) -> None:
-    """It would be rejected for ever, and nobody would see that the replicas differ."""
+def test_leader_that_conflicts_with_a_committed_entry_is_fatal(bench: Bench) -> None:
+    """Otherwise the follower would reject appends forever and the divergence would go unnoticed."""
     bench.elect("n1")
     message = {
         "type": "append_entries",
@@ -142,19 +142,19 @@ def test_a_leader_that_differs_in_what_is_committed_stops_the_process(bench: Ben
         "last_index": 2,
         "confirmed_seq": 0,
     }
-    with pytest.raises(LogFatalError, match="entry 2 is committed here in term 1, n1 has another"):
+    with pytest.raises(LogFatalError, match=r"entry 2 .* term 1.* n1"):
         bench.nodes["n2"].receive(
             "n1", message | {"prevLogIdx": 2, "prevLogTerm": 0}, connection=bench.connections["n1", "n2"]
         )
 
 
-def test_a_stranger_is_not_heard(bench: Bench) -> None:
+def test_message_from_an_unconnected_peer_is_dropped(bench: Bench) -> None:
     bench.nodes["n1"].receive("n9", {"type": "response_vote", "term": 1}, connection=1)
     assert bench.step("n1").status.role is Role.FOLLOWER
 
 
-def test_a_tick_is_one_transaction(bench: Bench) -> None:
-    """Term, vote, entries, commit index and state of a tick are on the disk together, or not at all."""
+def test_tick_is_one_transaction(bench: Bench) -> None:
+    """The term, vote, entries, commit index and state of a tick are written atomically."""
     bench.elect("n1")
     for seq in (1, 2, 3):
         bench.propose("n1", seq)

@@ -24,7 +24,7 @@ def sent(local: LocalProposals, now: float, route: tuple[str, int, int] = ROUTE)
     return [decode(pending.envelope).seq for pending in local.take_due(now, route)]
 
 
-def test_a_proposal_is_sent_once_until_it_is_overdue() -> None:
+def test_proposal_is_resent_only_when_overdue() -> None:
     local = LocalProposals(CONFIG)
     local.add(proposal(1))
     assert sent(local, 10.0) == [1]
@@ -33,8 +33,8 @@ def test_a_proposal_is_sent_once_until_it_is_overdue() -> None:
 
 
 @pytest.mark.parametrize("route", [("n3", 1, 1), ("n2", 2, 1), ("n2", 1, 2)])
-def test_a_new_route_gets_everything_again(route: tuple[str, int, int]) -> None:
-    """Another leader, another term of the same leader, another connection to it."""
+def test_new_route_resends_all_proposals(route: tuple[str, int, int]) -> None:
+    """A route changes with the leader, the term or the connection."""
     local = LocalProposals(CONFIG)
     local.add(proposal(1))
     local.add(proposal(2))
@@ -43,7 +43,7 @@ def test_a_new_route_gets_everything_again(route: tuple[str, int, int]) -> None:
     assert sent(local, 10.2, route) == []
 
 
-def test_a_result_is_handed_out_once() -> None:
+def test_result_is_delivered_once() -> None:
     local = LocalProposals(CONFIG)
     local.add(proposal(1))
     assert local.resolve(name(1), [b"reply"]) == Result(3, 1, [b"reply"])
@@ -51,7 +51,7 @@ def test_a_result_is_handed_out_once() -> None:
     assert sent(local, 10.0) == []
 
 
-def test_a_cancelled_proposal_gives_no_result_and_is_not_sent() -> None:
+def test_cancelled_proposal_is_not_sent_and_has_no_result() -> None:
     local = LocalProposals(CONFIG)
     local.add(proposal(1))
     local.cancel(name(1))
@@ -69,7 +69,7 @@ def test_repeating_a_pending_proposal_does_nothing() -> None:
     assert sent(local, 10.1) == []
 
 
-def test_the_limits_are_definite_refusals() -> None:
+def test_proposal_limits_are_enforced() -> None:
     local = LocalProposals(CONFIG)
     with pytest.raises(CommandTooLarge):
         local.add(proposal(1, bytes(CONFIG.command_bytes_max + 1)))
@@ -84,22 +84,22 @@ def test_the_limits_are_definite_refusals() -> None:
     assert len(local) == CONFIG.proposals_pending_max
 
 
-def test_the_largest_command_fits() -> None:
+def test_largest_command_is_accepted() -> None:
     local = LocalProposals(CONFIG)
     local.add(proposal(1, bytes(CONFIG.command_bytes_max)))
     assert len(local) == 1
 
 
-def test_the_next_deadline_is_the_earliest_retry() -> None:
+def test_next_deadline_is_the_earliest_retry() -> None:
     local = LocalProposals(CONFIG)
     assert local.next_deadline() == float("inf")
     local.add(proposal(1))
-    assert local.next_deadline() == float("-inf"), "it was not sent at all"
+    assert local.next_deadline() == float("-inf"), "it has not been sent yet"
     sent(local, 10.0)
     assert local.next_deadline() == 10.0 + CONFIG.retry_s
 
 
-def test_a_leader_appends_a_name_once() -> None:
+def test_leader_ignores_duplicates_until_applied() -> None:
     leader = LeaderProposals(CONFIG)
     leader.offer("n2", ("n2", 1, 1), b"envelope")
     leader.offer("n2", ("n2", 1, 1), b"envelope")
@@ -108,14 +108,14 @@ def test_a_leader_appends_a_name_once() -> None:
     assert leader.take() == [], "it is in the log and not applied"
     assert leader.applied(("n2", 1, 1)) == "n2"
     leader.offer("n2", ("n2", 1, 1), b"envelope")
-    assert leader.take() == [b"envelope"], "its result may be lost: the applier answers again"
+    assert leader.take() == [b"envelope"], "the result may have been lost, so a retry is appended"
 
 
-def test_a_leader_owes_no_result_for_what_it_did_not_append() -> None:
+def test_leader_sends_no_result_for_a_proposal_it_did_not_append() -> None:
     assert LeaderProposals(CONFIG).applied(("n2", 1, 1)) is None
 
 
-def test_what_a_leader_cannot_hold_is_left_to_its_node() -> None:
+def test_full_leader_queue_drops_proposals() -> None:
     leader = LeaderProposals(CONFIG)
     for seq in range(CONFIG.forwarded_waiting_max + 5):
         leader.offer("n2", ("n2", 1, seq), b"%d" % seq)
@@ -124,17 +124,17 @@ def test_what_a_leader_cannot_hold_is_left_to_its_node() -> None:
     assert leader.take() == [b"again"]
 
 
-def test_everything_is_forgotten_with_the_leadership() -> None:
+def test_reset_discards_the_leaders_proposals() -> None:
     leader = LeaderProposals(CONFIG)
     leader.offer("n2", ("n2", 1, 1), b"in the log")
     leader.take()
     leader.offer("n2", ("n2", 1, 2), b"waiting")
-    leader.forget()
+    leader.reset()
     assert leader.take() == []
     assert leader.applied(("n2", 1, 1)) is None
 
 
-def test_a_leader_appends_no_more_in_a_step_than_its_limit_and_forgets_none() -> None:
+def test_leader_limits_bytes_per_step_without_dropping_proposals() -> None:
     config = RaftConfig(appended_bytes_max=1000)
     leader = LeaderProposals(config)
     for seq in range(10):

@@ -13,7 +13,7 @@ def opened(path: Path) -> LmdbDisk:
     return LmdbDisk(path, map_bytes=MAP_BYTES, synchronous=False)
 
 
-def test_what_is_committed_is_there_after_opening_again(tmp_path: Path) -> None:
+def test_committed_writes_survive_reopening(tmp_path: Path) -> None:
     disk = opened(tmp_path)
     database = disk.database("table")
     disk.transaction.put(b"key", b"value", db=database)
@@ -25,7 +25,7 @@ def test_what_is_committed_is_there_after_opening_again(tmp_path: Path) -> None:
     disk.close()
 
 
-def test_what_is_aborted_or_open_at_the_end_is_gone(tmp_path: Path) -> None:
+def test_aborted_and_uncommitted_writes_are_lost(tmp_path: Path) -> None:
     disk = opened(tmp_path)
     database = disk.database("table")
     disk.transaction.put(b"aborted", b"", db=database)
@@ -39,7 +39,7 @@ def test_what_is_aborted_or_open_at_the_end_is_gone(tmp_path: Path) -> None:
     disk.close()
 
 
-def test_a_reader_sees_commits_only(tmp_path: Path) -> None:
+def test_reader_sees_only_committed_writes(tmp_path: Path) -> None:
     disk = opened(tmp_path)
     database = disk.database("table")
     disk.transaction.put(b"key", b"value", db=database)
@@ -51,7 +51,7 @@ def test_a_reader_sees_commits_only(tmp_path: Path) -> None:
     disk.close()
 
 
-def test_a_commit_without_writes_writes_nothing(tmp_path: Path) -> None:
+def test_commit_without_changes_writes_nothing(tmp_path: Path) -> None:
     disk = opened(tmp_path)
     database = disk.database("table")
     before = disk.environment.info()["last_txnid"]
@@ -65,7 +65,7 @@ def test_a_commit_without_writes_writes_nothing(tmp_path: Path) -> None:
     disk.close()
 
 
-def test_databases_are_not_opened_inside_a_transaction(tmp_path: Path) -> None:
+def test_database_cannot_be_opened_inside_a_transaction(tmp_path: Path) -> None:
     disk = opened(tmp_path)
     assert disk.transaction
     with pytest.raises(AssertionError, match="between transactions"):
@@ -73,7 +73,7 @@ def test_databases_are_not_opened_inside_a_transaction(tmp_path: Path) -> None:
     disk.close()
 
 
-def test_the_disk_is_synchronous_unless_told_otherwise(tmp_path: Path) -> None:
+def test_disk_is_synchronous_by_default(tmp_path: Path) -> None:
     disk = LmdbDisk(tmp_path, map_bytes=MAP_BYTES)
     flags = disk.environment.flags()
     assert flags["sync"] is True

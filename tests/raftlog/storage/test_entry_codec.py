@@ -1,4 +1,4 @@
-"""A bit that flips on the disk, inside of what LMDB stores, reaches nobody (N11)."""
+"""Entry checksums detect corruption that LMDB does not."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ numbers = st.integers(0, 2**63 - 1)
 
 
 @given(st.binary(max_size=200), numbers, numbers)
-def test_what_was_stored_is_read(command: bytes, index: int, term: int) -> None:
+def test_entry_round_trips(command: bytes, index: int, term: int) -> None:
     assert read(index, stored((command, index, term))) == (command, index, term)
 
 
 @given(st.binary(max_size=200), numbers, numbers, st.data())
-def test_every_flipped_bit_is_seen(command: bytes, index: int, term: int, data: st.DataObject) -> None:
+def test_every_flipped_bit_is_detected(command: bytes, index: int, term: int, data: st.DataObject) -> None:
     value = bytearray(stored((command, index, term)))
     bit = data.draw(st.integers(0, 8 * len(value) - 1))
     value[bit // 8] ^= 1 << bit % 8
@@ -37,7 +37,7 @@ def test_every_flipped_bit_is_seen(command: bytes, index: int, term: int, data: 
 
 
 @given(st.binary(min_size=1, max_size=200), st.data())
-def test_a_value_that_was_cut_or_lies_at_another_index_is_seen(command: bytes, data: st.DataObject) -> None:
+def test_truncated_or_misplaced_entry_is_detected(command: bytes, data: st.DataObject) -> None:
     value = stored((command, 5, 1))
     with pytest.raises(LogCorrupted):
         read(5, value[: data.draw(st.integers(0, len(value) - 1))])
@@ -46,7 +46,7 @@ def test_a_value_that_was_cut_or_lies_at_another_index_is_seen(command: bytes, d
 
 
 def flip(directory: Path, index: int) -> None:
-    """One bit in the middle of a stored entry."""
+    """Flip one bit in a stored entry."""
     environment = lmdb.open(str(directory), map_size=MAP_BYTES, max_dbs=64)
     database = environment.open_db(b"raft/log", create=False)
     with environment.begin(write=True) as transaction:
@@ -57,10 +57,9 @@ def flip(directory: Path, index: int) -> None:
     environment.close()
 
 
-def test_a_damaged_entry_is_neither_applied_nor_sent(bench: Bench, guard: Any) -> None:
-    """n1 leads again with a flipped bit in an entry that n3 lacks. Without the check n3 applies what nobody proposed,
-    and the replicas differ for ever."""
-    guard.remove(entry_codec, "is_whole", lambda check, expected: True)
+def test_corrupt_entry_is_not_applied_or_replicated(bench: Bench, guard: Any) -> None:
+    """n1 leads with a corrupt entry that n3 lacks. Without the checksum, n3 would apply it and diverge."""
+    guard.remove(entry_codec, "checksum_matches", lambda check, expected: True)
     bench.elect("n1")
     bench.disconnect("n1", "n3")
     bench.disconnect("n2", "n3")
@@ -73,7 +72,7 @@ def test_a_damaged_entry_is_neither_applied_nor_sent(bench: Bench, guard: Any) -
         with must_raise(LogCorrupted):
             bench.start("n1")
             bench.connect_all()
-            bench.stand("n1")
+            bench.campaign("n1")
             bench.settle()
         bench.crash("n1")
         bench.connect("n2", "n3")
@@ -82,7 +81,7 @@ def test_a_damaged_entry_is_neither_applied_nor_sent(bench: Bench, guard: Any) -
 
 
 @pytest.mark.cluster
-async def test_a_node_whose_last_entry_is_damaged_is_refused(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+async def test_node_with_a_corrupt_last_entry_does_not_start(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     argv = ledger.argv(tmp_path, "n1", {"n1": f"127.0.0.1:{free_port()}"})
     client = await start_raft_process(argv, tmp_path, RaftConfig())
     await client.propose(b"a command")
@@ -92,6 +91,6 @@ async def test_a_node_whose_last_entry_is_damaged_is_refused(tmp_path: Path, cap
         last = transaction.stat()["entries"]
     environment.close()
     flip(tmp_path / "db", last)
-    with pytest.raises(LogStartError, match=rf"damaged \(entry {last} of the log is not what was written\)"):
+    with pytest.raises(LogStartError, match=rf"corrupt .*entry {last} .*checksum"):
         await start_raft_process(argv, tmp_path, RaftConfig())
     assert "Traceback" not in capfd.readouterr().err

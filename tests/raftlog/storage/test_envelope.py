@@ -20,12 +20,12 @@ PROPOSALS = st.builds(
 
 
 @given(PROPOSALS)
-def test_what_is_encoded_is_decoded(proposal: Proposal) -> None:
+def test_proposal_round_trips(proposal: Proposal) -> None:
     assert decode(encode(proposal)) == proposal
 
 
 @given(st.binary(max_size=60))
-def test_any_bytes_are_a_proposal_or_malformed(envelope: bytes) -> None:
+def test_arbitrary_bytes_decode_to_a_proposal_or_are_rejected(envelope: bytes) -> None:
     try:
         proposal = decode(envelope)
     except EnvelopeMalformed:
@@ -49,12 +49,12 @@ def test_any_bytes_are_a_proposal_or_malformed(envelope: bytes) -> None:
         7,
     ],
 )
-def test_what_is_not_an_envelope_is_malformed(content: object) -> None:
+def test_invalid_envelope_is_rejected(content: object) -> None:
     with pytest.raises(EnvelopeMalformed):
         decode(msgpack.packb(content))
 
 
-def test_bytes_behind_the_envelope_are_malformed() -> None:
+def test_trailing_bytes_are_rejected() -> None:
     proposal = Proposal(node="n1", incarnation=1, seq=1, acknowledged=0, commands=[b"x"])
     with pytest.raises(EnvelopeMalformed):
         decode(encode(proposal) + b"\x00")

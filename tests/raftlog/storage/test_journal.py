@@ -34,7 +34,7 @@ def fill(journal: LmdbJournal, count: int, term: int = 1) -> None:
         journal.add(b"entry %d" % index, index, term)
 
 
-def test_an_empty_journal_is_empty(journal: LmdbJournal) -> None:
+def test_new_journal_is_empty(journal: LmdbJournal) -> None:
     assert len(journal) == 0
     assert journal.last_index == 0
     assert not journal[0:]
@@ -54,7 +54,7 @@ def test_positions_count_from_the_first_entry(journal: LmdbJournal) -> None:
             journal[position]
 
 
-def test_slices_are_what_a_list_would_give(journal: LmdbJournal) -> None:
+def test_slices_behave_like_list_slices(journal: LmdbJournal) -> None:
     fill(journal, 6)
     model = [(b"entry %d" % index, index, 1) for index in range(1, 7)]
     for start in range(-1, 9):
@@ -66,7 +66,7 @@ def test_slices_are_what_a_list_would_give(journal: LmdbJournal) -> None:
             assert tail[: max(0, stop)] == model[max(start, 0) :][: max(0, stop)]
 
 
-def test_a_tail_reads_what_is_looked_at(journal: LmdbJournal, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tail_reads_lazily(journal: LmdbJournal, monkeypatch: pytest.MonkeyPatch) -> None:
     fill(journal, 1000)
     looked_at: list[int] = []
     entry = LmdbJournal.entry
@@ -78,7 +78,7 @@ def test_a_tail_reads_what_is_looked_at(journal: LmdbJournal, monkeypatch: pytes
     assert len(looked_at) <= 6
 
 
-def test_everything_is_there_after_opening_again(journal: LmdbJournal) -> None:
+def test_journal_survives_reopening(journal: LmdbJournal) -> None:
     fill(journal, 3)
     journal.setCurrentTerm(4, "n2")
     journal.setRaftCommitIndex(2)
@@ -87,7 +87,7 @@ def test_everything_is_there_after_opening_again(journal: LmdbJournal) -> None:
     assert (again.getCurrentTerm(), again.getVotedForNodeId(), again.getRaftCommitIndex()) == (4, "n2", 2)
 
 
-def test_what_was_not_committed_is_gone(journal: LmdbJournal) -> None:
+def test_aborted_writes_are_lost(journal: LmdbJournal) -> None:
     fill(journal, 3)
     journal._disk.commit()
     fill(journal, 2)
@@ -97,53 +97,53 @@ def test_what_was_not_committed_is_gone(journal: LmdbJournal) -> None:
     assert (again.last_index, again.getCurrentTerm()) == (3, 0)
 
 
-def test_a_matching_entry_is_kept_with_all_behind_it(journal: LmdbJournal) -> None:
+def test_matching_entry_keeps_later_entries(journal: LmdbJournal) -> None:
     fill(journal, 5)
     journal.deleteEntriesFrom(2)
     journal.add(b"entry 3", 3, 1)
     assert journal.last_index == 5
 
 
-def test_a_conflicting_entry_replaces_the_tail(journal: LmdbJournal) -> None:
+def test_conflicting_entry_replaces_the_tail(journal: LmdbJournal) -> None:
     fill(journal, 5)
     journal.add(b"other", 3, 2)
     assert list(journal[0:]) == [(b"entry 1", 1, 1), (b"entry 2", 2, 1), (b"other", 3, 2)]
     assert list(reopened(journal)[0:]) == list(journal[0:])
 
 
-def test_a_committed_entry_is_never_cut_off(journal: LmdbJournal) -> None:
+def test_committed_entry_is_never_truncated(journal: LmdbJournal) -> None:
     fill(journal, 5)
     journal.setRaftCommitIndex(3)
-    with pytest.raises(LogFatalError, match="entry 3 is committed"):
+    with pytest.raises(LogFatalError, match="committed entry 3"):
         journal.add(b"other", 3, 2)
     journal.add(b"other", 4, 2)
     assert journal.last_index == 4
 
 
-def test_two_entries_of_one_term_and_index_stop_the_process(journal: LmdbJournal) -> None:
+def test_different_entries_with_the_same_index_and_term_are_fatal(journal: LmdbJournal) -> None:
     fill(journal, 2)
     with pytest.raises(LogFatalError, match="two different entries at index 2"):
         journal.add(b"other", 2, 1)
 
 
-def test_a_gap_stops_the_process(journal: LmdbJournal) -> None:
+def test_gap_in_the_log_is_fatal(journal: LmdbJournal) -> None:
     fill(journal, 2)
     with pytest.raises(LogFatalError, match="gap"):
         journal.add(b"entry 4", 4, 1)
 
 
-def test_term_and_commit_index_never_fall(journal: LmdbJournal) -> None:
+def test_term_and_commit_index_never_decrease(journal: LmdbJournal) -> None:
     fill(journal, 3)
     journal.setCurrentTerm(2, "n1")
     journal.setRaftCommitIndex(3)
-    with pytest.raises(LogFatalError, match="term would fall"):
+    with pytest.raises(LogFatalError, match=r"term .* 2 to 1"):
         journal.setCurrentTerm(1, None)
-    with pytest.raises(LogFatalError, match="commit index would fall"):
+    with pytest.raises(LogFatalError, match=r"commit index .* 3 to 2"):
         journal.setRaftCommitIndex(2)
 
 
-def test_trimming_and_clearing_are_refused(journal: LmdbJournal) -> None:
-    """They come with snapshots; until then a call would lose entries."""
+def test_pysyncobj_cannot_compact_or_clear_the_log(journal: LmdbJournal) -> None:
+    """Only PySyncObj's own snapshots use these methods, and a call would lose entries."""
     fill(journal, 3)
     with pytest.raises(LogFatalError):
         journal.deleteEntriesTo(1)
@@ -151,7 +151,7 @@ def test_trimming_and_clearing_are_refused(journal: LmdbJournal) -> None:
         journal.clear()
 
 
-def test_entries_beyond_the_cache_are_read_from_the_disk(tmp_path: Path) -> None:
+def test_uncached_entries_are_read_from_disk(tmp_path: Path) -> None:
     journal = opened(tmp_path, cache_bytes=1000)
     fill(journal, 500)
     assert len(journal._cache) < 150
@@ -160,8 +160,8 @@ def test_entries_beyond_the_cache_are_read_from_the_disk(tmp_path: Path) -> None
     assert [entry[1] for entry in journal[0:]] == list(range(1, 501))
 
 
-def test_a_full_cache_costs_no_more_than_an_empty_one(tmp_path: Path) -> None:
-    """The oldest entry is found by its index: to look for a dictionary's first key passes over every deleted one."""
+def test_cache_holds_a_contiguous_suffix_of_the_log(tmp_path: Path) -> None:
+    """Eviction uses the index, because finding a dict's first key scans every deleted slot."""
     journal = opened(tmp_path, cache_bytes=1000)
     fill(journal, 200)
     assert sorted(journal._cache) == list(range(journal._cache_first, 201))
@@ -173,7 +173,7 @@ def test_a_full_cache_costs_no_more_than_an_empty_one(tmp_path: Path) -> None:
     assert sum(len(entry[0]) for entry in journal._cache.values()) == journal._cache_bytes <= 1000
 
 
-def test_a_batch_ends_behind_the_entry_that_fills_it(journal: LmdbJournal) -> None:
+def test_batch_ends_with_the_entry_that_fills_it(journal: LmdbJournal) -> None:
     for index in range(1, 6):
         journal.add(bytes(10), index, 1)
     assert [entry[1] for entry in journal.batch(2, 20)] == [2, 3]
@@ -183,7 +183,7 @@ def test_a_batch_ends_behind_the_entry_that_fills_it(journal: LmdbJournal) -> No
     assert journal.batch(6, 1000) == []
 
 
-def test_an_unchanged_term_or_commit_index_writes_nothing(journal: LmdbJournal) -> None:
+def test_unchanged_term_or_commit_index_writes_nothing(journal: LmdbJournal) -> None:
     fill(journal, 3)
     journal.setCurrentTerm(2, "n1")
     journal.setRaftCommitIndex(3)
@@ -196,16 +196,15 @@ def test_an_unchanged_term_or_commit_index_writes_nothing(journal: LmdbJournal) 
 
 
 APPENDS = st.lists(st.tuples(st.integers(0, 3), st.integers(1, 4), st.integers(1, 3)), max_size=25)
-"""(how far back from the end, entries, raise of the term)"""
+"""Tuples of (distance from the end, number of entries, term increase + 1)."""
 
 
 @settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(appends=APPENDS, cache_bytes=st.sampled_from([0, 30, 1 << 20]), reopen=st.booleans())
-def test_the_journal_is_a_list_that_settles_conflicts(
+def test_journal_matches_a_list_model(
     tmp_path_factory: pytest.TempPathFactory, appends: list[tuple[int, int, int]], cache_bytes: int, reopen: bool
 ) -> None:
-    """Against a model: an entry with the index and term of one that is there changes nothing, another term replaces the
-    tail, the next index appends."""
+    """A matching entry changes nothing, a different term replaces the tail, and the next index appends."""
     journal = opened(tmp_path_factory.mktemp("journal"), cache_bytes=cache_bytes)
     model: list[Any] = [(b"the same everywhere", 1, 0)]
     journal.add(*model[0])
@@ -225,12 +224,12 @@ def test_the_journal_is_a_list_that_settles_conflicts(
     journal._disk.close()
 
 
-def test_trimming_takes_the_oldest_entries_a_few_at_a_time(journal: LmdbJournal) -> None:
+def test_compaction_removes_the_oldest_entries_incrementally(journal: LmdbJournal) -> None:
     fill(journal, 20)
     journal.setRaftCommitIndex(15)
-    journal.trim(10, 4)
+    journal.compact(10, 4)
     assert (journal.first_index, len(journal)) == (5, 16)
-    journal.trim(10, 100)
+    journal.compact(10, 100)
     assert [entry[1] for entry in journal[0:]] == list(range(10, 21))
     assert journal[0] == journal.entry(10)
     with pytest.raises(LogFatalError, match="missing"):
@@ -240,38 +239,38 @@ def test_trimming_takes_the_oldest_entries_a_few_at_a_time(journal: LmdbJournal)
     assert reopened_journal.first_index == 10
 
 
-def test_trimming_leaves_what_is_not_committed(journal: LmdbJournal) -> None:
+def test_compaction_never_passes_the_commit_index(journal: LmdbJournal) -> None:
     fill(journal, 20)
     journal.setRaftCommitIndex(15)
-    with pytest.raises(LogFatalError, match="would come first"):
-        journal.trim(16, 100)
-    journal.trim(15, 100)
+    with pytest.raises(LogFatalError, match="uncommitted entry 16"):
+        journal.compact(16, 100)
+    journal.compact(15, 100)
     assert [entry[1] for entry in journal[0:]] == list(range(15, 21))
 
 
 @pytest.mark.parametrize("cache_bytes", [0, 100, 1 << 20])
-def test_the_cache_follows_the_trimming(tmp_path: Path, cache_bytes: int) -> None:
+def test_compaction_evicts_cached_entries(tmp_path: Path, cache_bytes: int) -> None:
     journal = opened(tmp_path, cache_bytes=cache_bytes)
     fill(journal, 30)
     journal.setRaftCommitIndex(30)
-    journal.trim(28, 100)
+    journal.compact(28, 100)
     fill(journal, 30)
     assert sorted(journal._cache) == list(range(journal._cache_first, journal.last_index + 1))
     assert sum(len(entry[0]) for entry in journal._cache.values()) == journal._cache_bytes
     assert [entry[1] for entry in journal[0:]] == list(range(28, 61))
 
 
-def test_what_the_log_takes_falls_with_trimming(journal: LmdbJournal) -> None:
+def test_compaction_reduces_disk_usage(journal: LmdbJournal) -> None:
     for index in range(1, 101):
         journal.add(bytes(4000), index, 1)
     journal.setRaftCommitIndex(100)
     before = journal.disk_bytes()
     assert before > 400_000
-    journal.trim(50, 1000)
+    journal.compact(50, 1000)
     assert journal.disk_bytes() < 0.6 * before
 
 
-def test_a_copy_of_the_state_begins_a_new_log(journal: LmdbJournal) -> None:
+def test_snapshot_beyond_the_log_starts_a_new_log(journal: LmdbJournal) -> None:
     fill(journal, 5)
     journal.install(9, 3)
     assert (journal.first_index, journal.last_index, journal.getRaftCommitIndex()) == (9, 9, 9)
@@ -281,9 +280,9 @@ def test_a_copy_of_the_state_begins_a_new_log(journal: LmdbJournal) -> None:
     assert journal.getRaftCommitIndex() == 9
 
 
-def test_a_copy_of_the_state_keeps_a_log_that_has_its_entry(journal: LmdbJournal) -> None:
+def test_snapshot_keeps_a_log_that_contains_its_entry(journal: LmdbJournal) -> None:
     fill(journal, 5)
     journal.install(3, 1)
     assert (journal.first_index, journal.last_index, journal.getRaftCommitIndex()) == (1, 5, 3)
-    with pytest.raises(LogFatalError, match="older"):
+    with pytest.raises(LogFatalError, match="commit index 3"):
         journal.install(3, 1)

@@ -1,4 +1,4 @@
-"""What is refused leaves a line in the log, but a flood of it leaves few."""
+"""Rate limiting of warnings."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from raftlog.transport.log_throttle import LINE_PERIOD_S, LINES_BURST_MAX, RefusalLog
+from raftlog.transport.log_throttle import LINE_PERIOD_S, LINES_BURST_MAX, ThrottledLog
 
 
 class Clock:
@@ -16,24 +16,24 @@ class Clock:
         return self.now_s
 
 
-def test_a_flood_leaves_a_burst_and_then_a_line_a_period_that_counts_the_rest(caplog: pytest.LogCaptureFixture) -> None:
+def test_flood_logs_a_burst_then_one_line_per_period(caplog: pytest.LogCaptureFixture) -> None:
     clock = Clock()
-    refusals = RefusalLog(logging.getLogger("test"), clock)
+    warnings = ThrottledLog(logging.getLogger("test"), clock)
     for _ in range(1000):
-        refusals.warning("refused")
+        warnings.warning("refused")
     assert caplog.messages == ["refused"] * LINES_BURST_MAX
 
     caplog.clear()
     clock.now_s += LINE_PERIOD_S
     for _ in range(1000):
-        refusals.warning("refused")
-    assert caplog.messages == [f"refused ({1000 - LINES_BURST_MAX} such lines left out)"]
+        warnings.warning("refused")
+    assert caplog.messages == [f"refused ({1000 - LINES_BURST_MAX} similar messages suppressed)"]
 
 
-def test_a_quiet_time_gives_the_burst_back_and_no_more(caplog: pytest.LogCaptureFixture) -> None:
+def test_idle_time_refills_at_most_one_burst(caplog: pytest.LogCaptureFixture) -> None:
     clock = Clock()
-    refusals = RefusalLog(logging.getLogger("test"), clock)
+    warnings = ThrottledLog(logging.getLogger("test"), clock)
     clock.now_s += 1000 * LINE_PERIOD_S
     for _ in range(1000):
-        refusals.warning("refused")
+        warnings.warning("refused")
     assert len(caplog.messages) == LINES_BURST_MAX

@@ -1,4 +1,4 @@
-"""Links between nodes over real loopback sockets, on a clock of the tests' own: nothing here waits for time."""
+"""Peer connections over loopback sockets, with a fake clock."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import itertools
 import select
 import selectors
 import socket
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -20,13 +19,6 @@ from raftlog.transport.listener import ACCEPT_PAUSE_S
 from tests.support.raftlog.peer_net import TIMEOUT_S, TURNS_MAX, Net, RawPeer, is_connection, note
 
 
-@pytest.fixture
-def net() -> Iterator[Net]:
-    net = Net()
-    yield net
-    net.close()
-
-
 def test_messages_pass_both_ways_in_order(net: Net) -> None:
     one, two = net.pair()
     net.run_until(lambda: one.connected() == ["n2"] and two.connected() == ["n1"])
@@ -35,12 +27,12 @@ def test_messages_pass_both_ways_in_order(net: Net) -> None:
         two.send("n1", note(1000 + number))
     one.flush()
     two.flush()
-    net.run_until(lambda: len(net.nodes["n1"].told) == len(net.nodes["n2"].told) == 101)
-    assert net.nodes["n2"].told == [("connected", "n1", 1), *[(number, "n1", 1) for number in range(100)]]
-    assert net.nodes["n1"].told == [("connected", "n2", 1), *[(1000 + number, "n2", 1) for number in range(100)]]
+    net.run_until(lambda: len(net.nodes["n1"].events) == len(net.nodes["n2"].events) == 101)
+    assert net.nodes["n2"].events == [("connected", "n1", 1), *[(number, "n1", 1) for number in range(100)]]
+    assert net.nodes["n1"].events == [("connected", "n2", 1), *[(1000 + number, "n2", 1) for number in range(100)]]
 
 
-def test_a_message_of_megabytes_passes(net: Net) -> None:
+def test_large_messages_are_delivered(net: Net) -> None:
     one, two = net.pair()
     net.run_until(lambda: bool(one.connected() and two.connected()))
     big = {"type": "propose", "envelope": bytes(3 * 1024 * 1024)}
@@ -53,15 +45,15 @@ def test_a_message_of_megabytes_passes(net: Net) -> None:
     assert received == [big] * 4
 
 
-def test_a_message_that_can_never_be_sent_is_left_out_and_those_around_it_arrive(net: Net) -> None:
+def test_oversized_message_is_dropped_without_affecting_others(net: Net) -> None:
     one, two = net.pair()
     net.run_until(lambda: bool(one.connected() and two.connected()))
     one.send("n2", note(1))
     one.send("n2", {"type": "propose", "envelope": bytes(FRAME_BYTES_MAX)})
     one.send("n2", note(2))
     one.flush()
-    net.run_until(lambda: len(net.nodes["n2"].told) == 3)
-    assert net.nodes["n2"].told[1:] == [(1, "n1", 1), (2, "n1", 1)]
+    net.run_until(lambda: len(net.nodes["n2"].events) == 3)
+    assert net.nodes["n2"].events[1:] == [(1, "n1", 1), (2, "n1", 1)]
 
 
 def test_messages_without_a_connection_are_dropped(net: Net) -> None:
@@ -71,18 +63,18 @@ def test_messages_without_a_connection_are_dropped(net: Net) -> None:
     one.flush()
     net.run_until(lambda: bool(one.connected() and two.connected()))
     net.settle()
-    assert net.nodes["n2"].told == [("connected", "n1", 1)]
+    assert net.nodes["n2"].events == [("connected", "n1", 1)]
 
 
-class TestOneConnectionAPeer:
-    """S14: after a reconnect nothing of the old connection is delivered any more."""
+class TestOneConnectionPerPeer:
+    """After a reconnect, the old connection delivers nothing ("stale connection" in DESIGN.md)."""
 
-    def test_what_the_old_connection_still_holds_is_not_delivered_after_the_new_one(self, net: Net) -> None:
+    def test_buffered_messages_of_a_replaced_connection_are_dropped(self, net: Net) -> None:
         net.start("n2", {"n1": Address("127.0.0.1", 1)})
         old = RawPeer(net)
-        old.shake_hands()
+        old.do_handshake()
         old.send(note(1))
-        net.run_until(lambda: len(net.nodes["n2"].told) == 2)
+        net.run_until(lambda: len(net.nodes["n2"].events) == 2)
 
         new = RawPeer(net)
         proof = new.begin()
@@ -91,8 +83,8 @@ class TestOneConnectionAPeer:
         self.take_newest_first(net, {old.sock.getsockname(): 1, new.sock.getsockname(): 0})
         new.finish()
         new.send(note(3))
-        net.run_until(lambda: net.nodes["n2"].told[-1][0] == 3)
-        assert net.nodes["n2"].told == [
+        net.run_until(lambda: net.nodes["n2"].events[-1][0] == 3)
+        assert net.nodes["n2"].events == [
             ("connected", "n1", 1),
             (1, "n1", 1),
             ("lost", "n1", 1),
@@ -102,7 +94,7 @@ class TestOneConnectionAPeer:
         assert old.is_closed
 
     def take_newest_first(self, net: Net, order: dict[Any, int]) -> None:
-        """Both sockets are readable in one batch of the selector, and the new connection's turn comes first."""
+        """Handle both readable sockets in one selector batch, the new connection first."""
         connections = [key for key in net.selector.get_map().values() if is_connection(key.fileobj)]
         keys = {key.fileobj.getpeername(): key for key in connections}  # type: ignore[union-attr]
         assert set(keys) == set(order)
@@ -111,41 +103,39 @@ class TestOneConnectionAPeer:
         for name in sorted(order, key=lambda name: order[name]):
             keys[name].data(selectors.EVENT_READ)
 
-    def test_a_frame_read_in_one_piece_with_the_goodbye_is_delivered_before_the_loss(self, net: Net) -> None:
+    def test_last_frame_is_delivered_before_the_disconnect(self, net: Net) -> None:
         net.start("n2", {"n1": Address("127.0.0.1", 1)})
         peer = RawPeer(net)
-        peer.shake_hands()
+        peer.do_handshake()
         peer.send(note(1))
         peer.sock.close()
-        net.run_until(lambda: len(net.nodes["n2"].told) == 3)
-        assert net.nodes["n2"].told == [("connected", "n1", 1), (1, "n1", 1), ("lost", "n1", 1)]
+        net.run_until(lambda: len(net.nodes["n2"].events) == 3)
+        assert net.nodes["n2"].events == [("connected", "n1", 1), (1, "n1", 1), ("lost", "n1", 1)]
 
-    def test_a_restarted_dialer_replaces_its_old_connection(self, net: Net) -> None:
+    def test_restarted_dialer_replaces_its_old_connection(self, net: Net) -> None:
         one, two = net.pair()
         net.run_until(lambda: bool(one.connected() and two.connected()))
         address = net.address("n2")
-        stale = net.peers.pop("n1")  # stands still, with its socket open, as a partitioned or stopped node does
+        stale = net.peers.pop("n1")  # frozen with its socket open, like a partitioned or paused node
         again = net.start("n1", {"n2": address})
         net.run_until(lambda: bool(again.connected()))
         net.peers["stale"] = stale
-        net.run_until(lambda: len(net.nodes["n2"].told) == 3)
-        assert net.nodes["n2"].told == [("connected", "n1", 1), ("lost", "n1", 1), ("connected", "n1", 2)]
+        net.run_until(lambda: len(net.nodes["n2"].events) == 3)
+        assert net.nodes["n2"].events == [("connected", "n1", 1), ("lost", "n1", 1), ("connected", "n1", 2)]
 
 
 class TestReconnect:
-    def test_a_peer_that_comes_back_is_found_again(self, net: Net) -> None:
+    def test_restarted_peer_is_reconnected(self, net: Net) -> None:
         one, two = net.pair()
         net.run_until(lambda: bool(one.connected() and two.connected()))
         address = net.address("n2")
         net.peers.pop("n2").close()
-        net.run_until(lambda: net.nodes["n1"].told[-1][0] == "lost")
+        net.run_until(lambda: net.nodes["n1"].events[-1][0] == "lost")
         net.start("n2", {"n1": Address("127.0.0.1", 1)}, port=address.port)
         net.run_until(lambda: bool(one.connected()), move_clock=True)
-        assert net.nodes["n1"].told == [("connected", "n2", 1), ("lost", "n2", 1), ("connected", "n2", 2)]
+        assert net.nodes["n1"].events == [("connected", "n2", 1), ("lost", "n2", 1), ("connected", "n2", 2)]
 
-    def test_dials_come_ever_later_up_to_a_bound_and_one_line_is_logged(
-        self, net: Net, caplog: pytest.LogCaptureFixture
-    ) -> None:
+    def test_dial_backoff_is_capped_and_logged_once(self, net: Net, caplog: pytest.LogCaptureFixture) -> None:
         with socket.create_server(("127.0.0.1", 0)) as reserved:
             port = reserved.getsockname()[1]
         one = net.start("n1", {"n2": Address("127.0.0.1", port)})
@@ -160,19 +150,19 @@ class TestReconnect:
         assert len(caplog.messages) == 1
         assert "Connection refused" in caplog.messages[0]
 
-    def test_a_name_is_resolved_on_the_way(self, net: Net) -> None:
-        """(dkron#1001)"""
+    def test_host_name_is_resolved_when_dialling(self, net: Net) -> None:
+        """Compare dkron issue 1001."""
         two = net.start("n2", {"n1": Address("127.0.0.1", 1)})
         one = net.start("n1", {"n2": Address("localhost", two.port)})
         net.run_until(lambda: bool(one.connected()))
 
-    def test_a_name_that_nobody_knows_is_tried_on(self, net: Net, caplog: pytest.LogCaptureFixture) -> None:
+    def test_unresolvable_name_is_retried(self, net: Net, caplog: pytest.LogCaptureFixture) -> None:
         one = net.start("n1", {"n2": Address("a" * 64 + ".invalid", 1)})
         net.run_until(lambda: one._links["n2"].attempts == 3, move_clock=True)
         assert len(caplog.messages) == 1
-        assert "no address for" in caplog.messages[0]
+        assert ".invalid" in caplog.messages[0]
 
-    def test_without_file_descriptors_dialling_is_tried_on(self, net: Net, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_dial_is_retried_when_out_of_file_descriptors(self, net: Net, monkeypatch: pytest.MonkeyPatch) -> None:
         one, _ = net.pair()
 
         def no_socket(family: int) -> socket.socket:
@@ -184,62 +174,62 @@ class TestReconnect:
         net.run_until(lambda: bool(one.connected()), move_clock=True)
 
 
-class TestSilence:
-    def test_pings_keep_two_peers_with_nothing_to_say_connected(self, net: Net) -> None:
+class TestTimeouts:
+    def test_keepalives_keep_idle_peers_connected(self, net: Net) -> None:
         one, two = net.pair()
         net.run_until(lambda: bool(one.connected() and two.connected()))
         until_s = net.clock() + 10 * TIMEOUT_S
         net.run_until(lambda: net.clock() > until_s, move_clock=True)
-        assert net.nodes["n1"].told == [("connected", "n2", 1)]
-        assert net.nodes["n2"].told == [("connected", "n1", 1)]
+        assert net.nodes["n1"].events == [("connected", "n2", 1)]
+        assert net.nodes["n2"].events == [("connected", "n1", 1)]
 
-    def test_a_silent_peer_is_given_up_at_the_timeout(self, net: Net) -> None:
+    def test_silent_peer_times_out(self, net: Net) -> None:
         one, two = net.pair()
         net.run_until(lambda: bool(one.connected() and two.connected()))
         net.peers.pop("n2")
         net.settle()
         heard_s = net.clock()
-        while net.nodes["n1"].told[-1][0] != "lost":
+        while net.nodes["n1"].events[-1][0] != "lost":
             net.turn()
             net.clock.now_s += PING_PERIOD_S / 4
             assert net.clock() <= heard_s + TIMEOUT_S + PING_PERIOD_S
         assert net.clock() >= heard_s + TIMEOUT_S
         two.close()
 
-    def test_what_was_sent_while_this_process_stood_still_is_heard_before_the_timeout_is_judged(self, net: Net) -> None:
+    def test_data_received_during_a_pause_prevents_a_timeout(self, net: Net) -> None:
         net.start("n2", {"n1": Address("127.0.0.1", 1)})
         peer = RawPeer(net)
-        peer.shake_hands()
+        peer.do_handshake()
         peer.send(note(1))
         net.clock.now_s += 3 * TIMEOUT_S
-        net.run_until(lambda: len(net.nodes["n2"].told) > 1)
-        assert net.nodes["n2"].told == [("connected", "n1", 1), (1, "n1", 1)]
+        net.run_until(lambda: len(net.nodes["n2"].events) > 1)
+        assert net.nodes["n2"].events == [("connected", "n1", 1), (1, "n1", 1)]
 
-    def test_a_stranger_who_says_nothing_is_closed_at_the_timeout(self, net: Net) -> None:
+    def test_silent_unauthenticated_peer_times_out(self, net: Net) -> None:
         two = net.start("n2", {"n1": Address("127.0.0.1", 1)})
         net.raw("n2")
-        net.run_until(lambda: len(two._unproven) == 1)
-        net.run_until(lambda: not two._unproven, move_clock=True)
+        net.run_until(lambda: len(two._unauthenticated) == 1)
+        net.run_until(lambda: not two._unauthenticated, move_clock=True)
 
-    def test_a_stranger_who_dribbles_is_closed_at_the_timeout_too(self, net: Net) -> None:
+    def test_trickling_unauthenticated_peer_times_out(self, net: Net) -> None:
         two = net.start("n2", {"n1": Address("127.0.0.1", 1)})
         sock = net.raw("n2")
-        net.run_until(lambda: len(two._unproven) == 1)
+        net.run_until(lambda: len(two._unauthenticated) == 1)
         for _ in range(5):
             sock.sendall(b"\0")
             net.settle()
             net.clock.now_s += TIMEOUT_S / 5
         net.settle()
-        assert not two._unproven
+        assert not two._unauthenticated
 
-    def test_a_peer_that_does_not_answer_the_dial_is_given_up(self, net: Net) -> None:
+    def test_dial_to_a_silent_peer_times_out(self, net: Net) -> None:
         deaf = socket.create_server(("127.0.0.1", 0))
         net.sockets.append(deaf)
         one = net.start("n1", {"n2": Address("127.0.0.1", deaf.getsockname()[1])})
         net.run_until(lambda: one._links["n2"].attempts == 2, move_clock=True)
-        assert net.nodes["n1"].told == []
+        assert net.nodes["n1"].events == []
 
-    def test_an_acceptor_that_dribbles_does_not_keep_the_dialer_waiting(self, net: Net) -> None:
+    def test_dial_to_a_trickling_peer_times_out(self, net: Net) -> None:
         dribbling = socket.create_server(("127.0.0.1", 0))
         net.sockets.append(dribbling)
         one = net.start("n1", {"n2": Address("127.0.0.1", dribbling.getsockname()[1])})
@@ -253,25 +243,23 @@ class TestSilence:
         net.settle()
         assert one._links["n2"].attempts == 1
 
-    def test_a_frame_that_arrives_slowly_keeps_a_connection_alive(self, net: Net) -> None:
+    def test_slowly_arriving_frame_keeps_the_connection_alive(self, net: Net) -> None:
         net.start("n2", {"n1": Address("127.0.0.1", 1)})
         peer = RawPeer(net)
-        sealed = peer.shake_hands().sealer.seal(pack(note(1)))
+        sealed = peer.do_handshake().signer.sign(pack(note(1)))
         link = net.peers["n2"]._links["n1"]
         for byte in frame(sealed, FRAME_BYTES_MAX):
             net.clock.now_s += 0.6 * TIMEOUT_S
             peer.sock.sendall(bytes([byte]))
             net.run_until(lambda: link.next_turn_s(0.0) == net.clock())
-        assert net.nodes["n2"].told == [("connected", "n1", 1), (1, "n1", 1)]
+        assert net.nodes["n2"].events == [("connected", "n1", 1), (1, "n1", 1)]
 
 
 class TestOverflow:
-    def test_a_peer_that_does_not_read_loses_its_connection_and_the_loss_is_told_by_the_next_turn(
-        self, net: Net, monkeypatch: pytest.MonkeyPatch
-    ) -> None:
+    def test_send_buffer_overflow_is_reported_in_the_next_turn(self, net: Net, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(connection_module, "OUTGOING_BYTES_MAX", 100_000)
         two = net.start("n2", {"n1": Address("127.0.0.1", 1)})
-        RawPeer(net).shake_hands()
+        RawPeer(net).do_handshake()
         message = {"type": "propose", "envelope": bytes(30_000)}
         for _ in range(TURNS_MAX):
             two.send("n1", message)
@@ -279,41 +267,41 @@ class TestOverflow:
             if not two.connected():
                 break
         assert not two.connected()
-        assert net.nodes["n2"].told == [("connected", "n1", 1)]
+        assert net.nodes["n2"].events == [("connected", "n1", 1)]
         two.turn()
-        assert net.nodes["n2"].told == [("connected", "n1", 1), ("lost", "n1", 1)]
+        assert net.nodes["n2"].events == [("connected", "n1", 1), ("lost", "n1", 1)]
 
-    def test_a_slow_reader_gets_everything_in_order(self, net: Net) -> None:
+    def test_slow_reader_receives_everything_in_order(self, net: Net) -> None:
         two = net.start("n2", {"n1": Address("127.0.0.1", 1)})
         peer = RawPeer(net)
-        session = peer.shake_hands()
+        session = peer.do_handshake()
         for number in range(300):
             two.send("n1", {**note(number), "envelope": bytes(20_000)})
         two.flush()
         assert two._links["n1"].live is not None
         assert two._links["n1"].live.outgoing_bytes > 0
-        seen = [unpack(session.opener.open(peer.read()))["id"] for _ in range(300)]
+        seen = [unpack(session.verifier.verify(peer.read()))["id"] for _ in range(300)]
         assert seen == list(range(300))
         assert two._links["n1"].live.outgoing_bytes == 0
 
 
-def test_another_node_at_a_peers_address_is_not_taken_for_it(net: Net, caplog: pytest.LogCaptureFixture) -> None:
+def test_wrong_node_at_a_peers_address_is_rejected(net: Net, caplog: pytest.LogCaptureFixture) -> None:
     three = net.start("n3", {"n1": Address("127.0.0.1", 1)})
     one = net.start("n1", {"n2": Address("127.0.0.1", three.port)})
     net.run_until(lambda: one._links["n2"].attempts >= 2, move_clock=True)
-    assert net.nodes["n1"].told == []
-    assert net.nodes["n3"].told == []
-    assert "looks for node 'n2'" in caplog.text
+    assert net.nodes["n1"].events == []
+    assert net.nodes["n3"].events == []
+    assert "expected node 'n2'" in caplog.text
 
 
-def test_two_nodes_with_different_secrets_never_connect(net: Net, caplog: pytest.LogCaptureFixture) -> None:
+def test_nodes_with_different_secrets_never_connect(net: Net, caplog: pytest.LogCaptureFixture) -> None:
     one, _ = net.pair(secret=b"another secret!!")
     net.run_until(lambda: one._links["n2"].attempts >= 3, move_clock=True)
-    assert net.nodes["n1"].told == []
-    assert net.nodes["n2"].told == []
+    assert net.nodes["n1"].events == []
+    assert net.nodes["n2"].events == []
 
 
-def test_when_accepting_fails_it_pauses_and_goes_on(net: Net, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_accept_failure_pauses_the_listener(net: Net, monkeypatch: pytest.MonkeyPatch) -> None:
     one, two = net.pair()
 
     class Exhausted:
@@ -338,23 +326,23 @@ def test_when_accepting_fails_it_pauses_and_goes_on(net: Net, monkeypatch: pytes
     assert listener.next_turn_s() == float("inf")
 
 
-@pytest.mark.parametrize("aside", ["n1", "n2"], ids=["the one that dials", "the one that accepts"])
-def test_who_stands_aside_is_cut_off_until_it_comes_back(net: Net, aside: str) -> None:
+@pytest.mark.parametrize("isolated", ["n1", "n2"], ids=["dialer", "acceptor"])
+def test_isolated_node_stays_disconnected_until_it_resumes(net: Net, isolated: str) -> None:
     net.pair()
     net.run_until(lambda: bool(net.peers["n1"].connected() and net.peers["n2"].connected()))
-    net.peers[aside].stand_aside(True)
-    net.run_until(lambda: all(told.told[-1][0] == "lost" for told in net.nodes.values()))
+    net.peers[isolated].set_isolated(True)
+    net.run_until(lambda: all(node.events[-1][0] == "lost" for node in net.nodes.values()))
     for _ in range(20):
         net.clock.now_s += 1.0
         net.settle()
-        net.peers[aside].stand_aside(True)
+        net.peers[isolated].set_isolated(True)
         assert not (net.peers["n1"].connected() or net.peers["n2"].connected())
-        assert net.peers[aside].next_turn_s() > net.clock.now_s, "it does not spin"
-    net.peers[aside].stand_aside(False)
+        assert net.peers[isolated].next_turn_s() > net.clock.now_s, "it must not spin"
+    net.peers[isolated].set_isolated(False)
     net.run_until(lambda: bool(net.peers["n1"].connected() and net.peers["n2"].connected()), move_clock=True)
 
 
-def test_an_address_in_use_is_said_at_once(net: Net) -> None:
+def test_address_in_use_raises_immediately(net: Net) -> None:
     two = net.start("n2", {})
     with pytest.raises(OSError, match="in use"):
         net.start("n3", {}, port=two.port)

@@ -1,4 +1,4 @@
-"""N22 against the links of a node: garbage, oversized and replayed frames, wrong secrets."""
+"""Attacks on peer connections: garbage, oversized and replayed frames, and wrong secrets."""
 
 from __future__ import annotations
 
@@ -10,23 +10,16 @@ import pytest
 
 from raftlog.base.addresses import Address
 from raftlog.base.wire import FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX, frame, pack
-from raftlog.transport.peers import UNPROVEN_MAX
+from raftlog.transport.peers import UNAUTHENTICATED_MAX
 from tests.support.raftlog.peer_net import Net, RawPeer, note
 
 
-@pytest.fixture
-def net() -> Iterator[Net]:
-    net = Net()
-    yield net
-    net.close()
-
-
 class TestHostile:
-    """Each ends in a closed connection and a line in the log; the peers that are there do not notice."""
+    """Each attack closes only the attacker's connection."""
 
     @pytest.fixture
     def honest(self, net: Net) -> Iterator[Callable[[], None]]:
-        """n0 and n2 are connected; n1 may dial n2 too. The returned check says that they still are."""
+        """Connect n0 to n2, leaving n1 for the attacker. Afterwards, check that they are still connected."""
         two = net.start("n2", {"n1": Address("127.0.0.1", 1), "n0": Address("127.0.0.1", 1)})
         one = net.start("n0", {"n2": Address("127.0.0.1", two.port)})
         net.run_until(lambda: bool(one.connected() and two.connected()))
@@ -34,8 +27,8 @@ class TestHostile:
         def check() -> None:
             one.send("n2", note(99))
             one.flush()
-            net.run_until(lambda: net.nodes["n2"].told[-1] == (99, "n0", 1))
-            assert net.nodes["n0"].told == [("connected", "n2", 1)]
+            net.run_until(lambda: net.nodes["n2"].events[-1] == (99, "n0", 1))
+            assert net.nodes["n0"].events == [("connected", "n2", 1)]
 
         yield check
         check()
@@ -54,18 +47,20 @@ class TestHostile:
         ],
         ids=["http", "length", "oversized", "no msgpack", "a vote", "a list", "empty", "pickle"],
     )
-    def test_garbage_before_the_handshake(
+    def test_garbage_before_the_handshake_is_rejected(
         self, net: Net, honest: Callable[[], None], garbage: bytes, caplog: pytest.LogCaptureFixture
     ) -> None:
         sock = net.raw("n2")
         sock.sendall(garbage)
         net.run_until(lambda: bool(caplog.messages))
-        assert "stranger" in caplog.text
+        assert "unauthenticated" in caplog.text
         assert "Traceback" not in caplog.text
         sock.settimeout(5)
         assert sock.recv(100) == b""
 
-    def test_a_wrong_secret(self, net: Net, honest: Callable[[], None], caplog: pytest.LogCaptureFixture) -> None:
+    def test_wrong_secret_is_rejected(
+        self, net: Net, honest: Callable[[], None], caplog: pytest.LogCaptureFixture
+    ) -> None:
         caplog.set_level(logging.DEBUG)
         peer = RawPeer(net, secret=b"another secret!!")
         peer.write(peer.begin())
@@ -82,53 +77,55 @@ class TestHostile:
             {"type": "a message that the node refuses"},
         ],
     )
-    def test_a_proven_peer_with_a_message_of_another_shape(
+    def test_malformed_message_from_an_authenticated_peer_is_rejected(
         self, net: Net, honest: Callable[[], None], message: Any
     ) -> None:
         peer = RawPeer(net)
-        peer.shake_hands()
+        peer.do_handshake()
         peer.send(message)
         assert peer.is_closed
         net.turn_peers()
-        assert net.nodes["n2"].told[-2:] == [("connected", "n1", 2), ("lost", "n1", 2)]
+        assert net.nodes["n2"].events[-2:] == [("connected", "n1", 2), ("lost", "n1", 2)]
 
-    def test_a_replayed_frame(self, net: Net, honest: Callable[[], None], caplog: pytest.LogCaptureFixture) -> None:
+    def test_replayed_frame_is_rejected(
+        self, net: Net, honest: Callable[[], None], caplog: pytest.LogCaptureFixture
+    ) -> None:
         peer = RawPeer(net)
-        peer.shake_hands()
+        peer.do_handshake()
         peer.send(note(1))
         peer.sock.sendall(peer.sent[-1])
         assert peer.is_closed
         net.turn_peers()
-        assert net.nodes["n2"].told[-3:] == [("connected", "n1", 2), (1, "n1", 2), ("lost", "n1", 2)]
-        assert "not authentic" in caplog.text
+        assert net.nodes["n2"].events[-3:] == [("connected", "n1", 2), (1, "n1", 2), ("lost", "n1", 2)]
+        assert "failed authentication" in caplog.text
 
-    def test_a_whole_recorded_conversation(
+    def test_replayed_session_is_rejected(
         self, net: Net, honest: Callable[[], None], caplog: pytest.LogCaptureFixture
     ) -> None:
         peer = RawPeer(net)
-        peer.shake_hands()
+        peer.do_handshake()
         peer.send(note(1))
-        net.run_until(lambda: net.nodes["n2"].told[-1][0] == 1)
-        told = len(net.nodes["n2"].told)
+        net.run_until(lambda: net.nodes["n2"].events[-1][0] == 1)
+        events = len(net.nodes["n2"].events)
         thief = net.raw("n2")
         for framed in peer.sent:
             thief.sendall(framed)
         net.run_until(lambda: "does not know the cluster secret" in caplog.text)
-        assert len(net.nodes["n2"].told) == told
+        assert len(net.nodes["n2"].events) == events
         assert "n1" in net.peers["n2"].connected()
 
-    def test_an_oversized_frame_of_a_proven_peer(self, net: Net, honest: Callable[[], None]) -> None:
+    def test_oversized_frame_from_an_authenticated_peer_is_rejected(self, net: Net, honest: Callable[[], None]) -> None:
         peer = RawPeer(net)
-        peer.shake_hands()
+        peer.do_handshake()
         peer.sock.sendall((FRAME_BYTES_MAX + 1).to_bytes(4, "big"))
         assert peer.is_closed
 
-    def test_a_flood_of_connections_costs_a_bounded_number(
+    def test_unauthenticated_connections_are_limited(
         self, net: Net, honest: Callable[[], None], caplog: pytest.LogCaptureFixture
     ) -> None:
-        for _ in range(UNPROVEN_MAX + 10):
+        for _ in range(UNAUTHENTICATED_MAX + 10):
             net.raw("n2")
         net.run_until(lambda: len(caplog.messages) == 10)
-        assert len(net.peers["n2"]._unproven) == UNPROVEN_MAX
+        assert len(net.peers["n2"]._unauthenticated) == UNAUTHENTICATED_MAX
         peer = RawPeer(net)
-        peer.shake_hands()
+        peer.do_handshake()

@@ -1,4 +1,4 @@
-"""Links with TLS beneath them, over real loopback sockets: who gets in, who does not, and what is carried."""
+"""Peer connections over TLS, on loopback sockets."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import contextlib
 import shutil
 import socket
 import ssl
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -17,13 +16,6 @@ from raftlog.transport.tls import RaftTls, RaftTlsFiles, TlsLayer
 from raftlog.transport.tls_files import RELOAD_PERIOD_S, TlsFilesError
 from tests.support.certificates import Authority
 from tests.support.raftlog.peer_net import SECRET, TIMEOUT_S, Net, note
-
-
-@pytest.fixture
-def net() -> Iterator[Net]:
-    net = Net()
-    yield net
-    net.close()
 
 
 @pytest.fixture
@@ -62,12 +54,12 @@ def test_messages_pass_both_ways_in_order(net: Net, authority: Authority) -> Non
         net.peers["n2"].send("n1", note(1000 + number))
     net.peers["n1"].flush()
     net.peers["n2"].flush()
-    net.run_until(lambda: len(net.nodes["n1"].told) == len(net.nodes["n2"].told) == 101)
-    assert [told[0] for told in net.nodes["n2"].told[1:]] == [*range(100)]
-    assert [told[0] for told in net.nodes["n1"].told[1:]] == [*range(1000, 1100)]
+    net.run_until(lambda: len(net.nodes["n1"].events) == len(net.nodes["n2"].events) == 101)
+    assert [events[0] for events in net.nodes["n2"].events[1:]] == [*range(100)]
+    assert [events[0] for events in net.nodes["n1"].events[1:]] == [*range(1000, 1100)]
 
 
-def test_messages_of_megabytes_pass_both_ways_at_once(net: Net, authority: Authority) -> None:
+def test_large_messages_pass_in_both_directions_at_once(net: Net, authority: Authority) -> None:
     pair(net, authority)
     big = {"type": "propose", "envelope": bytes(3 * 1024 * 1024)}
     received: dict[str, list[Message]] = {"n1": [], "n2": []}
@@ -82,75 +74,79 @@ def test_messages_of_megabytes_pass_both_ways_at_once(net: Net, authority: Autho
     assert received == {"n1": [big] * 4, "n2": [big] * 4}
 
 
-def test_nothing_of_a_message_can_be_read_on_its_way(net: Net, authority: Authority) -> None:
-    """A man in the middle who only passes on sees neither the handshake of the secret nor what follows."""
+def test_traffic_is_encrypted(net: Net, authority: Authority) -> None:
+    """A passive observer cannot see the plaintext."""
     server = RaftTls(files_of(authority, "n2"), net.clock).accepting()
     client = RaftTls(files_of(authority, "n1"), net.clock).dialing("127.0.0.1")
     seen = b""
     while not (client.is_up and server.is_up):
         for one, other in ((client, server), (server, client)):
             if not one.is_up:
-                one.shake_hands()
-            passing = one.sealed()
+                one.do_handshake()
+            passing = one.take_ciphertext()
             other.feed(passing)
             seen += passing
-    client.say(b"what nodes say")
-    passing = client.sealed()
+    client.encrypt(b"what nodes say")
+    passing = client.take_ciphertext()
     server.feed(passing)
-    assert list(server.said()) == [b"what nodes say"]
+    assert list(server.decrypt()) == [b"what nodes say"]
     assert b"what nodes say" not in seen + passing
 
 
-def test_a_certificate_alone_lets_nobody_in(net: Net, authority: Authority, caplog: pytest.LogCaptureFixture) -> None:
+def test_certificate_without_the_secret_is_rejected(
+    net: Net, authority: Authority, caplog: pytest.LogCaptureFixture
+) -> None:
     address = accepting(net, tls_of(net, authority, "n2"))
     net.start("n1", {"n2": address}, secret=b"another sixteen b" + SECRET, tls=tls_of(net, authority, "n1"))
     net.run_until(lambda: any("secret" in line for line in lines(caplog)))
-    assert net.nodes["n2"].told == []
+    assert net.nodes["n2"].events == []
 
 
 @pytest.mark.parametrize("side", ["n1", "n2"])
-def test_a_certificate_of_another_authority_is_refused(
+def test_certificate_from_another_ca_is_rejected(
     net: Net, authority: Authority, tmp_path: Path, side: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Its holder trusts ours, so it is we who must refuse."""
+    """The other side trusts our CA, so the rejection must come from us."""
     foreign = files_of(Authority(tmp_path, "another"), "foreign")
     stranger = RaftTls(RaftTlsFiles(certificate=foreign.certificate, key=foreign.key, ca=authority.file), net.clock)
     ours = tls_of(net, authority, "ours")
     address = accepting(net, stranger if side == "n2" else ours)
     net.start("n1", {"n2": address}, tls=stranger if side == "n1" else ours)
-    net.run_until(lambda: any("refused: its certificate is not accepted" in line for line in lines(caplog)))
-    assert net.nodes["n1"].told == net.nodes["n2"].told == []
+    net.run_until(lambda: any("rejected: peer certificate" in line for line in lines(caplog)))
+    assert net.nodes["n1"].events == net.nodes["n2"].events == []
 
 
-def test_the_one_who_is_dialled_must_be_at_the_address_of_its_certificate(
+def test_certificate_must_match_the_dialled_address(
     net: Net, authority: Authority, caplog: pytest.LogCaptureFixture
 ) -> None:
     address = accepting(net, tls_of(net, authority, "n2", "10.0.0.9"))
     net.start("n1", {"n2": address}, tls=tls_of(net, authority, "n1"))
     net.run_until(lambda: any("IP address mismatch" in line for line in lines(caplog)))
-    assert net.nodes["n2"].told == []
+    assert net.nodes["n2"].events == []
 
 
-def test_who_shows_no_certificate_is_refused(net: Net, authority: Authority, caplog: pytest.LogCaptureFixture) -> None:
+def test_peer_without_a_certificate_is_rejected(
+    net: Net, authority: Authority, caplog: pytest.LogCaptureFixture
+) -> None:
     address = accepting(net, tls_of(net, authority, "n2"))
     context = ssl.create_default_context(cafile=authority.file)
     with socket.create_connection(address) as plain:
         plain.setblocking(False)
         client = context.wrap_socket(plain, server_hostname="127.0.0.1", do_handshake_on_connect=False)
 
-        def refused() -> bool:
+        def rejected() -> bool:
             with contextlib.suppress(ssl.SSLError, OSError):
                 client.do_handshake()
-            return any("shows no certificate" in line for line in lines(caplog))
+            return any("no certificate" in line for line in lines(caplog))
 
-        net.run_until(refused)
+        net.run_until(rejected)
         client.close()
 
 
 @pytest.mark.parametrize(
     "sent", [b"GET / HTTP/1.1\r\n\r\n", b"\0\0\0\x20" + bytes(32), b"\x16\x03\x01\xff\xff" + bytes(64)]
 )
-def test_what_is_no_tls_is_refused_in_one_line(
+def test_non_tls_data_is_rejected_in_one_log_line(
     net: Net, authority: Authority, sent: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     address = accepting(net, tls_of(net, authority, "n2"))
@@ -158,13 +154,13 @@ def test_what_is_no_tls_is_refused_in_one_line(
         plain.sendall(sent)
         net.run_until(lambda: bool(lines(caplog)))
     [line] = lines(caplog)
-    assert "refused: " in line
+    assert "rejected: " in line
     assert "TLS" in line
     assert "Traceback" not in caplog.text
 
 
 @pytest.mark.parametrize("with_tls", ["n1", "n2"])
-def test_a_node_with_tls_and_one_without_do_not_meet(
+def test_tls_and_plaintext_nodes_do_not_connect(
     net: Net, authority: Authority, with_tls: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     tls = tls_of(net, authority, "node")
@@ -172,44 +168,41 @@ def test_a_node_with_tls_and_one_without_do_not_meet(
     net.start("n1", {"n2": address}, tls=tls if with_tls == "n1" else None)
     net.run_until(lambda: bool(lines(caplog)))
     net.settle()
-    assert net.nodes["n1"].told == net.nodes["n2"].told == []
+    assert net.nodes["n1"].events == net.nodes["n2"].events == []
     assert "Traceback" not in caplog.text
 
 
-def test_who_drips_its_handshake_is_dropped_in_time(
-    net: Net, authority: Authority, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_trickling_tls_handshake_times_out(net: Net, authority: Authority, caplog: pytest.LogCaptureFixture) -> None:
     address = accepting(net, tls_of(net, authority, "n2"))
     layer = tls_of(net, authority, "n1").dialing("127.0.0.1")
-    layer.shake_hands()
+    layer.do_handshake()
     with socket.create_connection(address) as plain:
-        for byte in layer.sealed()[:8]:
+        for byte in layer.take_ciphertext()[:8]:
             plain.sendall(bytes([byte]))
             net.settle()
             net.clock.now_s += TIMEOUT_S / 7
-        net.run_until(lambda: any("no handshake in time" in line for line in lines(caplog)))
+        net.run_until(lambda: any("handshake timed out" in line for line in lines(caplog)))
 
 
-def test_a_dripped_handshake_that_is_whole_in_time_counts(net: Net, authority: Authority) -> None:
-    """However the network cuts what is said."""
+def test_tls_handshake_completes_one_byte_at_a_time(net: Net, authority: Authority) -> None:
     server, client = tls_of(net, authority, "n2").accepting(), tls_of(net, authority, "n1").dialing("127.0.0.1")
     while not (client.is_up and server.is_up):
         for one, other in ((client, server), (server, client)):
             if not one.is_up:
-                one.shake_hands()
-            for byte in one.sealed():
+                one.do_handshake()
+            for byte in one.take_ciphertext():
                 other.feed(bytes([byte]))
                 if not other.is_up:
-                    other.shake_hands()
-    assert list(server.said()) == []
+                    other.do_handshake()
+    assert list(server.decrypt()) == []
 
 
-def shake_hands(client: TlsLayer, server: TlsLayer) -> None:
+def do_handshake(client: TlsLayer, server: TlsLayer) -> None:
     while not (client.is_up and server.is_up):
         for one, other in ((client, server), (server, client)):
             if not one.is_up:
-                one.shake_hands()
-            other.feed(one.sealed())
+                one.do_handshake()
+            other.feed(one.take_ciphertext())
 
 
 def certificate_of_peer(layer: TlsLayer) -> bytes:
@@ -222,20 +215,20 @@ def der_of(certificate: Path) -> bytes:
 
 class TestReload:
     def shown(self, tls: RaftTls, other: RaftTls) -> tuple[bytes, bytes]:
-        """The certificates that `tls` shows to others: to one that dials, and to one that it dials."""
+        """Return the certificates that `tls` presents as acceptor and as dialer."""
         return self.shown_by_acceptor(tls, other), self.shown_by_dialer(tls, other)
 
     def shown_by_acceptor(self, tls: RaftTls, dials: RaftTls) -> bytes:
         server, client = tls.accepting(), dials.dialing("127.0.0.1")
-        shake_hands(client, server)
+        do_handshake(client, server)
         return certificate_of_peer(client)
 
     def shown_by_dialer(self, tls: RaftTls, accepts: RaftTls) -> bytes:
         server, client = accepts.accepting(), tls.dialing("127.0.0.1")
-        shake_hands(client, server)
+        do_handshake(client, server)
         return certificate_of_peer(server)
 
-    def test_new_files_are_used_for_new_connections_of_both_sides(self, net: Net, authority: Authority) -> None:
+    def test_renewed_certificate_is_used_for_new_connections(self, net: Net, authority: Authority) -> None:
         files = files_of(authority, "n2")
         tls, other = RaftTls(files, net.clock), tls_of(net, authority, "n1")
         first = der_of(files.certificate)
@@ -249,7 +242,7 @@ class TestReload:
         second = der_of(renewed.certificate)
         assert self.shown(tls, other) == (second, second)
 
-    def test_a_new_authority_counts_for_both_sides(self, net: Net, authority: Authority, tmp_path: Path) -> None:
+    def test_new_ca_is_trusted_in_both_directions(self, net: Net, authority: Authority, tmp_path: Path) -> None:
         files = files_of(authority, "n2")
         tls, stranger = RaftTls(files, net.clock), Authority(tmp_path, "another")
         both = tmp_path / "both.pem"
@@ -263,7 +256,7 @@ class TestReload:
         tls.turn(net.clock.now_s + RELOAD_PERIOD_S)
         assert self.shown(tls, other) == (der_of(files.certificate),) * 2
 
-    def test_broken_files_leave_the_ones_before(
+    def test_invalid_files_keep_the_previous_certificate(
         self, net: Net, authority: Authority, caplog: pytest.LogCaptureFixture
     ) -> None:
         files = files_of(authority, "n2")
@@ -276,7 +269,9 @@ class TestReload:
         [record] = [record for record in caplog.records if record.levelname == "ERROR"]
         assert str(files.certificate) in record.getMessage()
 
-    def test_a_links_turn_looks(self, net: Net, authority: Authority, caplog: pytest.LogCaptureFixture) -> None:
+    def test_peers_turn_checks_for_changed_files(
+        self, net: Net, authority: Authority, caplog: pytest.LogCaptureFixture
+    ) -> None:
         files = files_of(authority, "n2")
         accepting(net, RaftTls(files, net.clock))
         files.key.unlink()
@@ -285,15 +280,15 @@ class TestReload:
         assert f"raft-tls-key {files.key}: No such file" in caplog.text
 
 
-def test_files_that_cannot_be_used_are_named(net: Net, authority: Authority, tmp_path: Path) -> None:
+def test_unusable_files_are_named_in_the_error(net: Net, authority: Authority, tmp_path: Path) -> None:
     good = files_of(authority, "n1")
     other, text, none = files_of(authority, "n2"), tmp_path / "text", tmp_path / "none"
     text.write_text("not PEM")
     for certificate, key, ca, says in (
         (none, good.key, good.ca, f"raft-tls-cert {none}: No such file"),
         (good.certificate, none, good.ca, f"raft-tls-key {none}: No such file"),
-        (good.certificate, good.key, text, f"raft-tls-ca {text}: holds no certificates"),
-        (good.certificate, other.key, good.ca, "the key is not that of the certificate"),
+        (good.certificate, good.key, text, f"raft-tls-ca {text}: contains no PEM"),
+        (good.certificate, other.key, good.ca, "does not match"),
         (text, good.key, good.ca, f"raft-tls-cert {text}"),
     ):
         with pytest.raises(TlsFilesError, match=says):

@@ -1,4 +1,4 @@
-"""Copies of the whole state; that they become the state is shown in tests/raftlog/consensus/test_state_copies.py."""
+"""Copies of the whole state; that they become the state is shown in tests/raftlog/consensus/test_applier_snapshots.py."""
 
 from __future__ import annotations
 

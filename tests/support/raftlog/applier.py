@@ -1,6 +1,7 @@
-"""A state machine for the tests of the log: a hash chain over all commands, in LMDB, that drops repeats.
+"""A test state machine: a hash chain over all commands, stored in LMDB, that drops duplicate proposals.
 
-It keeps two databases: the state is in one of them, and a copy of another node's is received in the other."""
+It alternates between two databases: one holds the state and the other stages incoming snapshots.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +15,11 @@ from raftlog.base.interface import EVERY_NODE, Applied, Event, Proposal
 from raftlog.storage.disk import Disk
 
 Observer = Callable[[int, "Proposal | None", bytes, bool], None]
-"""(index, proposal, digest after it, whether it was a repeat)"""
+"""A callback that receives (index, proposal, resulting digest, whether it was a duplicate)."""
 
 
 class ChainApplier:
-    """Replies to a command with its number in the order of all commands that were not repeats. A command
-    `event:<topic>` also gives an event of that topic."""
+    """An applier that replies with each command's sequence number. The command `event:<topic>` emits an event."""
 
     def __init__(self, disk: Disk, observer: Observer | None = None) -> None:
         self._environment = disk.environment
@@ -27,8 +27,8 @@ class ChainApplier:
         self._databases = (disk.database("state/chain"), disk.database("state/chain2"))
         self._observer = observer
 
-    def database(self, transaction: Any, *, beside: bool = False) -> Any:
-        return self._databases[(transaction.get(b"which", b"0", db=self._which) == b"1") != beside]
+    def database(self, transaction: Any, *, staging: bool = False) -> Any:
+        return self._databases[(transaction.get(b"which", b"0", db=self._which) == b"1") != staging]
 
     def applied_index(self, transaction: Any) -> int:
         return self._get(transaction, b"index", 0)
@@ -70,21 +70,21 @@ class ChainApplier:
         self._observe(index, proposal, self.digest(transaction), False)
         return Applied(replies=replies, events=[_event(command) for command in proposal.commands if _event(command)])
 
-    def open_snapshot(self) -> ChainCopy:
-        return ChainCopy(self, self._environment)
+    def open_snapshot(self) -> ChainSnapshot:
+        return ChainSnapshot(self, self._environment)
 
     def receive(self, transaction: Any, chunk: bytes) -> bool:
         try:
             pairs = msgpack.unpackb(chunk)
         except ValueError:
             return False
-        beside = self.database(transaction, beside=True)
+        staging = self.database(transaction, staging=True)
         if type(pairs) is not list or not all(all(type(part) is bytes for part in pair) for pair in pairs):
             return False
-        return all(transaction.put(*pair, db=beside, append=True) for pair in pairs)
+        return all(transaction.put(*pair, db=staging, append=True) for pair in pairs)
 
     def install(self, transaction: Any, *, index: int) -> bool:
-        stored = transaction.get(b"index", db=self.database(transaction, beside=True))
+        stored = transaction.get(b"index", db=self.database(transaction, staging=True))
         if stored is None or msgpack.unpackb(stored) != index:
             return False
         is_first = self.database(transaction) is self._databases[0]
@@ -92,10 +92,10 @@ class ChainApplier:
         return True
 
     def discard(self, transaction: Any) -> bool:
-        """One step more than is needed, so that whoever calls it must be able to wait."""
-        beside = self.database(transaction, beside=True)
-        was_empty = transaction.stat(beside)["entries"] == 0
-        transaction.drop(beside, delete=False)
+        """Take one step more than necessary, so that callers must handle an unfinished discard."""
+        staging = self.database(transaction, staging=True)
+        was_empty = transaction.stat(staging)["entries"] == 0
+        transaction.drop(staging, delete=False)
         return bool(was_empty)
 
     def _apply_command(self, transaction: Any, command: bytes) -> bytes:
@@ -116,7 +116,7 @@ class ChainApplier:
         transaction.put(key, msgpack.packb(value), db=self.database(transaction))
 
 
-class ChainCopy:
+class ChainSnapshot:
     def __init__(self, applier: ChainApplier, environment: Any) -> None:
         self._transaction = environment.begin()
         self._database = applier.database(self._transaction)

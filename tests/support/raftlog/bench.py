@@ -1,4 +1,4 @@
-"""Nodes on a bench: one virtual clock, one list of messages a link, and a test that decides what is delivered when."""
+"""A test bench: Raft nodes with one virtual clock, where the test controls the delivery of every message."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import msgpack
 
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.interface import Proposal, Role
-from raftlog.replica.node import BarrierPassed, Message, RaftNode, Ready, Result
+from raftlog.replica.node import Message, RaftNode, ReadState, Ready, Result
 from raftlog.storage.disk import LmdbDisk
 from tests.support.raftlog.applier import ChainApplier
 
@@ -23,7 +23,7 @@ MAKE_APPLIER = Callable[[LmdbDisk], Any]
 
 @contextmanager
 def must_raise(expected: type[BaseException]) -> Iterator[None]:
-    """Like pytest.raises, but what does not raise is an AssertionError, which a scenario may be expected to end in."""
+    """Like pytest.raises, but fail with an AssertionError, which `Guard.verdict` can expect."""
     try:
         yield
     except expected:
@@ -32,13 +32,13 @@ def must_raise(expected: type[BaseException]) -> Iterator[None]:
 
 
 def over_the_wire(message: Message) -> Message:
-    """As the receiver gets it: lists for tuples, and nothing shared with the sender."""
+    """Round-trip a message through msgpack, so that tuples become lists and nothing is shared."""
     unpacked: Message = msgpack.unpackb(msgpack.packb(message, use_bin_type=True), raw=False)
     return unpacked
 
 
 class Bench:
-    """`size` nodes n1, n2, … with their disks under `root`. A node of another name is a learner."""
+    """`size` members n1, n2, ... with their disks under `root`. A node with any other name is a learner."""
 
     def __init__(
         self,
@@ -62,7 +62,7 @@ class Bench:
         self.links: dict[tuple[str, str], deque[Message]] = defaultdict(deque)
         self.connections: dict[tuple[str, str], int] = {}
         self.results: dict[str, list[Result]] = defaultdict(list)
-        self.barriers: dict[str, list[BarrierPassed]] = defaultdict(list)
+        self.read_states: dict[str, list[ReadState]] = defaultdict(list)
         self.events: dict[str, list[Any]] = defaultdict(list)
         for member in self.members if started is None else started:
             self.start(member)
@@ -89,7 +89,7 @@ class Bench:
         return self.nodes[name]
 
     def crash(self, name: str) -> None:
-        """What the open transaction holds is lost, and with it the connections and what is under way on them."""
+        """Crash a node, losing its open transaction, its connections and their messages."""
         self.nodes.pop(name).close()
         self.disks.pop(name).close()
         for other in (*self.members, *self.nodes):
@@ -115,13 +115,13 @@ class Bench:
                 self.nodes[target].peer_disconnected(source, connection=connection)
 
     def step(self, name: str) -> Ready:
-        """A step whose messages are sent as the contract says: the held ones after the commit."""
+        """Step and commit a node, sending its held messages after the commit."""
         ready = self.nodes[name].step()
         self._send(name, ready.immediate)
         self.nodes[name].commit()
         self._send(name, ready.held)
         self.results[name].extend(ready.results)
-        self.barriers[name].extend(ready.barriers)
+        self.read_states[name].extend(ready.read_states)
         self.events[name].extend(ready.events)
         return ready
 
@@ -131,7 +131,7 @@ class Bench:
                 self.links[source, target].append(over_the_wire(message))
 
     def deliver(self, source: str, target: str, count: int | None = None) -> list[Message]:
-        """Deliver what is under way from source to target (the first `count` messages), without a step."""
+        """Deliver the first `count` (or all) messages in flight from `source` to `target`, without stepping."""
         link = self.links[source, target]
         delivered = [link.popleft() for _ in range(len(link) if count is None else min(count, len(link)))]
         for message in delivered:
@@ -139,7 +139,7 @@ class Bench:
         return delivered
 
     def settle(self, rounds: int = 30) -> None:
-        """Deliver and step, all nodes, until nothing is under way; the clock stands."""
+        """Deliver and step until no message is in flight, without advancing the clock."""
         for _ in range(rounds):
             for name in sorted(self.nodes):
                 for source in sorted(self.nodes.keys() | set(self.members)):
@@ -147,7 +147,7 @@ class Bench:
                 self.step(name)
             if not any(self.links.values()):
                 return
-        raise AssertionError("messages without end")
+        raise AssertionError("the cluster did not settle")
 
     def run(self, seconds: float, pace: float = 0.05) -> None:
         end = self.now + seconds
@@ -156,18 +156,18 @@ class Bench:
             self.settle()
 
     def elect(self, name: str) -> RaftNode:
-        """Make `name` the leader, with everybody connected and up to date."""
-        self.stand(name)
+        """Make `name` the leader and let the cluster settle."""
+        self.campaign(name)
         self.settle()
         assert self.nodes[name].status.role is Role.LEADER
         return self.nodes[name]
 
-    def stand(self, name: str) -> None:
-        """In its next step it stands, as if the leader had told it to."""
-        self.nodes[name]._core._told_to_stand = True
+    def campaign(self, name: str) -> None:
+        """Make a node campaign in its next step, as if it had received timeout_now."""
+        self.nodes[name]._core._forced_campaign = True
 
-    def lose_patience(self, name: str) -> None:
-        """In its next step its election timer has run out."""
+    def expire_election_timer(self, name: str) -> None:
+        """Expire a node's election timer."""
         self.nodes[name]._core._SyncObj__raftElectionDeadline = self.now - 1
 
     def propose(self, name: str, seq: int, *commands: bytes, acknowledged: int = 0) -> Proposal:
@@ -182,7 +182,7 @@ class Bench:
         return proposal
 
     def log(self, name: str) -> list[tuple[int, int]]:
-        """(index, term) of every entry."""
+        """Return the (index, term) of every entry."""
         journal = self.nodes[name]._journal
         return [(entry[1], entry[2]) for entry in journal[0:]]
 

@@ -1,7 +1,7 @@
-"""What every `Log` does, whatever is behind it: a class of cases to be subclassed with a `harness` fixture.
+"""The conformance suite for `Log` implementations.
 
-The state machine behind the log is a ChainApplier: its reply to a command is the command's number, and a command
-`event:<topic>` (nothing behind the colon: EVERY_NODE) gives an event of that topic with the command as its body.
+The state machine is a ChainApplier. It replies with each command's sequence number, and `event:<topic>` emits an event
+with the command as its body. An empty topic means EVERY_NODE.
 """
 
 from __future__ import annotations
@@ -16,46 +16,46 @@ from raftlog.base.config import RaftConfig
 from raftlog.base.errors import CommandTooLarge, LogClosed
 from raftlog.base.interface import EVERY_NODE, Lane, Log, LogStatus, Role
 
-HEARD_S = 10.0
-"""Longer than any implementation may take to tell something."""
+NOTIFY_TIMEOUT_S = 10.0
+"""Timeout for notifications."""
 
 
 class Harness(Protocol):
-    """A running log, and a look at its state by a reader of its own."""
+    """A running log and an independent reader of its state."""
 
     @property
     def log(self) -> Log: ...
 
     def applied(self) -> tuple[int, int]:
-        """(applied index, commands applied) as a NEW read transaction sees them."""
+        """Return (applied index, commands applied) from a new read transaction."""
         ...
 
     async def restart(self) -> None:
-        """Close the log and open it again on the same disk; `log` is the new one."""
+        """Close the log and replace `log` with a new one on the same disk."""
         ...
 
 
 class LogConformance:
-    """Subclass as `class Test…(LogConformance)` with an async fixture `harness` that yields a Harness."""
+    """Base class for a test class with an async `harness` fixture that yields a Harness."""
 
-    async def test_a_proposal_returns_the_appliers_reply(self, harness: Harness) -> None:
+    async def test_propose_returns_the_appliers_reply(self, harness: Harness) -> None:
         first = int(await harness.log.propose(b"one"))
         assert int(await harness.log.propose(b"two")) == first + 1
 
-    async def test_commands_are_applied_in_the_order_of_their_proposal(self, harness: Harness) -> None:
+    async def test_commands_are_applied_in_proposal_order(self, harness: Harness) -> None:
         replies = await asyncio.gather(*(harness.log.propose(b"%d" % number) for number in range(300)))
         first = int(replies[0])
         assert [int(reply) for reply in replies] == list(range(first, first + 300))
 
-    async def test_an_urgent_command_goes_ahead_of_a_crowd_of_clients(self, harness: Harness) -> None:
-        crowd = [asyncio.create_task(harness.log.propose(bytes(1024), timeout_s=60)) for _ in range(4_000)]
-        await crowd[0]  # the crowd is under way
+    async def test_urgent_and_work_lanes_overtake_a_client_backlog(self, harness: Harness) -> None:
+        backlog = [asyncio.create_task(harness.log.propose(bytes(1024), timeout_s=60)) for _ in range(4_000)]
+        await backlog[0]  # the backlog is now queued
         urgent = int(await harness.log.propose(b"urgent", lane=Lane.URGENT))
         work = int(await harness.log.propose(b"work", lane=Lane.WORK))
-        last = max([int(reply) for reply in await asyncio.gather(*crowd)])
+        last = max([int(reply) for reply in await asyncio.gather(*backlog)])
         assert max(urgent, work) < last - 2_000
 
-    async def test_waiting_commands_share_entries(self, harness: Harness) -> None:
+    async def test_queued_commands_share_entries(self, harness: Harness) -> None:
         await harness.log.propose(b"before")
         before = (await harness.log.read_index(), harness.applied()[1])
         await asyncio.gather(*(harness.log.propose(b"%d" % number) for number in range(500)))
@@ -63,19 +63,19 @@ class LogConformance:
         assert harness.applied()[1] - before[1] == 500
         assert entries <= 50
 
-    async def test_a_command_too_large_is_refused_and_changes_nothing(self, harness: Harness) -> None:
+    async def test_oversized_command_is_rejected_without_effect(self, harness: Harness) -> None:
         limit = RaftConfig().command_bytes_max
         before = int(await harness.log.propose(b"before"))
         with pytest.raises(CommandTooLarge):
             await harness.log.propose(bytes(limit + 1))
         assert int(await harness.log.propose(bytes(limit))) == before + 1
 
-    async def test_many_large_commands_at_once_are_all_applied(self, harness: Harness) -> None:
+    async def test_concurrent_large_commands_are_all_applied(self, harness: Harness) -> None:
         limit = RaftConfig().command_bytes_max
         replies = await asyncio.gather(*(harness.log.propose(bytes(limit), timeout_s=30) for _ in range(8)))
         assert len(set(replies)) == 8
 
-    async def test_a_barrier_sees_what_was_acknowledged_before_it(self, harness: Harness) -> None:
+    async def test_read_index_covers_earlier_acknowledged_writes(self, harness: Harness) -> None:
         for _ in range(20):
             number = int(await harness.log.propose(b"write"))
             index = await harness.log.read_index()
@@ -83,57 +83,57 @@ class LogConformance:
             assert applied_index >= index
             assert commands >= number
 
-    async def test_barriers_do_not_fall(self, harness: Harness) -> None:
+    async def test_read_index_never_decreases(self, harness: Harness) -> None:
         indices = [await harness.log.read_index()]
         for _ in range(10):
             await harness.log.propose(b"write")
             indices += await asyncio.gather(harness.log.read_index(), harness.log.read_index())
         assert indices == sorted(indices)
 
-    async def test_events_come_by_topic_after_their_commit(self, harness: Harness) -> None:
-        heard: dict[str, list[bytes]] = {"here": [], EVERY_NODE: []}
+    async def test_events_are_delivered_by_topic_after_their_commit(self, harness: Harness) -> None:
+        received: dict[str, list[bytes]] = {"here": [], EVERY_NODE: []}
         readable: list[bool] = []
         complete = asyncio.Event()
 
         def listener(topic: str, index: int, bodies: Sequence[bytes]) -> None:
-            heard[topic].extend(bodies)
+            received[topic].extend(bodies)
             readable.append(harness.applied()[0] >= index)
-            if sum(map(len, heard.values())) == 3:
+            if sum(map(len, received.values())) == 3:
                 complete.set()
 
-        for topic in heard:
+        for topic in received:
             harness.log.subscribe(topic, lambda index, bodies, topic=topic: listener(topic, index, bodies))
         for command in (b"event:here", b"event:elsewhere", b"event:", b"silent", b"event:here"):
             await harness.log.propose(command)
-        async with asyncio.timeout(HEARD_S):
+        async with asyncio.timeout(NOTIFY_TIMEOUT_S):
             await complete.wait()
-        assert heard == {"here": [b"event:here", b"event:here"], EVERY_NODE: [b"event:"]}
+        assert received == {"here": [b"event:here", b"event:here"], EVERY_NODE: [b"event:"]}
         assert all(readable)
 
-    async def test_status_says_who_leads_and_how_far_the_log_is(self, harness: Harness) -> None:
-        heard: list[LogStatus] = []
-        told = asyncio.Event()
+    async def test_status_reports_the_leader_and_indexes(self, harness: Harness) -> None:
+        received: list[LogStatus] = []
+        notified = asyncio.Event()
 
         def listener(status: LogStatus) -> None:
-            heard.append(status)
+            received.append(status)
             if status.applied_index >= index:
-                told.set()
+                notified.set()
 
         index = 1 << 62
         harness.log.on_status(listener)
         await harness.log.propose(b"write")
         index = await harness.log.read_index()
-        await harness.log.propose(b"another, in case the first one's status was told already")
-        async with asyncio.timeout(HEARD_S):
-            await told.wait()
-        status = heard[-1]
+        await harness.log.propose(b"another, in case the first one's status was already sent")
+        async with asyncio.timeout(NOTIFY_TIMEOUT_S):
+            await notified.wait()
+        status = received[-1]
         assert status.leader in status.members
         assert status.node in status.members
         assert status.quorum
         assert (status.role is Role.LEADER) == (status.leader == status.node)
         assert status.applied_index <= status.commit_index <= status.last_index
 
-    async def test_the_leadership_is_handed_over_if_there_is_anybody(self, harness: Harness) -> None:
+    async def test_leadership_transfers_if_there_is_another_member(self, harness: Harness) -> None:
         before = harness.log.status
         alone = len(before.members) == 1
         assert await harness.log.transfer_leadership() is not alone
@@ -143,12 +143,12 @@ class LogConformance:
         assert (after.term > before.term) == (before.role is Role.LEADER and not alone)
         assert int(await harness.log.propose(b"goes on")) > 0
 
-    async def test_the_leadership_goes_to_no_stranger(self, harness: Harness) -> None:
+    async def test_transfer_target_must_be_another_member(self, harness: Harness) -> None:
         for stranger in ("", "stranger", harness.log.status.node):
             with pytest.raises(ValueError, match="is not another member"):
                 await harness.log.transfer_leadership(stranger)
 
-    async def test_a_closed_log_refuses(self, harness: Harness) -> None:
+    async def test_closed_log_rejects_calls(self, harness: Harness) -> None:
         await harness.log.propose(b"before")
         await harness.log.close()
         with pytest.raises(LogClosed):
@@ -159,7 +159,7 @@ class LogConformance:
             await harness.log.transfer_leadership()
         await harness.log.close()
 
-    async def test_a_restart_keeps_the_state_and_counts_the_incarnation(self, harness: Harness) -> None:
+    async def test_restart_keeps_the_state_and_increments_the_incarnation(self, harness: Harness) -> None:
         number, incarnation = int(await harness.log.propose(b"before")), harness.log.incarnation
         await harness.restart()
         assert harness.log.incarnation > incarnation

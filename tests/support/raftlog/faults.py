@@ -1,4 +1,4 @@
-"""What goes wrong in a simulated run, and when."""
+"""Fault injection for the Raft simulator."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from raftlog.base.errors import MembershipChangeBusy, MembershipChangeRejected
-from tests.support.raftlog.machine import BEFORE_COMMIT, DOOMS, NOW
+from tests.support.raftlog.machine import BEFORE_COMMIT, CRASH_POINTS, NOW
 
 if TYPE_CHECKING:
     from tests.support.raftlog.simulator import Simulator
@@ -15,22 +15,22 @@ if TYPE_CHECKING:
 class Faults:
     def __init__(self, simulator: Simulator) -> None:
         self._simulator = simulator
-        self._dice = simulator.fault_dice
+        self._rng = simulator.fault_rng
         self.member_changes = 0
 
     def start(self) -> None:
-        self._simulator.after(self._dice.expovariate(1 / self._simulator.plan.fault_every_s), self.inject)
+        self._simulator.after(self._rng.expovariate(1 / self._simulator.plan.fault_every_s), self.inject)
         self.change_member()
 
     def change_member(self) -> None:
-        """Every node is asked, each for something else: whoever takes itself for the leader may try."""
+        """Request a random membership change on every node, so that any node that believes it leads will try."""
         simulator = self._simulator
         if simulator.healing or simulator.plan.member_every_s is None:
             return
-        simulator.after(self._dice.expovariate(1 / simulator.plan.member_every_s), self.change_member)
+        simulator.after(self._rng.expovariate(1 / simulator.plan.member_every_s), self.change_member)
         for machine in simulator.machines.values():
             if machine.node is not None and not machine.stepping:
-                name = self._dice.choice(simulator.members)
+                name = self._rng.choice(simulator.members)
                 with contextlib.suppress(MembershipChangeBusy, MembershipChangeRejected):
                     machine.node.change_member(name, None if name in machine.node.status.members else f"{name}:1")
                     self.member_changes += 1
@@ -39,12 +39,12 @@ class Faults:
     def inject(self) -> None:
         if self._simulator.healing:
             return
-        fault = self._dice.choice(
+        fault = self._rng.choice(
             [
                 self.crash,
                 self.crash_leader,
                 self.crash_all,
-                self.kill_witnesses,
+                self.crash_quorum,
                 self.partition,
                 self.cut,
                 self.deafen_leader,
@@ -52,96 +52,98 @@ class Faults:
                 self.mute_leader,
                 self.lose_connection,
                 self.pause,
-                self.hand_over,
+                self.start_transfer,
             ]
         )
         fault()
-        self._simulator.after(self._dice.expovariate(1 / self._simulator.plan.fault_every_s), self.inject)
+        self._simulator.after(self._rng.expovariate(1 / self._simulator.plan.fault_every_s), self.inject)
 
     def crash(self) -> None:
-        self.doom(self._dice.choice(self._simulator.members), self._dice.choice(DOOMS))
+        self.schedule_crash(self._rng.choice(self._simulator.members), self._rng.choice(CRASH_POINTS))
 
     def crash_leader(self) -> None:
-        self.doom(self._leader(), self._dice.choice(DOOMS))
+        self.schedule_crash(self._leader(), self._rng.choice(CRASH_POINTS))
 
     def crash_all(self) -> None:
-        doom = self._dice.choice(DOOMS)
+        crash_point = self._rng.choice(CRASH_POINTS)
         for name in self._simulator.members:
-            self.doom(name, doom)
+            self.schedule_crash(name, crash_point)
 
-    def kill_witnesses(self) -> None:
-        """One node is out of reach while the leader and its other followers go down one after the other, in the middle
-        of a tick; the leader stays away. What it acknowledged must be on the disks of those that come back."""
+    def crash_quorum(self) -> None:
+        """Isolate one node, then crash the other followers in mid-tick and the leader for longer.
+
+        Everything that the leader acknowledged must be on the disks of the nodes that return.
+        """
         leader = self._leader()
-        bystander = self._dice.choice([name for name in self._simulator.members if name != leader] or [leader])
+        bystander = self._rng.choice([name for name in self._simulator.members if name != leader] or [leader])
         links = {(bystander, name) for name in self._simulator.members} | {
             (name, bystander) for name in self._simulator.members
         }
-        self._simulator.network.cut_for(links, self._dice.choice([0.5, 1.5]))
-        moment = self._dice.uniform(0.0, 0.5)
+        self._simulator.network.cut_for(links, self._rng.choice([0.5, 1.5]))
+        moment = self._rng.uniform(0.0, 0.5)
         for name in self._simulator.members:
             if name not in (leader, bystander):
-                self._simulator.after(moment, self.doom, name, BEFORE_COMMIT)
-        self._simulator.after(moment + self._dice.uniform(0.0, 0.2), self._simulator.crash, leader, 4.0)
+                self._simulator.after(moment, self.schedule_crash, name, BEFORE_COMMIT)
+        self._simulator.after(moment + self._rng.uniform(0.0, 0.2), self._simulator.crash, leader, 4.0)
 
-    def doom(self, name: str, doom: str) -> None:
+    def schedule_crash(self, name: str, crash_point: str) -> None:
         machine = self._simulator.machines[name]
         if machine.node is None:
             return
-        if doom == NOW:
+        if crash_point == NOW:
             self._simulator.crash(name)
         else:
-            machine.doom = doom
+            machine.crash_point = crash_point
 
     def _leader(self) -> str:
-        """The leader of the highest term, as far as anybody knows; any node if nobody knows one."""
+        """Return the known leader with the highest term, or the first node if there is none."""
         nodes = [machine.node for machine in self._simulator.machines.values() if machine.node is not None]
         leaders = [(node.status.term, node.status.leader) for node in nodes if node.status.leader is not None]
         return max(leaders)[1] if leaders else self._simulator.members[0]
 
     def partition(self) -> None:
-        side = {name for name in self._simulator.members if self._dice.random() < 0.5}
+        side = {name for name in self._simulator.members if self._rng.random() < 0.5}
         links = {(a, b) for a in self._simulator.members for b in self._simulator.members if (a in side) != (b in side)}
-        self._simulator.network.cut_for(links, self._dice.choice([0.3, 2.0, 6.0]))
+        self._simulator.network.cut_for(links, self._rng.choice([0.3, 2.0, 6.0]))
 
     def cut(self) -> None:
-        one, other = self._dice.choice(self._simulator.members), self._dice.choice(self._simulator.members)
+        one, other = self._rng.choice(self._simulator.members), self._rng.choice(self._simulator.members)
         if one != other:
-            self._simulator.network.cut_for({(one, other)}, self._dice.choice([0.3, 2.0, 6.0]))
+            self._simulator.network.cut_for({(one, other)}, self._rng.choice([0.3, 2.0, 6.0]))
 
     def deafen_leader(self) -> None:
-        """Its heartbeats arrive, the answers do not: they come late, to whatever it is then."""
+        """Delay responses to the leader while its heartbeats still arrive."""
         leader = self._leader()
-        deaf_to = [name for name in self._simulator.members if name != leader and self._dice.random() < 0.8]
-        self._simulator.network.cut_for({(name, leader) for name in deaf_to}, self._dice.choice([0.3, 2.0, 3.5]))
+        deaf_to = [name for name in self._simulator.members if name != leader and self._rng.random() < 0.8]
+        self._simulator.network.cut_for({(name, leader) for name in deaf_to}, self._rng.choice([0.3, 2.0, 3.5]))
 
     def deafen(self) -> None:
-        """Any node: it speaks, and hears nobody, or not the leader."""
-        deaf = self._dice.choice(self._simulator.members)
-        unheard = self._dice.choice([set(self._simulator.members), {self._leader()}]) - {deaf}
-        self._simulator.network.cut_for({(name, deaf) for name in unheard}, self._dice.choice([1.0, 3.5, 8.0]))
+        """Stop a random node from receiving, from all peers or only from the leader."""
+        deaf = self._rng.choice(self._simulator.members)
+        unheard = self._rng.choice([set(self._simulator.members), {self._leader()}]) - {deaf}
+        self._simulator.network.cut_for({(name, deaf) for name in unheard}, self._rng.choice([1.0, 3.5, 8.0]))
 
     def mute_leader(self) -> None:
-        """It hears everybody, and only some hear it."""
+        """Stop the leader's messages from reaching some peers."""
         leader = self._leader()
-        deaf = [name for name in self._simulator.members if name != leader and self._dice.random() < 0.7]
-        self._simulator.network.cut_for({(leader, name) for name in deaf}, self._dice.choice([0.3, 2.0, 6.0]))
+        deaf = [name for name in self._simulator.members if name != leader and self._rng.random() < 0.7]
+        self._simulator.network.cut_for({(leader, name) for name in deaf}, self._rng.choice([0.3, 2.0, 6.0]))
 
     def lose_connection(self) -> None:
         if self._simulator.network.connections:
             self._simulator.network.lose(
-                self._simulator.network.connections[self._dice.choice(sorted(self._simulator.network.connections))]
+                self._simulator.network.connections[self._rng.choice(sorted(self._simulator.network.connections))]
             )
 
     def pause(self) -> None:
-        machine = self._simulator.machines[self._dice.choice(self._simulator.members)]
-        machine.busy_until = self._simulator.now + self._dice.choice([0.2, 1.0, 4.0])
+        machine = self._simulator.machines[self._rng.choice(self._simulator.members)]
+        machine.busy_until = self._simulator.now + self._rng.choice([0.2, 1.0, 4.0])
         self._simulator.note("pause", machine.name)
 
-    def hand_over(self) -> None:
-        """The leader is asked to hand over, to anybody or to one that may be out of reach."""
+    def start_transfer(self) -> None:
+        """Request a leadership transfer, possibly to an unreachable node."""
         machine = self._simulator.machines[self._leader()]
         if machine.node is not None and not machine.stepping:
-            machine.node.transfer(self._dice.choice([None, *self._simulator.members]))
-            self._simulator.note("hand over", machine.name)
+            machine.node.transfer(self._rng.choice([None, *self._simulator.members]))
+            self._simulator.note("transfer", machine.name)
             self._simulator.wake(machine)

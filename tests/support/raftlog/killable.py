@@ -1,4 +1,4 @@
-"""A node of one, to be killed: proposes without end and prints what was acknowledged. Run as a program: <directory>."""
+"""A single node that proposes and prints acknowledgements until it is killed. Its argument is a directory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A log process for the tests, and its state machine: a ledger that counts how often each command was applied."""
+"""A Raft process for tests, with a state machine that counts how often each command was applied."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ import lmdb
 
 from raftlog.base.config import RaftConfig
 from raftlog.process import RaftProcessSettings, database_path, run_raft_process
-from raftlog.replica.disk_pressure import SpaceLimits
+from raftlog.replica.disk_pressure import DiskLimits
 from tests.support.raftlog.applier import ChainApplier
 
 SECRET = b"the secret of the tests' cluster"
 LEDGER = b"ledger:"
 NAME_BYTES = 32
-"""A command is known by its first bytes."""
+"""The length of the prefix that identifies a command."""
 POISON = b"poison"
-"""A command that breaks the state machine's invariants."""
+"""A command that makes the state machine raise."""
 
 
 class _Databases:
-    """What ChainApplier needs of a disk."""
+    """The part of `Disk` that ChainApplier needs."""
 
     def __init__(self, environment: Any) -> None:
         self.environment = environment
@@ -59,22 +59,22 @@ class _Existing(_Databases):
 
 
 class Ledger:
-    """The state of one node as a reader of its LMDB sees it."""
+    """A read-only view of one node's state."""
 
     def __init__(self, data_dir: Path) -> None:
         self._environment = lmdb.open(str(database_path(data_dir)), readonly=True, max_dbs=64)
         self._applier = ReadOnlyChain(self._environment)
 
     def commands(self) -> dict[bytes, int]:
-        """How often each command was applied."""
+        """Return how often each command was applied."""
         with self._environment.begin() as transaction:
             cursor = transaction.cursor(db=self._applier.database(transaction))
             cursor.set_range(LEDGER)
             pairs = [*cursor.iternext()]
         return {key.removeprefix(LEDGER): int(times) for key, times in pairs if key.startswith(LEDGER)}
 
-    def standing(self) -> tuple[int, int, bytes]:
-        """(applied index, commands applied, digest)."""
+    def summary(self) -> tuple[int, int, bytes]:
+        """Return (applied index, commands applied, digest)."""
         with self._environment.begin() as transaction:
             chain = self._applier
             return chain.applied_index(transaction), chain.count(transaction), chain.digest(transaction)
@@ -92,9 +92,11 @@ def argv(
     watches_disk: bool = True,
     raft: Mapping[str, int] | None = None,
 ) -> list[str]:
-    """The command line of a log process; of a learner, if the node is not one of the peers. If it does not watch its
-    disk, it writes until a commit fails; `raft` are settings that differ from the usual."""
-    told = {
+    """Return the command line of a Raft process, which is a learner if `node` is not in `peers`.
+
+    Without `watches_disk`, it writes until a commit fails. `raft` overrides RaftConfig fields.
+    """
+    arguments = {
         "data_dir": str(data_dir),
         "node": node,
         "peers": peers,
@@ -102,21 +104,21 @@ def argv(
         "blind": not watches_disk,
         "raft": dict(raft or {}),
     }
-    return [sys.executable, __file__, json.dumps(told)]
+    return [sys.executable, __file__, json.dumps(arguments)]
 
 
 def main() -> int:
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(name)s %(levelname)s %(message)s")
-    told = json.loads(sys.argv[1])
+    arguments = json.loads(sys.argv[1])
     settings = RaftProcessSettings(
-        data_dir=Path(told["data_dir"]),
-        node=told["node"],
-        listen=told["peers"].get(told["node"]),
-        peers=told["peers"],
-        secret=told["secret"].encode(),
-        bootstrap=told["node"] in told["peers"],
-        raft=RaftConfig(**told.get("raft", {})),
-        space=SpaceLimits(share=1e-12) if told.get("blind") else SpaceLimits(),
+        data_dir=Path(arguments["data_dir"]),
+        node=arguments["node"],
+        listen=arguments["peers"].get(arguments["node"]),
+        peers=arguments["peers"],
+        secret=arguments["secret"].encode(),
+        bootstrap=arguments["node"] in arguments["peers"],
+        raft=RaftConfig(**arguments.get("raft", {})),
+        disk_limits=DiskLimits(share=1e-12) if arguments.get("blind") else DiskLimits(),
     )
     return run_raft_process(settings, LedgerApplier, monotonic=time.monotonic)
 

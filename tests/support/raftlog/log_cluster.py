@@ -1,4 +1,4 @@
-"""Real log processes on loopback, and what tests do to them."""
+"""A cluster of real Raft processes on the loopback interface."""
 
 from __future__ import annotations
 
@@ -18,12 +18,14 @@ from raftlog.ipc.client import LogClient
 from tests.support.raftlog import ledger
 
 WAIT_S = 30.0
-ASK_EVERY_S = 1.0
+KEEPALIVE_S = 1.0
 
 
 class LogCluster:
-    """`size` nodes n1, n2, … each with its data directory under `root`; `clients` are those that run. `raft` are
-    settings of the log that differ from the usual."""
+    """`size` members n1, n2, ... with data under `root`. `clients` holds the running ones.
+
+    `raft` overrides RaftConfig fields.
+    """
 
     def __init__(self, root: Path, size: int, *, raft: Mapping[str, int] | None = None) -> None:
         self.root = root
@@ -31,7 +33,7 @@ class LogCluster:
         self._ports = PortBlock(size)
         self.peers = {f"n{number}": f"127.0.0.1:{port}" for number, port in enumerate(self._ports.ports, 1)}
         self.clients: dict[str, LogClient] = {}
-        self._asking: dict[str, asyncio.Task[None]] = {}
+        self._keepalives: dict[str, asyncio.Task[None]] = {}
 
     def data_dir(self, node: str) -> Path:
         return self.root / node
@@ -40,16 +42,16 @@ class LogCluster:
         started = await asyncio.gather(*(self._started(node) for node in nodes or self.peers))
         self.clients.update(zip(nodes or self.peers, started, strict=True))
         for node in nodes or self.peers:
-            self._asking[node] = asyncio.create_task(ask_on(self.clients[node]))
+            self._keepalives[node] = asyncio.create_task(keep_alive(self.clients[node]))
 
     async def _started(self, node: str) -> LogClient:
         argv = ledger.argv(self.data_dir(node), node, self.peers, raft=self.raft)
         return await start_raft_process(argv, self.data_dir(node), RaftConfig())
 
     async def kill(self, node: str) -> None:
-        """SIGKILL, and wait until it is gone."""
+        """Kill a node with SIGKILL and wait for it to exit."""
         client = self.clients.pop(node)
-        self._asking.pop(node).cancel()
+        self._keepalives.pop(node).cancel()
         self.signal_to(client, signal.SIGKILL)
         await client.closed
         await client.close()
@@ -57,7 +59,7 @@ class LogCluster:
     def stop(self, node: str) -> None:
         self.signal_to(self.clients[node], signal.SIGSTOP)
 
-    def go_on(self, node: str) -> None:
+    def resume(self, node: str) -> None:
         self.signal_to(self.clients[node], signal.SIGCONT)
 
     @staticmethod
@@ -66,8 +68,8 @@ class LogCluster:
         os.kill(client.process_id, number)
 
     async def close(self) -> None:
-        for asking in self._asking.values():
-            asking.cancel()
+        for requester in self._keepalives.values():
+            requester.cancel()
         for client in self.clients.values():
             with contextlib.suppress(ProcessLookupError):
                 self.signal_to(client, signal.SIGCONT)
@@ -76,7 +78,7 @@ class LogCluster:
         self._ports.release()
 
     async def leader(self, *, among: Iterable[str] | None = None) -> str:
-        """Wait until a node leads and hears a majority."""
+        """Wait for a leader with a quorum and return its ID."""
 
         def leading() -> str | None:
             for node in among or self.clients:
@@ -91,24 +93,24 @@ class LogCluster:
         return leader
 
     async def until(self, condition: Callable[[], bool], *, timeout_s: float = WAIT_S) -> None:
-        """Wait for what the status of some node will show: looked at whenever one is told."""
-        told = asyncio.Event()
+        """Wait for a condition, checking it on every status update."""
+        notified = asyncio.Event()
         for client in self.clients.values():
-            client.on_status(lambda status: told.set())
+            client.on_status(lambda status: notified.set())
         async with asyncio.timeout(timeout_s):
             while not condition():
-                told.clear()
-                await told.wait()
+                notified.clear()
+                await notified.wait()
 
-    async def equal_standing(self) -> None:
-        """Wait until all running nodes stand at the same index; they must have the same digest there."""
+    async def wait_converged(self) -> None:
+        """Wait until all running nodes have the same applied index, and assert that their states match."""
         await asyncio.gather(*(client.read_index(timeout_s=WAIT_S) for client in self.clients.values()))
         ledgers = [ledger.Ledger(self.data_dir(node)) for node in self.clients]
         try:
             async with asyncio.timeout(WAIT_S):
-                while len({opened.standing()[0] for opened in ledgers}) > 1:
+                while len({opened.summary()[0] for opened in ledgers}) > 1:
                     await asyncio.gather(*(client.read_index(timeout_s=WAIT_S) for client in self.clients.values()))
-            assert len({opened.standing() for opened in ledgers}) == 1
+            assert len({opened.summary() for opened in ledgers}) == 1
         finally:
             for opened in ledgers:
                 opened.close()
@@ -121,19 +123,18 @@ class LogCluster:
             opened.close()
 
 
-async def ask_on(client: LogClient) -> None:
-    """Ask for something each second until the client is closed, as a node process does: a leader whose own is silent
-    for three seconds hands over."""
+async def keep_alive(client: LogClient) -> None:
+    """Send a request every second, as a node process does, so that a leader does not consider its client hung."""
     while not client.closed.done():
         with contextlib.suppress(LogError, TimeoutError):
             await client.read_index()
-        await asyncio.wait([client.closed], timeout=ASK_EVERY_S)
+        await asyncio.wait([client.closed], timeout=KEEPALIVE_S)
 
 
 _reserved: list[PortBlock] = []
 
 
 def free_port() -> int:
-    """One that stays ours until this process ends."""
+    """Reserve a port until this process exits."""
     _reserved.append(PortBlock(1))
     return _reserved[-1].ports[0]

@@ -1,4 +1,4 @@
-"""One simulated node: its disk, its clock, its clients, and the circumstances of the run that it is part of."""
+"""One simulated node, and the parameters of a simulation."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ from raftlog.base.interface import Proposal
 from raftlog.replica.node import Message, RaftNode
 from raftlog.storage.disk import LmdbDisk
 from tests.support.raftlog.applier import ChainApplier
-from tests.support.raftlog.judge import Judge
+from tests.support.raftlog.safety_checker import SafetyChecker
 
 MAP_BYTES = 256 * 1024 * 1024
 
 NOW = "now"
-BEFORE_COMMIT = "before the commit: what was sent at once has left, nothing is on the disk"
-AFTER_COMMIT = "after the commit: it is on the disk, nothing that it allows has left"
-DOOMS = (NOW, BEFORE_COMMIT, AFTER_COMMIT)
-"""Where in its tick a machine crashes."""
+BEFORE_COMMIT = "after sending immediate messages, before the commit"
+AFTER_COMMIT = "after the commit, before sending held messages"
+CRASH_POINTS = (NOW, BEFORE_COMMIT, AFTER_COMMIT)
+"""The points in a tick at which a machine can crash."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Plan:
-    """The circumstances of one run; drawn from the seed so that seeds differ in kind, not only in order."""
+    """The parameters of one run. They are drawn from the seed, so that seeds differ in more than event order."""
 
     size: int
     duration_s: float
@@ -36,44 +36,44 @@ class Plan:
     apply_s: float
     fault_every_s: float
     propose_every_s: float
-    barrier_every_s: float
+    read_every_s: float
     command_bytes: int
     in_flight_bytes_max: int
     drift: float
     keep_entries: int
-    """The log is trimmed beyond so many: a few, and nodes that were away need copies of the state."""
+    """Log retention. With a small value, nodes that were down need snapshots."""
     chunk_bytes: int
     member_every_s: float | None = None
-    """How often a member is to be removed, or one that was is to be added again; None: never."""
+    """Mean interval between membership changes, or None for none."""
 
     @classmethod
     def draw(cls, seed: int, duration_s: float) -> Plan:
-        dice = random.Random(f"plan {seed}")
+        rng = random.Random(f"plan {seed}")
         return cls(
-            size=dice.choice([3, 3, 3, 3, 5, 5, 2, 1]),
+            size=rng.choice([3, 3, 3, 3, 5, 5, 2, 1]),
             duration_s=duration_s,
-            delay_s=dice.choice([0.0002, 0.002, 0.02, 0.06, 0.12]),
-            delay_tail_s=dice.choice([0.0, 0.01, 0.3]),
-            commit_s=dice.choice([0.0002, 0.002, 0.02]),
-            apply_s=dice.choice([0.0, 0.0, 0.001, 0.01]),
-            fault_every_s=dice.choice([0.3, 0.8, 2.0]),
-            propose_every_s=dice.choice([0.01, 0.05, 0.2]),
-            barrier_every_s=dice.choice([0.05, 0.3]),
-            command_bytes=dice.choice([10, 300, 20_000]),
-            in_flight_bytes_max=dice.choice([4 * 1024 * 1024, 300 * 1024]),
-            drift=dice.choice([0.0, 0.01]),
-            keep_entries=dice.choice([10, 50, 1_000_000]),
-            chunk_bytes=dice.choice([20, 500, 128 * 1024]),
+            delay_s=rng.choice([0.0002, 0.002, 0.02, 0.06, 0.12]),
+            delay_tail_s=rng.choice([0.0, 0.01, 0.3]),
+            commit_s=rng.choice([0.0002, 0.002, 0.02]),
+            apply_s=rng.choice([0.0, 0.0, 0.001, 0.01]),
+            fault_every_s=rng.choice([0.3, 0.8, 2.0]),
+            propose_every_s=rng.choice([0.01, 0.05, 0.2]),
+            read_every_s=rng.choice([0.05, 0.3]),
+            command_bytes=rng.choice([10, 300, 20_000]),
+            in_flight_bytes_max=rng.choice([4 * 1024 * 1024, 300 * 1024]),
+            drift=rng.choice([0.0, 0.01]),
+            keep_entries=rng.choice([10, 50, 1_000_000]),
+            chunk_bytes=rng.choice([20, 500, 128 * 1024]),
         )
 
 
 class World(Protocol):
-    """What a machine sees of its simulator."""
+    """The part of the simulator that a machine uses."""
 
     seed: int
     now: float
     plan: Plan
-    judge: Judge
+    checker: SafetyChecker
 
 
 class Machine:
@@ -93,11 +93,11 @@ class Machine:
         self.stepping = False
         self.wake_at = float("inf")
         self.next_seq = 1
-        self.doom: str | None = None
-        """Where in its next tick it crashes, if it does."""
+        self.crash_point: str | None = None
+        """The point in its next tick at which the machine crashes, if any."""
         self.outstanding: dict[int, Proposal] = {}
-        self.barrier_floors: dict[int, int] = {}
-        self.next_barrier = 1
+        self.read_floors: dict[int, int] = {}
+        self.next_read_id = 1
 
     def clock(self) -> float:
         return self.offset + (self.world.now + self.charged_s) * self.rate
@@ -117,7 +117,7 @@ class Machine:
 
     def observe(self, index: int, proposal: Proposal | None, digest: bytes, repeat: bool) -> None:
         self.charged_s += self.world.plan.apply_s
-        self.world.judge.applied(self.name, index, proposal, digest, repeat)
+        self.world.checker.applied(self.name, index, proposal, digest, repeat)
 
     def kill(self) -> None:
         assert self.node is not None and self.disk is not None
@@ -126,14 +126,14 @@ class Machine:
         self.node = self.disk = None
         self.inbox.clear()
         self.outstanding.clear()
-        self.barrier_floors.clear()
+        self.read_floors.clear()
         self.next_seq = 1
         self.stepping = False
-        self.doom = None
+        self.crash_point = None
         self.wake_at = float("inf")
 
     def committed_index(self) -> int:
-        """What a reader with a new transaction sees."""
+        """Return the applied index as seen by a new read transaction."""
         assert self.disk is not None
         with self.disk.environment.begin() as transaction:
             return ChainApplier.applied_index(self.applier_view(), transaction)

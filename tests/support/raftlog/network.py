@@ -1,4 +1,4 @@
-"""The simulated network: connections that are in order while they last, and ways to break them."""
+"""The simulated network: FIFO connections and their failures."""
 
 from __future__ import annotations
 
@@ -16,49 +16,48 @@ if TYPE_CHECKING:
 
 @dataclass(kw_only=True)
 class Connection:
-    """A connection of two nodes. Each end knows it by a number of its own; an end that has noticed its loss has
-    None."""
+    """A connection between two nodes. Each end has its own number for it, or None once it has noticed the loss."""
 
     ends: tuple[str, str]
     lives: dict[str, int]
     numbers: dict[str, int | None]
     arrival: dict[str, float] = field(default_factory=dict)
-    """When the last message to each end arrives: what is sent later arrives later."""
+    """The arrival time of the last message to each end, which keeps delivery in order."""
     stalled: dict[str, list[Message]] = field(default_factory=dict)
-    """Messages to each end that a cut holds back: TCP sends them again when it heals."""
+    """Messages to each end that a partition is holding back. TCP retransmits them when it heals."""
     alive: bool = True
 
 
 class Network:
     def __init__(self, simulator: Simulator) -> None:
         self._simulator = simulator
-        self._dice = random.Random(f"network {simulator.seed}")
+        self._rng = random.Random(f"network {simulator.seed}")
         self.connections: dict[tuple[str, str], Connection] = {}
         self.cut: set[tuple[str, str]] = set()
 
     def boot(self, name: str) -> None:
-        """A machine has come up: it dials the others."""
+        """Schedule a restarted machine's dials to the others."""
         for other in self._simulator.members:
             if other != name:
-                self._simulator.after(self._dice.uniform(0.0, 0.2), self.dial, name, other)
+                self._simulator.after(self._rng.uniform(0.0, 0.2), self.dial, name, other)
 
     def crash(self, name: str) -> None:
-        """A machine has gone down, and with it its ends of its connections."""
+        """Break the connections of a crashed machine."""
         for connection in list(self.connections.values()):
             if name in connection.ends:
                 connection.numbers[name] = None
                 self.lose(connection)
 
     def dial(self, one: str, other: str) -> None:
-        """Make a connection between two running nodes that can reach each other, in place of any former one."""
+        """Connect two running nodes that can reach each other, replacing any previous connection."""
         pair = (min(one, other), max(one, other))
-        former = self.connections.get(pair)
-        if former is not None and former.numbers[one] is not None:
+        previous = self.connections.get(pair)
+        if previous is not None and previous.numbers[one] is not None:
             return
         ends = [self._simulator.machines[name] for name in pair]
         if any(end.node is None for end in ends) or pair in self.cut or pair[::-1] in self.cut:
             if self._simulator.machines[one].node is not None:
-                self._simulator.after(self._dice.uniform(0.1, 0.5), self.dial, one, other)
+                self._simulator.after(self._rng.uniform(0.1, 0.5), self.dial, one, other)
             return
         numbers: dict[str, int | None] = {}
         for end, peer in ((ends[0], pair[1]), (ends[1], pair[0])):
@@ -82,9 +81,9 @@ class Network:
                 self.transmit(connection, peer, packed)
 
     def transmit(self, connection: Connection, target: str, message: Message) -> None:
-        delay = self._dice.expovariate(1 / self._simulator.plan.delay_s)
-        if self._dice.random() < 0.02:
-            delay += self._dice.uniform(0.0, self._simulator.plan.delay_tail_s)
+        delay = self._rng.expovariate(1 / self._simulator.plan.delay_s)
+        if self._rng.random() < 0.02:
+            delay += self._rng.uniform(0.0, self._simulator.plan.delay_tail_s)
         arrival = max(self._simulator.now + delay, connection.arrival.get(target, 0.0))
         connection.arrival[target] = arrival
         self._simulator.at(arrival, self.arrive, connection, target, message)
@@ -102,22 +101,22 @@ class Network:
         self._simulator.wake(machine)
 
     def lose(self, connection: Connection) -> None:
-        """Break a connection: what is under way may still arrive; each end notices in its own time, then dials."""
+        """Break a connection. Messages in flight may still arrive, and each end notices separately and redials."""
         if connection.alive:
             connection.alive = False
             self._simulator.note("lost", *connection.ends)
             for end in connection.ends:
-                notice = self._simulator.fault_dice.choice([0.0, 0.01, 0.3, 2.0])
+                notice = self._simulator.fault_rng.choice([0.0, 0.01, 0.3, 2.0])
                 self._simulator.after(notice, self.notice_loss, connection, end)
 
     def notice_loss(self, connection: Connection, end: str) -> None:
         number, connection.numbers[end] = connection.numbers[end], None
         machine = self._simulator.machines[end]
         if machine.node is not None and machine.life == connection.lives[end] and number is not None:
-            # A newer connection may have replaced this one already: then the node takes no notice.
+            # The node ignores this if a newer connection has replaced it.
             machine.node.peer_disconnected(self.other_end(connection, end), connection=number)
             self._simulator.wake(machine)
-            self._simulator.after(self._dice.uniform(0.05, 0.5), self.dial, end, self.other_end(connection, end))
+            self._simulator.after(self._rng.uniform(0.05, 0.5), self.dial, end, self.other_end(connection, end))
 
     @staticmethod
     def other_end(connection: Connection, end: str) -> str:
@@ -126,10 +125,10 @@ class Network:
     def cut_for(self, links: set[tuple[str, str]], seconds: float) -> None:
         self._simulator.note("cut", *sorted(links))
         self.cut |= links
-        self._simulator.after(seconds, self.mend, links)
+        self._simulator.after(seconds, self.heal, links)
         self._simulator.after(self._simulator.config.connection_timeout_s, self.time_out, links)
 
-    def mend(self, links: set[tuple[str, str]]) -> None:
+    def heal(self, links: set[tuple[str, str]]) -> None:
         self.cut -= links
         for connection in list(self.connections.values()):
             for end in connection.ends:
@@ -141,7 +140,7 @@ class Network:
                         self.transmit(connection, end, message)
 
     def time_out(self, links: set[tuple[str, str]]) -> None:
-        """Nothing was heard on these links for the connection's timeout."""
+        """Break the connections that are still partitioned after the connection timeout."""
         for connection in list(self.connections.values()):
             if connection.ends in self.cut or connection.ends[::-1] in self.cut:
                 self.lose(connection)

@@ -1,4 +1,4 @@
-"""Some nodes' links over real loopback sockets, on one selector and one clock that the test moves."""
+"""`Peers` instances on loopback sockets, with one selector and a fake clock."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ TURNS_MAX = 2000
 
 
 def note(number: int) -> Message:
-    """A message as good as any to tell one from the other."""
+    """Return an arbitrary numbered message."""
     return {"type": "barrier", "id": number}
 
 
@@ -37,23 +37,23 @@ class Clock:
 
 @dataclass
 class Recorder:
-    """Stands for the Raft node: writes down what it is told."""
+    """A fake Raft node that records its inputs."""
 
-    told: list[tuple[Any, ...]] = field(default_factory=list)
+    events: list[tuple[Any, ...]] = field(default_factory=list)
     connections: int = 0
 
     def peer_connected(self, peer: str) -> int:
         self.connections += 1
-        self.told.append(("connected", peer, self.connections))
+        self.events.append(("connected", peer, self.connections))
         return self.connections
 
     def peer_disconnected(self, peer: str, *, connection: int) -> None:
-        self.told.append(("lost", peer, connection))
+        self.events.append(("lost", peer, connection))
 
     def receive(self, peer: str, message: Message, *, connection: int) -> None:
         if "id" not in message:
             raise MessageRejected("a message without an id")
-        self.told.append((message["id"], peer, connection))
+        self.events.append((message["id"], peer, connection))
 
 
 class Net:
@@ -96,7 +96,7 @@ class Net:
         return self.peers[node]
 
     def pair(self, **changed: Any) -> tuple[Peers, Peers]:
-        """n2, which accepts, and n1, which dials it."""
+        """Start the acceptor n2 and the dialer n1. Return (n1, n2)."""
         accepting = self.start("n2", {"n1": Address("127.0.0.1", 1)})
         return self.start("n1", {"n2": Address("127.0.0.1", accepting.port)}, **changed), accepting
 
@@ -104,7 +104,7 @@ class Net:
         return Address("127.0.0.1", self.peers[node].port)
 
     def turn(self, wait_s: float = 0.0) -> bool:
-        """What came, then what time asks for, as a driver does. Whether anything came."""
+        """Handle socket events and then timers, as the driver does. Return True if there were events."""
         events = self.selector.select(wait_s)
         for key, mask in events:
             key.data(mask)
@@ -116,24 +116,24 @@ class Net:
             peers.turn()
 
     def run_until(self, condition: Callable[[], bool], *, move_clock: bool = False) -> None:
-        """Turn until the condition holds; `move_clock`: when nothing comes for a moment, go to the next deadline."""
+        """Turn until the condition holds. With `move_clock`, jump to the next deadline whenever the net is idle."""
         quiet_s = 0.02 if move_clock else 0.005
         for _ in range(TURNS_MAX):
             if condition():
                 return
-            came = self.turn(quiet_s) or self.turn(quiet_s)  # the second sees what the end of the first has dialled
+            came = self.turn(quiet_s) or self.turn(quiet_s)  # the second turn sees the result of the first one's dials
             if move_clock and not came and not condition():
                 self.clock.now_s = max(self.clock.now_s, min(peers.next_turn_s() for peers in self.peers.values()))
                 self.turn_peers()
-        pytest.fail(f"did not happen; told: { {node: recorder.told for node, recorder in self.nodes.items()} }")
+        pytest.fail(f"timed out: { {node: recorder.events for node, recorder in self.nodes.items()} }")
 
     def settle(self) -> None:
-        """Turn until nothing comes any more, on a clock that stands still."""
+        """Turn until there are no more events, without advancing the clock."""
         while self.turn(wait_s=0.02):
             pass
 
     def raw(self, node: str) -> socket.socket:
-        """A connection of somebody who speaks for himself."""
+        """Open a raw socket to a node."""
         sock = socket.create_connection(("127.0.0.1", self.peers[node].port), timeout=5)
         self.sockets.append(sock)
         return sock
@@ -154,7 +154,7 @@ def is_connection(sock: Any) -> bool:
 
 
 class RawPeer:
-    """Speaks the protocol as n1 with n2, byte by byte, so that tests can do what Peers never would."""
+    """A low-level client that connects to n2 as n1, so that tests can violate the protocol."""
 
     def __init__(self, net: Net, *, secret: bytes = SECRET) -> None:
         self.net = net
@@ -170,7 +170,7 @@ class RawPeer:
         self.sock.sendall(framed)
 
     def read(self) -> bytes:
-        """The next frame's content; turns the net meanwhile. b'' when the connection is closed."""
+        """Return the next frame, turning the net while waiting, or b"" if the connection is closed."""
         self.sock.settimeout(0.005)
         for _ in range(TURNS_MAX):
             if (content := self.parser.next_frame()) is not None:
@@ -185,16 +185,16 @@ class RawPeer:
             if not data:
                 return b""
             self.parser.feed(data)
-        pytest.fail("nothing came")
+        pytest.fail("no frame arrived")
 
     def begin(self) -> bytes:
-        """Say hello; returns the proof that is to be written."""
+        """Send the hello and return the proof to send next."""
         self.write(self.handshake.start())
         proof = self.handshake.receive(unpack(self.read()))
         assert proof is not None
         return proof
 
-    def shake_hands(self) -> Session:
+    def do_handshake(self) -> Session:
         self.write(self.begin())
         return self.finish()
 
@@ -205,7 +205,7 @@ class RawPeer:
 
     def send(self, message: Any) -> None:
         assert self.handshake.session is not None
-        self.write(self.handshake.session.sealer.seal(pack(message)))
+        self.write(self.handshake.session.signer.sign(pack(message)))
 
     @property
     def is_closed(self) -> bool:

@@ -1,4 +1,4 @@
-"""A status as good as any."""
+"""An arbitrary LogStatus."""
 
 from __future__ import annotations
 

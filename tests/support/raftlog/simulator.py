@@ -1,9 +1,10 @@
-"""Real RaftNodes in one process under a virtual clock, a network and disks that fail, all drawn from one seed.
+"""A deterministic simulator: real RaftNodes with a virtual clock and a faulty network and disks, all from one seed.
 
-What is judged as it happens: every node applies the same proposal at the same index and stands at the same digest
-behind it; a term has one leader; a barrier is not below what was acknowledged before it, and a fresh reader sees it.
-At the end, with everything healed: nobody is deposed any more, however slow the network; all nodes stand at the same
-digest, everything acknowledged is in it, once, with the replies given.
+Checks during the run: every node applies the same proposal at each index and reaches the same digest; each term has
+at most one leader; a read index covers all earlier acknowledged writes and is visible to a new reader.
+
+Checks after all faults heal: the leader is stable, however slow the network; all nodes have the same digest; every
+proposal and read has completed.
 """
 
 from __future__ import annotations
@@ -19,12 +20,12 @@ from raftlog.base.config import RaftConfig
 from raftlog.base.interface import Proposal, Role
 from raftlog.replica.node import Message, Ready
 from tests.support.raftlog.faults import Faults
-from tests.support.raftlog.judge import Judge
 from tests.support.raftlog.machine import AFTER_COMMIT, BEFORE_COMMIT, Machine, Plan
 from tests.support.raftlog.network import Network
+from tests.support.raftlog.safety_checker import SafetyChecker
 
 HEAL_S = 25.0
-"""Time given to a healed cluster to agree."""
+"""Time allowed for the cluster to converge after all faults heal."""
 
 
 class Simulator:
@@ -39,13 +40,13 @@ class Simulator:
             snapshot_chunk_bytes=self.plan.chunk_bytes,
         )
         self.now = 0.0
-        self.judge = Judge()
+        self.checker = SafetyChecker()
         self.trace = blake2b(digest_size=16)
         self.traced = 0
         self.healing = False
         self._order = 0
         self._heap: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
-        self.fault_dice = random.Random(f"faults {seed}")
+        self.fault_rng = random.Random(f"faults {seed}")
         self._workload = random.Random(f"workload {seed}")
         self._disks = random.Random(f"disks {seed}")
         names = tuple(f"n{number}" for number in range(1, self.plan.size + 1))
@@ -78,19 +79,18 @@ class Simulator:
         self.trace.update(repr((round(self.now, 9), facts)).encode())
 
     def run(self) -> None:
-        """The whole run: faults and load, then healing, then the verdict. Raises AssertionError for what must not
-        be."""
+        """Run the workload with faults, heal them and check convergence. Raises AssertionError on a violation."""
         for name in self.members:
             self.boot(name)
         self.after(self._workload.expovariate(1 / self.plan.propose_every_s), self.propose)
-        self.after(self._workload.expovariate(1 / self.plan.barrier_every_s), self.ask_barrier)
+        self.after(self._workload.expovariate(1 / self.plan.read_every_s), self.request_read)
         self.faults.start()
         self.run_until(self.plan.duration_s)
         self.heal_all()
         self.run_until(self.now + HEAL_S / 2)
-        leaders = len(self.judge.leaders)
+        leaders = len(self.checker.leaders)
         self.run_until(self.now + HEAL_S / 2)
-        assert len(self.judge.leaders) == leaders, "a leader was deposed though nothing fails any more"
+        assert len(self.checker.leaders) == leaders, "a leader was deposed after all faults healed"
         self.verdict()
 
     # Machines.
@@ -105,7 +105,7 @@ class Simulator:
         self.wake(machine)
 
     def wake(self, machine: Machine) -> None:
-        """See that the machine steps now, or as soon as it is free."""
+        """Schedule a step for the machine as soon as it is free."""
         self.schedule(machine, max(self.now, machine.busy_until))
 
     def schedule(self, machine: Machine, time: float) -> None:
@@ -118,7 +118,7 @@ class Simulator:
             return
         machine.wake_at = float("inf")
         if machine.stepping:
-            return  # its commit will see to the next step
+            return  # its commit schedules the next step
         if self.now < machine.busy_until:
             self.schedule(machine, machine.busy_until)
             return
@@ -129,7 +129,7 @@ class Simulator:
         status = ready.status
         self.note("step", machine.name, status.role, status.term, status.commit_index, status.last_index)
         if status.role is Role.LEADER:
-            self.judge.led(machine.name, status.term)
+            self.checker.led(machine.name, status.term)
         self.network.send(machine, ready.immediate)
         took = machine.charged_s + self._disks.expovariate(1 / self.plan.commit_s)
         machine.charged_s = 0.0
@@ -143,36 +143,36 @@ class Simulator:
     def commit(self, machine: Machine, life: int, ready: Ready) -> None:
         if machine.node is None or machine.life != life:
             return
-        if machine.doom == BEFORE_COMMIT:
+        if machine.crash_point == BEFORE_COMMIT:
             self.crash(machine.name)
             return
         machine.node.commit()
         machine.stepping = False
-        if machine.doom == AFTER_COMMIT:
+        if machine.crash_point == AFTER_COMMIT:
             self.crash(machine.name)
             return
         self.network.send(machine, ready.held)
-        self.hand_out(machine, ready)
+        self.deliver(machine, ready)
         if machine.inbox:
             self.wake(machine)
         self.schedule(machine, self.node_time(machine, machine.node.next_deadline()))
 
     def node_time(self, machine: Machine, node_time: float) -> float:
-        """A time on the machine's clock as virtual time, never before now."""
+        """Convert a time on the machine's clock to virtual time, no earlier than now."""
         return max(self.now, machine.busy_until, (node_time - machine.offset) / machine.rate)
 
-    def hand_out(self, machine: Machine, ready: Ready) -> None:
+    def deliver(self, machine: Machine, ready: Ready) -> None:
         assert machine.node is not None
         for result in ready.results:
             name = (machine.name, result.incarnation, result.seq)
             machine.outstanding.pop(result.seq)
             self.note("result", *name, *result.replies)
-            self.judge.acknowledge(name, list(result.replies))
-        for barrier in ready.barriers:
-            floor = machine.barrier_floors.pop(barrier.barrier_id)
-            self.note("barrier", machine.name, barrier.barrier_id, barrier.read_index)
-            assert barrier.read_index >= floor, f"{machine.name} passed a barrier at {barrier} below {floor}"
-            assert machine.committed_index() >= barrier.read_index, "a barrier was passed before its state was readable"
+            self.checker.acknowledge(name, list(result.replies))
+        for read in ready.read_states:
+            floor = machine.read_floors.pop(read.read_id)
+            self.note("read", machine.name, read.read_id, read.read_index)
+            assert read.read_index >= floor, f"{machine.name} got the stale read index {read}, below {floor}"
+            assert machine.committed_index() >= read.read_index, "a read completed before its state was readable"
 
     def crash(self, name: str, away_s: float | None = None) -> None:
         machine = self.machines[name]
@@ -181,14 +181,14 @@ class Simulator:
         self.note("crash", name, machine.stepping)
         machine.kill()
         self.network.crash(name)
-        self.after(self.fault_dice.choice([0.05, 0.5, 3.0]) if away_s is None else away_s, self.boot, name)
+        self.after(self.fault_rng.choice([0.05, 0.5, 3.0]) if away_s is None else away_s, self.boot, name)
 
     def heal_all(self) -> None:
         self.healing = True
-        self.network.mend(set(self.network.cut))
+        self.network.heal(set(self.network.cut))
         for name in self.members:
             self.machines[name].busy_until = min(self.machines[name].busy_until, self.now)
-            self.machines[name].doom = None
+            self.machines[name].crash_point = None
             self.boot(name)
 
     # Workload.
@@ -217,26 +217,26 @@ class Simulator:
         machine.node.propose(proposal)
         self.wake(machine)
 
-    def ask_barrier(self) -> None:
+    def request_read(self) -> None:
         if self.healing:
             return
-        self.after(self._workload.expovariate(1 / self.plan.barrier_every_s), self.ask_barrier)
+        self.after(self._workload.expovariate(1 / self.plan.read_every_s), self.request_read)
         machine = self.machines[self._workload.choice(self.members)]
-        if machine.node is not None and len(machine.barrier_floors) < 100:
-            number, machine.next_barrier = machine.next_barrier, machine.next_barrier + 1
-            machine.barrier_floors[number] = self.judge.acknowledged_index
-            machine.node.barrier(number)
+        if machine.node is not None and len(machine.read_floors) < 100:
+            number, machine.next_read_id = machine.next_read_id, machine.next_read_id + 1
+            machine.read_floors[number] = self.checker.acknowledged_index
+            machine.node.request_read_index(number)
             self.wake(machine)
 
-    # The end.
+    # Final checks.
 
     def verdict(self) -> None:
-        """A late election may have left an empty entry that one node does not have yet; the state must be the same."""
+        """Check that all requests completed and the states match. Indexes may differ by a late election's no-op."""
         digests = {}
         for machine in self.machines.values():
             assert machine.node is not None and machine.disk is not None
             assert not machine.outstanding, f"{machine.name} still waits for {sorted(machine.outstanding)}"
-            assert not machine.barrier_floors, f"{machine.name} still waits for barriers"
+            assert not machine.read_floors, f"{machine.name} still waits for reads"
             digests[machine.name] = machine.applier_view().digest(machine.disk.transaction)
         assert len(set(digests.values())) == 1, f"replicas differ: {digests}"
         members = {machine.node.status.members for machine in self.machines.values() if machine.node is not None}

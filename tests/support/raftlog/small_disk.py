@@ -1,4 +1,4 @@
-"""A real small file system under a test's directory: mounted as root, or the test is skipped with the reason."""
+"""A small real file system for tests. Mounting requires root; otherwise the test is skipped."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class SmallDisk:
             pytest.skip(f"a small file system cannot be mounted here: {mounted.stderr.strip()}")
 
     def fill(self, *, leave_bytes: int = 0) -> None:
-        """Take what is free, but for `leave_bytes`: never more for a moment, since it is looked at all the time."""
+        """Fill the disk except for `leave_bytes`, never overshooting, because the node checks it continuously."""
         with (self.place / FILLER).open("ab", buffering=0) as filler, contextlib.suppress(OSError):
             while self._free_bytes() > leave_bytes:
                 filler.write(bytes(PAGE_BYTES))

@@ -1,7 +1,6 @@
-"""The holes of the library, one directed test each: run with the guard, and again without it, when it must fail.
+"""PySyncObj defects that could lose or corrupt data. DESIGN.md defines each one.
 
-Both halves of every test were seen to do what they say; the second half is part of the suite, so a guard that stops
-mattering is noticed as well.
+A test that takes `guard` runs a second time with the guard removed, and its scenario must then fail.
 """
 
 from __future__ import annotations
@@ -23,8 +22,7 @@ EVERY_TYPE = outbox.IMMEDIATE | outbox.HELD
 
 
 def with_unverified_tail(bench: Bench) -> None:
-    """n1, deposed, holds entry 3 of term 1, which no other node has; n2 leads term 2 and has committed another entry
-    3."""
+    """Leave the deposed n1 with an unreplicated entry 3, while n2 leads term 2 and has committed another entry 3."""
     bench.elect("n1")
     bench.disconnect("n1", "n2")
     bench.disconnect("n1", "n3")
@@ -47,23 +45,21 @@ def committed_by(bench: Bench, name: str) -> int:
     return bench.step(name).status.commit_index
 
 
-def test_S1_an_append_without_a_previous_entry_commits_nothing(bench: Bench, guard: Any) -> None:
-    """Such as every chunk of a snapshot: it compares nothing with the leader's log, so nothing it says can be
-    committed. (Today such a message is refused at the door; the core must not depend on that.)"""
+def test_append_without_a_consistency_check_commits_nothing(bench: Bench, guard: Any) -> None:
+    """Message validation also rejects such a message, but the core must not depend on that."""
     guard.remove(guards, "bounded_append", lambda message: message)
     with_unverified_tail(bench)
     with guard.verdict():
         node = bench.nodes["n1"]
-        with node._seams:
+        with node._context:
             node._core.receive("n2", append(2, 3))
         assert committed_by(bench, "n1") == 2
         with must_raise(MessageRejected):
             node.receive("n2", append(2, 3), connection=bench.connections["n2", "n1"])
 
 
-def test_S2_an_append_commits_no_further_than_it_compares(bench: Bench, guard: Any) -> None:
-    """A heartbeat behind the entries that a follower lacks carries a commit index beyond them: what the follower has at
-    that index is not what was committed."""
+def test_append_does_not_commit_past_verified_entries(bench: Bench, guard: Any) -> None:
+    """A heartbeat carries a commit index beyond its prevLogIdx, where the follower has a different entry."""
     guard.remove(guards, "bounded_append", lambda message: message)
     with_unverified_tail(bench)
     with guard.verdict():
@@ -72,10 +68,9 @@ def test_S2_an_append_commits_no_further_than_it_compares(bench: Bench, guard: A
         assert committed_by(bench, "n1") == 2
 
 
-def test_S6_an_answer_to_an_earlier_leadership_does_not_count(bench_of_five: Bench, guard: Any) -> None:
-    """n2 acknowledges entries 3 to 5 to n1 in term 1; they are replaced in term 2; the acknowledgement arrives when n1
-    leads term 3 and has another entry 5, which n2 never saw."""
-    guard.remove(guards, "is_current_answer", lambda message, term: True)
+def test_stale_term_response_is_ignored(bench_of_five: Bench, guard: Any) -> None:
+    """n2's acknowledgement of entries 3 to 5 in term 1 arrives when n1 leads term 3 and has a different entry 5."""
+    guard.remove(guards, "is_current_term", lambda message, term: True)
     bench = bench_of_five
     stale = _acknowledgement_of_replaced_entries(bench)
     _lead_with(bench, "n1", ["n4", "n5"])
@@ -114,8 +109,8 @@ def _acknowledgement_of_replaced_entries(bench: Bench) -> dict[str, Any]:
 
 
 def _lead_with(bench: Bench, name: str, voters: list[str]) -> None:
-    """Make `name` leader by the votes of these nodes; nothing else is delivered."""
-    bench.stand(name)
+    """Elect `name` with the votes of `voters`, delivering nothing else."""
+    bench.campaign(name)
     bench.step(name)
     for voter in voters:
         bench.deliver(name, voter)
@@ -124,9 +119,8 @@ def _lead_with(bench: Bench, name: str, voters: list[str]) -> None:
     assert bench.step(name).status.role is Role.LEADER
 
 
-def test_S7_an_acknowledgement_leaves_after_the_commit(bench: Bench, guard: Any) -> None:
-    """n2 crashes between its step and its commit: what it was sent is gone, so nobody may have been told that it has
-    it."""
+def test_acknowledgement_is_sent_after_the_commit(bench: Bench, guard: Any) -> None:
+    """n2 crashes between its step and its commit and loses the entry, so it must not have acknowledged it."""
     _hold_back_nothing(guard)
     bench.elect("n1")
     bench.disconnect("n1", "n3")
@@ -138,17 +132,16 @@ def test_S7_an_acknowledgement_leaves_after_the_commit(bench: Bench, guard: Any)
         bench.step("n1")
         acknowledged = bool(bench.results["n1"])
         bench.start("n2")
-        assert bench.log("n2")[-1] == (2, 1), "the crash took the entry with it"
-        assert not acknowledged, "acknowledged by a majority of one disk"
+        assert bench.log("n2")[-1] == (2, 1), "the crash must lose the entry"
+        assert not acknowledged, "acknowledged while on only one disk"
 
 
-def test_S8_a_vote_leaves_after_the_commit(bench: Bench, guard: Any) -> None:
-    """n3 votes for n1 and crashes before its commit; it may then vote for n2 in the same term, so n1 must not have got
-    its vote."""
+def test_vote_is_sent_after_the_commit(bench: Bench, guard: Any) -> None:
+    """n3 votes for n1, crashes before its commit and votes for n2 in the same term. n1 must not get the vote."""
     _hold_back_nothing(guard)
     bench.disconnect("n1", "n2")
     for candidate in ("n1", "n2"):
-        bench.stand(candidate)
+        bench.campaign(candidate)
         bench.step(candidate)
     request = bench.links["n2", "n3"].popleft()
     bench.deliver("n1", "n3")
@@ -159,8 +152,8 @@ def test_S8_a_vote_leaves_after_the_commit(bench: Bench, guard: Any) -> None:
         bench.nodes["n3"].receive("n2", request, connection=bench.connections["n2", "n3"])
         bench.step("n3")
         bench.deliver("n3", "n2")
-        standings = [bench.step(name).status for name in ("n1", "n2")]
-        assert [(status.role, status.term) for status in standings].count((Role.LEADER, 1)) == 1
+        statuses = [bench.step(name).status for name in ("n1", "n2")]
+        assert [(status.role, status.term) for status in statuses].count((Role.LEADER, 1)) == 1
 
 
 def _hold_back_nothing(guard: Any) -> None:
@@ -169,7 +162,7 @@ def _hold_back_nothing(guard: Any) -> None:
 
 
 def _step_and_crash(bench: Bench, name: str) -> None:
-    """A step of which only what leaves before the commit leaves."""
+    """Step, deliver only the immediate messages and crash before the commit."""
     ready = bench.nodes[name].step()
     for target, message in ready.immediate:
         if (name, target) in bench.connections:
@@ -177,8 +170,8 @@ def _step_and_crash(bench: Bench, name: str) -> None:
     bench.crash(name)
 
 
-def test_S9_entries_that_match_are_kept(bench: Bench, guard: Any) -> None:
-    """An append_entries that comes again must not cut off what was acknowledged behind it."""
+def test_matching_entries_are_not_truncated(bench: Bench, guard: Any) -> None:
+    """A repeated append_entries must not remove later entries that were acknowledged."""
     guard.remove(LmdbJournal, "deleteEntriesFrom", _truncate_as_the_library_asks)
     bench.elect("n1")
     for seq in (1, 2, 3):
@@ -186,8 +179,8 @@ def test_S9_entries_that_match_are_kept(bench: Bench, guard: Any) -> None:
     bench.step("n1")
     (message,) = bench.deliver("n1", "n2")
     bench.step("n2")
-    (answer,) = bench.links["n2", "n1"]
-    assert answer["next_node_idx"] == 6
+    (response,) = bench.links["n2", "n1"]
+    assert response["next_node_idx"] == 6
     with guard.verdict():
         again = message | {"entries": message["entries"][:1]}
         bench.nodes["n2"].receive("n1", again, connection=bench.connections["n1", "n2"])
@@ -199,11 +192,11 @@ def _truncate_as_the_library_asks(journal: LmdbJournal, position: int) -> None:
     journal._truncate_from(journal.first_index + position)
 
 
-def test_S10_an_entry_is_never_split(bench: Bench, guard: Any) -> None:
-    """The library cuts an entry of a whole batch into pieces with a wrong end mark, and by pickle."""
+def test_large_entry_is_not_split(bench: Bench, guard: Any) -> None:
+    """PySyncObj splits an entry that fills a batch, using pickle and a wrong end marker."""
     bench.elect("n1")
     large = bytes(bench.config.command_bytes_max)
-    guard.remove(Core, "send_where_wanted", lambda self, seq: syncobj.SyncObj._SyncObj__sendAppendEntries(self))
+    guard.remove(Core, "send_pending_appends", lambda self, seq: syncobj.SyncObj._SyncObj__sendAppendEntries(self))
     with guard.verdict():
         for name in bench.members:
             bench.nodes[name]._core._SyncObj__conf.appendEntriesBatchSizeBytes = 1000
@@ -213,9 +206,8 @@ def test_S10_an_entry_is_never_split(bench: Bench, guard: Any) -> None:
         assert bench.nodes["n3"].status.applied_index == 3
 
 
-def test_S10_nothing_larger_than_an_envelope_enters_the_log(bench: Bench, guard: Any) -> None:
+def test_entry_larger_than_an_envelope_is_rejected(bench: Bench, guard: Any) -> None:
     guard.remove(guards, "is_payload", lambda payload, config: True)
-    guard.remove(guards, "_check_propose", lambda message, config: None)
     bench.elect("n1")
     with guard.verdict():
         with must_raise(CommandTooLarge):
@@ -228,11 +220,11 @@ def test_S10_nothing_larger_than_an_envelope_enters_the_log(bench: Bench, guard:
             bench.nodes["n2"].receive("n1", message, connection=bench.connections["n1", "n2"])
 
 
-def test_S12_a_vote_counts_once(bench_of_five: Bench, guard: Any) -> None:
-    """Two votes of n2 and its own are not three of five."""
-    guard.remove(replication.Ballots, "is_first", lambda self, term, voter: True)
+def test_duplicate_vote_counts_once(bench_of_five: Bench, guard: Any) -> None:
+    """n1's own vote and two from n2 are not a quorum of five."""
+    guard.remove(replication.VoteTracker, "is_first", lambda self, term, voter: True)
     bench = bench_of_five
-    bench.stand("n1")
+    bench.campaign("n1")
     bench.step("n1")
     bench.deliver("n1", "n2")
     bench.step("n2")
@@ -243,7 +235,7 @@ def test_S12_a_vote_counts_once(bench_of_five: Bench, guard: Any) -> None:
 
 
 class FailsOnce:
-    """Fails in the middle of applying entry 4, with the state half written, the first time."""
+    """An applier that fails once at each index in `failures`, after writing to the state."""
 
     def __init__(self, inner: Any, failures: list[int]) -> None:
         self.inner = inner
@@ -263,12 +255,11 @@ class FailsOnce:
         return applied
 
 
-def test_S13_an_entry_is_applied_once_whatever_fails(bench: Bench, guard: Any) -> None:
-    """The library would log the error, leave its index where it was, and apply the entry again on that node alone. Here
-    the node refuses to go on, and after a restart applies it as if for the first time."""
+def test_apply_error_does_not_cause_a_double_apply(bench: Bench, guard: Any) -> None:
+    """The node closes instead of retrying, and after a restart it applies the entry to the unmodified state."""
     bench.elect("n1")
     node = bench.nodes["n2"]
-    guard.remove(node._at_work, "_close", lambda: None)
+    guard.remove(node._call_guard, "_close", lambda: None)
     node._applier = FailsOnce(bench.appliers["n2"], [4])
     for seq in (1, 2):
         bench.propose("n1", seq)
@@ -294,8 +285,8 @@ def test_S13_an_entry_is_applied_once_whatever_fails(bench: Bench, guard: Any) -
         assert len(set(bench.digests().values())) == 1
 
 
-def test_S14_a_replaced_connection_delivers_nothing_more(bench: Bench, guard: Any) -> None:
-    """What still comes out of an old socket is older than what the new one brings: it would arrive out of order."""
+def test_stale_connection_delivers_no_messages(bench: Bench, guard: Any) -> None:
+    """Messages from a replaced connection would arrive out of order."""
     guard.remove(RaftNode, "receive", _receive_from_any_connection)
     bench.elect("n1")
     bench.propose("n1", 1)
@@ -307,7 +298,7 @@ def test_S14_a_replaced_connection_delivers_nothing_more(bench: Bench, guard: An
         bench.nodes["n2"].receive("n1", message, connection=old)
         assert bench.step("n2").status.last_index == 2
         bench.nodes["n2"].peer_disconnected("n1", connection=old)
-        assert bench.nodes["n2"]._core.is_connected("n1"), "the loss of a replaced connection is no loss"
+        assert bench.nodes["n2"]._core.is_connected("n1"), "losing a replaced connection has no effect"
 
 
 _RECEIVE = RaftNode.receive
@@ -317,7 +308,7 @@ def _receive_from_any_connection(node: RaftNode, peer: str, message: Any, *, con
     _RECEIVE(node, peer, message, connection=node._connections.last(peer))
 
 
-def test_S15_a_stored_commit_index_ahead_of_the_log_is_not_believed(bench: Bench, guard: Any) -> None:
+def test_stored_commit_index_past_the_log_is_capped(bench: Bench, guard: Any) -> None:
     guard.remove(LmdbJournal, "_stored_commit_index", lambda journal: journal._meta.commit_index())
     bench.elect("n1")
     bench.nodes["n1"]._journal._meta.put_commit_index(99)
@@ -331,20 +322,20 @@ def test_S15_a_stored_commit_index_ahead_of_the_log_is_not_believed(bench: Bench
 @pytest.mark.parametrize(
     "kind", ["apply_command", "apply_command_response", "transfer", "status", "add", "set_version"]
 )
-def test_S16_the_librarys_other_verbs_are_refused(bench: Bench, guard: Any, kind: str) -> None:
+def test_pysyncobj_remote_commands_are_rejected(bench: Bench, guard: Any, kind: str) -> None:
     guard.remove(guards, "check_message", lambda message, config: None)
-    guard.remove(core, "_HANDLERS", core._HANDLERS | {kind: Core._pass_on})
+    guard.remove(core, "_HANDLERS", core._HANDLERS | {kind: Core._delegate})
     bench.elect("n1")
     before = bench.nodes["n2"].status
     message = {"type": kind, "term": 1, "request_id": 1, "command": b"\x03", "log_idx": 9, "log_term": 1}
     with guard.verdict():
         with must_raise(MessageRejected):
             bench.nodes["n2"].receive("n1", message, connection=bench.connections["n1", "n2"])
-        assert bench.step("n2").status == before, "a refusal leaves the node as it was, and at work"
+        assert bench.step("n2").status == before, "a rejection leaves the node unchanged and running"
 
 
 @pytest.mark.parametrize("type_byte", [b"\x02", b"\x03", b"\x80", b""])
-def test_S16_entries_that_are_applied_by_pickle_are_refused(bench: Bench, guard: Any, type_byte: bytes) -> None:
+def test_pickled_entries_are_rejected(bench: Bench, guard: Any, type_byte: bytes) -> None:
     guard.remove(guards, "is_payload", lambda payload, config: True)
     bench.elect("n1")
     entry = [type_byte + (b"cbuiltins\nprint\n(tR." if type_byte else b""), 3, 1]
@@ -355,11 +346,11 @@ def test_S16_entries_that_are_applied_by_pickle_are_refused(bench: Bench, guard:
         assert bench.nodes["n2"]._journal.last_index == 2
 
 
-def test_S16_membership_code_version_and_transfer_are_not_offered(bench: Bench) -> None:
+def test_pysyncobj_membership_code_version_and_transfer_are_disabled(bench: Bench) -> None:
     bench.elect("n1")
     node = bench.nodes["n1"]
     assert node._outbox._onUtilityMessageCallbacks == {}
-    with node._seams:
+    with node._context:
         with must_raise(LogFatalError):
             node._core.setCodeVersion(0)
         with must_raise(Exception):
@@ -368,8 +359,8 @@ def test_S16_membership_code_version_and_transfer_are_not_offered(bench: Bench) 
             node._core.transferLeadership()
 
 
-def test_a_leader_counts_itself_only_for_what_is_on_its_disk(tmp_path: Any, guard: Any) -> None:
-    """A majority of one is elected in the middle of a tick; its no-op is not committed in the same one."""
+def test_single_node_commits_its_no_op_only_once_it_is_durable(tmp_path: Any, guard: Any) -> None:
+    """A single node is elected in mid-tick. Its no-op must not be committed in that tick."""
     guard.remove(Core, "_SyncObj__onBecomeLeader", syncobj.SyncObj._SyncObj__onBecomeLeader)
     bench = Bench(tmp_path, 1)
     bench.now += 2
@@ -380,8 +371,8 @@ def test_a_leader_counts_itself_only_for_what_is_on_its_disk(tmp_path: Any, guar
     bench.close()
 
 
-def test_counting_an_entry_before_it_is_on_the_disk_stops_the_process(bench: Bench, guard: Any) -> None:
-    """Whatever might one day break the order of things: the assertion is there."""
+def test_committing_an_entry_before_it_is_durable_is_fatal(bench: Bench, guard: Any) -> None:
+    """This invariant check protects against future changes to the order of a tick."""
     guard.remove(guards, "is_durable", lambda commit_index, durable_index: True)
     bench.elect("n1")
     bench.propose("n1", 1)

@@ -1,5 +1,7 @@
-"""What three log processes on this machine reach; printed (run with -s), and judged only far from the edge: other work
-on the machine, and the speed of its disk, show in every figure but the processor time."""
+"""Performance of three Raft processes. Run with -s to see the numbers.
+
+The limits are generous, because everything except CPU time depends on the disk and on other load.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long]
 SAMPLES = 200
 OPERATIONS = 60_000
 CALLERS = 6_000
-"""Enough to fill the proposals under way."""
+"""Enough callers to keep the maximum number of proposals in flight."""
 OPERATION_BYTES = 300
 IDLE_S = 4.0
 IDLE_PERCENT_MAX = 4.0
@@ -38,13 +40,13 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LogCluster]:
 
 
 def processor_s(client: LogClient) -> float:
-    """Processor time that a log process has used."""
+    """Return the CPU seconds that a Raft process has used."""
     fields = Path(f"/proc/{client.process_id}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def disk_ms(path: Path) -> float:
-    """The median of an append of a page with fdatasync, in milliseconds: what a commit waits for at least twice."""
+    """Return the median milliseconds to append a page with fdatasync. A commit waits for at least two of these."""
     descriptor = os.open(path / "probe", os.O_CREAT | os.O_WRONLY)
     try:
         samples = []
@@ -71,7 +73,7 @@ async def commit(client: LogClient, number: int) -> None:
     await client.propose(b"%s %d" % (client.status.node.encode(), number))
 
 
-async def barrier(client: LogClient, number: int) -> None:
+async def read(client: LogClient, number: int) -> None:
     await client.read_index()
 
 
@@ -92,24 +94,22 @@ async def test_latency_and_throughput(cluster: LogCluster, tmp_path: Path) -> No
     for role, node in (("leader", leader), ("follower", follower)):
         client = cluster.clients[node]
         commit_ms = await median_ms(partial(commit, client))
-        barrier_ms = await median_ms(partial(barrier, client))
-        print(f"{role}: commit p50 {commit_ms:.2f} ms, barrier p50 {barrier_ms:.2f} ms")
+        read_ms = await median_ms(partial(read, client))
+        print(f"{role}: commit p50 {commit_ms:.2f} ms, read index p50 {read_ms:.2f} ms")
         assert commit_ms < 250
-        assert barrier_ms < 100
+        assert read_ms < 100
     for role, node in (("leader", leader), ("follower", follower)):
         before = sum(map(processor_s, cluster.clients.values()))
         rate = await operations_per_s(cluster.clients[node])
         used = sum(map(processor_s, cluster.clients.values())) - before
-        print(
-            f"{role}: {rate:,.0f} operations/s, {1e6 * used / OPERATIONS / 3:.0f} us of processor a node and operation"
-        )
+        print(f"{role}: {rate:,.0f} operations/s, {1e6 * used / OPERATIONS / 3:.0f} us of CPU per node and operation")
         assert rate > 500
-    await cluster.equal_standing()
+    await cluster.wait_converged()
 
 
-async def test_an_idle_node_hardly_uses_the_processor(cluster: LogCluster) -> None:
+async def test_idle_node_uses_little_cpu(cluster: LogCluster) -> None:
     leader = await cluster.leader()
-    await asyncio.sleep(0.5)  # what an election leaves to do
+    await asyncio.sleep(0.5)  # let the election finish
     before = {node: processor_s(client) for node, client in cluster.clients.items()}
     await asyncio.sleep(IDLE_S)
     percents = {node: 100 * (processor_s(cluster.clients[node]) - before[node]) / IDLE_S for node in before}

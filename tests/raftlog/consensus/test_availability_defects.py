@@ -1,4 +1,4 @@
-"""The traps of the library that cost time, memory or liveness: each with its guard, and again without it."""
+"""PySyncObj defects that affect availability, performance or robustness. DESIGN.md defines each one."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ STOCK = syncobj.SyncObj
 
 
 def entries_sent(bench: Bench, source: str, target: str) -> list[int]:
-    """Indices of the entries under way."""
+    """Return the indexes of the entries in flight."""
     messages = [message for message in bench.links[source, target] if message["type"] == "append_entries"]
     return [entry[1] for message in messages for entry in message["entries"]]
 
 
-def test_trap_1_an_acknowledgement_does_not_send_again_what_is_under_way(bench: Bench, guard: Any) -> None:
-    guard.remove(guards, "next_index_after", lambda success_next, before: success_next)
+def test_acknowledgement_does_not_rewind_the_next_index(bench: Bench, guard: Any) -> None:
+    guard.remove(guards, "next_index_after_ack", lambda success_next, before: success_next)
     bench.elect("n1")
     for seq in (1, 2):
         bench.propose("n1", seq)
@@ -42,9 +42,9 @@ def test_trap_1_an_acknowledgement_does_not_send_again_what_is_under_way(bench: 
         assert entries_sent(bench, "n1", "n2") == [4]
 
 
-def test_trap_2_one_lost_message_is_sent_again_once(bench: Bench, guard: Any) -> None:
-    """Each message behind the lost one is rejected; only the first rejection says something new."""
-    guard.remove(guards, "is_new_reset", lambda message, reset_floor: True)
+def test_lost_message_does_not_cause_a_rejection_storm(bench: Bench, guard: Any) -> None:
+    """Every message after the lost one is rejected, but only the first rejection triggers a resend."""
+    guard.remove(guards, "is_new_rejection", lambda message, rejection_floor: True)
     bench.elect("n1")
     for seq in range(1, 6):
         bench.propose("n1", seq)
@@ -64,10 +64,14 @@ def test_trap_2_one_lost_message_is_sent_again_once(bench: Bench, guard: Any) ->
     assert bench.nodes["n2"].status.last_index == 7
 
 
-def test_trap_3_a_follower_before_the_first_entry_does_not_spin_the_leader(bench: Bench, guard: Any) -> None:
-    """Without a snapshot to send, the library tries for a whole heartbeat period; on a clock that stands still, for
-    ever."""
-    guard.remove(pysyncobj_bindings._NoSerializer, "getTransmissionData", lambda self, node: None)
+def test_follower_that_needs_a_snapshot_does_not_cause_a_busy_loop(
+    bench: Bench, guard: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without snapshot data, PySyncObj spins for a whole heartbeat period, or forever on a frozen clock."""
+    if guard.removed:  # PySyncObj's send loop needs a method that the stub serializer lacks
+        monkeypatch.setattr(
+            pysyncobj_bindings._NoSerializer, "getTransmissionData", lambda self, node: None, raising=False
+        )
     guard.remove(Core, "_SyncObj__sendAppendEntries", _stock_send_with_bound)
     bench.elect("n1")
     node = bench.nodes["n1"]
@@ -88,20 +92,20 @@ def _stock_send_with_bound(self: Core) -> None:
         assert calls < 10_000, "spins"
         return 0.0
 
-    former, syncobj.monotonicTime = syncobj.monotonicTime, monotonic
+    previous, syncobj.monotonicTime = syncobj.monotonicTime, monotonic
     put, self._outbox.put = self._outbox.put, lambda peer, message: None
     try:
         STOCK._SyncObj__sendAppendEntries(self)
     finally:
-        syncobj.monotonicTime = former
+        syncobj.monotonicTime = previous
         self._outbox.put = put
 
 
-def test_trap_5_a_deposed_leader_is_told(bench: Bench, guard: Any) -> None:
-    """n2 is terms ahead and hears an append of term 1: the library would keep silent, and n1 would go on for ever."""
-    guard.remove(Core, "_answer_stale", lambda self, node: None)
+def test_stale_leader_learns_the_current_term(bench: Bench, guard: Any) -> None:
+    """n2, in term 7, receives an append of term 1. PySyncObj would not respond, so n1 would never step down."""
+    guard.remove(Core, "_reject_stale_leader", lambda self, node: None)
     bench.elect("n1")
-    with bench.nodes["n2"]._seams:
+    with bench.nodes["n2"]._context:
         bench.nodes["n2"]._core._step_down(7)
     with guard.verdict():
         bench.now += 0.2
@@ -110,9 +114,9 @@ def test_trap_5_a_deposed_leader_is_told(bench: Bench, guard: Any) -> None:
         assert (status.role, status.term) == (Role.FOLLOWER, 7)
 
 
-def test_trap_5_a_node_of_a_higher_term_finds_its_way_back(bench: Bench) -> None:
+def test_node_with_a_higher_term_rejoins_the_cluster(bench: Bench) -> None:
     bench.elect("n1")
-    with bench.nodes["n2"]._seams:
+    with bench.nodes["n2"]._context:
         bench.nodes["n2"]._core._step_down(7)
     bench.run(4.0)
     statuses = [node.status for node in bench.nodes.values()]
@@ -122,7 +126,7 @@ def test_trap_5_a_node_of_a_higher_term_finds_its_way_back(bench: Bench) -> None
 
 
 class CallsBack:
-    """Calls its node in the middle of applying, as a transport or a client's callback might."""
+    """An applier that calls back into its node, as a transport or client callback might."""
 
     def __init__(self, inner: Any, call: Any) -> None:
         self.inner = inner
@@ -137,9 +141,9 @@ class CallsBack:
         return applied
 
 
-def test_trap_7_nothing_calls_back_into_a_step(bench: Bench, guard: Any) -> None:
-    guard.remove(pysyncobj_bindings.Seams, "__enter__", lambda self: _enter_again(self))
-    guard.remove(pysyncobj_bindings.Seams, "__exit__", lambda self, *error: None)
+def test_reentrant_call_during_a_step_is_fatal(bench: Bench, guard: Any) -> None:
+    guard.remove(pysyncobj_bindings.LibraryContext, "__enter__", lambda self: _enter_again(self))
+    guard.remove(pysyncobj_bindings.LibraryContext, "__exit__", lambda self, *error: None)
     bench.elect("n1")
     node = bench.nodes["n1"]
     connection = bench.connections["n2", "n1"]
@@ -149,15 +153,15 @@ def test_trap_7_nothing_calls_back_into_a_step(bench: Bench, guard: Any) -> None
         with guard.verdict(), must_raise(LogFatalError):
             bench.settle()
     finally:
-        pysyncobj_bindings._at_work = None
+        pysyncobj_bindings._active = None
 
 
-def _enter_again(seams: Any) -> None:
-    pysyncobj_bindings._at_work = seams
+def _enter_again(context: Any) -> None:
+    pysyncobj_bindings._active = context
 
 
-def test_trap_7_sending_cannot_close_a_connection(bench: Bench) -> None:
-    """Sending only collects: whatever the network does later, it does outside the library's loops."""
+def test_send_only_collects_known_message_types(bench: Bench) -> None:
+    """Network effects happen later, outside PySyncObj's loops."""
     bench.elect("n1")
     outbox = bench.nodes["n1"]._outbox
     assert outbox.send(bench.nodes["n1"]._core._known["n2"], {"type": "response_vote", "term": 1})
@@ -166,7 +170,7 @@ def test_trap_7_sending_cannot_close_a_connection(bench: Bench) -> None:
 
 
 class FailsAt:
-    """Writes half of entry `index`, then fails."""
+    """An applier that writes entry `index` and then fails."""
 
     def __init__(self, inner: Any, index: int) -> None:
         self.inner = inner
@@ -182,7 +186,7 @@ class FailsAt:
         return applied
 
 
-def test_trap_8_an_error_in_a_tick_commits_nothing_of_it(tmp_path: Any, guard: Any) -> None:
+def test_failed_tick_is_not_partially_committed(tmp_path: Any, guard: Any) -> None:
     guard.remove(RaftNode, "close", lambda self: None)
     bench = Bench(tmp_path, 1)
     bench.now += 2
@@ -205,35 +209,32 @@ def test_trap_8_an_error_in_a_tick_commits_nothing_of_it(tmp_path: Any, guard: A
     bench.close()
 
 
-def test_trap_8_a_broken_node_refuses_everything(bench: Bench) -> None:
+def test_failed_node_rejects_every_call(bench: Bench) -> None:
     node = bench.elect("n1")
     node._applier = FailsAt(bench.appliers["n1"], 3)
     bench.propose("n1", 1)
     with must_raise(ZeroDivisionError):
         bench.settle()
-    for call in (node.step, node.commit, lambda: node.peer_connected("n2"), lambda: node.barrier(1)):
+    for call in (node.step, node.commit, lambda: node.peer_connected("n2"), lambda: node.request_read_index(1)):
         with must_raise(LogFatalError):
             call()
 
 
-def test_trap_9_every_attribute_of_the_core_is_readable_before_it_is_set_up(
-    guard: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The library's constructor reads every name in dir(self): a property would run before what it needs is there."""
+def test_core_attributes_are_readable_before_initialization(guard: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """PySyncObj's constructor reads every name in dir(self), so a property would run too early."""
     if guard.removed:
         monkeypatch.setattr(Core, "last_index", property(lambda self: self._journal.last_index), raising=False)
     bare = Core.__new__(Core)
     with guard.verdict():
-        for name in [*vars(Core), *vars(elections.Elections)]:
+        for name in (name for layer in Core.__mro__ if layer not in STOCK.__mro__ for name in vars(layer)):
             try:
                 getattr(bare, name)
             except AttributeError as error:
                 raise AssertionError(f"{name} cannot be read: {error}") from error
 
 
-def test_trap_12_no_entry_of_the_log_changes_who_counts(bench: Bench, guard: Any) -> None:
-    """The library's membership changes take effect at the append, and are undone with a truncation that this journal
-    does not make; and they are pickles. A node that believed one would count its majority among other members."""
+def test_pysyncobj_membership_entry_does_not_change_the_quorum(bench: Bench, guard: Any) -> None:
+    """Such entries are pickled, and reverting them relies on a truncation that this journal does not perform."""
     guard.remove(guards, "is_payload", lambda payload, config: True)
     guard.remove(elections, "library_settings", _with_membership)
     bench.crash("n2")
@@ -258,8 +259,8 @@ def _with_membership(config: RaftConfig) -> Any:
     return settings
 
 
-def test_trap_15_a_leader_that_nobody_answers_steps_down_soon(bench: Bench, guard: Any) -> None:
-    """A one-way failure: n1's heartbeats arrive, the answers do not. The library's default is 30 seconds."""
+def test_leader_without_responses_steps_down_promptly(bench: Bench, guard: Any) -> None:
+    """n1's heartbeats arrive, but the responses do not. PySyncObj's default timeout is 30 seconds."""
     guard.remove(elections, "library_settings", _with_fallback_of_30_s)
     bench.elect("n1")
     if guard.removed:  # the settings are read when a node starts
@@ -287,13 +288,13 @@ def _with_fallback_of_30_s(config: RaftConfig) -> Any:
     return settings
 
 
-def test_trap_15_a_long_fallback_is_refused() -> None:
+def test_long_leader_fallback_is_rejected() -> None:
     with pytest.raises(ValueError, match="leader_fallback_s <= 3"):
         RaftConfig(leader_fallback_s=30.0).validate()
 
 
-def test_a_leader_that_steps_down_waits_before_it_stands_again(bench: Bench, guard: Any) -> None:
-    """Its election timer ran out long ago: it would stand in the same tick, and disturb whoever can be elected."""
+def test_leader_that_steps_down_restarts_its_election_timer(bench: Bench, guard: Any) -> None:
+    """Its timer expired long ago, so it would campaign immediately and disturb the election."""
     guard.remove(Core, "_SyncObj__setState", STOCK._SyncObj__setState)
     bench.elect("n1")
     bench.now += bench.config.leader_fallback_s + 0.1
@@ -302,11 +303,11 @@ def test_a_leader_that_steps_down_waits_before_it_stands_again(bench: Bench, gua
         bench.now += 0.001
         ready = bench.step("n1")
         assert (ready.status.role, ready.status.term) == (Role.FOLLOWER, 1)
-        assert not ready.immediate, "it asks for pre-votes"
+        assert not ready.immediate, "it must not request pre-votes yet"
 
 
-def test_trap_16_a_forwarded_command_that_came_to_nothing_is_sent_again(bench: Bench, guard: Any) -> None:
-    """The node it was sent to had just lost its role, or was overloaded; nobody would ever call back."""
+def test_dropped_forwarded_proposal_is_resent(bench: Bench, guard: Any) -> None:
+    """The receiver had just lost leadership or was overloaded, so no response will come."""
     guard.remove(LocalProposals, "_due_at", lambda self, pending: -1.0 if pending.sent_at is None else float("inf"))
     bench.elect("n1")
     bench.propose("n2", 1)
@@ -318,7 +319,7 @@ def test_trap_16_a_forwarded_command_that_came_to_nothing_is_sent_again(bench: B
         assert [result.seq for result in bench.results["n2"]] == [1]
 
 
-def test_trap_16_a_forwarded_command_lost_with_its_connection_is_sent_on_the_next(bench: Bench, guard: Any) -> None:
+def test_forwarded_proposal_is_resent_on_a_new_connection(bench: Bench, guard: Any) -> None:
     guard.remove(RaftNode, "_route", lambda self: (self._core.leader(), self._core.term(), 0))
     bench.elect("n1")
     bench.propose("n2", 1)
@@ -329,8 +330,8 @@ def test_trap_16_a_forwarded_command_lost_with_its_connection_is_sent_on_the_nex
         assert [result.seq for result in bench.results["n2"]] == [1]
 
 
-def test_trap_16_a_command_whose_result_is_lost_takes_effect_once(bench: Bench) -> None:
-    """n2 is out of touch when its command is committed, and asks again under the same name."""
+def test_proposal_with_a_lost_result_is_applied_once(bench: Bench) -> None:
+    """n2 is disconnected when its proposal commits, and retries with the same ID."""
     bench.elect("n1")
     bench.propose("n2", 1, b"once")
     bench.step("n2")
@@ -346,8 +347,8 @@ def test_trap_16_a_command_whose_result_is_lost_takes_effect_once(bench: Bench) 
     assert bench.appliers["n3"].count(transaction) == 1
 
 
-def test_trap_17_no_pipe_counts_the_commands(bench: Bench, guard: Any) -> None:
-    """With appendEntriesUseBatch=False the library wakes itself through a pipe that is full after 65,536 commands."""
+def test_pysyncobj_wakeup_pipe_is_not_used(bench: Bench, guard: Any) -> None:
+    """With appendEntriesUseBatch=False, PySyncObj wakes itself through a pipe that fills after 65,536 commands."""
     guard.remove(elections, "library_settings", _without_batch)
     with guard.verdict():
         bench.crash("n1")
@@ -364,8 +365,8 @@ def _without_batch(config: RaftConfig) -> Any:
     return settings
 
 
-def test_a_lagging_follower_is_sent_no_more_than_its_window(bench: Bench, guard: Any) -> None:
-    """The library queues the whole missing log at once, whatever its size."""
+def test_bytes_in_flight_to_a_lagging_follower_are_limited(bench: Bench, guard: Any) -> None:
+    """PySyncObj would queue the whole missing log at once."""
     config = RaftConfig(append_batch_bytes=300 * 1024, in_flight_bytes_max=400 * 1024)
     bench.elect("n1")
     node = bench.nodes["n1"]

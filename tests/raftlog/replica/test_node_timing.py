@@ -1,4 +1,4 @@
-"""What a node tells of itself, when it wants to be stepped, and how long a step may take."""
+"""A node's status, deadlines and apply time budget."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.raftlog.applier import ChainApplier
 from tests.support.raftlog.bench import Bench
 
 
-def test_status_tells_roles_and_the_change_is_marked(bench: Bench) -> None:
+def test_status_reports_roles_and_flags_changes(bench: Bench) -> None:
     bench.elect("n1")
     statuses = {name: node.status for name, node in bench.nodes.items()}
     assert {name: status.role for name, status in statuses.items()} == {
@@ -28,7 +28,7 @@ def test_status_tells_roles_and_the_change_is_marked(bench: Bench) -> None:
     assert (ready.status_changed, ready.status.role, ready.status.quorum) == (True, Role.FOLLOWER, False)
 
 
-def test_a_followers_quorum_is_a_leader_heard_lately(bench: Bench) -> None:
+def test_follower_has_a_quorum_while_it_hears_the_leader(bench: Bench) -> None:
     bench.elect("n1")
     bench.disconnect("n2", "n1")
     bench.disconnect("n2", "n3")
@@ -37,7 +37,7 @@ def test_a_followers_quorum_is_a_leader_heard_lately(bench: Bench) -> None:
     assert not bench.step("n2").status.quorum
 
 
-def test_the_commit_time_is_that_of_the_last_commit_that_wrote(tmp_path: Path) -> None:
+def test_commit_seconds_reports_the_last_commit_that_wrote(tmp_path: Path) -> None:
     bench = Bench(tmp_path, 1)
     bench.now += 2
     node = bench.nodes["n1"]
@@ -58,7 +58,7 @@ def test_the_commit_time_is_that_of_the_last_commit_that_wrote(tmp_path: Path) -
     bench.close()
 
 
-def test_a_node_without_work_asks_for_its_next_heartbeat(bench: Bench) -> None:
+def test_idle_leaders_deadline_is_its_next_heartbeat(bench: Bench) -> None:
     bench.elect("n1")
     bench.now += 0.2
     bench.settle()
@@ -69,8 +69,8 @@ def test_a_node_without_work_asks_for_its_next_heartbeat(bench: Bench) -> None:
     assert [message["type"] for _, message in bench.step("n1").immediate] == ["append_entries"] * 2
 
 
-def test_a_node_that_has_an_elections_time_steps_then(bench: Bench) -> None:
-    """The deadline is not met by a step that comes a hair too early and must be repeated."""
+def test_election_timer_fires_at_the_reported_deadline(bench: Bench) -> None:
+    """The deadline must not be slightly early, which would cause a wasted step."""
     names = set()
     for _ in range(40):
         name = min(bench.members, key=lambda member: bench.nodes[member].next_deadline())
@@ -85,7 +85,7 @@ def test_a_node_that_has_an_elections_time_steps_then(bench: Bench) -> None:
     assert names
 
 
-def test_a_pending_proposal_does_not_keep_a_node_awake(bench: Bench) -> None:
+def test_pending_proposal_does_not_cause_a_busy_loop(bench: Bench) -> None:
     bench.propose("n2", 1)
     bench.step("n2")
     assert bench.nodes["n2"].next_deadline() > bench.now, "there is no leader to send it to"
@@ -97,7 +97,7 @@ def test_a_pending_proposal_does_not_keep_a_node_awake(bench: Bench) -> None:
 
 
 class Slow(ChainApplier):
-    """Every entry takes 10 ms of the bench's time."""
+    """An applier that takes 10 ms of virtual time per entry."""
 
     bench: Bench
 
@@ -106,7 +106,7 @@ class Slow(ChainApplier):
         return super().apply(transaction, index=index, proposal=proposal)
 
 
-def test_applying_pauses_for_heartbeats(tmp_path: Path, guard: Any) -> None:
+def test_apply_yields_to_heartbeats(tmp_path: Path, guard: Any) -> None:
     guard.remove(Core, "_SyncObj__applyLogEntries", _apply_everything)
     bench = Bench(tmp_path, make_applier=Slow, started=())
     Slow.bench = bench
@@ -129,16 +129,16 @@ def test_applying_pauses_for_heartbeats(tmp_path: Path, guard: Any) -> None:
             assert bench.now - before <= bench.config.apply_slice_s + 0.011
             heartbeats += sum(target == "n2" for target, _ in ready.immediate)
             if ready.status.applied_index < 62:
-                assert bench.nodes["n1"].next_deadline() <= bench.now, "work is left over"
+                assert bench.nodes["n1"].next_deadline() <= bench.now, "work remains"
         assert heartbeats >= 6
     bench.close()
 
 
 @pytest.mark.parametrize(("commit_s", "applied_a_step"), [(0.0, 3), (0.05, 5), (5.0, 8)])
-def test_applying_takes_as_long_as_the_commits_and_no_longer_than_its_limit(
+def test_apply_budget_follows_commit_duration_up_to_a_limit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, commit_s: float, applied_a_step: int
 ) -> None:
-    """A node on a slow disk spends half of its time on applying, or it would never catch up."""
+    """A node with a slow disk must spend half its time applying, or it would never catch up."""
     bench = Bench(tmp_path, size=1, make_applier=Slow, started=())
     Slow.bench = bench
     bench.start("n1")

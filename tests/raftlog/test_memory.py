@@ -1,4 +1,4 @@
-"""The in-process twin behaves as every log does."""
+"""The conformance suite, run against MemoryLog."""
 
 from __future__ import annotations
 
@@ -46,8 +46,8 @@ async def harness(tmp_path: Path) -> AsyncIterator[MemoryHarness]:
 
 
 class TestMemoryLog(LogConformance):
-    async def test_an_error_in_apply_closes_the_log(self, harness: MemoryHarness) -> None:
-        """The log process would end; here the error reaches the event loop, and nobody is told a result."""
+    async def test_apply_error_closes_the_log(self, harness: MemoryHarness) -> None:
+        """The Raft process would exit. Here the error reaches the event loop and the outcome is unknown."""
         heard: list[dict[str, object]] = []
         asyncio.get_running_loop().set_exception_handler(lambda loop, context: heard.append(context))
         before = harness.applied()
@@ -59,7 +59,7 @@ class TestMemoryLog(LogConformance):
         with pytest.raises(LogClosed):
             await harness.log.propose(b"after")
 
-    async def test_a_result_that_comes_too_late_is_unknown(self, harness: MemoryHarness) -> None:
+    async def test_timeout_raises_outcome_unknown(self, harness: MemoryHarness) -> None:
         with pytest.raises(OutcomeUnknown):
             await harness.log.propose(b"late", timeout_s=-1)
         assert await harness.log.propose(b"next")

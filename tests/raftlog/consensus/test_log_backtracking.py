@@ -1,4 +1,4 @@
-"""Trap 14: how a leader finds out what a follower lacks. One round trip, however much it is and however it differs."""
+"""A leader finds where a follower's log diverges in one round trip ("slow log backtracking" in DESIGN.md)."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from tests.support.raftlog.bench import Bench
 ENTRIES = 200
 
 
-def stock_answer(self: Core, node: Any, reset: bool = False, **stock: Any) -> None:
-    """The library's guess: one entry back, or up to its own end."""
+def stock_response(self: Core, node: Any, reset: bool = False, **stock: Any) -> None:
+    """Respond as PySyncObj does: step back one entry, or to the end of the follower's log."""
     next_index = stock.get("nextNodeIdx") or self._journal.last_index + 1
-    answer = core.Answer(self.term(), self._answering_seq, next_index, reset, stock.get("success", False))
-    self._answers.add(node.id, answer)
+    response = core.AppendResponse(self.term(), self._request_seq, next_index, reset, stock.get("success", False))
+    self._responses.add(node.id, response)
 
 
 def write_alone(bench: Bench, name: str, count: int) -> None:
-    """Entries that only this leader has, and that nobody waits for."""
+    """Append entries that only this leader has and that no client waits for."""
     for seq in range(1, count + 1):
         bench.propose(name, seq)
         bench.step(name)
@@ -30,7 +30,7 @@ def write_alone(bench: Bench, name: str, count: int) -> None:
 
 
 def missing(bench: Bench) -> None:
-    """n1 lacks what n2 and n3 have committed; n3, which leads since, does not know how much."""
+    """n1 lacks committed entries, and the new leader n3 does not know how many."""
     bench.elect("n2")
     bench.disconnect("n1", "n2")
     bench.disconnect("n1", "n3")
@@ -41,7 +41,7 @@ def missing(bench: Bench) -> None:
 
 
 def diverged(bench: Bench) -> None:
-    """n1 has as many entries of term 1 that nobody else has, where n2 and n3 have those of term 2; n3 leads term 3."""
+    """n1 has unreplicated entries of term 1 where n2 and n3 have entries of term 2. n3 leads term 3."""
     bench.elect("n1")
     bench.disconnect("n1", "n2")
     bench.disconnect("n1", "n3")
@@ -54,7 +54,7 @@ def diverged(bench: Bench) -> None:
 
 
 def longer(bench: Bench) -> None:
-    """n1 has many entries of term 1 that nobody else has, n2 and n3 only a few of term 2; n3 leads term 3."""
+    """n1 has many unreplicated entries of term 1, and n2 and n3 have a few of term 2. n3 leads term 3."""
     bench.elect("n1")
     bench.disconnect("n1", "n2")
     bench.disconnect("n1", "n3")
@@ -64,7 +64,7 @@ def longer(bench: Bench) -> None:
 
 
 def uncommitted(bench: Bench) -> None:
-    """n1 has acknowledged what it does not know to be committed, and lacks the rest; n3 leads since."""
+    """n1 has acknowledged entries that it does not know are committed, and lacks the rest. n3 is the new leader."""
     bench.elect("n2")
     write_alone(bench, "n2", ENTRIES)
     bench.deliver("n2", "n1", ENTRIES // 2)
@@ -76,8 +76,8 @@ def uncommitted(bench: Bench) -> None:
     assert bench.nodes["n1"].status.commit_index < 5
 
 
-def is_level_after_one_rejection(bench: Bench) -> None:
-    """n1 is back: an append, its rejection, and all that it lacks."""
+def assert_catches_up_after_one_rejection(bench: Bench) -> None:
+    """Reconnect n1 and assert that it catches up after a single rejection."""
     bench.connect("n1", "n3")
     bench.now += 0.2
     bench.step("n3")
@@ -89,25 +89,25 @@ def is_level_after_one_rejection(bench: Bench) -> None:
     bench.deliver("n3", "n1")
     bench.step("n1")
     assert bench.log("n1") == bench.log("n3")
-    assert all(answer["success"] for answer in bench.deliver("n1", "n3"))
+    assert all(response["success"] for response in bench.deliver("n1", "n3"))
 
 
-def test_trap_14_one_round_trip_finds_what_a_follower_has_otherwise(bench: Bench, guard: Any) -> None:
-    guard.remove(Core, "_SyncObj__sendNextNodeIdx", stock_answer)
+def test_diverged_follower_catches_up_after_one_rejection(bench: Bench, guard: Any) -> None:
+    guard.remove(Core, "_SyncObj__sendNextNodeIdx", stock_response)
     diverged(bench)
     with guard.verdict():
-        is_level_after_one_rejection(bench)
+        assert_catches_up_after_one_rejection(bench)
 
 
 @pytest.mark.parametrize("prepare", [missing, longer, uncommitted])
-def test_trap_14_one_round_trip_finds_what_a_follower_lacks(bench: Bench, prepare: Any) -> None:
-    """(Here the library's own guess would do as well.)"""
+def test_lagging_follower_catches_up_after_one_rejection(bench: Bench, prepare: Any) -> None:
+    """PySyncObj's own backtracking would also pass these cases."""
     prepare(bench)
-    is_level_after_one_rejection(bench)
+    assert_catches_up_after_one_rejection(bench)
 
 
-def test_trap_14_many_appends_under_way_are_rejected_and_one_round_trip_suffices(bench: Bench) -> None:
-    """A leader under load sends on before it hears of the first rejection: it acts on the first alone (trap 2)."""
+def test_only_the_first_of_many_rejections_is_handled(bench: Bench) -> None:
+    """A busy leader sends more appends before it receives the first rejection."""
     diverged(bench)
     bench.connect("n1", "n3")
     bench.now += 0.2
@@ -122,13 +122,13 @@ def test_trap_14_many_appends_under_way_are_rejected_and_one_round_trip_suffices
         bench.deliver("n1", "n3", 1)
         bench.step("n3")
     sent = [entry[1] for message in bench.links["n3", "n1"] for entry in message["entries"]]
-    assert sent == sorted(set(sent)), "nothing is sent twice"
+    assert sent == sorted(set(sent)), "no entry may be sent twice"
     bench.deliver("n3", "n1")
     bench.step("n1")
     assert bench.log("n1") == bench.log("n3")
 
 
-def test_trap_14_what_is_more_than_a_window_comes_without_further_rejections(tmp_path: Any) -> None:
+def test_backlog_larger_than_the_in_flight_limit_needs_one_rejection(tmp_path: Any) -> None:
     config = RaftConfig(append_batch_bytes=257 * 1024, in_flight_bytes_max=300 * 1024)
     bench = Bench(tmp_path, config=config)
     bench.connect_all()

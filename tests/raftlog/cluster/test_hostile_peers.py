@@ -1,4 +1,4 @@
-"""N22 against running log processes: they keep working, say a line, and never a traceback or a secret."""
+"""Attacks on running Raft processes. They must keep working and log neither tracebacks nor secrets."""
 
 from __future__ import annotations
 
@@ -19,24 +19,24 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 class Attacker:
-    """Connects to a node's raft port as n1 and says what it likes."""
+    """A raw connection to a node's Raft port that poses as n1."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader = reader
         self.writer = writer
         self.parser = FrameParser(FRAME_BYTES_MAX)
-        self.said: list[bytes] = []
+        self.sent: list[bytes] = []
 
     @classmethod
     async def connect(cls, address: str) -> Attacker:
         host, _, port = address.rpartition(":")
         return cls(*await asyncio.open_connection(host, int(port)))
 
-    def say(self, data: bytes) -> None:
-        self.said.append(data)
+    def send(self, data: bytes) -> None:
+        self.sent.append(data)
         self.writer.write(data)
 
-    async def hear(self) -> Any:
+    async def receive(self) -> Any:
         async with asyncio.timeout(10):
             while (content := self.parser.next_frame()) is None:
                 data = await self.reader.read(65536)
@@ -45,17 +45,17 @@ class Attacker:
                 self.parser.feed(data)
         return unpack(content)
 
-    async def shake_hands(self, target: str, *, secret: bytes = ledger.SECRET, node: str = "n1") -> Session:
+    async def do_handshake(self, target: str, *, secret: bytes = ledger.SECRET, node: str = "n1") -> Session:
         credentials = Credentials(node=node, cluster_id=cluster_id_of(ledger.SECRET), secret=secret)
         handshake = DialerHandshake(credentials, target, random.randbytes(NONCE_BYTES))
-        self.say(frame(handshake.start(), 4096))
-        self.say(frame(handshake.receive(await self.hear()) or b"", 4096))
-        handshake.receive(await self.hear())
+        self.send(frame(handshake.start(), 4096))
+        self.send(frame(handshake.receive(await self.receive()) or b"", 4096))
+        handshake.receive(await self.receive())
         assert handshake.session is not None
         return handshake.session
 
     async def is_closed(self) -> bool:
-        """The node closes the connection; whatever it has to say before that does not matter."""
+        """Wait for the node to close the connection, discarding any data."""
         try:
             async with asyncio.timeout(10):
                 while await self.reader.read(65536):
@@ -68,7 +68,7 @@ class Attacker:
 
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[LogCluster]:
-    """n2 and n3 run; n1 is a member that does not, so that the attacker can play it."""
+    """Start n2 and n3. The member n1 stays down so that the attacker can pose as it."""
     cluster = LogCluster(tmp_path, 3)
     await cluster.start("n2", "n3")
     yield cluster
@@ -79,17 +79,17 @@ async def still_works(cluster: LogCluster, since: dict[str, int]) -> None:
     for node, client in cluster.clients.items():
         assert not client.closed.done()
         await client.propose(b"still works %d" % random.getrandbits(64))
-        assert client.status.term == since[node], "an attack made an election"
+        assert client.status.term == since[node], "the attack caused an election"
 
 
-async def standing(cluster: LogCluster) -> dict[str, int]:
+async def terms(cluster: LogCluster) -> dict[str, int]:
     await cluster.leader()
     await asyncio.gather(*(client.read_index() for client in cluster.clients.values()))
     return {node: client.status.term for node, client in cluster.clients.items()}
 
 
-async def test_garbage_oversized_frames_and_wrong_secrets(cluster: LogCluster) -> None:
-    since = await standing(cluster)
+async def test_cluster_survives_garbage_oversized_frames_and_wrong_secrets(cluster: LogCluster) -> None:
+    since = await terms(cluster)
     attacks = [
         b"GET / HTTP/1.1\r\n\r\n",
         (2**32 - 1).to_bytes(4, "big") + bytes(1000),
@@ -99,28 +99,28 @@ async def test_garbage_oversized_frames_and_wrong_secrets(cluster: LogCluster) -
     ]
     for attack in attacks:
         attacker = await Attacker.connect(cluster.peers["n2"])
-        attacker.say(attack)
+        attacker.send(attack)
         attacker.writer.write_eof()
         assert await attacker.is_closed()
     attacker = await Attacker.connect(cluster.peers["n2"])
     with pytest.raises((ConnectionResetError, TimeoutError)):
-        await attacker.shake_hands("n2", secret=b"not the secret of the cluster")
+        await attacker.do_handshake("n2", secret=b"not the secret of the cluster")
     attacker.writer.close()
     await still_works(cluster, since)
 
 
-async def test_replayed_frames_and_conversations(cluster: LogCluster) -> None:
+async def test_cluster_survives_replayed_frames_and_sessions(cluster: LogCluster) -> None:
     attacker = await Attacker.connect(cluster.peers["n2"])
-    session = await attacker.shake_hands("n2")
-    since = await standing(cluster)
+    session = await attacker.do_handshake("n2")
+    since = await terms(cluster)
     vote = {"type": "response_vote", "term": 0}
-    attacker.say(frame(session.sealer.seal(pack(vote)), FRAME_BYTES_MAX))
-    attacker.say(attacker.said[-1])
+    attacker.send(frame(session.signer.sign(pack(vote)), FRAME_BYTES_MAX))
+    attacker.send(attacker.sent[-1])
     assert await attacker.is_closed()
 
     thief = await Attacker.connect(cluster.peers["n2"])
-    for said in attacker.said:
-        thief.say(said)
+    for sent in attacker.sent:
+        thief.send(sent)
     assert await thief.is_closed()
     await still_works(cluster, since)
 
@@ -145,29 +145,29 @@ MESSAGES: list[Any] = [
 ]
 
 
-async def test_a_member_that_sends_what_is_no_message(cluster: LogCluster) -> None:
-    """The worst case: the attacker has the secret (or is a newer version); still only its connection is closed."""
-    since = await standing(cluster)
+async def test_invalid_message_from_a_member_closes_only_its_connection(cluster: LogCluster) -> None:
+    """The attacker has the secret, or is a member that runs a newer version."""
+    since = await terms(cluster)
     for message in MESSAGES:
         attacker = await Attacker.connect(cluster.peers["n2"])
-        session = await attacker.shake_hands("n2")
-        attacker.say(frame(session.sealer.seal(pack(message)), FRAME_BYTES_MAX))
+        session = await attacker.do_handshake("n2")
+        attacker.send(frame(session.signer.sign(pack(message)), FRAME_BYTES_MAX))
         assert await attacker.is_closed(), message
     await still_works(cluster, since)
 
 
-async def test_the_log_of_an_attack_has_few_lines_no_traceback_and_no_secret(
+async def test_attack_logs_few_lines_and_no_traceback_or_secret(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     cluster = LogCluster(tmp_path, 1)
     await cluster.start()
     for _ in range(200):
         attacker = await Attacker.connect(cluster.peers["n1"])
-        attacker.say(frame(b"\xc1", 100))
+        attacker.send(frame(b"\xc1", 100))
         assert await attacker.is_closed()
     await cluster.clients["n1"].propose(b"still works")
     await cluster.close()
     err = capfd.readouterr().err
-    assert 1 <= err.count("refused") <= 20
+    assert 1 <= err.count("rejected") <= 20
     assert "Traceback" not in err
     assert ledger.SECRET.decode() not in err

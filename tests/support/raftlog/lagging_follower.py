@@ -1,4 +1,4 @@
-"""A follower that lacks what the leader has trimmed, and what tests do with the copy of the state that it gets."""
+"""Helpers for tests with a follower that needs a snapshot."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from tests.support.raftlog.bench import Bench
 from tests.support.raftlog.ledger import LedgerApplier
 
 ENTRIES = 60
-"""Enough that the state takes many chunks and the log keeps few of them."""
+"""Enough entries for a snapshot of many chunks and a compacted log."""
 CONFIG = RaftConfig(log_keep_entries=10, snapshot_chunk_bytes=20)
 
 
 def small_log_bench(root: Path, size: int = 3) -> Bench:
-    """Connected nodes that keep ten entries and send copies in tiny chunks."""
+    """Create connected nodes that keep ten entries and send snapshots in tiny chunks."""
     made = Bench(root, size, config=CONFIG, make_applier=lambda disk: LedgerApplier(disk.environment))
     made.connect_all()
     return made
@@ -40,7 +40,7 @@ def write(bench: Bench, name: str, first: int, count: int) -> None:
 
 
 def left_behind(bench: Bench) -> None:
-    """n1 leads and has trimmed its log beyond what n3, back again, has of it."""
+    """Elect n1, compact its log past the disconnected n3, and reconnect n3."""
     bench.elect("n1")
     cut_off(bench, "n3")
     write(bench, "n1", 1, ENTRIES)
@@ -49,23 +49,23 @@ def left_behind(bench: Bench) -> None:
 
 
 def step_round(bench: Bench) -> None:
-    """Everything under way is delivered, and everybody steps; n1 last, so that what it sends can be looked at."""
+    """Deliver everything and step every node. n1 steps last, so that its messages can be inspected."""
     for name in sorted(bench.nodes, reverse=True):
         for source in bench.members:
             bench.deliver(source, name)
         bench.step(name)
 
 
-def chunks_under_way(bench: Bench, source: str = "n1", target: str = "n3") -> list[int]:
+def chunks_in_flight(bench: Bench, source: str = "n1", target: str = "n3") -> list[int]:
     return [message["chunk"] for message in bench.links[source, target] if message["type"] == "snapshot_chunk"]
 
 
 def until_chunks_flow(bench: Bench, number: int = 10, target: str = "n3") -> None:
-    """Until the copy has come this far."""
+    """Run until chunk `number` is in flight."""
     bench.now += 0.2
     for _ in range(100):
         step_round(bench)
-        if max(chunks_under_way(bench, target=target), default=-1) >= number:
+        if max(chunks_in_flight(bench, target=target), default=-1) >= number:
             return
     raise AssertionError("no chunks")
 
@@ -82,7 +82,7 @@ def until_installed(bench: Bench, name: str = "n3", seconds: float = 10.0) -> No
         step_round(bench)
 
 
-def standing(bench: Bench, name: str) -> tuple[Any, ...]:
+def state_of(bench: Bench, name: str) -> tuple[Any, ...]:
     transaction = bench.disks[name].transaction
     applier = bench.appliers[name]
     content = dict(transaction.cursor(db=applier.database(transaction)))
@@ -91,4 +91,4 @@ def standing(bench: Bench, name: str) -> tuple[Any, ...]:
 
 def all_equal(bench: Bench) -> bool:
     bench.run(1.0)
-    return len({repr(standing(bench, name)) for name in bench.nodes}) == 1
+    return len({repr(state_of(bench, name)) for name in bench.nodes}) == 1

@@ -1,4 +1,4 @@
-"""What every Applier does about copies of the state: the state machine of the product, and the tests' own."""
+"""The snapshot contract of `Applier`, checked against the real state machine and the test applier."""
 
 from __future__ import annotations
 
@@ -23,16 +23,16 @@ SIZES = [1, 100, 1 << 20]
 
 
 class Side(Protocol):
-    """An applier on a disk of its own, and how to write to it and look at it."""
+    """An applier with its own disk."""
 
     applier: Applier
     disk: LmdbDisk
 
     def write(self) -> None:
-        """Apply one more entry that changes something."""
+        """Apply one more entry that changes the state."""
 
     def content(self) -> object:
-        """Equal for equal states."""
+        """Return a value that is equal for equal states."""
 
 
 class ChainSide:
@@ -68,13 +68,13 @@ class MachineSide(ChainSide):
         return encode_command(PutJob(now_ms=number, job=job, expected_version=0))
 
     def content(self) -> object:
-        with self.reader.read_view() as snapshot:
-            return snapshot.applied_index(), snapshot.digest(), [job.name for job in snapshot.jobs()]
+        with self.reader.read_view() as view:
+            return view.applied_index(), view.digest(), [job.name for job in view.jobs()]
 
 
 @pytest.fixture(params=[ChainSide, MachineSide])
 def sides(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[Any, Any]]:
-    """The one that is copied, with ten entries applied, and the one that gets the copy, with two others."""
+    """A source with ten entries applied and a target with two."""
     source, target = request.param(tmp_path / "source"), request.param(tmp_path / "target")
     for side, entries in ((source, 10), (target, 2)):
         for _ in range(entries):
@@ -85,17 +85,17 @@ def sides(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[Any,
 
 
 def chunks_of(side: Side, bytes_max: int) -> list[bytes]:
-    copy = side.applier.open_snapshot()
+    snapshot = side.applier.open_snapshot()
     chunks = []
     position: bytes | None = b""
     while position is not None:
-        chunk, position = copy.read(position, bytes_max)
+        chunk, position = snapshot.read(position, bytes_max)
         chunks.append(chunk)
-    copy.close()
+    snapshot.close()
     return chunks
 
 
-def empty_room(side: Side) -> int:
+def clear_staging(side: Side) -> int:
     steps = 1
     while not side.applier.discard(side.disk.transaction):
         side.disk.commit()
@@ -105,30 +105,30 @@ def empty_room(side: Side) -> int:
 
 
 def received(side: Side, chunks: list[bytes]) -> None:
-    empty_room(side)
+    clear_staging(side)
     for chunk in chunks:
         assert side.applier.receive(side.disk.transaction, chunk)
         side.disk.commit()
 
 
 @pytest.mark.parametrize("bytes_max", SIZES)
-def test_a_copy_becomes_the_same_state(sides: tuple[Side, Side], bytes_max: int) -> None:
+def test_installed_snapshot_reproduces_the_state(sides: tuple[Side, Side], bytes_max: int) -> None:
     source, target = sides
     chunks = chunks_of(source, bytes_max)
     assert len(chunks) > 10 if bytes_max == 1 else chunks
     received(target, chunks)
     before = target.content()
-    assert before != source.content(), "what is received is no part of the state"
+    assert before != source.content(), "staged data must not affect the state"
     assert target.applier.install(target.disk.transaction, index=10)
     target.disk.commit()
     assert target.content() == source.content()
     source.write()
     target.write()
-    assert target.content() == source.content(), "and it goes on from there"
+    assert target.content() == source.content(), "applying must continue from the snapshot"
 
 
-def test_copy_after_copy(sides: tuple[Side, Side]) -> None:
-    """The room of each is where the state of the one before the last was."""
+def test_snapshots_can_be_installed_repeatedly(sides: tuple[Side, Side]) -> None:
+    """Each installation turns the previous state into the next staging area."""
     source, target = sides
     for index in range(11, 16):
         source.write()
@@ -138,69 +138,69 @@ def test_copy_after_copy(sides: tuple[Side, Side]) -> None:
         assert target.content() == source.content()
 
 
-def test_a_copy_stands_still(sides: tuple[Side, Side]) -> None:
+def test_snapshot_is_isolated_from_later_writes(sides: tuple[Side, Side]) -> None:
     source, target = sides
-    copy = source.applier.open_snapshot()
-    assert copy.index == 10
+    snapshot = source.applier.open_snapshot()
+    assert snapshot.index == 10
     expected = source.content()
-    chunk, position = copy.read(b"", 50)
+    chunk, position = snapshot.read(b"", 50)
     source.write()
     chunks = [chunk]
     while position is not None:
-        chunk, position = copy.read(position, 50)
+        chunk, position = snapshot.read(position, 50)
         source.write()
         chunks.append(chunk)
-    copy.close()
+    snapshot.close()
     received(target, chunks)
     assert target.applier.install(target.disk.transaction, index=10)
     target.disk.commit()
     assert target.content() == expected
 
 
-def test_a_chunk_can_be_read_again(sides: tuple[Side, Side]) -> None:
-    copy = sides[0].applier.open_snapshot()
-    first, position = copy.read(b"", 100)
+def test_chunk_can_be_read_again(sides: tuple[Side, Side]) -> None:
+    snapshot = sides[0].applier.open_snapshot()
+    first, position = snapshot.read(b"", 100)
     assert position is not None
-    second = copy.read(position, 100)
-    assert copy.read(b"", 100) == (first, position)
-    assert copy.read(position, 100) == second
-    copy.close()
-    copy.close()
+    second = snapshot.read(position, 100)
+    assert snapshot.read(b"", 100) == (first, position)
+    assert snapshot.read(position, 100) == second
+    snapshot.close()
+    snapshot.close()
 
 
-def test_what_stands_elsewhere_is_not_installed(sides: tuple[Side, Side]) -> None:
+def test_incomplete_snapshot_or_wrong_index_is_not_installed(sides: tuple[Side, Side]) -> None:
     source, target = sides
     before = target.content()
     received(target, chunks_of(source, 100)[:-1])
     for index in (9, 11):
         assert not target.applier.install(target.disk.transaction, index=index)
-    empty_room(target)
+    clear_staging(target)
     assert not target.applier.install(target.disk.transaction, index=10)
     target.disk.commit()
     assert target.content() == before
 
 
 @pytest.mark.parametrize("junk", [b"", b"junk", b"\xc1", b"\x81\x01\x02", b"\x91\x92\xa4none\x90"])
-def test_what_is_no_chunk_is_refused(sides: tuple[Side, Side], junk: bytes) -> None:
+def test_malformed_chunk_is_rejected(sides: tuple[Side, Side], junk: bytes) -> None:
     _, target = sides
     before = target.content()
-    empty_room(target)
+    clear_staging(target)
     assert not target.applier.receive(target.disk.transaction, junk)
     target.disk.commit()
     assert target.content() == before
 
 
-def test_chunks_come_in_their_order(sides: tuple[Side, Side]) -> None:
+def test_repeated_chunk_is_rejected(sides: tuple[Side, Side]) -> None:
     source, target = sides
     chunks = chunks_of(source, 1)
     received(target, chunks[:4])
-    assert not target.applier.receive(target.disk.transaction, chunks[3]), "the same again"
+    assert not target.applier.receive(target.disk.transaction, chunks[3])
 
 
-def test_half_a_copy_is_emptied(sides: tuple[Side, Side]) -> None:
+def test_partial_snapshot_can_be_discarded(sides: tuple[Side, Side]) -> None:
     source, target = sides
     received(target, chunks_of(source, 100)[:2])
-    empty_room(target)
+    clear_staging(target)
     received(target, chunks_of(source, 300))
     assert target.applier.install(target.disk.transaction, index=10)
     target.disk.commit()

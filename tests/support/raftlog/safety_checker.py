@@ -1,25 +1,25 @@
-"""What a simulated cluster must do, judged as it happens."""
+"""Safety checks for a simulated cluster, evaluated during the run."""
 
 from __future__ import annotations
 
 from raftlog.base.interface import Proposal
-from raftlog.replica.proposals import Name, name_of
+from raftlog.replica.proposals import ProposalId, id_of
 
 
-class Judge:
+class SafetyChecker:
     """The history that all nodes must agree on."""
 
     def __init__(self) -> None:
-        self.history: dict[int, tuple[Name | None, bytes, bool]] = {}
-        self.index_of: dict[Name, int] = {}
-        self.replies_of: dict[Name, list[bytes]] = {}
+        self.history: dict[int, tuple[ProposalId | None, bytes, bool]] = {}
+        self.index_of: dict[ProposalId, int] = {}
+        self.replies_of: dict[ProposalId, list[bytes]] = {}
         self.leaders: dict[int, str] = {}
-        self.acknowledged: set[Name] = set()
+        self.acknowledged: set[ProposalId] = set()
         self.acknowledged_index = 0
         self.commands = 0
 
     def applied(self, node: str, index: int, proposal: Proposal | None, digest: bytes, repeat: bool) -> None:
-        fact = (None if proposal is None else name_of(proposal), digest, repeat)
+        fact = (None if proposal is None else id_of(proposal), digest, repeat)
         if index in self.history:
             assert self.history[index] == fact, f"{node} applied {fact} at {index}, another node {self.history[index]}"
             return
@@ -28,7 +28,7 @@ class Judge:
             self.took_effect(index, proposal)
 
     def took_effect(self, index: int, proposal: Proposal) -> None:
-        name = name_of(proposal)
+        name = id_of(proposal)
         assert name not in self.index_of, f"{name} took effect twice, at {self.index_of[name]} and {index}"
         first, self.commands = self.commands + 1, self.commands + len(proposal.commands)
         self.index_of[name] = index
@@ -37,7 +37,7 @@ class Judge:
     def led(self, node: str, term: int) -> None:
         assert self.leaders.setdefault(term, node) == node, f"two leaders in term {term}"
 
-    def acknowledge(self, name: Name, replies: list[bytes]) -> None:
+    def acknowledge(self, name: ProposalId, replies: list[bytes]) -> None:
         assert name not in self.acknowledged, f"two results for {name}"
         assert self.replies_of.get(name) == replies, f"{name} got {replies}, not {self.replies_of.get(name)}"
         self.acknowledged.add(name)

@@ -1,4 +1,4 @@
-"""The log process' side of the local socket, in the hands of a test: it answers only what the test says."""
+"""A scripted fake of the Raft process's side of the local socket."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from tests.support.raftlog.sample_status import STATUS
 INCARNATION = 7
 
 
-class FakeLogProcess(asyncio.Protocol):
-    """`heard` are the client's messages after its hello."""
+class FakeRaftProcess(asyncio.Protocol):
+    """A server that queues the client's messages after the hello in `received` and sends only what the test sends."""
 
-    def __init__(self, *, version: int = local.VERSION, answers_hello: bool = True) -> None:
-        self.heard: asyncio.Queue[list[Any]] = asyncio.Queue()
+    def __init__(self, *, version: int = local.VERSION, responds_to_hello: bool = True) -> None:
+        self.received: asyncio.Queue[list[Any]] = asyncio.Queue()
         self.gone = asyncio.Event()
         self._version = version
-        self._answers_hello = answers_hello
+        self._responds_to_hello = responds_to_hello
         self._parser = FrameParser(LOCAL_FRAME_BYTES_MAX)
         self._transport: asyncio.Transport | None = None
         self._server: asyncio.Server | None = None
@@ -48,20 +48,20 @@ class FakeLogProcess(asyncio.Protocol):
         while (content := self._parser.next_frame()) is not None:
             message = unpack(content)
             if message[0] != local.HELLO:
-                self.heard.put_nowait(message)
-            elif self._answers_hello:
-                self.say(local.HELLO, self._version, INCARNATION, local.packable(STATUS))
+                self.received.put_nowait(message)
+            elif self._responds_to_hello:
+                self.send(local.HELLO, self._version, INCARNATION, local.packable(STATUS))
 
-    def say(self, *message: Any) -> None:
-        self.say_bytes(frame(pack(message), LOCAL_FRAME_BYTES_MAX))
+    def send(self, *message: Any) -> None:
+        self.send_bytes(frame(pack(message), LOCAL_FRAME_BYTES_MAX))
 
-    def say_bytes(self, data: bytes) -> None:
+    def send_bytes(self, data: bytes) -> None:
         assert self._transport is not None
         self._transport.write(data)
 
-    async def hears(self) -> list[Any]:
+    async def receive(self) -> list[Any]:
         async with asyncio.timeout(5):
-            return await self.heard.get()
+            return await self.received.get()
 
     def die(self) -> None:
         assert self._transport is not None

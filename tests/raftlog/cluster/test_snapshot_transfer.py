@@ -1,5 +1,4 @@
-"""Real log processes that keep little of their log: a node that was away for longer gets a copy of the state, under
-load."""
+"""Snapshot transfer between real Raft processes under load."""
 
 from __future__ import annotations
 
@@ -21,10 +20,10 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 SMALL_LOG = {"log_keep_bytes": 256 * 1024, "snapshot_chunk_bytes": 4 * 1024}
 COMMAND_BYTES = 100
 COMMANDS = 20_000
-"""About a megabyte of state: hundreds of chunks."""
+"""About a megabyte of state, which is hundreds of chunks."""
 WRITERS = 20
 COMMIT_MS_MAX = 1_000.0
-"""Of the slowest commits in a hundred, on a machine that is busy with other things. On a quiet one it is 100."""
+"""The p99 commit latency allowed on a busy machine. On an idle one it is about 100 ms."""
 
 
 @pytest.fixture
@@ -36,7 +35,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LogCluster]:
 
 
 class Load:
-    """Writers at the leader, each of one command at a time, and how long they wait."""
+    """Sequential writers on the leader that record their latency."""
 
     def __init__(self, client: LogClient) -> None:
         self._client = client
@@ -53,7 +52,7 @@ class Load:
             self.waited_ms.append(1000 * (time.perf_counter() - began))
 
     async def end(self) -> float:
-        """The time in milliseconds that 99 of 100 commands took at most."""
+        """Stop the writers and return the p99 latency in milliseconds."""
         self._going = False
         await asyncio.gather(*self._writers)
         return sorted(self.waited_ms)[len(self.waited_ms) * 99 // 100]
@@ -66,7 +65,7 @@ async def fill(client: LogClient) -> None:
 
 
 async def left_behind(cluster: LogCluster) -> tuple[str, str]:
-    """(leader, a follower that is down): the log is trimmed beyond what the follower has."""
+    """Kill a follower and compact the log past it. Return (leader, follower)."""
     leader = await cluster.leader()
     follower = min(set(cluster.clients) - {leader})
     had = cluster.clients[follower].status.last_index
@@ -80,7 +79,7 @@ async def caught_up(cluster: LogCluster, follower: str) -> None:
     await cluster.clients[follower].read_index(timeout_s=60)
 
 
-async def test_a_node_that_was_away_gets_the_state_under_load_without_an_election(cluster: LogCluster) -> None:
+async def test_lagging_node_receives_a_snapshot_under_load_without_an_election(cluster: LogCluster) -> None:
     leader, follower = await left_behind(cluster)
     term = cluster.clients[leader].status.term
     load = Load(cluster.clients[leader])
@@ -95,12 +94,12 @@ async def test_a_node_that_was_away_gets_the_state_under_load_without_an_electio
     assert status.log_bytes < 8 * SMALL_LOG["log_keep_bytes"]
     assert (await cluster.leader(), status.term) == (leader, term)
     assert p99_ms < COMMIT_MS_MAX
-    await cluster.equal_standing()
+    await cluster.wait_converged()
     assert cluster.ledger_of(follower) == cluster.ledger_of(leader)
 
 
 def receiving(cluster: LogCluster, node: str) -> list[int] | None:
-    """What this node's disk says about a copy that is on its way: [term, number, index, term of it, chunk, digest]."""
+    """Read a node's stored snapshot progress: [term, number, index, index term, chunk, digest, members]."""
     environment = lmdb.open(str(database_path(cluster.data_dir(node))), readonly=True, max_dbs=64)
     try:
         database = environment.open_db(b"raft/meta", create=False)
@@ -112,7 +111,7 @@ def receiving(cluster: LogCluster, node: str) -> list[int] | None:
     return fields
 
 
-async def test_a_node_that_is_killed_while_it_gets_the_state_goes_on_where_it_was(cluster: LogCluster) -> None:
+async def test_snapshot_transfer_resumes_after_the_follower_is_killed(cluster: LogCluster) -> None:
     leader, follower = await left_behind(cluster)
     await cluster.start(follower)
     async with asyncio.timeout(30):
@@ -127,14 +126,14 @@ async def test_a_node_that_is_killed_while_it_gets_the_state_goes_on_where_it_wa
         while (after := receiving(cluster, follower)) == at_the_kill:
             await cluster.clients[leader].read_index()
     if after is not None:
-        assert after[:4] == at_the_kill[:4], "the same copy"
+        assert after[:4] == at_the_kill[:4], "the same snapshot"
         assert after[4] > at_the_kill[4]
     await caught_up(cluster, follower)
-    await cluster.equal_standing()
+    await cluster.wait_converged()
     assert cluster.ledger_of(follower) == cluster.ledger_of(leader)
 
 
-async def test_the_leader_dies_while_a_node_gets_its_state(cluster: LogCluster) -> None:
+async def test_follower_catches_up_when_the_leader_dies_during_a_snapshot_transfer(cluster: LogCluster) -> None:
     leader, follower = await left_behind(cluster)
     await cluster.start(follower)
     await cluster.kill(leader)
@@ -143,5 +142,5 @@ async def test_the_leader_dies_while_a_node_gets_its_state(cluster: LogCluster) 
     await caught_up(cluster, follower)
     assert cluster.clients[follower].status.snapshots_received == 1
     await cluster.start(leader)
-    await cluster.equal_standing()
+    await cluster.wait_converged()
     assert cluster.ledger_of(follower) == cluster.ledger_of(leader)

@@ -1,4 +1,4 @@
-"""Three real log processes under load, killed and stopped: nothing acknowledged is lost or doubled, all end equal."""
+"""Three Raft processes under load, killed and paused. No acknowledged write is lost or duplicated."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LogCluster]:
 
 
 class Load:
-    """Writers of unique commands through every node; `acknowledged` and `unknown` are what became of them."""
+    """Writers that send unique commands through every node and record each outcome."""
 
     def __init__(self, cluster: LogCluster) -> None:
         self.cluster = cluster
         self.acknowledged: set[bytes] = set()
         self.unknown: set[bytes] = set()
-        self.refused: set[bytes] = set()
+        self.rejected: set[bytes] = set()
         self.longest_gap_s = 0.0
-        """Between two acknowledgements, whoever got them."""
+        """The longest interval between two acknowledgements on any node."""
         self._acknowledged_at_s = time.monotonic()
         self._going = True
         self._count = 0
@@ -54,7 +54,7 @@ class Load:
         except OutcomeUnknown:
             self.unknown.add(command)
         except LogError:
-            self.refused.add(command)
+            self.rejected.add(command)
             await asyncio.sleep(0.01)
         else:
             self.acknowledged.add(command)
@@ -63,8 +63,8 @@ class Load:
             self._acknowledged_at_s = now_s
             self._moved.set()
 
-    async def moves_on(self, count: int = 200) -> None:
-        """Until so many more commands are acknowledged."""
+    async def wait_for_writes(self, count: int = 200) -> None:
+        """Wait until `count` more commands are acknowledged."""
         wanted = len(self.acknowledged) + count
         async with asyncio.timeout(30):
             while len(self.acknowledged) < wanted:
@@ -75,50 +75,50 @@ class Load:
         self._going = False
         await asyncio.gather(*self._workers)
 
-    def judge(self, ledger: dict[bytes, int]) -> None:
+    def check(self, ledger: dict[bytes, int]) -> None:
         assert self.acknowledged - set(ledger) == set(), "acknowledged and lost"
         assert {command for command, times in ledger.items() if times != 1} == set(), "applied more than once"
-        assert not self.refused & set(ledger), "refused as never sent, and yet applied"
+        assert not self.rejected & set(ledger), "applied despite a definite error"
         assert set(ledger) <= self.acknowledged | self.unknown
 
 
 async def settled(cluster: LogCluster, load: Load) -> None:
-    """End the load, and judge what every node has."""
+    """Stop the load and check every node's state."""
     await load.end()
     assert len(cluster.clients) == 3
-    await cluster.equal_standing()
+    await cluster.wait_converged()
     for node in cluster.clients:
-        load.judge(cluster.ledger_of(node))
+        load.check(cluster.ledger_of(node))
 
 
-async def test_writes_through_every_node_are_applied_once_on_all(cluster: LogCluster) -> None:
+async def test_writes_through_every_node_are_applied_once_everywhere(cluster: LogCluster) -> None:
     await cluster.leader()
     load = Load(cluster)
-    await load.moves_on(1000)
+    await load.wait_for_writes(1000)
     await settled(cluster, load)
-    assert not load.unknown | load.refused
+    assert not load.unknown | load.rejected
 
 
-async def test_a_killed_leader_costs_a_moment_and_nothing_else(cluster: LogCluster) -> None:
+async def test_killing_the_leader_causes_only_a_short_pause(cluster: LogCluster) -> None:
     load = Load(cluster)
-    await load.moves_on()
+    await load.wait_for_writes()
     for _ in range(2):
         load.longest_gap_s = 0.0
         victim = await cluster.leader()
         await cluster.kill(victim)
         await cluster.leader()
-        await load.moves_on()
+        await load.wait_for_writes()
         print(f"leader {victim} killed: longest gap {load.longest_gap_s:.2f} s")
         assert load.longest_gap_s < 5
         await cluster.start(victim)
-        await load.moves_on()
+        await load.wait_for_writes()
     await settled(cluster, load)
 
 
-async def test_a_leader_that_hands_over_costs_less_than_an_election(cluster: LogCluster) -> None:
-    """Under load, and then its process ends: an election would begin after its shortest timeout of 0.6 s."""
+async def test_leadership_transfer_is_faster_than_an_election(cluster: LogCluster) -> None:
+    """An election could not start before the minimum election timeout of 0.6 s."""
     load = Load(cluster)
-    await load.moves_on()
+    await load.wait_for_writes()
     gaps_s = []
     for _ in range(3):
         load.longest_gap_s = 0.0
@@ -127,58 +127,58 @@ async def test_a_leader_that_hands_over_costs_less_than_an_election(cluster: Log
         assert cluster.clients[leader].status.leader in set(cluster.clients) - {leader}
         leaving = cluster.clients.pop(leader)
         await leaving.close()
-        await load.moves_on()
+        await load.wait_for_writes()
         gaps_s.append(round(load.longest_gap_s, 3))
         await cluster.start(leader)
-    print(f"leadership handed over: longest gaps {gaps_s} s")
+    print(f"leadership transferred: longest gaps {gaps_s} s")
     assert min(gaps_s) < 0.3
     await settled(cluster, load)
 
 
-async def test_a_killed_follower_costs_nothing(cluster: LogCluster) -> None:
+async def test_killing_a_follower_does_not_interrupt_writes(cluster: LogCluster) -> None:
     load = Load(cluster)
-    await load.moves_on()
+    await load.wait_for_writes()
     leader = await cluster.leader()
     victim = min(set(cluster.clients) - {leader})
     await cluster.kill(victim)
-    await load.moves_on()
+    await load.wait_for_writes()
     assert await cluster.leader() == leader
     await cluster.start(victim)
-    await load.moves_on()
+    await load.wait_for_writes()
     await settled(cluster, load)
 
 
-async def test_all_killed_at_once_under_load_lose_nothing_acknowledged(cluster: LogCluster) -> None:
+async def test_killing_all_nodes_loses_no_acknowledged_write(cluster: LogCluster) -> None:
     load = Load(cluster)
-    await load.moves_on(500)
+    await load.wait_for_writes(500)
     await asyncio.gather(*(cluster.kill(node) for node in [*cluster.clients]), load.end(), return_exceptions=False)
     await cluster.start()
     await settled(cluster, load)
 
 
-async def test_a_stopped_leader_is_replaced_and_comes_back_as_a_follower(cluster: LogCluster) -> None:
+async def test_paused_leader_is_replaced_and_returns_as_a_follower(cluster: LogCluster) -> None:
     load = Load(cluster)
-    await load.moves_on()
+    await load.wait_for_writes()
     stopped = await cluster.leader()
     others = sorted(set(cluster.clients) - {stopped})
     load.longest_gap_s = 0.0
     cluster.stop(stopped)
     await cluster.leader(among=others)
-    await load.moves_on()
+    await load.wait_for_writes()
     print(f"leader {stopped} stopped: longest gap {load.longest_gap_s:.2f} s")
     assert load.longest_gap_s < 5
     await asyncio.sleep(3.0)
-    cluster.go_on(stopped)
+    cluster.resume(stopped)
     await cluster.until(
         lambda: (
             cluster.clients[stopped].status.role is Role.FOLLOWER and cluster.clients[stopped].status.leader in others
         )
     )
-    await load.moves_on()
+    await load.wait_for_writes()
     await settled(cluster, load)
 
 
-async def test_without_a_majority_nothing_is_acknowledged_and_it_goes_on_when_it_is_back(cluster: LogCluster) -> None:
+async def test_writes_wait_for_a_quorum_and_resume_when_it_returns(cluster: LogCluster) -> None:
     leader = await cluster.leader()
     client = cluster.clients[leader]
     for node in sorted(set(cluster.clients) - {leader}):
@@ -191,12 +191,12 @@ async def test_without_a_majority_nothing_is_acknowledged_and_it_goes_on_when_it
     waiting = asyncio.create_task(client.propose(b"patient", timeout_s=30))
     await cluster.start(*sorted(set(cluster.peers) - {leader}))
     await waiting
-    await cluster.equal_standing()
+    await cluster.wait_converged()
     assert cluster.ledger_of(leader)[b"patient"] == 1
     assert cluster.ledger_of(leader).get(b"alone", 1) == 1
 
 
-async def test_a_barrier_sees_what_was_acknowledged_elsewhere(cluster: LogCluster) -> None:
+async def test_read_index_covers_writes_acknowledged_on_other_nodes(cluster: LogCluster) -> None:
     await cluster.leader()
     for number in range(50):
         writer, reader = (sorted(cluster.clients)[index % 3] for index in (number, number + 1))
@@ -206,14 +206,14 @@ async def test_a_barrier_sees_what_was_acknowledged_elsewhere(cluster: LogCluste
         assert cluster.ledger_of(reader)[command] == 1
 
 
-async def test_events_reach_the_nodes_that_subscribed(cluster: LogCluster) -> None:
+async def test_events_reach_subscribed_nodes(cluster: LogCluster) -> None:
     await cluster.leader()
     heard: dict[str, list[bytes]] = {node: [] for node in cluster.clients}
     at_last = {node: asyncio.Event() for node in cluster.clients}
     for node, client in cluster.clients.items():
         client.subscribe(node, lambda index, bodies, node=node: heard[node].extend(bodies))  # type: ignore[misc]
         client.subscribe(EVERY_NODE, lambda index, bodies, node=node: at_last[node].set())  # type: ignore[misc]
-        await client.read_index()  # the subscriptions went the same way before it
+        await client.read_index()  # ensures that the subscriptions have been processed
     for node in heard:
         await cluster.clients["n1"].propose(b"event:" + node.encode())
     await cluster.clients["n1"].propose(b"event:")
@@ -222,7 +222,7 @@ async def test_events_reach_the_nodes_that_subscribed(cluster: LogCluster) -> No
     assert heard == {node: [b"event:" + node.encode()] for node in heard}
 
 
-async def test_a_node_that_is_closed_refuses_and_the_others_go_on(cluster: LogCluster) -> None:
+async def test_cluster_continues_after_the_leader_is_closed(cluster: LogCluster) -> None:
     leader = await cluster.leader()
     client = cluster.clients.pop(leader)
     await client.close()
