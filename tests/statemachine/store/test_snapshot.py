@@ -1,4 +1,4 @@
-"""Copies of the whole state; that they become the state is shown in tests/raftlog/consensus/test_applier_snapshots.py."""
+"""State snapshots. Installing them is tested in tests/raftlog/consensus/test_applier_snapshots.py."""
 
 from __future__ import annotations
 
