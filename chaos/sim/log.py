@@ -21,10 +21,11 @@ from chaos.sim.plan import Plan
 from chaos.sim.virtual_loop import Process, VirtualHandle, VirtualLoop
 from chaos.truth.recorder import TruthLog, WitnessedMachine
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, frame
+from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, Message, frame
 from raftlog.ipc.protocol import socket_path
 from raftlog.ipc.service import LogService
-from raftlog.replica.node import Message, RaftNode, Ready
+from raftlog.replica.node import RaftNode
+from raftlog.replica.ready import Ready
 from statemachine.protocol.codec import decode_event
 from statemachine.protocol.events import RunClaimed, SessionRenewed
 from statemachine.reader import StateReader

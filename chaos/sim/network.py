@@ -16,7 +16,7 @@ from msgspec import msgpack
 from chaos.history.events import VoteSent
 from chaos.sim.plan import Plan
 from chaos.sim.virtual_loop import VirtualHandle, VirtualLoop
-from raftlog.replica.node import Message
+from raftlog.base.wire import Message
 
 Link = tuple[str, str]
 """From one node to another: a cut is one-way."""

@@ -26,8 +26,8 @@ from node.service.service import Identity
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, LogStatus, Role
+from raftlog.base.wire import Message
 from raftlog.ipc.client import LogClient
-from raftlog.replica.node import Message
 from raftlog.storage.meta import MetaStore
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader

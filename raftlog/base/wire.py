@@ -11,6 +11,9 @@ from typing import Any
 
 import msgpack
 
+Message = dict[str, Any]
+"""A message between nodes. replica/ready.py lists the types and their fields."""
+
 FRAME_BYTES_MAX = 4 * 1024 * 1024
 """Limit between authenticated nodes: a 1 MiB append_entries plus one more entry, with a wide margin."""
 HANDSHAKE_FRAME_BYTES_MAX = 4 * 1024

@@ -11,8 +11,8 @@ import logging
 
 from raftlog.base.errors import MembershipChangeBusy, MembershipChangeRejected, MessageRejected
 from raftlog.base.members import MEMBERS_MAX, Members, encode_change, is_members, majority_of
+from raftlog.base.wire import Message
 from raftlog.consensus import guards
-from raftlog.consensus.outbox import Message
 from raftlog.consensus.pysyncobj_bindings import PeerNode
 from raftlog.consensus.replication import Progress
 from raftlog.consensus.snapshots import Snapshots

@@ -14,14 +14,15 @@ from typing import Any
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.errors import LogFatalError, MessageRejected
 from raftlog.base.interface import Applier
+from raftlog.base.wire import Message
 from raftlog.consensus import guards
 from raftlog.consensus.conf_change import ConfChanges
-from raftlog.consensus.outbox import Message, Outbox
+from raftlog.consensus.outbox import Outbox
 from raftlog.consensus.pysyncobj_bindings import LibraryContext, PeerNode
 from raftlog.consensus.replication import AppendResponse, Progress, ResponseBuffer, is_actionable_rejection
 from raftlog.storage.disk import Disk
-from raftlog.storage.entry_codec import REGULAR
-from raftlog.storage.journal import Entry, LmdbJournal
+from raftlog.storage.entry_codec import REGULAR, Entry
+from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import MetaStore
 
 

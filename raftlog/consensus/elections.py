@@ -15,10 +15,11 @@ from pysyncobj import syncobj
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.interface import Role
 from raftlog.base.members import majority_of
+from raftlog.base.wire import Message
 from raftlog.consensus import guards
 from raftlog.consensus.joining import Joining
 from raftlog.consensus.leader_transfer import LeaderTransfer
-from raftlog.consensus.outbox import Message, Outbox
+from raftlog.consensus.outbox import Outbox
 from raftlog.consensus.pysyncobj_bindings import LibraryContext, PeerNode, library_settings
 from raftlog.consensus.replication import VoteTracker
 from raftlog.storage.journal import LmdbJournal

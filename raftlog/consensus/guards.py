@@ -14,10 +14,9 @@ from raftlog.base.config import RaftConfig
 from raftlog.base.errors import MessageRejected
 from raftlog.base.interface import Proposal
 from raftlog.base.members import decode_change, is_members
+from raftlog.base.wire import Message
 from raftlog.storage.entry_codec import NO_OP, REGULAR
 from raftlog.storage.envelope import NUMBER_MAX, EnvelopeMalformed, decode
-
-Message = dict[str, Any]
 
 SNAPSHOT_DIGEST_BYTES: Final = 16
 _LIBRARY_APPEND_FIELDS: Final = ("type", "term", "commit_index", "entries", "prevLogIdx", "prevLogTerm")

@@ -7,8 +7,7 @@ from typing import Any, Final, NamedTuple
 from pysyncobj.transport import Transport
 
 from raftlog.base.errors import LogFatalError
-
-Message = dict[str, Any]
+from raftlog.base.wire import Message
 
 IMMEDIATE: Final = frozenset(
     {

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections import deque
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from raftlog.base.members import Members
+from raftlog.base.wire import Message
 from raftlog.consensus import guards
-
-Message = dict[str, Any]
 
 
 @dataclass(kw_only=True, slots=True)

@@ -12,8 +12,8 @@ from dataclasses import astuple, dataclass, replace
 
 from raftlog.base.interface import Applier
 from raftlog.base.members import Members
+from raftlog.base.wire import Message
 from raftlog.consensus import guards
-from raftlog.consensus.outbox import Message
 from raftlog.storage.disk import Disk
 from raftlog.storage.meta import MetaStore
 

@@ -14,8 +14,9 @@ from raftlog.base.config import RaftConfig
 from raftlog.base.errors import MessageRejected
 from raftlog.base.interface import Applier, StateSnapshot
 from raftlog.base.members import Members
+from raftlog.base.wire import Message
 from raftlog.consensus import guards
-from raftlog.consensus.outbox import Message, Outbox
+from raftlog.consensus.outbox import Outbox
 
 logger = logging.getLogger(__name__)
 

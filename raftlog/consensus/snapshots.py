@@ -16,11 +16,12 @@ from __future__ import annotations
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.errors import MessageRejected
 from raftlog.base.interface import Applier
+from raftlog.base.wire import Message
 from raftlog.consensus import guards
 from raftlog.consensus.compaction import Compactor
 from raftlog.consensus.elections import Elections
 from raftlog.consensus.joining import Joining
-from raftlog.consensus.outbox import Message, Outbox
+from raftlog.consensus.outbox import Outbox
 from raftlog.consensus.pysyncobj_bindings import LibraryContext, PeerNode
 from raftlog.consensus.replication import Progress
 from raftlog.consensus.snapshot_receiver import SnapshotReceiver

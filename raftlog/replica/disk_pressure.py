@@ -25,9 +25,9 @@ from msgspec.structs import replace
 from raftlog.base.config import MIB
 from raftlog.base.errors import DiskFull, MessageRejected
 from raftlog.base.interface import LogStatus, Proposal, Role
+from raftlog.base.wire import Message
 from raftlog.consensus.outbox import Outgoing
 from raftlog.replica.ready import Ready
-from raftlog.transport.connection import Message
 
 logger = logging.getLogger(__name__)
 

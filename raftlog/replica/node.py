@@ -32,19 +32,19 @@ from raftlog.base.errors import (
 )
 from raftlog.base.interface import Applied, Applier, LogStatus, Proposal
 from raftlog.base.members import Members
+from raftlog.base.wire import Message
 from raftlog.consensus import guards
 from raftlog.consensus.core import Core, Hooks
-from raftlog.consensus.outbox import Message, Outbox, Outgoing
+from raftlog.consensus.outbox import Outbox
 from raftlog.consensus.pysyncobj_bindings import LibraryContext, verify_library
 from raftlog.replica.proposals import LeaderProposals, LocalProposals, Result, Route, id_of
-from raftlog.replica.read_index import LeaderReads, LocalReads, ReadState
+from raftlog.replica.read_index import LeaderReads, LocalReads
 from raftlog.replica.ready import AppliedEvents, Ready, grouped
 from raftlog.storage.disk import Disk
+from raftlog.storage.entry_codec import Entry
 from raftlog.storage.envelope import proposal_in
-from raftlog.storage.journal import Entry, LmdbJournal
+from raftlog.storage.journal import LmdbJournal
 from raftlog.storage.meta import MetaStore
-
-__all__ = ["AppliedEvents", "Message", "Outgoing", "RaftNode", "ReadState", "Ready", "Result"]
 
 logger = logging.getLogger(__name__)
 

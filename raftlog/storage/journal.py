@@ -21,10 +21,9 @@ from pysyncobj.journal import Journal
 from raftlog.base.errors import LogFatalError, LogStartError
 from raftlog.storage import entry_codec
 from raftlog.storage.disk import Disk
+from raftlog.storage.entry_codec import Entry
 from raftlog.storage.membership_log import MembershipLog
 from raftlog.storage.meta import MetaStore
-
-Entry = entry_codec.Entry
 
 FIRST_COMMIT_INDEX = 1
 """Entry 1 is the same no-op on every node, so it is committed from the start."""

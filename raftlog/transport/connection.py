@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Protocol
 
-from raftlog.base.wire import FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX, FrameTooLarge, pack, unpack
+from raftlog.base.wire import FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX, FrameTooLarge, Message, pack, unpack
 from raftlog.transport.auth import MAC_BYTES, AcceptorHandshake, DialerHandshake, Session
 from raftlog.transport.framed_socket import FramedSocket
 from raftlog.transport.tls import TlsLayer
@@ -20,8 +20,6 @@ from raftlog.transport.tls_socket import TlsFramedSocket
 
 OUTGOING_BYTES_MAX = 16 * 1024 * 1024
 """Maximum bytes buffered for a slow peer. Beyond this the connection is closed, and Raft resends later."""
-
-Message = dict[str, Any]
 
 
 class ConnectionOwner(Protocol):

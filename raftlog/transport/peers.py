@@ -17,9 +17,9 @@ from typing import Any, Protocol
 
 from raftlog.base.addresses import Address, Resolved, Resolver, Target, numeric_target, parse_address, stream_socket
 from raftlog.base.members import NODE_ID_LENGTH_MAX, Members
-from raftlog.base.wire import FrameTooLarge, WireError
+from raftlog.base.wire import FrameTooLarge, Message, WireError
 from raftlog.transport.auth import NONCE_BYTES, AcceptorHandshake, Credentials, DialerHandshake
-from raftlog.transport.connection import Connection, Message
+from raftlog.transport.connection import Connection
 from raftlog.transport.link import PING_PERIOD_S, Link
 from raftlog.transport.listener import Listener
 from raftlog.transport.log_throttle import ThrottledLog

@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 
+from raftlog.consensus.outbox import Outgoing
 from raftlog.driver import Driver
-from raftlog.replica.node import Outgoing, Ready
+from raftlog.replica.ready import Ready
 from tests.support.raftlog.sample_status import STATUS
 
 ONE = Outgoing("n2", {"type": "barrier", "id": 1})

@@ -7,7 +7,7 @@ import pytest
 from chaos.sim.network import Network
 from chaos.sim.plan import Plan
 from chaos.sim.virtual_loop import VirtualLoop
-from raftlog.replica.node import Message
+from raftlog.base.wire import Message
 
 
 class Receiver:

@@ -7,7 +7,8 @@ import pytest
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogFatalError, LogOverloaded, MessageRejected
 from raftlog.base.interface import Proposal
-from raftlog.replica.node import AppliedEvents, Result
+from raftlog.replica.proposals import Result
+from raftlog.replica.ready import AppliedEvents
 from raftlog.storage.envelope import decode, encode
 from tests.support.raftlog.bench import Bench, must_raise
 

@@ -11,9 +11,8 @@ from typing import Any
 import pytest
 
 from raftlog.base.addresses import Address
-from raftlog.base.wire import FRAME_BYTES_MAX, frame, pack, unpack
+from raftlog.base.wire import FRAME_BYTES_MAX, Message, frame, pack, unpack
 from raftlog.transport import connection as connection_module
-from raftlog.transport.connection import Message
 from raftlog.transport.link import BACKOFF_MAX_S, PING_PERIOD_S
 from raftlog.transport.listener import ACCEPT_PAUSE_S
 from tests.support.raftlog.peer_net import TIMEOUT_S, TURNS_MAX, Net, RawPeer, is_connection, note

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftlog.base.addresses import Address
-from raftlog.transport.connection import Message
+from raftlog.base.wire import Message
 from raftlog.transport.tls import RaftTls, RaftTlsFiles, TlsLayer
 from raftlog.transport.tls_files import RELOAD_PERIOD_S, TlsFilesError
 from tests.support.certificates import Authority

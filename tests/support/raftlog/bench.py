@@ -13,7 +13,11 @@ import msgpack
 
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.interface import Proposal, Role
-from raftlog.replica.node import Message, RaftNode, ReadState, Ready, Result
+from raftlog.base.wire import Message
+from raftlog.replica.node import RaftNode
+from raftlog.replica.proposals import Result
+from raftlog.replica.read_index import ReadState
+from raftlog.replica.ready import Ready
 from raftlog.storage.disk import LmdbDisk
 from tests.support.raftlog.applier import ChainApplier
 

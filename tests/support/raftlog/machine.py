@@ -10,7 +10,8 @@ from typing import Any, Protocol
 
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.interface import Proposal
-from raftlog.replica.node import Message, RaftNode
+from raftlog.base.wire import Message
+from raftlog.replica.node import RaftNode
 from raftlog.storage.disk import LmdbDisk
 from tests.support.raftlog.applier import ChainApplier
 from tests.support.raftlog.safety_checker import SafetyChecker

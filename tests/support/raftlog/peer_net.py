@@ -12,9 +12,8 @@ import pytest
 
 from raftlog.base.addresses import Address
 from raftlog.base.errors import MessageRejected
-from raftlog.base.wire import FRAME_BYTES_MAX, FrameParser, frame, pack, unpack
+from raftlog.base.wire import FRAME_BYTES_MAX, FrameParser, Message, frame, pack, unpack
 from raftlog.transport.auth import NONCE_BYTES, Credentials, DialerHandshake, Session
-from raftlog.transport.connection import Message
 from raftlog.transport.peers import Peers
 from raftlog.transport.tls import RaftTls
 

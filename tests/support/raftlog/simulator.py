@@ -18,7 +18,8 @@ from typing import Any
 
 from raftlog.base.config import RaftConfig
 from raftlog.base.interface import Proposal, Role
-from raftlog.replica.node import Message, Ready
+from raftlog.base.wire import Message
+from raftlog.replica.ready import Ready
 from tests.support.raftlog.faults import Faults
 from tests.support.raftlog.machine import AFTER_COMMIT, BEFORE_COMMIT, Machine, Plan
 from tests.support.raftlog.network import Network
