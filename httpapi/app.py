@@ -10,7 +10,7 @@ from aiohttp import web
 from httpapi.middleware.authorization import Access, authorized
 from httpapi.middleware.core import add_security_headers, logged, problems
 from httpapi.middleware.origin_check import origin_checked
-from httpapi.middleware.rate_limit import REQUESTS_PER_S_DEFAULT, failures_rate_limited, rate_limited
+from httpapi.middleware.rate_limit import failures_rate_limited, rate_limited
 from httpapi.middleware.request_limits import REQUESTS_MAX, WRITES_MAX, bounded, with_tenant
 from httpapi.middleware.revocation import until_revoked
 from httpapi.routes import (
@@ -35,6 +35,7 @@ from httpapi.web.event_stream import STREAMS, EventStreams
 from httpapi.web.forwarding import PEERS, Peers
 from httpapi.web.routing import SCHEDULER
 from httpapi.web.time_slices import SLICES, TimeSlices
+from node.base.config import REQUESTS_PER_S_DEFAULT
 from node.interface import Scheduler, SharedLimit
 
 ROUTE_MODULES = (

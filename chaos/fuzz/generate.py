@@ -11,7 +11,7 @@ from random import Random
 from typing import Any, get_args
 
 from chaos.fuzz.scenario import EPOCH_MS, Json, Step
-from node.worker.assignment import rfc3339
+from node.base.clock import rfc3339
 from statemachine.model.job_spec import MisfirePolicy, NotifyEvent, OverlapPolicy
 
 START_S = 4

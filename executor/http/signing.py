@@ -12,7 +12,7 @@ KEY_BYTES_MIN, KEY_BYTES_MAX = 24, 64
 """The key size that the specification requires."""
 PLAIN_CHARS_MIN, PLAIN_CHARS_MAX = 16, 256
 HEADER_PREFIX = "webhook-"
-MASK = "whsec_********"
+SECRET_MASK = "whsec_********"
 """Shown in API responses instead of the signing secret."""
 _FORMS = f"use {PREFIX} followed by {KEY_BYTES_MIN} to {KEY_BYTES_MAX} random bytes in base64"
 
@@ -22,7 +22,7 @@ def signing_key(secret: str) -> bytes:
 
     Raises ValueError with a message that does not contain the secret.
     """
-    if secret == MASK:
+    if secret == SECRET_MASK:
         raise ValueError("is the mask that responses show instead of the secret; send the real secret")
     if not secret.startswith(PREFIX):
         return _plain_key(secret)

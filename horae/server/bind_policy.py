@@ -5,10 +5,10 @@ A non-loopback listener needs TLS, and the API also needs tokens, unless the ope
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Sequence
 
 from executor.http.egress import EgressRules, parse_networks
+from node.base.config import is_loopback
 
 AUTH_MODES = ("tokens", "none")
 PROBES = ("healthz", "readyz", "metrics")
@@ -18,16 +18,6 @@ PROBES_OPEN_DEFAULT = "healthz,readyz"
 
 class ListenerError(Exception):
     """A network setting is invalid or unsafe. The message suggests a fix."""
-
-
-def is_loopback(host: str) -> bool:
-    """Return True only if `host` is certainly unreachable from other machines."""
-    if host == "localhost":
-        return True
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False
 
 
 def open_probes(text: str) -> tuple[str, ...]:

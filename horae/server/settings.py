@@ -19,6 +19,7 @@ from horae.server.bind_policy import (
 from node.base.config import (
     AHEAD_DEFAULT,
     NODE_ID,
+    REQUESTS_PER_S_DEFAULT,
     RUNS_KEEP_DAYS_DEFAULT,
     SLOTS_DEFAULT,
     ConfigError,
@@ -32,7 +33,6 @@ from raftlog.transport.tls import RaftTlsFiles
 
 CONTAINER_SLOTS_DEFAULT = 32
 """Concurrent containers per node. Each costs memory and Docker start-up time."""
-REQUESTS_PER_S_DEFAULT = 500
 RAFT_LOG_MIB_DEFAULT = RaftConfig().log_keep_bytes // MIB
 RAFT_LOG_MIB_MAX = 4_096
 """The log can grow to eight times this during a snapshot transfer: half the LMDB map it shares with the state."""

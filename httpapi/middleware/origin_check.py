@@ -7,23 +7,23 @@ browsers send no Origin header and are not affected.
 
 from __future__ import annotations
 
-import ipaddress
 from urllib.parse import urlsplit
 
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from httpapi.wire.problem import SAFE_METHODS, Forbidden
+from node.base.config import is_loopback
 
 
 def origin_checked(address: str) -> Middleware:
     """Respond with 403 to requests from foreign web pages. `address` is the 'host:port' that the node listens on."""
-    on_loopback = _is_loopback(_host_of(address))
+    on_loopback = is_loopback(_host_of(address))
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         host, origin = request.headers.get("Host"), request.headers.get("Origin")
-        if on_loopback and host is not None and not _is_loopback(_host_of(host)):
+        if on_loopback and host is not None and not is_loopback(_host_of(host)):
             raise Forbidden(
                 "The Host header is neither this node's address nor a loopback address. "
                 "If you use a proxy, configure it to send the node's address as Host."
@@ -49,12 +49,3 @@ def _host_of(address: str) -> str:
         return urlsplit(f"//{address}").hostname or ""
     except ValueError:
         return ""
-
-
-def _is_loopback(host: str) -> bool:
-    if host == "localhost":
-        return True
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False

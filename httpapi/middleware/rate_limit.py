@@ -18,8 +18,6 @@ from httpapi.middleware.request_limits import UNCOUNTED_PATHS
 from httpapi.wire.problem import TooMany
 from node.interface import TENANT, Unauthorized
 
-REQUESTS_PER_S_DEFAULT = 500
-"""Far more than a user, script or dashboard needs, but too little to starve other clients."""
 BURST_S = 2.0
 """Bucket size, in seconds' worth of requests."""
 CLIENTS_MAX = 10_000

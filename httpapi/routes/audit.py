@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from aiohttp import web
 
@@ -19,12 +19,14 @@ from httpapi.web.routing import Routes
 from httpapi.wire import render
 from httpapi.wire.operations import Response
 from httpapi.wire.responses import AuditPageResponse
-from node.interface import AuditFilter, AuditVerb, Scheduler
+from node.interface import AUDIT_VERBS, AuditFilter, Scheduler
 
 route = Routes(tag="audit")
 
 CALLER_ID = parameters.text("caller", "Filter by caller ID.")
-VERB = parameters.choice("verb", "Filter by action. `put_job` covers creating and updating a job.", AuditVerb)
+VERB = parameters.choice(
+    "verb", "Filter by action. `put_job` covers creating and updating a job.", Literal[AUDIT_VERBS]
+)
 ABOUT = parameters.text("about", "Filter by the ID or name of the affected resource.")
 FROM = parameters.instant("from", "Only entries at or after this time (RFC 3339 with an offset).")
 TO = parameters.range_end("Only entries before this time (RFC 3339 with an offset).")

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import datetime
-import re
 from collections.abc import Iterable
 from typing import Any
 
 import msgspec
 
+from node.base.clock import rfc3339
 from node.interface import (
     DEFINITION_FIELDS,
     Attempt,
@@ -34,23 +34,13 @@ from node.interface import (
     Upcoming,
     job_state,
 )
+from node.interface.signing import SECRET_MASK, is_reference
 
 Json = dict[str, Any]
 
-SECRET_MASK = "whsec_********"
-"""In the place of a secret. It is refused as one, so that what was read cannot be written back by mistake."""
-REFERENCE = re.compile(r"\$\{secret:[a-z0-9][a-z0-9._-]{0,62}\}", re.ASCII)
-"""To a secret of the team."""
-
-
-def instant(unix_ms: int) -> str:
-    """Unix milliseconds as RFC 3339 UTC: '2026-11-30T01:00:00.000Z'."""
-    moment = datetime.datetime.fromtimestamp(unix_ms // 1000, datetime.UTC).replace(tzinfo=None)
-    return f"{moment.isoformat(timespec='seconds')}.{unix_ms % 1000:03d}Z"
-
 
 def instant_or_null(unix_ms: int | None) -> str | None:
-    return None if unix_ms is None else instant(unix_ms)
+    return None if unix_ms is None else rfc3339(unix_ms)
 
 
 def job_created(created: JobCreated) -> Json:
@@ -70,12 +60,12 @@ def job(view: JobView) -> Json:
         "state": job_state(record),
         "paused_at": instant_or_null(record.paused_ms),
         "pause_reason": record.pause_reason,
-        "quarantined_at": None if record.quarantine is None else instant(record.quarantine.since_ms),
+        "quarantined_at": None if record.quarantine is None else rfc3339(record.quarantine.since_ms),
         "quarantine_reason": None if record.quarantine is None else record.quarantine.reason,
         "version": record.version,
         "next_run_at": instant_or_null(view.next_run_ms),
-        "created_at": instant(record.created_ms),
-        "updated_at": instant(record.updated_ms),
+        "created_at": rfc3339(record.created_ms),
+        "updated_at": rfc3339(record.updated_ms),
         "stats": _stats(view.stats),
     }
 
@@ -114,7 +104,7 @@ def _stats(stats: JobStats) -> Json:
 
 
 def _ended_run(run_id: str | None, at_ms: int | None) -> Json | None:
-    return None if run_id is None or at_ms is None else {"run_id": run_id, "at": instant(at_ms)}
+    return None if run_id is None or at_ms is None else {"run_id": run_id, "at": rfc3339(at_ms)}
 
 
 def _target(target: Target) -> Json:
@@ -129,7 +119,7 @@ def _notify(notify: Notify | None) -> Json | None:
 def _masked(shown: Json) -> Json:
     """A reference to a secret is none itself."""
     given = shown.get("signing_secret")
-    if given is not None and not REFERENCE.fullmatch(given):
+    if given is not None and not is_reference(given):
         shown["signing_secret"] = SECRET_MASK
     return shown
 
@@ -152,8 +142,8 @@ def run(record: Run) -> Json:
         "team": record.team,
         "kind": record.kind.value,
         "state": record.state.value,
-        "due_at": instant(record.due_ms),
-        "release_at": instant(record.release_ms),
+        "due_at": rfc3339(record.due_ms),
+        "release_at": rfc3339(record.release_ms),
         "started_at": instant_or_null(record.started_ms),
         "finished_at": instant_or_null(record.finished_ms),
         "attempt": record.attempt,
@@ -167,7 +157,7 @@ def run(record: Run) -> Json:
     if record.log_bytes is not None:
         body["log_bytes"] = record.log_bytes
     if record.retry_at_ms is not None:
-        body["retry_at"] = instant(record.retry_at_ms)
+        body["retry_at"] = rfc3339(record.retry_at_ms)
     if record.parked:
         body["parked"] = True
     if record.catch_up:
@@ -177,10 +167,10 @@ def run(record: Run) -> Json:
     if record.stop is not None:
         body["stop"] = record.stop
     if record.lease is not None:
-        body["lease_until"] = instant(record.lease.until_ms)
+        body["lease_until"] = rfc3339(record.lease.until_ms)
         body["progress"] = record.lease.progress
     if record.until_ms is not None:
-        body["until_at"] = instant(record.until_ms)
+        body["until_at"] = rfc3339(record.until_ms)
         body["count"] = record.count
     return body
 
@@ -222,14 +212,14 @@ def backfill(view: BackfillView) -> Json:
         "job_id": record.job_id,
         "team": record.team,
         "state": record.state,
-        "from": instant(record.from_ms),
-        "to": instant(record.to_ms),
+        "from": rfc3339(record.from_ms),
+        "to": rfc3339(record.to_ms),
         "next_at": instant_or_null(record.next_ms),
         "overlap_policy": record.overlap_policy,
         "made": record.made,
         "outstanding": view.outstanding,
         "reason": record.reason,
-        "created_at": instant(record.created_ms),
+        "created_at": rfc3339(record.created_ms),
         "finished_at": instant_or_null(record.finished_ms),
     }
 
@@ -241,7 +231,7 @@ def calendar(record: Calendar) -> Json:
         "tz": record.tz,
         "days": [_span(*span) for span in record.spans],
         "version": record.version,
-        "updated_at": instant(record.updated_ms),
+        "updated_at": rfc3339(record.updated_ms),
     }
 
 
@@ -265,7 +255,7 @@ def team(view: TeamView) -> Json:
         "version": record.version,
         "jobs": view.jobs,
         "claims": view.held,
-        "updated_at": instant(record.updated_ms) if record.version else None,
+        "updated_at": rfc3339(record.updated_ms) if record.version else None,
     }
 
 
@@ -305,8 +295,8 @@ def node(view: NodeView) -> Json:
 def upcoming(item: Upcoming) -> Json:
     run = item.run
     return {
-        "at": instant(item.at_ms),
-        "due_at": instant(item.due_ms),
+        "at": rfc3339(item.at_ms),
+        "due_at": rfc3339(item.due_ms),
         "job_id": item.job_id,
         "name": item.name,
         "team": item.team,
@@ -321,10 +311,10 @@ def preview(view: Preview, *, schedule: Iterable[str], tz: str) -> Json:
         "schedule": list(schedule),
         "tz": tz,
         "description": view.description,
-        "ticks": [instant(tick_ms) for tick_ms in view.ticks_ms],
+        "ticks": [rfc3339(tick_ms) for tick_ms in view.ticks_ms],
         "special": list(view.special),
         "jitter_s": view.jitter_ms / 1000,
-        "excluded": [instant(tick_ms) for tick_ms in view.excluded_ms],
+        "excluded": [rfc3339(tick_ms) for tick_ms in view.excluded_ms],
     }
 
 
@@ -335,7 +325,7 @@ def token(record: Token) -> Json:
         "name": record.name,
         "role": record.role,
         "team": record.team,
-        "created_at": instant(record.created_ms),
+        "created_at": rfc3339(record.created_ms),
         "expires_at": instant_or_null(record.expires_ms),
     }
 
@@ -346,15 +336,15 @@ def secret(view: SecretView) -> Json:
         "name": view.name,
         "team": view.team,
         "version": view.version,
-        "created_at": instant(view.created_ms),
-        "updated_at": instant(view.updated_ms),
+        "created_at": rfc3339(view.created_ms),
+        "updated_at": rfc3339(view.updated_ms),
     }
 
 
 def audit_entry(record: AuditEntry) -> Json:
     return {
         "number": record.number,
-        "at": instant(record.at_ms),
+        "at": rfc3339(record.at_ms),
         "caller": record.caller_id,
         "caller_name": record.caller,
         "address": record.address,

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import time
+from datetime import datetime, timedelta
 from typing import Protocol
+
+_EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001 - naive, so that isoformat adds no offset
 
 
 class Clock(Protocol):
@@ -33,3 +36,8 @@ class SystemClock:
 
     def boottime(self) -> float:
         return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def rfc3339(time_ms: int) -> str:
+    """Format Unix milliseconds as RFC 3339 in UTC, such as "2026-11-30T01:00:00.000Z"."""
+    return (_EPOCH + timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds") + "Z"

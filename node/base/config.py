@@ -6,6 +6,7 @@ settings are per node. `NodeConfig.validate` also checks the constraints between
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -21,6 +22,8 @@ AHEAD_DEFAULT = 50_000
 """Claims that a node may hold before they are due: a third of a 150,000-run burst, about 50 MB."""
 RUNS_KEEP_DAYS_DEFAULT = 90.0
 """Days of run history. That is 50 GB per day at maximum throughput, so large clusters should keep less."""
+REQUESTS_PER_S_DEFAULT = 500
+"""API requests per client: far more than a user, script or dashboard needs, but too few to starve other clients."""
 DRAIN_RESERVED_S = 3.0
 """Part of `drain_s` reserved for announcing the drain, moving the buckets and ending the session, 1 s each."""
 COVER_MS = 2_500
@@ -233,6 +236,16 @@ def split_address(name: str, address: str) -> tuple[str, int]:
     if not colon or not host or not port.isascii() or not port.isdigit() or not 0 < int(port) < 65536:
         raise ConfigError(f"{name} {address!r}: must be HOST:PORT, such as 127.0.0.1:8101")
     return host, int(port)
+
+
+def is_loopback(host: str) -> bool:
+    """Return True only if `host` is certainly unreachable from other machines."""
+    if host == "localhost":
+        return True
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
 
 
 def read_secret(path: Path) -> bytes:

@@ -9,12 +9,13 @@ from typing import Any, Literal, Protocol
 
 from node.base.names import identifier_error as identifier_error
 from node.interface.access import ANY_CHANGE as ANY_CHANGE
+from node.interface.access import AUDIT_VERBS as AUDIT_VERBS
 from node.interface.access import CALLER as CALLER
 from node.interface.access import CLUSTER_KEY as CLUSTER_KEY
 from node.interface.access import AccessScheduler
+from node.interface.access import AuditAction as AuditAction
 from node.interface.access import AuditFilter as AuditFilter
 from node.interface.access import AuditPage as AuditPage
-from node.interface.access import AuditVerb as AuditVerb
 from node.interface.access import Caller as Caller
 from node.interface.access import TokenCreated as TokenCreated
 from node.interface.access import TokenPage as TokenPage

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Literal, Protocol
+from typing import Literal, Protocol, get_args
 
 import msgspec
 
 from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page
 from statemachine.model.records import ROLES, AuditEntry, Role, Token
+from statemachine.protocol.commands import AuditedCommand
 
 CLUSTER_KEY = "cluster-key"
 """The id of those who have proven that they hold the cluster's secret."""
@@ -62,33 +63,12 @@ class TokenCreated:
 
 TokenPage = Page[Token]
 
-AuditVerb = Literal[
-    "put_job",
-    "delete_job",
-    "pause_job",
-    "resume_job",
-    "release_quarantine",
-    "run_now",
-    "start_backfill",
-    "cancel_backfill",
-    "cancel_run",
-    "redrive",
-    "put_team",
-    "delete_team",
-    "put_calendar",
-    "delete_calendar",
-    "create_token",
-    "revoke_token",
-    "put_secret",
-    "delete_secret",
-    "backup",
-    "drain",
-    "undrain",
-    "transfer_leadership",
-    "add_member",
-    "remove_member",
-]
-"""What callers ask for: the tags of their commands, then what is done beside the log."""
+AuditAction = Literal["backup", "drain", "undrain", "transfer_leadership", "add_member", "remove_member"]
+"""Audited operations that are not state machine commands."""
+AUDIT_VERBS: tuple[str, ...] = (
+    *(kind.__struct_config__.tag for kind in get_args(AuditedCommand)),
+    *get_args(AuditAction),
+)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

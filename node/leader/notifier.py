@@ -17,12 +17,11 @@ import msgspec
 
 from executor.base.pacing import CURRENT_TEAM
 from executor.http.signing import signature_headers, signing_key
-from node.base.clock import Clock
+from node.base.clock import Clock, rfc3339
 from node.base.config import NodeConfig
 from node.base.encryption import SecretCipher
 from node.base.isolation import contain
 from node.base.views import StateSource
-from node.worker.assignment import rfc3339
 from node.worker.target_secrets import SecretMissing, TargetSecrets
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, Log, Role

@@ -20,9 +20,8 @@ from typing import BinaryIO
 
 import msgspec
 
-from node.base.clock import Clock
+from node.base.clock import Clock, rfc3339
 from node.interface import Overloaded
-from node.worker.assignment import rfc3339
 from raftlog.process import database_path
 from raftlog.storage.disk import LmdbDisk
 from raftlog.storage.restore import init_from_state

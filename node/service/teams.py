@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from executor.http.signing import MASK
+from executor.http.signing import SECRET_MASK
 from node.base.clock import Clock
 from node.base.names import identifier_error
 from node.interface import (
@@ -78,7 +78,7 @@ class Teams:
     async def _with_kept_secret(self, team: str, draft: TeamRequest) -> TeamRequest:
         """Settings are written whole: the mask that a read shows in the place of a secret means the one that is
         there."""
-        if draft.notify is None or draft.notify.signing_secret != MASK:
+        if draft.notify is None or draft.notify.signing_secret != SECRET_MASK:
             return draft
         index = await self._reads.stand_at()
         with self._reads.open_at(index) as (snapshot, _):

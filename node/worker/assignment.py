@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import Any
 
@@ -13,6 +12,7 @@ import msgspec
 
 from executor.base.interface import Assignment
 from node.base.access_keys import completion_token
+from node.base.clock import rfc3339
 from node.base.views import DefinitionView
 from node.worker.timers import ClaimKey
 from statemachine.model.records import Job, RunKind
@@ -27,7 +27,6 @@ DEFINITION_BYTES_MAX = 32 * 1024 * 1024
 """Encoded size of all cached definitions."""
 INSTANTS_KEPT_MAX = 1_024
 """Size of the timestamp cache. The runs of a burst share one due time."""
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -74,7 +73,7 @@ class ClaimedAttempt:
             job_id=self.claim.job_id,
             attempt=self.claim.attempt,
             fence_token=self.claim.token,
-            due_at=rfc3339(self.claim.due_ms),
+            due_at=_cached_rfc3339(self.claim.due_ms),
             target=self.definition.target,
             args=self.args,
             timeout_s=min(job.timeout_s, left_s),
@@ -142,8 +141,4 @@ def _args_override(view: DefinitionView, claim: RunClaimed) -> bytes | None:
     return None if owner is None else owner.args
 
 
-@lru_cache(maxsize=INSTANTS_KEPT_MAX)
-def rfc3339(time_ms: int) -> str:
-    """Format a time as the API does: RFC 3339 in UTC, with milliseconds."""
-    instant = _EPOCH + timedelta(milliseconds=time_ms)
-    return instant.replace(tzinfo=None).isoformat(timespec="milliseconds") + "Z"
+_cached_rfc3339 = lru_cache(maxsize=INSTANTS_KEPT_MAX)(rfc3339)

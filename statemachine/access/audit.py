@@ -98,6 +98,8 @@ def _created_id(reply: c.Reply) -> str | None:
 
 
 def _subject(ctx: ApplyContext, command: c.Command) -> _Subject:
+    if not isinstance(command, c.AuditedCommand | c.NoteAction):
+        return _Subject()
     match command:
         case c.PutJob():
             return _job(ctx, command.job.job_id, name=command.job.name, team=command.job.team)
@@ -126,10 +128,8 @@ def _subject(ctx: ApplyContext, command: c.Command) -> _Subject:
             return _secret(ctx, command.secret.team, command.secret.name)
         case c.DeleteSecret():
             return _secret(ctx, command.team, command.name)
-        case c.NoteAction():
+        case _:  # NoteAction. mypy rejects this line if an AuditedCommand has no case above.
             return _Subject(command.about)
-        case _:
-            return _Subject()
 
 
 def _job(ctx: ApplyContext, job_id: str, *, name: str | None = None, team: str | None = None) -> _Subject:

@@ -686,6 +686,28 @@ class RepairReply(Reply, frozen=True, kw_only=True, tag="heal"):
     codes: tuple[str, ...] = ()
 
 
+AuditedCommand = (
+    PutJob
+    | DeleteJob
+    | PauseJob
+    | ResumeJob
+    | ReleaseQuarantine
+    | RunNow
+    | StartBackfill
+    | CancelBackfill
+    | CancelRun
+    | Redrive
+    | PutTeam
+    | DeleteTeam
+    | PutCalendar
+    | DeleteCalendar
+    | CreateToken
+    | RevokeToken
+    | PutSecret
+    | DeleteSecret
+)
+"""The commands that API callers cause. Their tags are the verbs of the audit log."""
+
 AnyCommand = (
     PutJob
     | DeleteJob

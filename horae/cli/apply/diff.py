@@ -11,8 +11,9 @@ import msgspec
 
 from horae.cli.support.output import CELL_LENGTH_MAX, sanitize
 from httpapi.wire.decode import build
-from httpapi.wire.render import SECRET_MASK, job_definition
+from httpapi.wire.render import job_definition
 from node.interface import FieldError, Invalid, JobRequest
+from node.interface.signing import SECRET_MASK
 from node.policy.validation import admit
 
 Json = Mapping[str, Any]

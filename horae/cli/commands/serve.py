@@ -17,11 +17,11 @@ from horae.server.settings import (
     LOG_MIB_DEFAULT,
     RAFT_LOG_MIB_DEFAULT,
     RAFT_LOG_MIB_MAX,
-    REQUESTS_PER_S_DEFAULT,
     ServeSettings,
 )
 from node.base.config import (
     AHEAD_DEFAULT,
+    REQUESTS_PER_S_DEFAULT,
     RUNS_KEEP_DAYS_DEFAULT,
     SLOTS_DEFAULT,
     ConfigError,

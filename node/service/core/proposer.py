@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from node.base.clock import Clock
 from node.interface import (
-    AuditVerb,
+    AuditAction,
     Conflict,
     DiskFull,
     FieldError,
@@ -64,7 +64,7 @@ class Proposing:
         """While clients are refused for want of room on the disks, what frees some is the node's own work."""
         return Lane.WORK if self._log.status.rejects_clients else Lane.CLIENT
 
-    async def note(self, verb: AuditVerb, about: str = "") -> None:
+    async def note(self, verb: AuditAction, about: str = "") -> None:
         """Record what a caller asks for that is done beside the log: before it is, so that nothing is done unseen."""
         if CALLER.get() is not None:
             expect_ok(await self.propose(NoteAction(now_ms=self._sources.clock.wall_ms(), verb=verb, about=about)))

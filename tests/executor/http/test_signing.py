@@ -12,7 +12,7 @@ import pytest
 from executor import check_target
 from executor.base.interface import OutcomeKind
 from executor.http.executor import HttpExecutor
-from executor.http.signing import MASK, signature_headers, signing_key
+from executor.http.signing import SECRET_MASK, signature_headers, signing_key
 from tests.support.executor.servers import STARTED_MS, Recorder, assignment, run, serving
 
 SECRET = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
@@ -91,7 +91,7 @@ def test_a_plain_secret_is_the_key_itself() -> None:
         ("whsec_" + base64.b64encode(b"x" * 65).decode(), "has a key of 65 bytes"),
         ("whsec_not base64!", "is not base64"),
         ("whsec_ä", "is not base64"),
-        (MASK, "send the real secret"),
+        (SECRET_MASK, "send the real secret"),
     ],
 )
 def test_invalid_secret_is_rejected_without_echoing_it(secret: str, says: str) -> None:

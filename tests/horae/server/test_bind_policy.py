@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from horae.server.bind_policy import is_loopback, open_probes
+from horae.server.bind_policy import open_probes
 from horae.server.settings import ServeSettings
-from node.base.config import ConfigError
+from node.base.config import ConfigError, is_loopback
 
 SETTINGS = ServeSettings(
     data_dir=Path("/nowhere"),

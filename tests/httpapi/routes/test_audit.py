@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import inspect
-import re
-
 from aiohttp.test_utils import TestClient
 
 from httpapi.middleware.authorization import Access
-from statemachine.access import audit
+from node.interface import AUDIT_VERBS
 from statemachine.protocol import commands
 from tests.support.httpapi.backend import NOW_MS, Backend
 from tests.support.httpapi.fixtures import serve
@@ -56,8 +53,6 @@ async def test_unknown_verb_is_rejected_with_a_suggestion(api: TestClient) -> No
 
 
 async def test_every_audited_command_is_a_valid_verb_filter(api: TestClient) -> None:
-    names = set(re.findall(r"\bc\.(\w+)\(\)(?=:| \|)", inspect.getsource(audit))) - {"NoteAction"}
-    assert {"PutJob", "PauseJob"} < names
-    for name in names:
-        verb = getattr(commands, name).__struct_config__.tag
+    assert {"put_job", "pause_job", "backup"} < set(AUDIT_VERBS)
+    for verb in AUDIT_VERBS:
         assert (await api.get(f"/v1/audit?verb={verb}")).status == 200, verb

@@ -14,7 +14,7 @@ from httpapi.web.parsing import decode_json
 from httpapi.web.query import parse_instant_ms
 from httpapi.wire.decode import ERRORS_MAX, build, unknown_names
 from httpapi.wire.problem import problem_type
-from httpapi.wire.render import instant
+from node.base.clock import rfc3339
 from node.interface import HoraeError, Invalid, JobRequest, OutcomeUnknown
 
 YEAR_1_MS = -62_135_596_800_000
@@ -23,7 +23,7 @@ YEAR_10000_MS = 253_402_300_800_000
 
 @given(st.integers(YEAR_1_MS, YEAR_10000_MS - 1))
 def test_timestamp_survives_a_round_trip(unix_ms: int) -> None:
-    text = instant(unix_ms)
+    text = rfc3339(unix_ms)
     assert parse_instant_ms(text) == unix_ms
     assert len(text) == len("2026-11-30T01:00:00.000Z")
     assert text.endswith("Z")

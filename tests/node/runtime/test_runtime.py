@@ -7,10 +7,10 @@ from itertools import pairwise
 
 import pytest
 
+from node.base.clock import rfc3339
 from node.interface import AttemptOutcome, Conflict, JobRequest, NoopTarget, NotFound, RunState
 from node.leader import coordinator
 from node.policy.validation import admit
-from node.worker.assignment import rfc3339
 from raftlog.base.errors import LogClosed, OutcomeUnknown
 from statemachine.model.records import FINAL_STATES
 from statemachine.protocol.codec import decode_command, encode_command

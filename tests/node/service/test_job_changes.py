@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from node.base.clock import rfc3339
 from node.interface import (
     Conflict,
     Invalid,
@@ -18,7 +19,6 @@ from node.interface import (
     RunState,
     Unavailable,
 )
-from node.worker.assignment import rfc3339
 from statemachine.model.records import BUCKETS, Job, SkipReason
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import (

@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from node.base.clock import rfc3339
 from node.interface import (
     Attempt,
     AttemptOutcome,
@@ -31,7 +32,6 @@ from node.interface import (
 )
 from node.runlogs.local import LogFolder
 from node.runlogs.truncated import KeptLog
-from node.worker.assignment import rfc3339
 from raftlog.base import errors as log_errors
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession, OpenSession

@@ -10,7 +10,7 @@ import pytest
 
 from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 from executor.noop import NoopExecutor
-from node.worker.assignment import ClaimedAttempt, rfc3339
+from node.worker.assignment import ClaimedAttempt
 from node.worker.attempts import Attempts
 from statemachine.model.targets import ContainerTarget, NoopTarget
 from tests.support.node.worker import NO_SECRETS, Clock, GatedExecutor, RecordingSink, claimed, settle
@@ -212,13 +212,6 @@ async def test_wait_idle_times_out(harness: Harness) -> None:
     assert not await harness.attempts.wait_idle(0.01)
     asyncio.get_running_loop().call_soon(harness.gate.open["a"].set)
     assert await harness.attempts.wait_idle(5.0)
-
-
-def test_due_at_format_matches_the_api() -> None:
-    from httpapi.wire.render import instant
-
-    for time_ms in (0, 1, 999, 1_796_004_000_123, 2**47 - 1):
-        assert rfc3339(time_ms) == instant(time_ms)
 
 
 async def test_stop_cancels_running_attempts_and_returns_waiting_ones(
