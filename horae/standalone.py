@@ -81,26 +81,26 @@ def lock_directory(unpacked: Path) -> None:
     The lock protects it from `remove_leftovers` in other processes and from systemd-tmpfiles, which would otherwise
     empty it after ten days.
     """
-    folder = os.open(unpacked, os.O_RDONLY | os.O_DIRECTORY)  # never closed: the lock must last until exit
-    fcntl.flock(folder, fcntl.LOCK_SH)
+    directory = os.open(unpacked, os.O_RDONLY | os.O_DIRECTORY)  # never closed: the lock must last until exit
+    fcntl.flock(directory, fcntl.LOCK_SH)
     (unpacked / MARKER).touch()
 
 
 def remove_leftovers(unpacked: Path) -> None:
     """Delete sibling directories left behind by killed instances of this binary."""
-    for folder in unpacked.parent.glob("_MEI*"):
-        if folder != unpacked:
+    for directory in unpacked.parent.glob("_MEI*"):
+        if directory != unpacked:
             with contextlib.suppress(OSError):
-                _maybe_remove(folder)
+                _maybe_remove(directory)
 
 
-def _maybe_remove(folder: Path) -> None:
-    handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+def _maybe_remove(directory: Path) -> None:
+    handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
-        is_ours = os.fstat(handle).st_uid == os.geteuid() and (folder / MARKER).is_file()
+        is_ours = os.fstat(handle).st_uid == os.geteuid() and (directory / MARKER).is_file()
         fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)  # raises BlockingIOError if in use
         if is_ours:
-            shutil.rmtree(folder, ignore_errors=True)
+            shutil.rmtree(directory, ignore_errors=True)
     finally:
         os.close(handle)
 

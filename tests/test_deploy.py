@@ -96,7 +96,7 @@ def test_image_includes_all_packages_and_runs_as_non_root() -> None:
     assert all(words.split()[0].rpartition(":")[2] not in ("latest", "") for name, words in parsed if name == "FROM")
     command = [*json.loads(instructions["ENTRYPOINT"]), *json.loads(instructions["CMD"])]
     assert command[0] == "horae"
-    with pytest.raises(Exception, match="cannot be read"):  # there is no such file here; all else is understood
+    with pytest.raises(Exception, match="cannot read"):  # there is no such file here; all else is understood
         parse_command_line(command[1:])
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import re
+import textwrap
 from collections.abc import Iterator
 
 import click
@@ -54,7 +55,12 @@ def _section(command: click.Command, path: tuple[str, ...]) -> Iterator[str]:
     arguments = [_argument(one) for one in command.params if isinstance(one, click.Argument)]
     yield f"\n{'#' * (len(path) + 1)} horae {' '.join(path)}\n"
     description, _, examples = inspect.cleandoc(command.help or "").partition("\b\nExample")
-    yield " ".join([f"`horae {' '.join([*path, *arguments])}`", *description.split()]) + "\n"
+    yield f"`horae {' '.join([*path, *arguments])}`\n"
+    for paragraph in description.strip().split("\n\n"):
+        if paragraph.startswith("\b\n"):  # click's marker for preformatted text
+            yield f"```text\n{textwrap.dedent(paragraph[2:])}\n```\n"
+        else:
+            yield " ".join(paragraph.split()) + "\n"
     if examples:
         # Turn any further "Example" heading into a shell comment.
         text = re.sub(r"\n\x08\nExample", "\n# Example", examples.partition("\n")[2])

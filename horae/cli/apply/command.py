@@ -200,8 +200,8 @@ def _report(
     if wants_table(output):
         click.echo("\n".join(_lines(outcomes, counts, is_dry_run=is_dry_run)))
     else:
-        answer = {"dry_run": is_dry_run, "items": [_as_json(item) for item in outcomes], "summary": counts}
-        show(answer, output, str)
+        result = {"dry_run": is_dry_run, "items": [_as_json(item) for item in outcomes], "summary": counts}
+        show(result, output, str)
     for message in messages:
         click.echo(f"{click.style('rejected', fg='red')} {sanitize(message)}", err=True)
 
@@ -236,7 +236,7 @@ def _error_lines(item: ApplyResult) -> Iterator[str]:
 def _as_json(item: ApplyResult) -> Json:
     from horae.cli.apply.diff import MISSING
 
-    answer: dict[str, Any] = {
+    result: dict[str, Any] = {
         "result": item.result,
         "team": item.team,
         "name": item.name,
@@ -245,11 +245,11 @@ def _as_json(item: ApplyResult) -> Json:
         "effective": item.effective,
     }
     if item.document is not None:
-        answer |= {"file": item.document.file, "document": item.document.place}
-    answer["changes"] = [
+        result |= {"file": item.document.file, "document": item.document.place}
+    result["changes"] = [
         {"path": change.path}
         | {name: value for name, value in (("old", change.old), ("new", change.new)) if value is not MISSING}
         for change in item.changes
     ]
-    answer["errors"] = [{"path": error.path, "message": error.message} for error in item.errors]
-    return answer
+    result["errors"] = [{"path": error.path, "message": error.message} for error in item.errors]
+    return result

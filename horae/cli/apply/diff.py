@@ -42,9 +42,9 @@ PLACEHOLDER_ID = "0" * 26
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class DesiredJob:
-    """A validated manifest. `draft` is the request body; `definition` has every field as the API would return it."""
+    """A validated manifest. `request` is the request body; `definition` has every field as the API would return it."""
 
-    draft: dict[str, Any]
+    request: dict[str, Any]
     definition: dict[str, Any]
     state: str | None
     pause_reason: str | None
@@ -92,15 +92,15 @@ def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
     if "apiVersion" in body:
         message = "this is a Kubernetes manifest; use `horae k8s import` to convert CronJobs"
         raise Invalid(errors=[FieldError(path="apiVersion", message=message)])
-    draft = {name: value for name, value in body.items() if name not in SERVER_FIELDS}
-    state, reason = draft.pop("state", None), draft.pop("pause_reason", None)
+    request = {name: value for name, value in body.items() if name not in SERVER_FIELDS}
+    state, reason = request.pop("state", None), request.pop("pause_reason", None)
     if state == "quarantined":
         # Only the cluster sets this state. An exported job that was also paused must not be recreated active.
         state = "paused" if body.get("paused_at") else None
     if team is not None:
-        draft.setdefault("team", team)
-    masked = [part for part in SECRET_FIELDS if _is_masked(draft.get(part))]
-    unmasked = draft | {part: _without_secret(draft[part]) for part in masked}
+        request.setdefault("team", team)
+    masked = [part for part in SECRET_FIELDS if _is_masked(request.get(part))]
+    unmasked = request | {part: _without_secret(request[part]) for part in masked}
     errors = _state_errors(state, reason)
     try:
         job = admit(build(JobRequest, unmasked), job_id=PLACEHOLDER_ID, now_ms=now_ms, allow_link_local=True)
@@ -111,7 +111,7 @@ def read_desired(body: Any, *, team: str | None, now_ms: int) -> DesiredJob:
     definition = job_definition(job)
     for part in masked:
         definition[part]["signing_secret"] = SECRET_MASK
-    return DesiredJob(draft=draft, definition=definition, state=state, pause_reason=reason, masked=tuple(masked))
+    return DesiredJob(request=request, definition=definition, state=state, pause_reason=reason, masked=tuple(masked))
 
 
 def _is_masked(part: Any) -> bool:
@@ -123,18 +123,18 @@ def _without_secret(part: Json) -> dict[str, Any]:
 
 
 def _state_errors(state: Any, reason: Any) -> list[FieldError]:
-    read_errors = []
+    errors = []
     if state is not None and state not in STATES:
-        read_errors.append(FieldError(path="state", message=f"must be one of {', '.join(STATES)}"))
+        errors.append(FieldError(path="state", message=f"must be one of {', '.join(STATES)}"))
     if reason is not None and not isinstance(reason, str):
-        read_errors.append(FieldError(path="pause_reason", message="must be a string"))
-    return read_errors
+        errors.append(FieldError(path="pause_reason", message="must be a string"))
+    return errors
 
 
 def diff_job(desired: DesiredJob, current: Json | None) -> list[Change]:
     """Return the changes from `current`, the job as the API returns it, or None if it does not exist."""
     if current is None:
-        given = {name: desired.definition[name] for name in desired.draft if name in desired.definition}
+        given = {name: desired.definition[name] for name in desired.request if name in desired.definition}
         found = list(_differences("", {}, given))
     else:
         old = {name: current[name] for name in desired.definition if name in current}

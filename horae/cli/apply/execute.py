@@ -125,19 +125,21 @@ class Applier:
         if desired.state == "paused":
             created = await self._create_paused(desired)
         else:
-            created = await self.client.create_job(desired.draft)
+            created = await self.client.create_job(desired.request)
         return _applied(document, desired, "created", created, changes)
 
     async def _create_paused(self, desired: DesiredJob) -> Mapping[str, Any]:
         """Create a paused job. It starts in the far future until it is paused, so that no tick fires in between."""
-        held = (
-            desired.draft if "run_at" in desired.draft else desired.draft | {"starts_at": FAR_FUTURE, "ends_at": None}
+        initial = (
+            desired.request
+            if "run_at" in desired.request
+            else desired.request | {"starts_at": FAR_FUTURE, "ends_at": None}
         )
-        created = await self.client.create_job(held)
+        created = await self.client.create_job(initial)
         paused = await self.client.pause_job(created["job_id"], reason=desired.pause_reason)
-        if held is desired.draft:
+        if initial is desired.request:
             return paused
-        return await self.client.update_job(created["job_id"], _without_key(desired.draft), version=paused["version"])
+        return await self.client.update_job(created["job_id"], _without_key(desired.request), version=paused["version"])
 
     async def _update(
         self, document: Document, desired: DesiredJob, current: Mapping[str, Any], changes: Sequence[Change]
@@ -158,7 +160,7 @@ class Applier:
     ) -> dict[str, Any]:
         if desired.keeps_secret:
             return await self.client.patch_job(job_id, build_patch(desired, current), version=version)
-        return await self.client.update_job(job_id, _without_key(desired.draft), version=version)
+        return await self.client.update_job(job_id, _without_key(desired.request), version=version)
 
 
 async def jobs_to_prune(
@@ -222,9 +224,9 @@ def _find_duplicates(documents: Sequence[Document], team: str | None) -> dict[in
     return earlier
 
 
-def _without_key(draft: Mapping[str, Any]) -> dict[str, Any]:
+def _without_key(request: Mapping[str, Any]) -> dict[str, Any]:
     """Remove the idempotency key, which only applies to creation."""
-    return {name: value for name, value in draft.items() if name != "idempotency_key"}
+    return {name: value for name, value in request.items() if name != "idempotency_key"}
 
 
 def _planned(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -20,6 +21,7 @@ CA_HINT = "Set HORAE_CACERT, or the context's --ca-file (`horae context set`), t
 __all__ = ["ClusterUnavailable", "CommandFailed", "call", "find_job", "looks_like_an_id", "server_option"]
 
 UNAUTHORIZED, FORBIDDEN, NOT_FOUND = 401, 403, 404
+RUN_ID_PREFIX = re.compile(r"[0-9a-f]{12}-")
 TARGET_NOT_GRANTED = "urn:horae:error:target-not-granted"
 TOKEN_HINT = "Ask an admin to run `horae token create`, or run `horae token bootstrap` with the cluster secret file."
 
@@ -73,15 +75,16 @@ def _suggestion(error: Refused, *, has_token: bool, origin: str) -> str:
         return f"\nThe token from {origin} was rejected. It may have expired or been revoked.\n{TOKEN_HINT}"
     if error.status == FORBIDDEN and has_token and error.problem.get("type") != TARGET_NOT_GRANTED:
         return f"\nThe token from {origin} does not permit this operation."
-    if error.status == NOT_FOUND and _is_run_command():
+    if error.status == NOT_FOUND and _has_malformed_run_id():
         return "\nTo find run IDs, use `horae run list JOB`."
     return ""
 
 
-def _is_run_command() -> bool:
-    """Return True if the current command takes run IDs."""
-    context = click.get_current_context(silent=True)
-    return context is not None and bool(context.params.get("run_id") or context.params.get("run_ids"))
+def _has_malformed_run_id() -> bool:
+    """Return True if the command was given something else, such as a job name, in place of a run ID."""
+    params = click.get_current_context().params
+    run_ids = [params["run_id"]] if "run_id" in params else params.get("run_ids", ())
+    return not all(RUN_ID_PREFIX.match(run_id) for run_id in run_ids)
 
 
 def _connection_hint() -> str:

@@ -23,7 +23,6 @@ STATE_COLORS = {
     "failed": "red",
     "timed_out": "red",
     "lost": "red",
-    "refused": "red",
     "no": "red",
     "low": "red",
     "False": "red",

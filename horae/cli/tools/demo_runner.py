@@ -80,29 +80,29 @@ class Demo:
         raise DemoFailed(f"no quorum within {START_TIMEOUT_S:g} s ({reason}):\n{tail(self._nodes.nodes[0].log)}")
 
     async def _create_jobs(self, client: Client, sink: str) -> None:
-        for draft in sample_jobs(sink):
-            created = await self._create(client, draft)
-            self._feed.add_job(created["job_id"], draft["name"])
-            click.echo(f"job {draft['name']:<12}  {draft['schedule']:<10}  next run {created['next_run_at']}")
+        for request in sample_jobs(sink):
+            created = await self._create(client, request)
+            self._feed.add_job(created["job_id"], request["name"])
+            click.echo(f"job {request['name']:<12}  {request['schedule']:<10}  next run {created['next_run_at']}")
         await self._poll(client)
         click.echo(f"\nto watch a failover, run: {self._hint()}\n")
 
-    async def _create(self, client: Client, draft: Mapping[str, Any]) -> Mapping[str, Any]:
+    async def _create(self, client: Client, request: Mapping[str, Any]) -> Mapping[str, Any]:
         """Create a job, retrying during elections. The idempotency key makes retries safe."""
         reason = "no response yet"
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(START_TIMEOUT_S):
                 while True:
                     try:
-                        return await client.create_job(draft, idempotency_key=f"demo-{draft['name']}")
+                        return await client.create_job(request, idempotency_key=f"demo-{request['name']}")
                     except Refused as rejection:
                         if rejection.status < 500:
-                            raise DemoFailed(f"job {draft['name']}: {rejection} {list(rejection.errors)}") from None
+                            raise DemoFailed(f"job {request['name']}: {rejection} {list(rejection.errors)}") from None
                         reason = str(rejection)
                     except ClientError as failure:
                         reason = str(failure)
                     await asyncio.sleep(POLL_S)
-        raise DemoFailed(f"job {draft['name']} could not be created within {START_TIMEOUT_S:g} s ({reason})")
+        raise DemoFailed(f"job {request['name']} could not be created within {START_TIMEOUT_S:g} s ({reason})")
 
     async def _show(self, client: Client, duration_s: float | None) -> None:
         with contextlib.suppress(TimeoutError):

@@ -78,4 +78,4 @@ def test_jobs_may_call_loopback_only_if_the_cluster_is_local() -> None:
 
 def test_a_loopback_worker_of_a_remote_cluster_does_not_let_jobs_call_its_machine() -> None:
     worker = replace(SETTINGS, worker=True, node_id="w1", peers={"n1": "10.0.0.1:7101"})
-    assert worker.egress_rules().refusal("127.0.0.1") is not None
+    assert worker.egress_rules().block_reason("127.0.0.1") is not None

@@ -62,7 +62,9 @@ async def test_client_that_trusts_the_ca_connects(authority: Authority, tmp_path
     async with node_with(server_context(*authority.issue("n1"))) as address:
         async with Client(f"https://{address}", tls=client_context(authority.file)) as client:
             assert (await client.cluster())["scheme"] == "https"
-        answer = await Peers("n2", client_context(authority.file)).ask("GET", address, "/v1/cluster", unreachable="?")
+        answer = await Peers("n2", client_context(authority.file)).request(
+            "GET", address, "/v1/cluster", unreachable="?"
+        )
         assert b'"from": "n2"' in (answer.body or b"")  # type: ignore[operator]
 
 
@@ -73,7 +75,9 @@ async def test_certificate_from_an_untrusted_ca_is_rejected(authority: Authority
             with pytest.raises(Unreachable, match="certificate"):
                 await client.cluster()
         with pytest.raises(PeerUnreachable, match=r"certificate.*--tls-ca"):
-            await Peers("n2", client_context(other.file)).ask("GET", address, "/v1/cluster", unreachable="no answer.")
+            await Peers("n2", client_context(other.file)).request(
+                "GET", address, "/v1/cluster", unreachable="no answer."
+            )
 
 
 async def test_certificate_for_another_address_is_rejected(authority: Authority) -> None:

@@ -271,11 +271,11 @@ def test_version_conflict_is_retried(horae: Horae, server: Server, file: Path) -
     edit(file, "0 2 * * *", "0 3 * * *")
     tries = []
 
-    async def late(update_job: Any, job_id: str, draft: JobRequest, *, expected_version: int | None = None) -> Any:
+    async def late(update_job: Any, job_id: str, request: JobRequest, *, expected_version: int | None = None) -> Any:
         tries.append(expected_version)
         if len(tries) == 1:
             raise PreconditionFailed
-        return await update_job(job_id, draft, expected_version=expected_version)
+        return await update_job(job_id, request, expected_version=expected_version)
 
     server.backend.intercept("update_job", late)
     assert summary(horae("job", "apply", "-f", str(file))) == {"updated": 1, "unchanged": 1}
