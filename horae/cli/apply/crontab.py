@@ -111,12 +111,7 @@ def _text(file: str) -> str:
 
 
 def convert_entries(
-    entries: Sequence[tuple[str, Entry]],
-    *,
-    tz: str | None,
-    team: str | None,
-    user: str | None,
-    notify_url: str | None,
+    entries: Sequence[tuple[str, Entry]], *, tz: str | None, team: str | None, user: str | None, notify_url: str | None
 ) -> list[Imported]:
     """Convert (file, entry) pairs to jobs, in order. `tz` applies to entries without CRON_TZ."""
     names = unique_names([job_name(entry.command) for _, entry in entries])
@@ -127,14 +122,7 @@ def convert_entries(
 
 
 def _imported(
-    file: str,
-    entry: Entry,
-    name: str,
-    *,
-    tz: str | None,
-    team: str | None,
-    user: str | None,
-    notify_url: str | None,
+    file: str, entry: Entry, name: str, *, tz: str | None, team: str | None, user: str | None, notify_url: str | None
 ) -> Imported:
     if entry.error is not None:
         return Imported(file=file, line=entry.line, source=entry.text, errors=[entry.error])

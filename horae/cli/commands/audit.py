@@ -26,13 +26,7 @@ from horae.cli.support.watch import show_or_watch, watch_option
 @server_option
 @output_option
 def audit(
-    server: str,
-    output: str | None,
-    limit: int,
-    cursor: str | None,
-    every: bool,
-    watch: bool,
-    **filters: str | None,
+    server: str, output: str | None, limit: int, cursor: str | None, every: bool, watch: bool, **filters: str | None
 ) -> None:
     """Show the audit log, newest entries first.
 

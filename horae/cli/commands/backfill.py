@@ -178,6 +178,5 @@ def _planned(plan: Json) -> str:
 def _table(page: Json) -> str:
     names = ("backfill_id", "state", "from", "to", "made", "outstanding", "next_at")
     columns = ("BACKFILL ID", "STATE", "FROM", "TO", "CREATED", "OUTSTANDING", "NEXT TICK")
-    return with_page_hint(
-        table(columns, [[item[name] for name in names] for item in page["items"]]), page, has_all=False
-    )
+    rows = [[item[name] for name in names] for item in page["items"]]
+    return with_page_hint(table(columns, rows), page, has_all=False)

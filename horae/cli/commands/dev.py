@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from horae.cli.support.options import target_options
+from horae.cli.support.options import setting, target_options
 from horae.server.settings import LOG_LEVELS
 
 SECRET_BYTES = 32
@@ -17,21 +17,13 @@ RAFT_PORT = 7101
 
 
 @click.command()
-@click.option(
+@setting(
     "--data-dir",
-    envvar="HORAE_DATA_DIR",
     type=click.Path(file_okay=False, path_type=Path),
     help="Directory for the node's data. [default: horae/dev in $XDG_STATE_HOME or ~/.local/state]",
 )
-@click.option("--http", envvar="HORAE_HTTP", help="API listen address. [default: 127.0.0.1:8101, or a free port]")
-@click.option(
-    "--log-level",
-    envvar="HORAE_LOG_LEVEL",
-    type=click.Choice(LOG_LEVELS),
-    default="warning",
-    show_default=True,
-    help="Minimum level of log messages.",
-)
+@setting("--http", help="API listen address. [default: 127.0.0.1:8101, or a free port]")
+@setting("--log-level", type=click.Choice(LOG_LEVELS), default="warning", help="Minimum level of log messages.")
 @target_options
 def dev(data_dir: Path | None, http: str | None, log_level: str, **targets: Any) -> None:
     """Run a single local node for development.

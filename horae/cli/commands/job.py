@@ -275,19 +275,9 @@ def _target(target: Json) -> str:
     return f"{target['method']} {target['url']}" if target["type"] == "http" else str(target["type"])
 
 
-def _job_fields(item: Json) -> str:
-    import msgspec
-
-    item = dict(item)
-    stats = item.pop("stats")
-    shown = [(name, value) for name, value in item.items() if value is not None or name == "next_run_at"]
-    shown += list(_history(stats))
-    return fields(
-        [
-            (name, msgspec.json.encode(value).decode() if isinstance(value, dict | list) else value)
-            for name, value in shown
-        ]
-    )
+def _job_fields(job: Json) -> str:
+    shown = [(key, job[key]) for key in job if key != "stats" and (job[key] is not None or key == "next_run_at")]
+    return fields([*shown, *_history(job["stats"])])
 
 
 def _history(stats: Json) -> Iterator[tuple[str, Any]]:

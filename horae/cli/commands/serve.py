@@ -19,13 +19,7 @@ from horae.server.settings import (
     RAFT_LOG_MIB_MAX,
     ServeSettings,
 )
-from node.base.config import (
-    AHEAD_DEFAULT,
-    REQUESTS_PER_S_DEFAULT,
-    RUNS_KEEP_DAYS_DEFAULT,
-    SLOTS_DEFAULT,
-    ConfigError,
-)
+from node.base.config import AHEAD_DEFAULT, REQUESTS_PER_S_DEFAULT, RUNS_KEEP_DAYS_DEFAULT, SLOTS_DEFAULT, ConfigError
 
 FILE = click.Path(dir_okay=False, path_type=Path)
 
@@ -62,8 +56,8 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     help="Directory for this node's Raft log, state and run logs.",
 )
 @setting("--node-id", required=True, help="Unique ID of this node. A member's ID must appear in --peers.")
-@setting("--http", default="127.0.0.1:8101", show_default=True, help="API listen address.")
-@setting("--raft", default="127.0.0.1:7101", show_default=True, help="Listen address for Raft traffic.")
+@setting("--http", default="127.0.0.1:8101", help="API listen address.")
+@setting("--raft", default="127.0.0.1:7101", help="Listen address for Raft traffic.")
 @setting(
     "--peers",
     required=True,
@@ -82,22 +76,12 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     is_flag=True,
     help="Run as a non-voting worker that only executes jobs. --peers lists the members; --raft is ignored.",
 )
+@setting("--insecure", is_flag=True, help="Allow unencrypted listeners, and --auth none, on non-loopback addresses.")
 @setting(
-    "--insecure",
-    is_flag=True,
-    help="Allow unencrypted listeners, and --auth none, on non-loopback addresses.",
-)
-@setting(
-    "--tls-cert",
-    type=FILE,
-    help="Certificate chain (PEM) that enables TLS for the API. Set it on all nodes or none.",
+    "--tls-cert", type=FILE, help="Certificate chain (PEM) that enables TLS for the API. Set it on all nodes or none."
 )
 @setting("--tls-key", type=FILE, help="Private key (PEM) for --tls-cert. Both files are reloaded when they change.")
-@setting(
-    "--tls-ca",
-    type=FILE,
-    help="CA certificates (PEM) for verifying the other nodes' APIs. [default: system CAs]",
-)
+@setting("--tls-ca", type=FILE, help="CA certificates (PEM) for verifying the other nodes' APIs. [default: system CAs]")
 @setting(
     "--raft-tls-cert",
     type=FILE,
@@ -115,7 +99,6 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
 @setting(
     "--open",
     default=PROBES_OPEN_DEFAULT,
-    show_default=True,
     help=f"Comma-separated endpoints that need no token, from: {', '.join(PROBES)}.",
 )
 @setting(
@@ -135,18 +118,11 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     "--callback-url",
     help="API URL that asynchronous targets use to report results. [default: this node's --http address]",
 )
-@setting(
-    "--slots",
-    type=click.IntRange(1),
-    default=SLOTS_DEFAULT,
-    show_default=True,
-    help="Maximum concurrent attempts on this node.",
-)
+@setting("--slots", type=click.IntRange(1), default=SLOTS_DEFAULT, help="Maximum concurrent attempts on this node.")
 @setting(
     "--container-slots",
     type=click.IntRange(0),
     default=CONTAINER_SLOTS_DEFAULT,
-    show_default=True,
     help="Number of slots that container attempts may use.",
 )
 @setting(
@@ -164,28 +140,24 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     "--ahead",
     type=click.IntRange(0),
     default=AHEAD_DEFAULT,
-    show_default=True,
     help="Maximum number of runs to claim before their start time.",
 )
 @setting(
     "--keep-days",
     type=click.FloatRange(0, 3650),
     default=RUNS_KEEP_DAYS_DEFAULT,
-    show_default=True,
     help="Days to keep run history unless the job or team overrides it. Use the same value on every node.",
 )
 @setting(
     "--raft-log-mib",
     type=click.IntRange(1, RAFT_LOG_MIB_MAX),
     default=RAFT_LOG_MIB_DEFAULT,
-    show_default=True,
     help="Raft log size to retain, in MiB. A node that falls further behind receives a snapshot.",
 )
 @setting(
     "--log-mib",
     type=click.IntRange(1),
     default=LOG_MIB_DEFAULT,
-    show_default=True,
     help="Disk space for run logs on this node, in MiB. The oldest logs are deleted first.",
 )
 @setting(
@@ -194,16 +166,8 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     help="S3 location for archiving the logs of finished attempts. Uses the standard AWS credentials.",
 )
 @setting("--log-store-endpoint", metavar="URL", help="Endpoint of an S3-compatible server for --log-store.")
-@setting(
-    "--log-level",
-    type=click.Choice(LOG_LEVELS),
-    default="info",
-    show_default=True,
-    help="Minimum level of log messages.",
-)
-@setting(
-    "--log-format", type=click.Choice(LOG_FORMATS), default="text", show_default=True, help="Format of log messages."
-)
+@setting("--log-level", type=click.Choice(LOG_LEVELS), default="info", help="Minimum level of log messages.")
+@setting("--log-format", type=click.Choice(LOG_FORMATS), default="text", help="Format of log messages.")
 @setting(
     "--otel-endpoint",
     metavar="URL",
@@ -213,7 +177,6 @@ def parse_peers(context: click.Context, parameter: click.Parameter, text: str) -
     "--requests-per-s",
     type=click.IntRange(min=0),
     default=REQUESTS_PER_S_DEFAULT,
-    show_default=True,
     help="Rate limit per client, in requests per second. 0 disables it. Local clients are exempt.",
 )
 @setting("--access-log", is_flag=True, help="Log every API request at info level.")

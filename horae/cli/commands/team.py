@@ -196,11 +196,5 @@ def _label_default_types(team: Json) -> Json:
     return {**team, "target_types": "default"} if team["target_types"] is None else team
 
 
-def _team_fields(item: Json) -> str:
-    import msgspec
-
-    shown = {
-        name: msgspec.json.encode(value).decode() if isinstance(value, dict | list) else value
-        for name, value in _label_default_types(item).items()
-    }
-    return fields(list(shown.items()))
+def _team_fields(team: Json) -> str:
+    return fields(list(_label_default_types(team).items()))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -19,100 +19,86 @@ CANDIDATES_MAX = 100
 RECENT_JOBS_MAX = 8
 """Number of jobs whose recent runs are suggested."""
 
-Fetch = Callable[["Client"], Awaitable[Iterable[CompletionItem]]]
+Candidates = list[CompletionItem]
+Fetch = Callable[["Client", str | None, str], Awaitable[Candidates]]
 
 
-def _complete(context: click.Context, incomplete: str, fetch: Fetch) -> list[CompletionItem]:
-    """Return the fetched candidates that start with `incomplete`, or none on error or timeout."""
-    import asyncio
+def _completer(fetch: Fetch) -> Callable[[click.Context, click.Parameter, str], Candidates]:
+    """Turn `fetch(client, team, prefix)` into a click completion callback that returns nothing on error or timeout."""
 
-    from horae.cli.support.connection import current_tls, current_token
-    from httpapi.client.client import Client, ClientError
-
-    async def request() -> list[CompletionItem]:
-        token, _ = current_token()
-        server = context.params.get("server") or ""
-        async with Client(server, timeout_s=COMPLETION_TIMEOUT_S, token=token, tls=current_tls()) as client:
-            return list(await fetch(client))
-
-    async def request_with_timeout() -> list[CompletionItem]:
-        async with asyncio.timeout(COMPLETION_TIMEOUT_S):
-            return await request()
-
-    try:
-        items = asyncio.run(request_with_timeout())
-    except (ClientError, click.UsageError, TimeoutError, OSError):
-        return []
-    matching = {str(item.value): item for item in items if str(item.value).startswith(incomplete)}
-    return [item for value, item in matching.items() if not any(item.isspace() for item in value)][:CANDIDATES_MAX]
-
-
-def complete_jobs(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    async def fetch(client: Client) -> Iterable[CompletionItem]:
-        page = await client.jobs(team=context.params.get("team"), q=incomplete or None, limit=CANDIDATES_MAX)
-        return [CompletionItem(job["name"], help=f"team {job['team']}, {job['state']}") for job in page["items"]]
-
-    return _complete(context, incomplete, fetch)
-
-
-def complete_runs(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """Complete the IDs of dead runs and of recent runs of the jobs that are due next."""
-
-    async def fetch(client: Client) -> Iterable[CompletionItem]:
+    def complete(context: click.Context, parameter: click.Parameter, prefix: str) -> Candidates:
         import asyncio
 
-        jobs = (await client.jobs(sort="next_run_at", limit=RECENT_JOBS_MAX))["items"]
-        pages = await asyncio.gather(*(client.runs(job["job_id"], limit=RECENT_JOBS_MAX) for job in jobs))
-        items = [
-            _run_item(run, job["name"])
-            for job, page in zip(jobs, pages, strict=True)
-            for run in page["items"]
-            if run["state"] != "skipped"
-        ]
-        return items + [_run_item(run, "") for run in (await client.dead_runs(limit=RECENT_JOBS_MAX))["items"]]
+        from horae.cli.support.connection import current_tls, current_token
+        from httpapi.client.client import Client, ClientError
 
-    return _complete(context, incomplete, fetch)
+        async def request() -> Candidates:
+            server, (token, _) = context.params.get("server") or "", current_token()
+            client = Client(server, timeout_s=COMPLETION_TIMEOUT_S, token=token, tls=current_tls())
+            async with asyncio.timeout(COMPLETION_TIMEOUT_S), client:
+                return await fetch(client, context.params.get("team"), prefix)
+
+        try:
+            items = asyncio.run(request())
+        except (ClientError, click.UsageError, TimeoutError, OSError):
+            return []
+        matching = {str(item.value): item for item in items if str(item.value).startswith(prefix)}
+        return [item for value, item in matching.items() if not any(map(str.isspace, value))][:CANDIDATES_MAX]
+
+    return complete
 
 
-def complete_dead_runs(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    async def fetch(client: Client) -> Iterable[CompletionItem]:
-        return [_run_item(run, "") for run in (await client.dead_runs(limit=CANDIDATES_MAX))["items"]]
+@_completer
+async def complete_jobs(client: Client, team: str | None, prefix: str) -> Candidates:
+    page = await client.jobs(team=team, q=prefix or None, limit=CANDIDATES_MAX)
+    return [CompletionItem(job["name"], help=f"team {job['team']}, {job['state']}") for job in page["items"]]
 
-    return _complete(context, incomplete, fetch)
+
+@_completer
+async def complete_runs(client: Client, team: str | None, prefix: str) -> Candidates:
+    """Complete the IDs of dead runs and of recent runs of the jobs that are due next."""
+    import asyncio
+
+    jobs = (await client.jobs(sort="next_run_at", limit=RECENT_JOBS_MAX))["items"]
+    pages = await asyncio.gather(*(client.runs(job["job_id"], limit=RECENT_JOBS_MAX) for job in jobs))
+    items = [
+        _run_item(run, job["name"])
+        for job, page in zip(jobs, pages, strict=True)
+        for run in page["items"]
+        if run["state"] != "skipped"
+    ]
+    return items + [_run_item(run, "") for run in (await client.dead_runs(limit=RECENT_JOBS_MAX))["items"]]
+
+
+@_completer
+async def complete_dead_runs(client: Client, team: str | None, prefix: str) -> Candidates:
+    return [_run_item(run, "") for run in (await client.dead_runs(limit=CANDIDATES_MAX))["items"]]
 
 
 def _run_item(run: dict[str, Any], job: str) -> CompletionItem:
     return CompletionItem(run["run_id"], help=f"{job} {run['state']} {run['due_at']}".strip())
 
 
-def complete_teams(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    async def fetch(client: Client) -> Iterable[CompletionItem]:
-        return [CompletionItem(item["team"]) for item in (await client.teams(limit=CANDIDATES_MAX))["items"]]
-
-    return _complete(context, incomplete, fetch)
+@_completer
+async def complete_teams(client: Client, team: str | None, prefix: str) -> Candidates:
+    return [CompletionItem(item["team"]) for item in (await client.teams(limit=CANDIDATES_MAX))["items"]]
 
 
-def complete_calendars(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    async def fetch(client: Client) -> Iterable[CompletionItem]:
-        return [CompletionItem(item["name"]) for item in (await client.calendars(limit=CANDIDATES_MAX))["items"]]
-
-    return _complete(context, incomplete, fetch)
+@_completer
+async def complete_calendars(client: Client, team: str | None, prefix: str) -> Candidates:
+    return [CompletionItem(item["name"]) for item in (await client.calendars(limit=CANDIDATES_MAX))["items"]]
 
 
-def complete_secrets(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    async def fetch(client: Client) -> Iterable[CompletionItem]:
-        page = await client.secrets(team=context.params.get("team"), limit=CANDIDATES_MAX)
-        return [CompletionItem(item["name"], help=f"team {item['team']}") for item in page["items"]]
-
-    return _complete(context, incomplete, fetch)
+@_completer
+async def complete_secrets(client: Client, team: str | None, prefix: str) -> Candidates:
+    page = await client.secrets(team=team, limit=CANDIDATES_MAX)
+    return [CompletionItem(secret["name"], help=f"team {secret['team']}") for secret in page["items"]]
 
 
-def complete_nodes(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    async def fetch(client: Client) -> Iterable[CompletionItem]:
-        nodes = (await client.cluster(consistency="local"))["nodes"]
-        return [CompletionItem(item["node"], help=item["role"]) for item in nodes]
-
-    return _complete(context, incomplete, fetch)
+@_completer
+async def complete_nodes(client: Client, team: str | None, prefix: str) -> Candidates:
+    nodes = (await client.cluster(consistency="local"))["nodes"]
+    return [CompletionItem(node["node"], help=node["role"]) for node in nodes]
 
 
 def complete_contexts(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:

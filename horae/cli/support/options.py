@@ -13,6 +13,7 @@ Command = TypeVar("Command", bound=Callable[..., Any])
 def setting(flag: str, *names: str, **attributes: Any) -> Callable[[Command], Command]:
     """Declare an option that can also be set in the environment, such as HORAE_DATA_DIR for --data-dir."""
     name = names[0] if names else flag.removeprefix("--").replace("-", "_")
+    attributes.setdefault("show_default", bool(attributes.get("default")))
     return click.option(flag, *names, envvar=f"HORAE_{name.upper()}", show_envvar=True, **attributes)
 
 

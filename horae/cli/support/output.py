@@ -13,26 +13,10 @@ Json = Mapping[str, Any]
 CELL_LENGTH_MAX = 80
 """Maximum characters in a table cell. Large enough that run IDs are never truncated."""
 STATE_COLORS = {
-    "succeeded": "green",
-    "completed": "green",
-    "active": "green",
-    "ok": "green",
-    "yes": "green",
-    "True": "green",
-    "dead": "red",
-    "failed": "red",
-    "timed_out": "red",
-    "lost": "red",
-    "no": "red",
-    "low": "red",
-    "False": "red",
-    "retrying": "yellow",
-    "skipped": "yellow",
-    "paused": "yellow",
-    "quarantined": "red",
-    "cancelled": "yellow",
-    "running": "cyan",
-    "claimed": "cyan",
+    **dict.fromkeys(("succeeded", "completed", "active", "ok", "yes", "True"), "green"),
+    **dict.fromkeys(("dead", "failed", "timed_out", "lost", "quarantined", "no", "low", "False"), "red"),
+    **dict.fromkeys(("retrying", "skipped", "paused", "cancelled"), "yellow"),
+    **dict.fromkeys(("running", "claimed"), "cyan"),
 }
 """Terminal colour of each state. Colours are omitted in pipes and when NO_COLOR is set."""
 STATE_COLUMNS = frozenset({"state", "outcome", "last", "live", "disk", "last_outcome", "quorum"})
@@ -89,9 +73,8 @@ def _line(row: Sequence[str], widths: Sequence[int], states: Sequence[bool]) -> 
     padded[-1] = row[-1]
     if not states:
         return "  ".join(padded).rstrip()
-    return "  ".join(
-        colorize(text) if is_state else text for text, is_state in zip(padded, states, strict=True)
-    ).rstrip()
+    cells = (colorize(text) if is_state else text for text, is_state in zip(padded, states, strict=True))
+    return "  ".join(cells).rstrip()
 
 
 def colorize(state: str) -> str:
@@ -115,11 +98,15 @@ def sanitize(text: str) -> str:
 
 
 def fields(pairs: Sequence[tuple[str, Any]]) -> str:
-    """Format pairs as aligned 'name  value' lines."""
+    """Format pairs as aligned 'name  value' lines. Objects and lists are shown as JSON."""
     width = max(len(name) for name, _ in pairs)
     return "\n".join(f"{name.ljust(width)}  {_format_field(name, value)}" for name, value in pairs)
 
 
 def _format_field(name: str, value: Any) -> str:
+    if isinstance(value, dict | list):
+        import msgspec
+
+        value = msgspec.json.encode(value).decode()
     text = "-" if value is None else sanitize(str(value))
     return colorize(text) if name in STATE_COLUMNS else text
