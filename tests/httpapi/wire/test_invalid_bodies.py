@@ -39,12 +39,17 @@ async def test_nesting_depth_is_limited(api: TestClient) -> None:
 
 
 @pytest.mark.parametrize(
-    "more", ['"timeout_s": 60, "timeout_s": 600', '"args": [{"a": 1, "a": 2}]', '"labels": {"a": "x", "\\u0061": "y"}']
+    ("more", "key"),
+    [
+        ('"timeout_s": 60, "timeout_s": 600', "timeout_s"),
+        ('"args": [{"a": 1, "a": 2}]', "a"),
+        ('"labels": {"a": "x", "\\u0061": "y"}', "a"),
+    ],
 )
-async def test_duplicate_key_is_rejected(api: TestClient, more: str) -> None:
+async def test_duplicate_key_is_rejected(api: TestClient, more: str, key: str) -> None:
     text = json.dumps(JOB).replace("{", "{" + more + ", ", 1)
     body = await problem_of(await api.post("/v1/jobs", data=text, headers=JSON), 400)
-    assert body["type"] == "urn:horae:error:malformed"
+    assert repr(key) in body["detail"]
 
 
 async def test_number_beyond_the_float_range_is_rejected(api: TestClient) -> None:
