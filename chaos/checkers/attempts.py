@@ -6,24 +6,24 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from chaos.history.events import Claimed, Completed, Detached, FinalState, Finished, History, Operation, Violation
-from chaos.history.queries import is_witnessed, latest_state, redriven_runs
+from chaos.history.queries import is_recorded, latest_state, redriven_runs
 from node.interface import FINAL_STATES, Attempt, AttemptOutcome, Run, RunState
 
 
-def successes_were_seen(history: History) -> Iterator[Violation]:
+def successes_match_target(history: History) -> Iterator[Violation]:
     """I4: a run that succeeded was answered with success, in the attempt that counts, or its target said so later."""
-    answered = {(end.run_id, end.token) for end in history.effect_ends if end.how == "succeeded"}
+    answered = {(end.run_id, end.token) for end in history.call_ends if end.outcome == "succeeded"}
     answered |= {(one.subject or "", one.token or 0) for one in history.operations if one.outcome == "succeeded"}
     for state in history.states:
         for run in state.runs.values():
-            if run.state is not RunState.SUCCEEDED or not is_witnessed(history, state.jobs.get(run.job_id)):
+            if run.state is not RunState.SUCCEEDED or not is_recorded(history, state.jobs.get(run.job_id)):
                 continue
             if (run.run_id, run.token) not in answered:
                 what = f"{state.node}: run {run.run_id} succeeded under token {run.token}; no target said so"
-                yield Violation(promise="I4", what=what)
+                yield Violation(guarantee="at-least-once", message=what)
 
 
-def attempts_are_numbered(history: History) -> Iterator[Violation]:
+def attempts_are_sequential(history: History) -> Iterator[Violation]:
     """I4: the attempts of a run count up from one without a gap, and only the last may have succeeded. (A success that
     came too late, of a run that was out of time, leaves a dead run, which may be redriven.)"""
     redriven = redriven_runs(history)
@@ -31,7 +31,7 @@ def attempts_are_numbered(history: History) -> Iterator[Violation]:
         for run in state.runs.values():
             flaw = _flaw_of_attempts(run, is_redriven=run.run_id in redriven)
             if flaw is not None:
-                yield Violation(promise="I4", what=f"{state.node}: run {run.run_id} {flaw}")
+                yield Violation(guarantee="at-least-once", message=f"{state.node}: run {run.run_id} {flaw}")
 
 
 def _flaw_of_attempts(run: Run, *, is_redriven: bool) -> str | None:
@@ -45,21 +45,21 @@ def _flaw_of_attempts(run: Run, *, is_redriven: bool) -> str | None:
     return None
 
 
-def late_comers_are_excused(history: History) -> Iterator[Violation]:
+def call_tokens_never_decrease(history: History) -> Iterator[Violation]:
     """I3: once a target was called under a token, nobody calls it under a lower one, but a node that was stopped
     between its check and its call. (A target that remembers the highest token refuses that one.)"""
     releases = {(one.run_id, one.token): one.release_ms for one in history.truth if isinstance(one, Claimed)}
     highest: dict[str, int] = {}
-    for effect in sorted(history.effects, key=lambda one: one.at_s):
+    for effect in sorted(history.calls, key=lambda one: one.at_s):
         known = highest.get(effect.run_id, 0)
         release_ms = releases.get((effect.run_id, effect.token), 0)
-        if effect.token < known and not history.is_torn(effect.node, effect.at_s, release_ms):
+        if effect.token < known and not history.is_preempted_start(effect.node, effect.at_s, release_ms):
             what = f"run {effect.run_id}: {effect.node} called under token {effect.token}, after a call under {known}"
-            yield Violation(promise="I3", what=what)
+            yield Violation(guarantee="fencing", message=what)
         highest[effect.run_id] = max(known, effect.token)
 
 
-def tokens_rise(history: History) -> Iterator[Violation]:
+def tokens_increase(history: History) -> Iterator[Violation]:
     """I3: every claim of a run has a higher token than the one before, and a result is accepted only under the
     last, once."""
     last: dict[str, int] = {}
@@ -68,33 +68,38 @@ def tokens_rise(history: History) -> Iterator[Violation]:
         if isinstance(entry, Claimed):
             if entry.token <= last.get(entry.run_id, 0):
                 yield Violation(
-                    promise="I3", what=f"run {entry.run_id}: token {entry.token} after {last[entry.run_id]}"
+                    guarantee="fencing", message=f"run {entry.run_id}: token {entry.token} after {last[entry.run_id]}"
                 )
             last[entry.run_id] = entry.token
         elif isinstance(entry, Finished) and entry.code == "ok":
             key = (entry.run_id, entry.token)
             if entry.token != last.get(entry.run_id):
                 yield Violation(
-                    promise="I3",
-                    what=f"run {entry.run_id}: a result of token {entry.token} counted, {last.get(entry.run_id)} holds",
+                    guarantee="fencing",
+                    message=f"run {entry.run_id}: token {entry.token} counted, {last.get(entry.run_id)} holds",
                 )
             elif key in ended:
-                yield Violation(promise="I3", what=f"run {entry.run_id}: two results under token {entry.token} counted")
+                yield Violation(
+                    guarantee="fencing", message=f"run {entry.run_id}: two results under token {entry.token} counted"
+                )
             ended.add(key)
 
 
-def effects_have_claims(history: History) -> Iterator[Violation]:
+def calls_have_claims(history: History) -> Iterator[Violation]:
     """I1: whoever calls a target holds a claim of that run, and calls once a claim."""
     claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
     called: set[tuple[str, int]] = set()
-    for effect in history.effects:
+    for effect in history.calls:
         key = (effect.run_id, effect.token)
         claim = claims.get(key)
         if claim is None or (claim.node, claim.attempt) != (effect.node, effect.attempt):
             what = f"run {effect.run_id}: attempt {effect.attempt} on {effect.node} without a claim {effect.token}"
-            yield Violation(promise="I1", what=what)
+            yield Violation(guarantee="one-run-per-tick", message=what)
         elif key in called:
-            yield Violation(promise="I1", what=f"run {effect.run_id} was started twice under token {effect.token}")
+            yield Violation(
+                guarantee="one-run-per-tick",
+                message=f"run {effect.run_id} was started twice under token {effect.token}",
+            )
         called.add(key)
 
 
@@ -112,7 +117,7 @@ CLOCK_OFF_S = 15.0
 """As far from right may the clock be by which that was judged."""
 
 
-def acknowledged_completions_count(history: History) -> Iterator[Violation]:
+def completions_are_durable(history: History) -> Iterator[Violation]:
     """I4, I5: what a target was told that it had completed has ended so, and is what counts. The others may be an entry
     behind when the run ends (I6 has its own checker)."""
     state = latest_state(history)
@@ -120,7 +125,7 @@ def acknowledged_completions_count(history: History) -> Iterator[Violation]:
         flaw = _flaw_of(state, operation, history.wall_ms(operation.ended_s))
         if flaw is not None:
             what = f"{state.node}: run {operation.subject} {flaw} (completed by {operation.ended_s:.3f})"
-            yield Violation(promise="I4", what=what)
+            yield Violation(guarantee="at-least-once", message=what)
 
 
 def _flaw_of(state: FinalState, completion: Operation, answered_ms: int) -> str | None:
@@ -143,7 +148,7 @@ def _is_of(attempt: Attempt, completion: Operation) -> bool:
     return (attempt.token, attempt.outcome.value) == (completion.token, completion.outcome)
 
 
-def old_completions_are_fenced(history: History) -> Iterator[Violation]:
+def stale_completions_are_fenced(history: History) -> Iterator[Violation]:
     """I3: a completion counts only under the token of the attempt that is under way, and once: whoever contradicts
     himself, or comes when the attempt is over, is refused. A repeat is answered as the first."""
     held: dict[str, int] = {}
@@ -158,13 +163,13 @@ def old_completions_are_fenced(history: History) -> Iterator[Violation]:
                 key = (entry.run_id, entry.token)
                 if held.get(entry.run_id) != entry.token and over.get(key) != outcome:
                     what = f"a completion of token {entry.token} counted, {held.get(entry.run_id)} holds"
-                    yield Violation(promise="I3", what=f"run {entry.run_id}: {what}")
+                    yield Violation(guarantee="fencing", message=f"run {entry.run_id}: {what}")
                 elif over.setdefault(key, outcome) != outcome:
                     what = f"token {entry.token} {outcome}, and was {over[key]}"
-                    yield Violation(promise="I3", what=f"run {entry.run_id}: {what}")
+                    yield Violation(guarantee="fencing", message=f"run {entry.run_id}: {what}")
 
 
-def unheard_targets_time_out(history: History) -> Iterator[Violation]:
+def silent_targets_time_out(history: History) -> Iterator[Violation]:
     """I4: an attempt that its target took over and never completed is not held for ever: it ends timed_out, by its
     lease, and not with the session of the node that called."""
     completed = {(one.run_id, one.token) for one in history.truth if isinstance(one, Completed) and one.code == "ok"}
@@ -177,7 +182,10 @@ def unheard_targets_time_out(history: History) -> Iterator[Violation]:
             if run is not None:
                 flaw = _flaw_of_unheard(history, run, entry.token, numbers.get((entry.run_id, entry.token)))
                 if flaw is not None:
-                    yield Violation(promise="I4", what=f"{state.node}: run {run.run_id}, token {entry.token}: {flaw}")
+                    yield Violation(
+                        guarantee="at-least-once",
+                        message=f"{state.node}: run {run.run_id}, token {entry.token}: {flaw}",
+                    )
 
 
 def _flaw_of_unheard(history: History, run: Run, token: int, number: int | None) -> str | None:
@@ -191,7 +199,7 @@ def _flaw_of_unheard(history: History, run: Run, token: int, number: int | None)
     return f"attempt {number} {attempt.outcome.value}, and its target had taken it over and said nothing"
 
 
-def heartbeats_extend(history: History) -> Iterator[Violation]:
+def heartbeats_extend_leases(history: History) -> Iterator[Violation]:
     """I4: an attempt whose target was told that it may be silent until then has not timed out before."""
     for beat in _answered(history, "heartbeat"):
         for state in history.states:
@@ -203,8 +211,8 @@ def heartbeats_extend(history: History) -> Iterator[Violation]:
             if is_lapse and last.finished_ms is not None and last.finished_ms < beat.until_ms:
                 early_ms = beat.until_ms - last.finished_ms
                 what = f"{state.node}: run {run.run_id} timed out {early_ms} ms before its target had to be heard"
-                yield Violation(promise="I4", what=what)
+                yield Violation(guarantee="at-least-once", message=what)
 
 
 def _answered(history: History, kind: str) -> Iterator[Operation]:
-    return (one for one in history.operations if one.kind == kind and one.answer == "ok")
+    return (one for one in history.operations if one.kind == kind and one.result == "ok")

@@ -8,17 +8,17 @@ from typing import NamedTuple
 
 from chaos.checkers.cluster import KILLED_S
 from chaos.history.events import (
-    TEAR_S,
+    RESUME_GRACE_S,
     Claimed,
     Completed,
     Detached,
-    Effect,
     Finished,
     History,
     QuotaSet,
     Redriven,
+    SessionEnded,
     SessionOpened,
-    SessionOver,
+    TargetCall,
     Truth,
     Violation,
     Withdrawn,
@@ -29,7 +29,7 @@ from node.interface import Job, Run, RunKind, RunState, SkipReason
 REASONS = frozenset(reason.value for reason in SkipReason)
 
 
-def no_two_at_once(history: History) -> Iterator[Violation]:
+def exclusive_runs_do_not_overlap(history: History) -> Iterator[Violation]:
     """I7: of a job whose runs may not overlap, none is handed out between another's first claim and its last: one that
     waits for its next attempt is under way too. What was asked for by hand with `allow` may; released no
     earlier than another, it may also be the first of the two to be handed out."""
@@ -44,7 +44,7 @@ def no_two_at_once(history: History) -> Iterator[Violation]:
             before = [one for one in under_way if one.run_id not in allowed or one.release_ms < span.release_ms]
             if before and span.run_id not in allowed:
                 what = f"job {job_id}: run {span.run_id} was handed out while {before[0].run_id} was under way"
-                yield Violation(promise="I7", what=what)
+                yield Violation(guarantee="concurrency-limits", message=what)
             under_way.append(span)
 
 
@@ -57,22 +57,24 @@ def calls_do_not_overlap(history: History) -> Iterator[Violation]:
         if job.overlap_policy != "allow" and job.max_concurrent in (None, 1)
     }
     allowed = _allowed(history)
-    ends_s = {(end.run_id, end.token): end.at_s for end in history.effect_ends}
+    ends_s = {(end.run_id, end.token): end.at_s for end in history.call_ends}
     completed = {(one.run_id, one.token) for one in history.truth if isinstance(one, Completed)}
-    previous: dict[str, Effect] = {}
-    for call in sorted(history.effects, key=lambda call: call.at_s):
+    previous: dict[str, TargetCall] = {}
+    for call in sorted(history.calls, key=lambda call: call.at_s):
         if call.job_id not in exclusive or call.run_id in allowed:
             continue
         other, previous[call.job_id] = previous.get(call.job_id), call
         if other is None or (other.run_id, other.token) in completed:
             continue
         was_away = any(
-            away.node in (other.node, call.node) and away.from_s <= call.at_s and other.at_s <= away.until_s + TEAR_S
-            for away in history.absences
+            away.node in (other.node, call.node)
+            and away.from_s <= call.at_s
+            and other.at_s <= away.until_s + RESUME_GRACE_S
+            for away in history.outages
         )
         if ends_s.get((other.run_id, other.token), 0.0) > call.at_s + KILLED_S and not was_away:
             what = f"run {call.run_id} reached its target at {call.at_s:.3f}, during the call of {other.run_id}"
-            yield Violation(promise="I7", what=what)
+            yield Violation(guarantee="concurrency-limits", message=what)
 
 
 class Span(NamedTuple):
@@ -127,13 +129,13 @@ def exclusive_jobs(history: History) -> set[str]:
     }
 
 
-def skips_say_why(history: History) -> Iterator[Violation]:
+def skips_have_reasons(history: History) -> Iterator[Violation]:
     """I2, I7: what is skipped names one of the known reasons; an overlap, the other run of the job, which there is."""
     for state in history.states:
         for run in state.runs.values():
             flaw = _flaw_of_skip(run, state.runs) if run.state is RunState.SKIPPED else None
             if flaw is not None:
-                yield Violation(promise="I7", what=f"{state.node}: run {run.run_id} {flaw}")
+                yield Violation(guarantee="concurrency-limits", message=f"{state.node}: run {run.run_id} {flaw}")
 
 
 def _flaw_of_skip(run: Run, runs: Mapping[str, Run]) -> str | None:
@@ -148,23 +150,23 @@ def _flaw_of_skip(run: Run, runs: Mapping[str, Run]) -> str | None:
     return None
 
 
-def held_within_room(history: History) -> Iterator[Violation]:
+def sessions_stay_within_capacity(history: History) -> Iterator[Violation]:
     """I7: no session ever holds more claims than it offered room for, and what is given back is given back once."""
     room: dict[tuple[str, int], int] = {}
     held: defaultdict[tuple[str, int], set[str]] = defaultdict(set)
     holder: dict[str, tuple[str, int]] = {}
     for entry in history.truth:
         match entry:
-            case SessionOpened(node=node, incarnation=incarnation, room=offered) if offered is not None:
+            case SessionOpened(node=node, incarnation=incarnation, capacity=offered) if offered is not None:
                 room[node, incarnation] = offered
-            case SessionOver(node=node, incarnation=incarnation):
+            case SessionEnded(node=node, incarnation=incarnation):
                 room.pop((node, incarnation), None)
             case Claimed(run_id=run_id, node=node, session=session):
                 holder[run_id] = (node, session)
                 held[node, session].add(run_id)
                 if len(held[node, session]) > room.get((node, session), len(held[node, session])):
                     what = f"{node} held {len(held[node, session])} claims at index {entry.index}, more than it offered"
-                    yield Violation(promise="I7", what=what)
+                    yield Violation(guarantee="concurrency-limits", message=what)
             case Finished(code="ok") | Withdrawn(code="ok") | Detached(code="ok") | Completed(code="ok") if (
                 entry.run_id in holder
             ):
@@ -174,7 +176,7 @@ def held_within_room(history: History) -> Iterator[Violation]:
 HELD = (RunState.CLAIMED, RunState.RUNNING)
 
 
-def quotas_hold(history: History) -> Iterator[Violation]:
+def teams_stay_within_quota(history: History) -> Iterator[Violation]:
     """I7: no claim is made beyond its team's quota, at any index; a quota that is lowered drains. What a session held
     is counted until it has ended."""
     teams = {job.job_id: job.team for state in history.states for job in state.jobs.values()}
@@ -191,12 +193,12 @@ def quotas_hold(history: History) -> Iterator[Violation]:
                 most = quotas.get(team)
                 if most is not None and len(held[team]) > most:
                     what = f"team {team} held {len(held[team])} claims at index {entry.index}, its quota is {most}"
-                    yield Violation(promise="I7", what=what)
+                    yield Violation(guarantee="concurrency-limits", message=what)
             case _:
                 _release(entry, held)
 
 
-def jobs_hold_no_more(history: History) -> Iterator[Violation]:
+def jobs_stay_within_max_concurrent(history: History) -> Iterator[Violation]:
     """I7: no more claims of a job's runs are held than its `max_concurrent`, at any index."""
     most = {
         job.job_id: job.max_concurrent
@@ -210,7 +212,7 @@ def jobs_hold_no_more(history: History) -> Iterator[Violation]:
             count = len(held[entry.job_id])
             if count > most[entry.job_id]:
                 what = f"job {entry.job_id} held {count} claims at index {entry.index}, of {most[entry.job_id]} at most"
-                yield Violation(promise="I7", what=what)
+                yield Violation(guarantee="concurrency-limits", message=what)
         else:
             _release(entry, held)
 
@@ -221,12 +223,12 @@ def _release(entry: Truth, held: Mapping[str, dict[str, tuple[str, int]]]) -> No
         match entry:
             case Finished() | Withdrawn() | Detached() | Completed() if entry.code == "ok":
                 runs.pop(entry.run_id, None)
-            case SessionOver(node=node, incarnation=incarnation):
+            case SessionEnded(node=node, incarnation=incarnation):
                 for run_id in [run_id for run_id, holder in runs.items() if holder == (node, incarnation)]:
                     del runs[run_id]
 
 
-def charged_is_held(history: History) -> Iterator[Violation]:
+def quota_usage_matches_claims(history: History) -> Iterator[Violation]:
     """I7: what a team is charged with is what nodes, and targets that took attempts over, hold of its runs: each claim
     was counted and released once."""
     for state in history.states:
@@ -234,10 +236,10 @@ def charged_is_held(history: History) -> Iterator[Violation]:
         for team, charged in state.held.items():
             if charged != held[team]:
                 what = f"{state.node}: team {team} is charged with {charged} claims, {held[team]} are held"
-                yield Violation(promise="I7", what=what)
+                yield Violation(guarantee="concurrency-limits", message=what)
 
 
-def missed_ticks_are_made_good(history: History) -> Iterator[Violation]:
+def catch_up_drops_no_ticks(history: History) -> Iterator[Violation]:
     """I2: of a job that catches up, however far back, no tick is given up as missed."""
     for state in history.states:
         jobs = _catching_up(state.jobs)
@@ -245,10 +247,10 @@ def missed_ticks_are_made_good(history: History) -> Iterator[Violation]:
             word = (run.reason or "").partition(":")[0]
             if run.job_id in jobs and run.state is RunState.SKIPPED and word == SkipReason.MISFIRE:
                 what = f"{state.node}: job {run.job_id} catches up, and {run.due_ms} is skipped ({run.reason})"
-                yield Violation(promise="I2", what=what)
+                yield Violation(guarantee="no-silent-skips", message=what)
 
 
-def missed_ticks_run_in_order(history: History) -> Iterator[Violation]:
+def catch_up_runs_in_order(history: History) -> Iterator[Violation]:
     """I7: while a missed tick is made good no other run of its job is under way, but by the word of whoever asked for
     it (`allow`); and none of a later tick begins before it is over. What was redriven has lost its place."""
     latest = latest_state(history)
@@ -272,13 +274,13 @@ def _flaws_beside(missed: Span, spans: list[Span], runs: Mapping[str, Run]) -> I
             continue
         if missed.first <= other.first < missed.last:
             what = f"run {other.run_id} was handed out while {missed.run_id} was made good"
-            yield Violation(promise="I7", what=what)
+            yield Violation(guarantee="concurrency-limits", message=what)
         elif other.first < missed.first < other.last:
             what = f"run {missed.run_id} was made good while {other.run_id} was under way"
-            yield Violation(promise="I7", what=what)
+            yield Violation(guarantee="concurrency-limits", message=what)
         elif run.kind is RunKind.SCHEDULED and run.due_ms > due_ms and other.first < missed.first:
             what = f"run {other.run_id} was handed out before {missed.run_id}, which was missed"
-            yield Violation(promise="I7", what=what)
+            yield Violation(guarantee="concurrency-limits", message=what)
 
 
 def _catching_up(jobs: Mapping[str, Job]) -> set[str]:

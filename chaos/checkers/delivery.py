@@ -13,16 +13,16 @@ from chaos.history.events import (
     Claimed,
     Completed,
     Detached,
-    Effect,
-    EffectEnd,
     Finished,
     History,
     Redriven,
     Started,
+    TargetCall,
+    TargetCallEnd,
     Violation,
     Withdrawn,
 )
-from chaos.history.queries import is_witnessed, latest_state, requested_definitions, requested_retries
+from chaos.history.queries import is_recorded, latest_state, requested_definitions, requested_retries
 from node.interface import JobRequest, RunState
 
 LOSSES_MAX = 10
@@ -36,8 +36,8 @@ class _Claim:
     """The events recorded under one fencing token."""
 
     claimed: Claimed
-    call: Effect | None = None
-    call_end: EffectEnd | None = None
+    call: TargetCall | None = None
+    call_end: TargetCallEnd | None = None
     report: Finished | Completed | Detached | Withdrawn | None = None
     start_committed: bool = False
 
@@ -67,7 +67,7 @@ def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:
     requested = requested_definitions(history)
     for run in latest_state(history).runs.values():
         drafts = requested.get(run.job_id)
-        if run.state is not RunState.DEAD or not drafts or not is_witnessed(history, drafts[0]):
+        if run.state is not RunState.DEAD or not drafts or not is_recorded(history, drafts[0]):
             continue
         if run.reason == "run_timeout" and any(draft.run_timeout_s for draft in drafts):
             continue
@@ -81,7 +81,7 @@ def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:
                 f"run {run.run_id} is dead ({run.reason}) after {failures} of {budget} allowed failures; "
                 f"its target was called {calls} times"
             )
-            yield Violation(promise="I4", what=what)
+            yield Violation(guarantee="at-least-once", message=what)
 
 
 def retries_stay_within_budget(history: History) -> Iterator[Violation]:
@@ -91,7 +91,7 @@ def retries_stay_within_budget(history: History) -> Iterator[Violation]:
         called = [claim for claim in cycle.claims if claim.call is not None]
         if sum(not claim.is_lost for claim in called[:-1]) >= budget:
             what = f"run {cycle.run_id} was delivered again after the {budget} attempts that its job allows"
-            yield Violation(promise="I4", what=what)
+            yield Violation(guarantee="at-least-once", message=what)
 
 
 def at_most_once_is_not_repeated(history: History) -> Iterator[Violation]:
@@ -101,7 +101,7 @@ def at_most_once_is_not_repeated(history: History) -> Iterator[Violation]:
         for claim in called[:-1] if cycle.at_most_once else ():
             if claim.is_lost or isinstance(claim.report, Withdrawn):
                 what = f"at_most_once run {cycle.run_id} was delivered again after token {claim.claimed.token} was lost"
-                yield Violation(promise="I4", what=what)
+                yield Violation(guarantee="at-least-once", message=what)
 
 
 def at_most_once_calls(history: History) -> int:
@@ -125,29 +125,29 @@ def _has_failed(history: History, claim: _Claim, timeout_s: float) -> bool:
         return False
     if isinstance(claim.report, Completed | Detached):
         return True
-    if claim.call_end is None or claim.call_end.how == "succeeded":
+    if claim.call_end is None or claim.call_end.outcome == "succeeded":
         return False
-    return claim.call_end.how != "killed" or claim.call_end.at_s - claim.call.at_s >= timeout_s - TIMEOUT_SLACK_S
+    return claim.call_end.outcome != "killed" or claim.call_end.at_s - claim.call.at_s >= timeout_s - TIMEOUT_SLACK_S
 
 
 def _timed_out_while_paused(history: History, claim: _Claim) -> bool:
     """A real process that is stopped during a call finds its timeout expired, whatever the target did."""
     report = claim.report
-    if not history.pauses_tear or not isinstance(report, Finished) or report.outcome != "timed_out":
+    if not history.preemptive_pauses or not isinstance(report, Finished) or report.outcome != "timed_out":
         return False
     return any(
-        (absence.node, absence.how) == (claim.claimed.node, "paused")
+        (absence.node, absence.kind) == (claim.claimed.node, "paused")
         and claim.claimed.at_s <= absence.until_s
         and absence.from_s <= (report.at_s or history.end_s)
-        for absence in history.absences
+        for absence in history.outages
     )
 
 
 def _cycles(history: History) -> Iterator[_Cycle]:
     """Yield the cycles of every run of a job whose definition is known; those of one run in order."""
     requested = requested_definitions(history)
-    calls = {(call.run_id, call.token): call for call in history.effects}
-    ends = {(end.run_id, end.token): end for end in history.effect_ends}
+    calls = {(call.run_id, call.token): call for call in history.calls}
+    ends = {(end.run_id, end.token): end for end in history.call_ends}
     claims: defaultdict[str, dict[int, _Claim]] = defaultdict(dict)
     cycles: dict[str, _Cycle] = {}
     for entry in history.truth:

@@ -5,20 +5,20 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from chaos.checkers.ticks import has_had_all, runs_counted, runs_made
+from chaos.checkers.ticks import counted_runs, has_reached_max_runs, scheduled_runs
 from chaos.history.events import (
-    ChangedItself,
     Claimed,
     Completed,
     Detached,
     FinalState,
     Finished,
     History,
+    JobAutoChanged,
     Started,
     Violation,
     Withdrawn,
 )
-from chaos.history.queries import first_deliveries, is_witnessed, latest_state, requested_definitions, runs_of
+from chaos.history.queries import first_deliveries, is_recorded, latest_state, requested_definitions, runs_of
 from node.interface import FINAL_STATES, Job, RunKind, RunState
 
 FOLLOWED_S = 15.0
@@ -28,18 +28,23 @@ SUPERSEDED = "superseded"
 """Why a run was skipped that an update or a deletion withdrew."""
 
 
-def limits_are_exact(history: History) -> Iterator[Violation]:
+def schedule_limits_hold(history: History) -> Iterator[Violation]:
     """I2: no job makes more runs of its ticks than it may, and none stops before, nor has a tick outside of its
     times. (That no tick in between is lost is check_ticks.py's.)"""
     for state in history.states:
         for job in state.jobs.values():
-            made = runs_made(state, job.job_id)
+            made = scheduled_runs(state, job.job_id)
             where = f"{state.node}: job {job.job_id}"
-            if job.max_runs is not None and (counted := runs_counted(state, job.job_id)) > job.max_runs:
-                yield Violation(promise="I2", what=f"{where} has made {counted} runs of its ticks, of {job.max_runs}")
+            if job.max_runs is not None and (counted := counted_runs(state, job.job_id)) > job.max_runs:
+                yield Violation(
+                    guarantee="no-silent-skips",
+                    message=f"{where} has made {counted} runs of its ticks, of {job.max_runs}",
+                )
             for run in made:
                 if run.due_ms < (job.starts_at_ms or 0) or run.due_ms > (job.ends_at_ms or run.due_ms):
-                    yield Violation(promise="I2", what=f"{where} has a run of {run.due_ms}, outside of its times")
+                    yield Violation(
+                        guarantee="no-silent-skips", message=f"{where} has a run of {run.due_ms}, outside of its times"
+                    )
 
 
 def max_runs_counts_executions(history: History) -> Iterator[Violation]:
@@ -53,18 +58,21 @@ def max_runs_counts_executions(history: History) -> Iterator[Violation]:
     deleted = {one.subject for one in history.operations if one.kind == "delete"}
     for job_id, (draft, *_) in requested_definitions(history).items():
         job = state.jobs.get(job_id)
-        if job is None or draft.max_runs is None or not is_witnessed(history, draft):
+        if job is None or draft.max_runs is None or not is_recorded(history, draft):
             continue
-        runs = runs_made(state, job_id)
+        runs = scheduled_runs(state, job_id)
         executed = sum(run.run_id in called for run in runs)
         is_short = sum(run.run_id in maybe_called for run in runs) < draft.max_runs
         has_stopped = state.next_ms.get(job_id) is None and all(run.state in FINAL_STATES for run in runs)
         may_stop = job_id in deleted or job.paused_ms is not None or draft.ends_at is not None
         if executed > draft.max_runs or (is_short and has_stopped and not may_stop):
-            yield Violation(promise="I2", what=f"job {job_id} executed {executed} ticks; max_runs is {draft.max_runs}")
+            yield Violation(
+                guarantee="no-silent-skips",
+                message=f"job {job_id} executed {executed} ticks; max_runs is {draft.max_runs}",
+            )
 
 
-def jobs_go_when_they_are_over(history: History) -> Iterator[Violation]:
+def completed_jobs_auto_delete(history: History) -> Iterator[Violation]:
     """I5: a job that goes when it is over does so soon after that, not before, and no other job does."""
     wished = {one.subject for one in history.operations if one.kind == "delete"}
     too_soon = _gone_before_their_last_run(history)
@@ -72,10 +80,12 @@ def jobs_go_when_they_are_over(history: History) -> Iterator[Violation]:
         for job in state.jobs.values():
             if job.deleted_ms is None:
                 if job.after_completion == "delete" and _is_long_over(history, state, job):
-                    yield Violation(promise="I5", what=f"{state.node}: job {job.job_id} is over and has not gone")
+                    yield Violation(
+                        guarantee="durability", message=f"{state.node}: job {job.job_id} is over and has not gone"
+                    )
             elif job.job_id not in wished and (job.job_id in too_soon or not _is_over(state, job)):
                 what = f"{state.node}: job {job.job_id} went by itself, and was not over"
-                yield Violation(promise="I5", what=what)
+                yield Violation(guarantee="durability", message=what)
 
 
 def _is_over(state: FinalState, job: Job) -> bool:
@@ -84,7 +94,7 @@ def _is_over(state: FinalState, job: Job) -> bool:
     runs = runs_of(state, job.job_id)
     last_ms = max((run.until_ms or run.due_ms for run in runs if run.kind is RunKind.SCHEDULED), default=0)
     has_ended = (
-        has_had_all(state, job)
+        has_reached_max_runs(state, job)
         or job.run_at_ms is not None
         or (job.ends_at_ms is not None and last_ms + _gap_ms(job) > job.ends_at_ms)
     )
@@ -95,7 +105,7 @@ def _is_over(state: FinalState, job: Job) -> bool:
 def _gone_before_their_last_run(history: History) -> set[str]:
     """Jobs of which something was handed out or ended when they had gone by themselves: by the order of the log, since
     the clocks that stamp a deletion and an end may be apart by an hour, or as long as the cluster's stood still."""
-    gone = {one.job_id: one.index for one in history.truth if isinstance(one, ChangedItself) and one.version is None}
+    gone = {one.job_id: one.index for one in history.truth if isinstance(one, JobAutoChanged) and one.version is None}
     last: dict[str, int] = {}
     job_of: dict[str, str] = {}
     completed: set[tuple[str, int]] = set()
@@ -130,11 +140,11 @@ def _is_long_over(history: History, state: FinalState, job: Job) -> bool:
     return history.wall_ms(history.end_s) - max(ended_ms, history.wall_ms(history.healed_s)) > FOLLOWED_S * 1000
 
 
-def failing_jobs_are_paused(history: History) -> Iterator[Violation]:
+def failing_jobs_auto_pause(history: History) -> Iterator[Violation]:
     """I8: a job is paused by itself only if it asked for that and has died so often; and one all of whose runs die is
     paused, and does not go on dying."""
     for entry in history.truth:
-        if isinstance(entry, ChangedItself) and entry.version is not None:
+        if isinstance(entry, JobAutoChanged) and entry.version is not None:
             yield from _flaws_of_pause(history, entry)
     for state in history.states:
         for job in state.jobs.values():
@@ -143,10 +153,10 @@ def failing_jobs_are_paused(history: History) -> Iterator[Violation]:
             dead = _long_dead(history, state, job)
             if len(dead) >= job.pause_on_failure:
                 what = f"{state.node}: job {job.job_id} has {len(dead)} dead runs and no other, and is not paused"
-                yield Violation(promise="I8", what=what)
+                yield Violation(guarantee="effective-changes", message=what)
 
 
-def _flaws_of_pause(history: History, entry: ChangedItself) -> Iterator[Violation]:
+def _flaws_of_pause(history: History, entry: JobAutoChanged) -> Iterator[Violation]:
     job = next((state.jobs[entry.job_id] for state in history.states if entry.job_id in state.jobs), None)
     if job is None:
         return
@@ -157,7 +167,7 @@ def _flaws_of_pause(history: History, entry: ChangedItself) -> Iterator[Violatio
     )
     if job.pause_on_failure is None or claims.total() < job.pause_on_failure:
         what = f"job {entry.job_id} paused itself at index {entry.index}, after {claims.total()} attempts"
-        yield Violation(promise="I8", what=what)
+        yield Violation(guarantee="effective-changes", message=what)
 
 
 def _long_dead(history: History, state: FinalState, job: Job) -> list[int]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from chaos.history.events import FinalState, History, Told, Violation
+from chaos.history.events import FinalState, History, Notification, Violation
 from chaos.history.queries import latest_state, runs_of
 from node.interface import FINAL_STATES, Attempt, AttemptOutcome, Job, Notify, Run, RunState, SkipReason
 
@@ -21,7 +21,7 @@ Telling = tuple[str, str, int | None]
 
 def every_notification_arrives(history: History) -> Iterator[Violation]:
     """Each dead run, failed attempt, late start and skip that a job asks to be told of has reached its receiver."""
-    told = {_key(one) for one in history.told if one.taken}
+    told = {_key(one) for one in history.notifications if one.accepted}
     redriven = _redriven(history)
     for state in history.states:
         for job, notify in _asking(history, state):
@@ -32,10 +32,10 @@ def every_notification_arrives(history: History) -> Iterator[Violation]:
                     if (event, run_id, attempt) not in told:
                         number = "" if attempt is None else f", attempt {attempt}"
                         what = f"{state.node}: nobody was told that run {run_id}{number} was {event}"
-                        yield Violation(promise="told", what=what)
+                        yield Violation(guarantee="notifications", message=what)
 
 
-def _key(one: Told) -> Telling:
+def _key(one: Notification) -> Telling:
     return (one.event, one.run_id, one.attempt if one.event == "failed" else None)
 
 
@@ -90,27 +90,31 @@ def _is_long_ago(history: History, at_ms: int) -> bool:
     return max(at_ms, history.wall_ms(history.healed_s)) <= history.wall_ms(history.end_s - OWED_S)
 
 
-def recoveries_are_told(history: History) -> Iterator[Violation]:
+def recoveries_are_notified(history: History) -> Iterator[Violation]:
     """A success after a failure that was told is told, too; and no recovery without such a failure."""
     for state in history.states:
         for job, notify in _asking(history, state):
             if "recovered" not in notify.on:
                 continue
-            told = sorted({(one.number, one.event, one.run_id) for one in history.told if one.job_id == job.job_id})
+            told = sorted(
+                {(one.number, one.event, one.run_id) for one in history.notifications if one.job_id == job.job_id}
+            )
             yield from _needless(told)
             for run in runs_of(state, job.job_id):
                 if run.state is RunState.SUCCEEDED and _is_long_ago(history, run.finished_ms or run.created_ms):
                     failure = _last_failure_before(history, state, told, run)
                     if failure is not None and not any(n > failure and e == "recovered" for n, e, _ in told):
                         what = f"{state.node}: nobody was told that job {job.job_id} recovered with run {run.run_id}"
-                        yield Violation(promise="told", what=what)
+                        yield Violation(guarantee="notifications", message=what)
 
 
 def _needless(told: list[tuple[int, str, str]]) -> Iterator[Violation]:
     failing = False
     for _, event, run_id in told:
         if event == "recovered" and not failing:
-            yield Violation(promise="told", what=f"run {run_id} was told as a recovery, and no failure before it")
+            yield Violation(
+                guarantee="notifications", message=f"run {run_id} was told as a recovery, and no failure before it"
+            )
         failing = event != "recovered" if event in ("dead", "failed", "recovered") else failing
 
 
@@ -131,24 +135,28 @@ def _failed_ms(history: History, state: FinalState, run_id: str) -> float:
     return float("inf") if run is None or run.finished_ms is None else run.finished_ms
 
 
-def nothing_else_is_told(history: History) -> Iterator[Violation]:
+def no_spurious_notifications(history: History) -> Iterator[Violation]:
     """What was told was asked for, and happened; and a message that comes again is the same."""
     latest = latest_state(history)
-    first: dict[str, Told] = {}
+    first: dict[str, Notification] = {}
     redriven = _redriven(history)
-    for one in history.told:
+    for one in history.notifications:
         before = first.setdefault(one.message_id, one)
         if (before.number, _key(before)) != (one.number, _key(one)):
-            yield Violation(promise="told", what=f"message {one.message_id} told {_key(before)}, then {_key(one)}")
+            yield Violation(
+                guarantee="notifications", message=f"message {one.message_id} told {_key(before)}, then {_key(one)}"
+            )
         job, run = latest.jobs.get(one.job_id), latest.runs.get(one.run_id)
         if job is None or run is None or {one.run_id, one.job_id} & redriven:
             continue
         flaw = _flaw_of(one, job.notify, run)
         if flaw is not None:
-            yield Violation(promise="told", what=f"job {job.job_id}: run {one.run_id} was told as {one.event}: {flaw}")
+            yield Violation(
+                guarantee="notifications", message=f"job {job.job_id}: run {one.run_id} was told as {one.event}: {flaw}"
+            )
 
 
-def _flaw_of(one: Told, notify: Notify | None, run: Run) -> str | None:
+def _flaw_of(one: Notification, notify: Notify | None, run: Run) -> str | None:
     if notify is None or one.event not in notify.on or one.url != notify.url:
         return "nobody asked for that"
     if one.event == "dead" and (run.state is not RunState.DEAD or one.failures < notify.threshold):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 
-from chaos.history.events import Claimed, Completed, Effect, History, Operation, Redriven, Violation
+from chaos.history.events import Claimed, Completed, History, Operation, Redriven, TargetCall, Violation
 from chaos.history.queries import first_deliveries, latest_state
 from node.interface import FINAL_STATES, Job, Run, RunKind, RunState
 
@@ -15,7 +15,7 @@ WAKES_S = 1.0
 """And after a node that was stopped meanwhile wakes."""
 
 
-def cancels_are_kept(history: History) -> Iterator[Violation]:
+def cancels_are_durable(history: History) -> Iterator[Violation]:
     """I8: a run whose cancel was acknowledged ends cancelled, on every node, whatever its attempt comes to."""
     for cancel in _acknowledged(history):
         for state in history.states:
@@ -23,17 +23,17 @@ def cancels_are_kept(history: History) -> Iterator[Violation]:
             if run is None or run.state is not RunState.CANCELLED:
                 found = "unknown" if run is None else run.state.value
                 what = f"{state.node}: run {cancel.subject} is {found}, it was cancelled by {cancel.ended_s:.3f}"
-                yield Violation(promise="I8", what=what)
+                yield Violation(guarantee="effective-changes", message=what)
 
 
-def cancelled_is_over(history: History) -> Iterator[Violation]:
+def cancelled_runs_stop(history: History) -> Iterator[Violation]:
     """I8: once a cancel is effective, no attempt of the run begins, and the one that was under way has been killed. A
     node that is stopped kills when it wakes; what a killed node had sent cannot be taken back. An attempt that its
     target has completed is over, though the 202 may be on its way still."""
-    effects: defaultdict[str, list[Effect]] = defaultdict(list)
-    for effect in history.effects:
+    effects: defaultdict[str, list[TargetCall]] = defaultdict(list)
+    for effect in history.calls:
         effects[effect.run_id].append(effect)
-    ends = {(end.run_id, end.token, end.node): end.at_s for end in history.effect_ends}
+    ends = {(end.run_id, end.token, end.node): end.at_s for end in history.call_ends}
     completed = {(one.run_id, one.token) for one in history.truth if isinstance(one, Completed) and one.code == "ok"}
     for cancel in _acknowledged(history):
         if not cancel.effective:
@@ -42,22 +42,22 @@ def cancelled_is_over(history: History) -> Iterator[Violation]:
             ended_s = ends.get((effect.run_id, effect.token, effect.node), history.end_s)
             if effect.at_s > cancel.ended_s:
                 what = f"run {effect.run_id} started at {effect.at_s:.3f}, it was cancelled by {cancel.ended_s:.3f}"
-                yield Violation(promise="I8", what=what)
+                yield Violation(guarantee="effective-changes", message=what)
             elif (effect.run_id, effect.token) in completed:
                 continue
             elif ended_s > _must_end_s(history, cancel, effect) and not history.went_down(
                 effect.node, effect.at_s, ended_s
             ):
                 what = f"{effect.node} ran {effect.run_id} until {ended_s:.3f}, it was over by {cancel.ended_s:.3f}"
-                yield Violation(promise="I8", what=what)
+                yield Violation(guarantee="effective-changes", message=what)
 
 
 def _acknowledged(history: History) -> Iterator[Operation]:
-    return (one for one in history.operations if one.kind == "cancel" and one.answer == "ok")
+    return (one for one in history.operations if one.kind == "cancel" and one.result == "ok")
 
 
-def _must_end_s(history: History, cancel: Operation, effect: Effect) -> float:
-    absent_until_s = history.absent_until(effect.node, cancel.ended_s)
+def _must_end_s(history: History, cancel: Operation, effect: TargetCall) -> float:
+    absent_until_s = history.outage_end_s(effect.node, cancel.ended_s)
     return cancel.ended_s + KILLED_S if absent_until_s is None else absent_until_s + WAKES_S
 
 
@@ -75,10 +75,10 @@ def old_definitions_start_nothing(history: History) -> Iterator[Violation]:
                 f"run {run.run_id} of version {run.job_version} started at {effect.at_s:.3f}; the {change.kind} to "
                 f"version {change.version} was effective by {change.ended_s:.3f}"
             )
-            yield Violation(promise="I8", what=what)
+            yield Violation(guarantee="effective-changes", message=what)
 
 
-def paused_starts_nothing(history: History) -> Iterator[Violation]:
+def paused_jobs_start_no_ticks(history: History) -> Iterator[Violation]:
     """I8: from a pause that is effective until somebody asks for the next change of the job, no tick of it starts; what
     is asked for by hand does."""
     runs = latest_state(history).runs
@@ -88,16 +88,16 @@ def paused_starts_nothing(history: History) -> Iterator[Violation]:
             continue
         if effect.at_s < _next_change_s(history, change):
             what = f"run {run.run_id} started at {effect.at_s:.3f}, its job was paused by {change.ended_s:.3f}"
-            yield Violation(promise="I8", what=what)
+            yield Violation(guarantee="effective-changes", message=what)
 
 
-def _first_deliveries_after(history: History) -> Iterator[tuple[Operation, Effect]]:
+def _first_deliveries_after(history: History) -> Iterator[tuple[Operation, TargetCall]]:
     """Effective changes, with each first delivery of their job that began after they were acknowledged."""
-    effects: defaultdict[str, list[Effect]] = defaultdict(list)
+    effects: defaultdict[str, list[TargetCall]] = defaultdict(list)
     for effect in first_deliveries(history):
         effects[effect.job_id].append(effect)
     for change in history.operations:
-        if change.kind in CHANGES and change.answer == "ok" and change.effective and change.subject is not None:
+        if change.kind in CHANGES and change.result == "ok" and change.effective and change.subject is not None:
             for effect in effects[change.subject]:
                 if effect.at_s > change.ended_s:
                     yield change, effect
@@ -115,7 +115,7 @@ SEEN_LATE_S = 1.0
 """When an entry was applied is known (of real nodes) so much too late at most."""
 
 
-def redriven_is_attempted(history: History) -> Iterator[Violation]:
+def redriven_runs_are_dispatched(history: History) -> Iterator[Violation]:
     """I4: what was redriven is handed out again, as a later attempt under a higher token, unless it is skipped or
     cancelled before that, or waits."""
     runs = latest_state(history).runs
@@ -132,7 +132,7 @@ def redriven_is_attempted(history: History) -> Iterator[Violation]:
                     f"run {entry.run_id} was redriven as attempt {entry.attempt} under token {entry.token}, after "
                     f"attempt {attempt} under token {token}"
                 )
-                yield Violation(promise="I4", what=what)
+                yield Violation(guarantee="at-least-once", message=what)
             last[entry.run_id] = (entry.token, entry.attempt)
     for run_id, entry in waits.items():
         run = runs.get(run_id)
@@ -143,23 +143,23 @@ def redriven_is_attempted(history: History) -> Iterator[Violation]:
 def _never_claimed(redriven: Redriven | None) -> Iterator[Violation]:
     if redriven is not None:
         what = f"run {redriven.run_id} was redriven at index {redriven.index} and died without an attempt"
-        yield Violation(promise="I4", what=what)
+        yield Violation(guarantee="at-least-once", message=what)
 
 
-def redrives_are_kept(history: History) -> Iterator[Violation]:
+def redrives_are_durable(history: History) -> Iterator[Violation]:
     """I5: a redrive that was acknowledged happened, and one of many as often as it says."""
     runs = latest_state(history).runs
     for operation in history.operations:
-        if operation.answer != "ok" or operation.kind not in ("redrive", "redrive_dead"):
+        if operation.result != "ok" or operation.kind not in ("redrive", "redrive_dead"):
             continue
         happened = sum(_is_about(entry, operation, runs) for entry in _redriven(history, operation))
         told = 1 if operation.kind == "redrive" else operation.redriven or 0
         if happened < told:
             what = f"{told} runs of {operation.subject} were redriven by {operation.ended_s:.3f}; it was {happened}"
-            yield Violation(promise="I5", what=what)
+            yield Violation(guarantee="durability", message=what)
 
 
-def nothing_is_redriven_unasked(history: History) -> Iterator[Violation]:
+def no_unrequested_redrives(history: History) -> Iterator[Violation]:
     """I4: no run is redriven more often than somebody asked for that, or may have."""
     runs = latest_state(history).runs
     asked: Counter[str] = Counter()
@@ -170,7 +170,7 @@ def nothing_is_redriven_unasked(history: History) -> Iterator[Violation]:
         job_id = runs[run_id].job_id if run_id in runs else ""
         if count > asked[run_id] + asked[job_id]:
             what = f"run {run_id} was redriven {count} times, {asked[run_id] + asked[job_id]} were asked for"
-            yield Violation(promise="I4", what=what)
+            yield Violation(guarantee="at-least-once", message=what)
 
 
 def _backoff_ms_max(job: Job, run: Run) -> int:
@@ -188,7 +188,7 @@ def _moved_s(history: History, job: Job, run: Run) -> float:
     return (moved_ms - history.wall_ms(0.0)) / 1000
 
 
-def redriven_is_over(history: History) -> Iterator[Violation]:
+def redriven_runs_finish(history: History) -> Iterator[Violation]:
     """I4: what was redriven comes to an end again."""
     redriven = {entry.run_id: entry.at_s for entry in history.truth if isinstance(entry, Redriven)}
     for state in history.states:
@@ -200,7 +200,7 @@ def redriven_is_over(history: History) -> Iterator[Violation]:
             rests_s = history.end_s - max(at_s, history.healed_s, _moved_s(history, state.jobs[run.job_id], run))
             if rests_s > SETTLED_S:
                 what = f"{state.node}: run {run_id} is {run.state.value} {rests_s:.0f} s after it was redriven"
-                yield Violation(promise="I4", what=what)
+                yield Violation(guarantee="at-least-once", message=what)
 
 
 def _redriven(history: History, operation: Operation) -> Iterator[Redriven]:

@@ -14,7 +14,7 @@ from http import HTTPStatus
 from typing import Literal
 
 from chaos.checkers.linearizability import CONFIGURATIONS_MAX, Call, linearize
-from chaos.history.events import ChangedItself, History, Operation, Pruned, Violation
+from chaos.history.events import History, JobAutoChanged, Operation, Pruned, Violation
 from node.interface import FINAL_STATES, RunState
 
 DRIFT = 0.01
@@ -32,7 +32,7 @@ class Act:
     """What was done with a name, and what was answered. `job_id` of a look: who was found to hold it; FREE if nobody;
     None if it was somebody."""
 
-    what: Literal["create", "delete", "change", "holds", "holds_not", "look"]
+    kind: Literal["create", "delete", "change", "holds", "holds_not", "look"]
     job_id: str | None
     version: int | None = 1
     """Of a change: None if nobody was told."""
@@ -41,7 +41,7 @@ class Act:
 
     def __str__(self) -> str:
         seen = "nobody" if self.job_id == FREE else f"version {self.version} of {self.job_id}"
-        return f"a look that found {seen}" if self.what in ("look", "holds") else f"{self.what} {self.job_id}"
+        return f"a look that found {seen}" if self.kind in ("look", "holds") else f"{self.kind} {self.job_id}"
 
 
 Holder = tuple[str, int]
@@ -55,7 +55,7 @@ class NameRegister:
 
     def after(self, state: Holder, act: Act) -> Holder | None:
         holder, _ = state
-        match act.what:
+        match act.kind:
             case "create":
                 made = (act.job_id or "?", 1)
                 return made if holder == FREE else _unless_known(state, act)
@@ -69,7 +69,7 @@ class NameRegister:
                 return _looked_at(state, act)
 
     def only_looks(self, act: Act) -> bool:
-        return act.what not in ("create", "delete", "change")
+        return act.kind not in ("create", "delete", "change")
 
 
 def _unless_known(state: Holder, act: Act) -> Holder | None:
@@ -99,43 +99,45 @@ def _looked_at(state: Holder, act: Act) -> Holder | None:
     return state if state == found else None
 
 
-def names_are_registers(history: History) -> Iterator[Violation]:
+def job_names_are_linearizable(history: History) -> Iterator[Violation]:
     """I10: whatever clients were told of a name can have happened in one order; so two creates of a name never both
     succeed, and no read is stale."""
     for name, calls in sorted(calls_by_name(history).items()):
         result = linearize(calls, NameRegister(), CONFIGURATIONS_MAX)
         if not result.decided:
-            yield Violation(promise="I10", what=f"name {name}: too many orders to look at", decided=False)
+            yield Violation(
+                guarantee="linearizable-reads", message=f"name {name}: too many orders to look at", decided=False
+            )
         elif result.unexplained is not None:
             call = result.unexplained
             held = " or ".join(holder or "nobody" for holder, _ in result.states)
             what = f"name {name}: {call.act} at {call.invoked_s:.3f} to {call.returned_s:.3f}, held by {held}"
-            yield Violation(promise="I10", what=what)
+            yield Violation(guarantee="linearizable-reads", message=what)
 
 
 def calls_by_name(history: History) -> dict[str, list[Call[Act]]]:
     """Every operation as calls of the names that it says something about; and what jobs did by themselves."""
     names = _names(history.operations)
     calls: defaultdict[str, list[Call[Act]]] = defaultdict(list)
-    itself = {(entry.job_id, entry.version): entry for entry in history.truth if isinstance(entry, ChangedItself)}
+    itself = {(entry.job_id, entry.version): entry for entry in history.truth if isinstance(entry, JobAutoChanged)}
     for number, operation in enumerate(history.operations):
         for name, act in _acts(operation, number, names):
-            if act.what == "change":
+            if act.kind == "change":
                 act = _without_what_followed(act, operation, itself)
             invoked_s = operation.invoked_s - operation.stale_s * (1 + DRIFT)
-            returned_s = float("inf") if operation.answer == "info" else operation.ended_s
+            returned_s = float("inf") if operation.result == "info" else operation.ended_s
             calls[name].append(Call(invoked_s=invoked_s, returned_s=returned_s, act=act))
     for entry in history.truth:
-        if isinstance(entry, ChangedItself) and entry.job_id in names:
+        if isinstance(entry, JobAutoChanged) and entry.job_id in names:
             what: Literal["delete", "change"] = "delete" if entry.version is None else "change"
-            act = Act(what=what, job_id=entry.job_id, version=entry.version)
+            act = Act(kind=what, job_id=entry.job_id, version=entry.version)
             call = Call(invoked_s=entry.at_s - SEEN_LATE_S, returned_s=entry.at_s, act=act)
             calls[names[entry.job_id]].append(call)
     return calls
 
 
 def _without_what_followed(
-    act: Act, operation: Operation, itself: Mapping[tuple[str, int | None], ChangedItself]
+    act: Act, operation: Operation, itself: Mapping[tuple[str, int | None], JobAutoChanged]
 ) -> Act:
     """The answer to a change is the job as it stands then: a resumed job may have paused itself again meanwhile."""
     version = act.version
@@ -152,8 +154,8 @@ def _names(operations: Sequence[Operation]) -> dict[str, str]:
     for operation in operations:
         if operation.kind == "create" and operation.subject is not None and operation.name is not None:
             names[operation.subject] = operation.name
-        if operation.seen is not None:
-            names.update({job_id: name for job_id, (name, _) in operation.seen.jobs.items()})
+        if operation.observed is not None:
+            names.update({job_id: name for job_id, (name, _) in operation.observed.jobs.items()})
     return names
 
 
@@ -176,61 +178,64 @@ def _acts(operation: Operation, number: int, names: dict[str, str]) -> Iterator[
 
 
 def _create_act(operation: Operation, number: int) -> Act | None:
-    if operation.answer == "fail":
-        return Act(what="look", job_id=None) if operation.refusal == NAME_TAKEN else None
-    known = operation.answer == "ok"
-    return Act(what="create", job_id=operation.subject if known else f"?{number}", known=known)
+    if operation.result == "fail":
+        return Act(kind="look", job_id=None) if operation.error_status == NAME_TAKEN else None
+    known = operation.result == "ok"
+    return Act(kind="create", job_id=operation.subject if known else f"?{number}", known=known)
 
 
 def _delete_act(operation: Operation) -> Act | None:
-    if operation.answer == "fail":
-        return Act(what="holds_not", job_id=operation.subject) if operation.refusal == NOT_FOUND else None
-    return Act(what="delete", job_id=operation.subject, known=operation.answer == "ok")
+    if operation.result == "fail":
+        return Act(kind="holds_not", job_id=operation.subject) if operation.error_status == NOT_FOUND else None
+    return Act(kind="delete", job_id=operation.subject, known=operation.result == "ok")
 
 
 def _change_act(operation: Operation) -> Act | None:
-    if operation.answer == "fail":
-        return Act(what="holds_not", job_id=operation.subject) if operation.refusal == NOT_FOUND else None
-    known = operation.answer == "ok"
-    return Act(what="change", job_id=operation.subject, version=operation.version if known else None, known=known)
+    if operation.result == "fail":
+        return Act(kind="holds_not", job_id=operation.subject) if operation.error_status == NOT_FOUND else None
+    known = operation.result == "ok"
+    return Act(kind="change", job_id=operation.subject, version=operation.version if known else None, known=known)
 
 
 def _read_act(operation: Operation) -> Act | None:
-    seen = operation.seen
-    if operation.answer != "ok" or seen is None or operation.subject is None:
+    seen = operation.observed
+    if operation.result != "ok" or seen is None or operation.subject is None:
         return None
     if operation.subject in seen.jobs:
-        return Act(what="holds", job_id=operation.subject, version=seen.jobs[operation.subject][1])
-    return Act(what="holds_not", job_id=operation.subject)
+        return Act(kind="holds", job_id=operation.subject, version=seen.jobs[operation.subject][1])
+    return Act(kind="holds_not", job_id=operation.subject)
 
 
 def _list_acts(operation: Operation, names: set[str]) -> Iterator[tuple[str, Act]]:
-    if operation.answer != "ok" or operation.seen is None:
+    if operation.result != "ok" or operation.observed is None:
         return
-    listed = {name: (job_id, version) for job_id, (name, version) in operation.seen.jobs.items()}
+    listed = {name: (job_id, version) for job_id, (name, version) in operation.observed.jobs.items()}
     for name, (job_id, version) in listed.items():
-        yield name, Act(what="look", job_id=job_id, version=version)
-    if operation.seen.complete:
+        yield name, Act(kind="look", job_id=job_id, version=version)
+    if operation.observed.complete:
         for name in names - listed.keys():
-            yield name, Act(what="look", job_id=FREE)
+            yield name, Act(kind="look", job_id=FREE)
 
 
-def one_holder_a_list(history: History) -> Iterator[Violation]:
+def listed_names_are_unique(history: History) -> Iterator[Violation]:
     """I10: no list holds two jobs of one name."""
     for operation in history.operations:
-        if operation.seen is not None:
-            names = [name for name, _ in operation.seen.jobs.values()]
+        if operation.observed is not None:
+            names = [name for name, _ in operation.observed.jobs.values()]
             for name in sorted({name for name in names if names.count(name) > 1}):
-                yield Violation(promise="I10", what=f"a list at {operation.ended_s:.3f} holds {name} more than once")
+                yield Violation(
+                    guarantee="linearizable-reads",
+                    message=f"a list at {operation.ended_s:.3f} holds {name} more than once",
+                )
 
 
-def indexes_rise(history: History) -> Iterator[Violation]:
+def read_indexes_are_monotonic(history: History) -> Iterator[Violation]:
     """I10: a read stands at no lower index than any read that was answered before it was called; a local one than any
     that was answered longer before than it says it may be stale."""
     answered = sorted(
-        (operation.ended_s, operation.seen.applied_index)
+        (operation.ended_s, operation.observed.applied_index)
         for operation in history.operations
-        if operation.seen is not None and operation.seen.applied_index is not None
+        if operation.observed is not None and operation.observed.applied_index is not None
     )
     called = sorted(_reads_with_index(history.operations), key=lambda read: read[:2])
     highest, place = 0, 0
@@ -242,97 +247,101 @@ def indexes_rise(history: History) -> Iterator[Violation]:
             what = (
                 f"a read on {operation.node} at {operation.invoked_s:.3f} stood at {index}, another before at {highest}"
             )
-            yield Violation(promise="I10", what=what)
+            yield Violation(guarantee="linearizable-reads", message=what)
 
 
 def _reads_with_index(operations: Sequence[Operation]) -> Iterator[tuple[float, int, Operation]]:
     for operation in operations:
-        seen = operation.seen
+        seen = operation.observed
         if seen is not None and seen.applied_index is not None:
             yield operation.invoked_s - operation.stale_s * (1 + DRIFT), seen.applied_index, operation
 
 
-def same_index_same_answer(history: History) -> Iterator[Violation]:
+def same_index_reads_agree(history: History) -> Iterator[Violation]:
     """I10, I6: two answers that name one index agree about every job that both say something about."""
     versions: dict[tuple[int, str], int] = {}
     listed: dict[int, set[str]] = {}
     for operation in history.operations:
-        seen = operation.seen
+        seen = operation.observed
         if seen is None or seen.applied_index is None:
             continue
         for job_id, (_, version) in seen.jobs.items():
             before = versions.setdefault((seen.applied_index, job_id), version)
             if before != version:
                 what = f"job {job_id} has versions {before} and {version} at index {seen.applied_index}"
-                yield Violation(promise="I10", what=what)
+                yield Violation(guarantee="linearizable-reads", message=what)
         if operation.kind == "list" and seen.complete:
             for job_id in sorted(seen.jobs.keys() ^ listed.setdefault(seen.applied_index, set(seen.jobs))):
                 what = f"job {job_id} is and is not there at index {seen.applied_index}"
-                yield Violation(promise="I10", what=what)
+                yield Violation(guarantee="linearizable-reads", message=what)
 
 
-def runs_stay_known(history: History) -> Iterator[Violation]:
+def run_reads_are_monotonic(history: History) -> Iterator[Violation]:
     """I10: a run that a client was told of is found by every later read until the history lets go of it (when that may
     be: check_retention.py), and never goes back: its token does not fall, and what is final stays as it is, unless it
     is dead: that may be redriven."""
     made_s = {
         operation.subject: operation.ended_s
         for operation in history.operations
-        if operation.kind == "run_now" and operation.answer == "ok"
+        if operation.kind == "run_now" and operation.result == "ok"
     }
     forgotten_s = {entry.run_id: entry.at_s - SEEN_LATE_S for entry in history.truth if isinstance(entry, Pruned)}
     last: dict[str, tuple[float, str, int]] = {}
     for operation in sorted(history.operations, key=lambda one: one.ended_s):
-        if operation.kind != "read_run" or operation.answer != "ok" or operation.subject is None:
+        if operation.kind != "read_run" or operation.result != "ok" or operation.subject is None:
             continue
-        seen, run_id = operation.seen, operation.subject
+        seen, run_id = operation.observed, operation.subject
         if seen is None or operation.local:
             continue
         if seen.run is None:
             is_kept = operation.ended_s < forgotten_s.get(run_id, float("inf"))
             if is_kept and operation.invoked_s > made_s.get(run_id, float("inf")):
-                yield Violation(promise="I10", what=f"run {run_id} was not found at {operation.ended_s:.3f}")
+                yield Violation(
+                    guarantee="linearizable-reads", message=f"run {run_id} was not found at {operation.ended_s:.3f}"
+                )
             continue
         state, token = seen.run
         ended_s, state_before, token_before = last.get(run_id, (float("inf"), state, token))
         back = token < token_before or (state_before in OVER and state != state_before)
         if operation.invoked_s > ended_s and back:
             what = f"run {run_id} is {state}, token {token}, and was {state_before}, token {token_before}, before"
-            yield Violation(promise="I10", what=what)
+            yield Violation(guarantee="linearizable-reads", message=what)
         last[run_id] = (operation.ended_s, state, token)
 
 
 REFUSED = range(400, 500)
 
 
-def keys_answer_once(history: History) -> Iterator[Violation]:
+def idempotency_keys_hold(history: History) -> Iterator[Violation]:
     """I5: an idempotency key that was acknowledged answers the same again, and nothing else is made under it."""
     for operation in history.operations:
-        if operation.answer != "ok":
+        if operation.result != "ok":
             continue
         if operation.kind == "misuse":
-            what = f"a key that made {operation.earlier} was taken for another job and answered {operation.subject}"
-            yield Violation(promise="I5", what=what)
-        elif operation.kind == "repeat" and operation.subject != operation.earlier:
-            what = f"the key of {operation.earlier} answered {operation.subject} when it was used again"
-            yield Violation(promise="I5", what=what)
+            what = f"a key that made {operation.original_job_id} was reused for {operation.subject}"
+            yield Violation(guarantee="durability", message=what)
+        elif operation.kind == "repeat" and operation.subject != operation.original_job_id:
+            what = f"the key of {operation.original_job_id} answered {operation.subject} when it was used again"
+            yield Violation(guarantee="durability", message=what)
 
 
-def repeats_are_not_refused(history: History) -> Iterator[Violation]:
+def repeats_are_accepted(history: History) -> Iterator[Violation]:
     """I5: nor is such a repeat refused, however late it comes and whatever became of the job. A node whose disk is full
     refuses every create, without a look at its key."""
     for operation in history.operations:
-        if operation.kind == "repeat" and operation.refusal not in (None, HTTPStatus.INSUFFICIENT_STORAGE):
-            what = f"a repeat of the create of {operation.earlier} was refused: {operation.refusal} {operation.detail}"
-            yield Violation(promise="I5", what=what)
+        if operation.kind == "repeat" and operation.error_status not in (None, HTTPStatus.INSUFFICIENT_STORAGE):
+            what = f"repeat of {operation.original_job_id} was refused: {operation.error_status} {operation.detail}"
+            yield Violation(guarantee="durability", message=what)
 
 
-def excess_is_refused(history: History) -> Iterator[Violation]:
+def invalid_requests_are_rejected(history: History) -> Iterator[Violation]:
     """What is beyond a limit is refused, by a status that says that it is the client's fault, and makes nothing."""
     for operation in history.operations:
         if operation.kind != "excess":
             continue
-        refused = operation.refusal is not None and operation.refusal in REFUSED
-        if operation.answer == "ok" or (operation.refusal is not None and not refused):
-            what = f"what is beyond a limit was answered {operation.answer}, {operation.refusal} {operation.detail}"
-            yield Violation(promise="broken", what=what)
+        refused = operation.error_status is not None and operation.error_status in REFUSED
+        if operation.result == "ok" or (operation.error_status is not None and not refused):
+            what = (
+                f"what is beyond a limit was answered {operation.result}, {operation.error_status} {operation.detail}"
+            )
+            yield Violation(guarantee="no-errors", message=what)

@@ -19,7 +19,7 @@ SWEPT_S = 66.0
 """Within this time whoever leads looks through all jobs."""
 
 
-def nothing_goes_too_soon(history: History) -> Iterator[Violation]:
+def no_early_pruning(history: History) -> Iterator[Violation]:
     """A run that was forgotten was over for a minute, and older than its job's `keep_days`, or there were `keep_runs`
     newer ones."""
     latest = latest_state(history)
@@ -32,7 +32,9 @@ def nothing_goes_too_soon(history: History) -> Iterator[Violation]:
             now_ms = history.wall_ms(entry.at_s) + CLOCKS_MS
             flaw = _flaw_of(run, job, by_job[entry.job_id], now_ms)
             if flaw is not None:
-                yield Violation(promise="kept", what=f"run {run.run_id} was forgotten at {entry.at_s:.3f}: {flaw}")
+                yield Violation(
+                    guarantee="retention", message=f"run {run.run_id} was forgotten at {entry.at_s:.3f}: {flaw}"
+                )
 
 
 def _flaw_of(run: Run, job: Job | None, runs: Sequence[Run], now_ms: int) -> str | None:
@@ -63,7 +65,7 @@ def _ended_ms(run: Run) -> int:
     return max(run.finished_ms or 0, run.until_ms or run.due_ms)
 
 
-def nothing_comes_back(history: History) -> Iterator[Violation]:
+def pruned_runs_stay_deleted(history: History) -> Iterator[Violation]:
     """What was forgotten stays so: no node has it, and nobody is handed it again."""
     pruned: dict[str, int] = {}
     for entry in history.truth:
@@ -71,18 +73,18 @@ def nothing_comes_back(history: History) -> Iterator[Violation]:
             pruned[entry.run_id] = entry.index
         elif isinstance(entry, Claimed) and entry.run_id in pruned:
             what = f"run {entry.run_id} was handed out at index {entry.index}, forgotten at {pruned[entry.run_id]}"
-            yield Violation(promise="kept", what=what)
+            yield Violation(guarantee="retention", message=what)
     for state in history.states:
         for run_id in _present(state).keys() & pruned.keys():
             if pruned[run_id] <= state.applied_index:
                 what = f"{state.node}: run {run_id} is there, forgotten at index {pruned[run_id]}"
-                yield Violation(promise="kept", what=what)
+                yield Violation(guarantee="retention", message=what)
 
 
-def what_should_go_goes(history: History) -> Iterator[Violation]:
+def expired_runs_are_pruned(history: History) -> Iterator[Violation]:
     """Of a job that keeps little, nothing is left, a look of the leader later, that was over for long enough and old
     enough, or of which there were enough newer ones. What says where the job stands stays."""
-    since_s = max(history.leader_again_s or history.end_s, history.healed_s)
+    since_s = max(history.leader_agreed_s or history.end_s, history.healed_s)
     swept_s = history.end_s - SWEPT_S
     if swept_s < since_s:
         return
@@ -92,7 +94,7 @@ def what_should_go_goes(history: History) -> Iterator[Violation]:
         job = latest.jobs.get(run.job_id)
         if job is not None and _must_be_gone(run, job, by_job[job.job_id], history.wall_ms(swept_s) - CLOCKS_MS):
             what = f"run {run.run_id}, which ended {_ended_ms(run)}, is still there; its job keeps less"
-            yield Violation(promise="kept", what=what)
+            yield Violation(guarantee="retention", message=what)
 
 
 def _must_be_gone(run: Run, job: Job, runs: Sequence[Run], now_ms: int) -> bool:
@@ -110,7 +112,7 @@ def _must_be_gone(run: Run, job: Job, runs: Sequence[Run], now_ms: int) -> bool:
 
 def _present(state: FinalState) -> Mapping[str, Run]:
     """Runs that are really there."""
-    gone = set(state.forgotten)
+    gone = set(state.pruned_ids)
     return {run_id: run for run_id, run in state.runs.items() if run_id not in gone}
 
 

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from chaos.checkers.backfills import backfill_of
-from chaos.history.calendar_oracle import ClosedDays
+from chaos.history.calendar_oracle import CalendarOracle
 from chaos.history.events import CalendarSet, Defined, FinalState, Fired, History, Operation, Violation
 from chaos.history.queries import latest_state, requested_definitions, requested_retries
 from chaos.history.tick_oracle import ticks_of
@@ -29,19 +29,22 @@ CLOCKS_MS = 4_000
 TAKEN_BACK = (SkipReason.PAUSED.value, SkipReason.SUPERSEDED.value)
 
 
-def one_run_a_tick(history: History) -> Iterator[Violation]:
+def one_run_per_tick(history: History) -> Iterator[Violation]:
     """I1: no tick was fired twice, nor both fired and skipped, by one definition of its job. A later one may come to a
     tick that an earlier one had fired ahead: there is one run of it all the same, since its name is the tick."""
     fires = _fires(history)
     seen = Counter((entry.job_id, entry.version, due_ms) for entry in fires for due_ms in entry.runs_ms)
     for (job_id, _, due_ms), count in seen.items():
         if count > 1:
-            yield Violation(promise="I1", what=f"job {job_id} was fired {count} times for {due_ms}")
+            yield Violation(guarantee="one-run-per-tick", message=f"job {job_id} was fired {count} times for {due_ms}")
     for entry in fires:
         for from_ms, until_ms, _, reason in entry.skips:
             for job_id, version, due_ms in seen:
                 if (job_id, version) == (entry.job_id, entry.version) and from_ms <= due_ms <= until_ms:
-                    yield Violation(promise="I1", what=f"job {job_id}: {due_ms} has a run and is skipped ({reason})")
+                    yield Violation(
+                        guarantee="one-run-per-tick",
+                        message=f"job {job_id}: {due_ms} has a run and is skipped ({reason})",
+                    )
 
 
 def _fires(history: History) -> list[Fired]:
@@ -63,7 +66,7 @@ def _fires(history: History) -> list[Fired]:
     return fires
 
 
-def every_tick_accounted(history: History) -> Iterator[Violation]:
+def every_tick_is_recorded(history: History) -> Iterator[Violation]:
     """I2: from a job's first tick up to shortly before the end (of a deleted job: up to the last tick that was
     accounted for; of one that has had all its runs: up to the last of them; of a paused one: up to where its pause
     began), no tick is missing, doubled or invented."""
@@ -83,13 +86,15 @@ def _faults_of_job(history: History, state: FinalState, job: Job, first_ms: int 
     if first_ms is None and job.deleted_ms is not None:
         return
     if not _is_first(first_ms, ticks, begin_ms):
-        yield Violation(promise="I2", what=f"{where}: first tick {first_ms}, made at {job.created_ms}")
+        yield Violation(
+            guarantee="no-silent-skips", message=f"{where}: first tick {first_ms}, made at {job.created_ms}"
+        )
         return
     if first_ms is None:
         return
     accounted = Counter(_ticks_in(state, job.job_id, ticks))
-    if has_had_all(state, job):
-        until_ms = max(run.due_ms for run in runs_made(state, job.job_id))
+    if has_reached_max_runs(state, job):
+        until_ms = max(run.due_ms for run in scheduled_runs(state, job.job_id))
     elif job.deleted_ms is not None:
         until_ms = max(accounted, default=0)
     elif job.paused_ms is not None and job.first_due_ms is not None:
@@ -98,15 +103,17 @@ def _faults_of_job(history: History, state: FinalState, job: Job, first_ms: int 
     earliest_ms = first_ms if job.version == 1 else min(first_ms, begin_ms - CLOCKS_MS)
     expected = {tick for tick in ticks if first_ms <= tick <= until_ms}
     for due_ms in sorted(expected - accounted.keys()):
-        yield Violation(promise="I2", what=f"{where}: tick {due_ms} has neither run nor skip")
+        yield Violation(guarantee="no-silent-skips", message=f"{where}: tick {due_ms} has neither run nor skip")
     for due_ms, count in sorted(accounted.items()):
         if due_ms < 0:
             what = f"{where}: the range from {-due_ms} does not count the ticks without a record of their own"
-            yield Violation(promise="I2", what=what)
+            yield Violation(guarantee="no-silent-skips", message=what)
         elif due_ms < earliest_ms or due_ms not in ticks:
-            yield Violation(promise="I2", what=f"{where}: {due_ms} is no tick of it")
+            yield Violation(guarantee="no-silent-skips", message=f"{where}: {due_ms} is no tick of it")
         elif count > 1:
-            yield Violation(promise="I2", what=f"{where}: tick {due_ms} is accounted for {count} times")
+            yield Violation(
+                guarantee="no-silent-skips", message=f"{where}: tick {due_ms} is accounted for {count} times"
+            )
 
 
 def _ticks_between(job: Job, from_ms: int, until_ms: int) -> set[int]:
@@ -116,18 +123,18 @@ def _ticks_between(job: Job, from_ms: int, until_ms: int) -> set[int]:
     return ticks_of(job.expressions, job.tz, max(from_ms, job.starts_at_ms or 0), ends_ms)
 
 
-def has_had_all(state: FinalState, job: Job) -> bool:
+def has_reached_max_runs(state: FinalState, job: Job) -> bool:
     """Whether the job's `max_runs` is used up."""
-    return job.max_runs is not None and runs_counted(state, job.job_id) >= job.max_runs
+    return job.max_runs is not None and counted_runs(state, job.job_id) >= job.max_runs
 
 
-def runs_counted(state: FinalState, job_id: str) -> int:
+def counted_runs(state: FinalState, job_id: str) -> int:
     """Count the ticks that executed or still may, by their records. check_endings.py compares with the target."""
     dropped = (RunState.SKIPPED, RunState.CANCELLED)
-    return sum(run.state not in dropped or bool(run.attempts) for run in runs_made(state, job_id))
+    return sum(run.state not in dropped or bool(run.attempts) for run in scheduled_runs(state, job_id))
 
 
-def runs_made(state: FinalState, job_id: str) -> list[Run]:
+def scheduled_runs(state: FinalState, job_id: str) -> list[Run]:
     """The runs that were made of a job's ticks, whatever became of them; what was skipped from the beginning stands for
     a range."""
     return [
@@ -181,38 +188,38 @@ COUNTS_S = 20.0
 later: a proposal is given up then."""
 
 
-def days_off_are_kept(history: History) -> Iterator[Violation]:
+def calendars_are_obeyed(history: History) -> Iterator[Violation]:
     """I2: no tick became a run on a day that was excluded by every version of a calendar of its job that counted when
     it was fired, and none was skipped for a calendar whose versions all leave its day alone."""
-    closed = ClosedDays(history)
+    closed = CalendarOracle(history)
     jobs = {job.job_id: job for state in history.states for job in state.jobs.values() if job.exclude_calendars}
     for entry in history.truth:
         if not isinstance(entry, Fired) or entry.job_id not in jobs or entry.at_s is None:
             continue
         job, since_s = jobs[entry.job_id], entry.at_s - COUNTS_S
         for due_ms in entry.runs_ms:
-            if not closed.may_be_open(job, due_ms, since_s, entry.at_s):
+            if not closed.may_be_allowed(job, due_ms, since_s, entry.at_s):
                 what = f"job {job.job_id}: {due_ms} was fired at index {entry.index}, on a day that is excluded"
-                yield Violation(promise="I2", what=what)
+                yield Violation(guarantee="no-silent-skips", message=what)
         for from_ms, until_ms, _, reason in entry.skips:
             if not reason.startswith(SkipReason.CALENDAR):
                 continue
             for due_ms in ticks_of(job.expressions, job.tz, from_ms, until_ms):
-                if not closed.may_be_closed(job, due_ms, since_s, entry.at_s):
+                if not closed.may_be_excluded(job, due_ms, since_s, entry.at_s):
                     what = f"job {job.job_id}: {due_ms} was skipped at index {entry.index}, on a day that is open"
-                    yield Violation(promise="I2", what=what)
+                    yield Violation(guarantee="no-silent-skips", message=what)
 
 
-def calendars_are_kept(history: History) -> Iterator[Violation]:
+def calendars_are_durable(history: History) -> Iterator[Violation]:
     """I5: a calendar that was acknowledged was set, at that version; and its versions count up by one."""
     known = {(entry.name, entry.version) for entry in history.truth if isinstance(entry, CalendarSet)}
     for operation in history.operations:
-        if operation.kind != "calendar" or operation.answer != "ok" or operation.version is None:
+        if operation.kind != "calendar" or operation.result != "ok" or operation.version is None:
             continue
         # Whoever reads it back may find what another client has made of it since.
         if not {(operation.subject, version) for version in range(1, operation.version + 1)} <= known:
             what = f"calendar {operation.subject} was acknowledged as version {operation.version}, never set"
-            yield Violation(promise="I5", what=what)
+            yield Violation(guarantee="durability", message=what)
 
 
 # I2, I5: the cluster stores the definitions that clients sent, and drops a run only for a reason they asked for.
@@ -228,7 +235,9 @@ def stored_jobs_match_requests(history: History) -> Iterator[Violation]:
     jobs = latest_state(history).jobs
     for job_id, drafts in requested_definitions(history, current=True).items():
         if job_id in jobs and (fields := min((_differences(jobs[job_id], draft) for draft in drafts), key=len)):
-            yield Violation(promise="I5", what=f"job {job_id} differs from its request in {', '.join(fields)}")
+            yield Violation(
+                guarantee="durability", message=f"job {job_id} differs from its request in {', '.join(fields)}"
+            )
 
 
 def _differences(job: Job, draft: JobRequest) -> list[str]:
@@ -250,7 +259,7 @@ def _differences(job: Job, draft: JobRequest) -> list[str]:
 def dropped_runs_have_a_cause(history: History) -> Iterator[Violation]:
     """I2: a run is skipped or cancelled only for a reason that its job's definition or a client's request allows."""
     requested = requested_definitions(history)
-    operations = [one for one in history.operations if one.answer != "fail" and one.seen is None]
+    operations = [one for one in history.operations if one.result != "fail" and one.observed is None]
     for run in latest_state(history).runs.values():
         if run.state not in (RunState.SKIPPED, RunState.CANCELLED) or run.job_id not in requested:
             continue
@@ -258,7 +267,7 @@ def dropped_runs_have_a_cause(history: History) -> Iterator[Violation]:
         relevant = [one for one in operations if one.subject in subjects or one.job_id == run.job_id]
         if not _has_cause(run, requested[run.job_id], relevant):
             what = f"run {run.run_id} is {run.state.value} ({run.reason}), which no definition or request allows"
-            yield Violation(promise="I2", what=what)
+            yield Violation(guarantee="no-silent-skips", message=what)
 
 
 def _has_cause(run: Run, drafts: Sequence[JobRequest], operations: Sequence[Operation]) -> bool:

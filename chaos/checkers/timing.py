@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from chaos.history.events import Claimed, Defined, Finished, Fired, History, SessionOpened, SessionOver, Violation
+from chaos.history.events import Claimed, Defined, Finished, Fired, History, SessionEnded, SessionOpened, Violation
 from chaos.history.queries import first_deliveries, jobs_with_constant, latest_state
 from node.interface import FINAL_STATES, SkipReason
 
@@ -21,10 +21,10 @@ AGREED_S = 3.0
 """Two renewals: then everybody has heard it."""
 
 
-def nothing_given_up_early(history: History) -> Iterator[Violation]:
+def no_early_misfires(history: History) -> Iterator[Violation]:
     """I2: no tick is skipped as a misfire before it is overdue by its job's grace on a right clock, but for 6 s. What
-    happens while wrong clocks may be the majority is excused (`outvoted`)."""
-    excused = outvoted(history)
+    happens while wrong clocks may be the majority is excused (`untrusted_clock_windows`)."""
+    excused = untrusted_clock_windows(history)
     graces_ms = _Graces(history)
     for entry in history.truth:
         grace_ms = graces_ms.of(entry) if isinstance(entry, Fired) else None
@@ -37,7 +37,7 @@ def nothing_given_up_early(history: History) -> Iterator[Violation]:
             early_ms = until_ms + grace_ms - now_ms
             if reason.startswith(SkipReason.MISFIRE) and early_ms > BOUND_MS:
                 what = f"job {entry.job_id}: {until_ms} was given up {early_ms / 1000:.1f} s before it was overdue"
-                yield Violation(promise="I2", what=what)
+                yield Violation(guarantee="no-silent-skips", message=what)
 
 
 class _Graces:
@@ -61,18 +61,20 @@ class _Graces:
         return round(1000 * graces_s[max(version for version in graces_s if version <= fired.version)])
 
 
-def nothing_starts_early(history: History) -> Iterator[Violation]:
+def no_early_starts(history: History) -> Iterator[Violation]:
     """I11: no target is called more than 6 s before its run's release, on a right clock; excused as above."""
-    excused = outvoted(history)
+    excused = untrusted_clock_windows(history)
     claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
-    for effect in history.effects:
+    for effect in history.calls:
         claim = claims.get((effect.run_id, effect.token))
         early_ms = 0 if claim is None else claim.release_ms - history.wall_ms(effect.at_s)
         if early_ms > BOUND_MS and not _within(effect.at_s, excused):
-            yield Violation(promise="I11", what=f"run {effect.run_id} was started {early_ms / 1000:.1f} s early")
+            yield Violation(
+                guarantee="start-delay", message=f"run {effect.run_id} was started {early_ms / 1000:.1f} s early"
+            )
 
 
-def outvoted(history: History) -> list[tuple[float, float]]:
+def untrusted_clock_windows(history: History) -> list[tuple[float, float]]:
     """When one wrong clock may decide (seconds from, until): one node alone has a session, since it has nobody to
     compare with: at once if nobody had one before, else after `LEFT_ALONE_S`. Until a third is there again, since two
     that differ go by what was agreed before."""
@@ -87,7 +89,7 @@ def outvoted(history: History) -> list[tuple[float, float]]:
             elif since_s is not None and len(live) >= AGREEING:
                 times.append((since_s, entry.at_s + AGREED_S))
                 since_s = None
-        elif isinstance(entry, SessionOver) and live.get(entry.node) == entry.incarnation:
+        elif isinstance(entry, SessionEnded) and live.get(entry.node) == entry.incarnation:
             del live[entry.node]
             if since_s is None and len(live) == 1:
                 since_s = entry.at_s + LEFT_ALONE_S
@@ -100,20 +102,21 @@ def _within(at_s: float, times: list[tuple[float, float]]) -> bool:
 
 RECOVERED_S = 10.0
 """So long after the healing, what faults had held up has been worked off."""
-LATE_P99_S = 2.0
+DELAY_P99_MAX_S = 2.0
 
 
-def rarely_late(history: History) -> Iterator[Violation]:
+def start_delay_is_bounded(history: History) -> Iterator[Violation]:
     """I11: of the runs released after the recovery, 99 in 100 start within two seconds."""
-    late = lateness_of(history, history.healed_s + RECOVERED_S)
-    if late.p99_s > LATE_P99_S:
+    late = start_delay(history, history.healed_s + RECOVERED_S)
+    if late.p99_s > DELAY_P99_MAX_S:
         yield Violation(
-            promise="I11", what=f"p99 of {late.count} starts is {late.p99_s:.3f} s, the last {late.max_s:.3f}"
+            guarantee="start-delay",
+            message=f"p99 of {late.count} starts is {late.p99_s:.3f} s, the last {late.max_s:.3f}",
         )
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Lateness:
+class StartDelay:
     """Seconds from the release to the call of the target, first deliveries only; of nothing: zeros."""
 
     count: int
@@ -123,32 +126,32 @@ class Lateness:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class LatenessParts:
+class StartDelayByPhase:
     """By when the runs were released."""
 
-    overall: Lateness
-    in_faults: Lateness
+    overall: StartDelay
+    in_faults: StartDelay
     """From the first fault until the healing."""
-    recovered: Lateness
+    recovered: StartDelay
     """From the recovery on."""
 
 
-def lateness_parts(history: History) -> LatenessParts:
+def start_delay_by_phase(history: History) -> StartDelayByPhase:
     first_fault_s = min((fault.at_s for fault in history.faults), default=history.healed_s)
-    return LatenessParts(
-        overall=lateness_of(history),
-        in_faults=lateness_of(history, first_fault_s, history.healed_s),
-        recovered=lateness_of(history, history.healed_s + RECOVERED_S),
+    return StartDelayByPhase(
+        overall=start_delay(history),
+        in_faults=start_delay(history, first_fault_s, history.healed_s),
+        recovered=start_delay(history, history.healed_s + RECOVERED_S),
     )
 
 
-def lateness_of(history: History, from_s: float = 0.0, until_s: float = float("inf")) -> Lateness:
+def start_delay(history: History, from_s: float = 0.0, until_s: float = float("inf")) -> StartDelay:
     """Of what was released from `from_s` on and before `until_s`, on a right clock."""
-    delays = sorted(late_s for release_s, late_s in delays_of(history) if from_s <= release_s < until_s)
-    return Lateness(count=len(delays), p50_s=_at(delays, 0.5), p99_s=_at(delays, 0.99), max_s=_at(delays, 1.0))
+    delays = sorted(late_s for release_s, late_s in start_delays(history) if from_s <= release_s < until_s)
+    return StartDelay(count=len(delays), p50_s=_at(delays, 0.5), p99_s=_at(delays, 0.99), max_s=_at(delays, 1.0))
 
 
-def delays_of(history: History) -> Iterator[tuple[float, float]]:
+def start_delays(history: History) -> Iterator[tuple[float, float]]:
     """Of each first delivery: when it was released, and how much later its target was called. In seconds."""
     claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
     hostile = set(latest_state(history).hostile_jobs)
@@ -173,7 +176,7 @@ than 10 s off and comes back after an outage before it has heard the others."""
 
 def deadlines_are_enforced(history: History) -> Iterator[Violation]:
     """I4: no run that has not begun by its deadline, or takes longer than it may, is left as it is."""
-    called = {call.run_id for call in history.effects}
+    called = {call.run_id for call in history.calls}
     for state in history.states:
         for run in state.runs.values():
             begun = run.end_by_ms is not None or run.run_id in called or run.node is not None
@@ -184,10 +187,10 @@ def deadlines_are_enforced(history: History) -> Iterator[Violation]:
             rests_s = (history.wall_ms(history.end_s) - since_ms) / 1000
             if rests_s > ENFORCED_S:
                 what = f"{state.node}: run {run.run_id} is {run.state.value} {rests_s:.0f} s after its deadline"
-                yield Violation(promise="I4", what=what)
+                yield Violation(guarantee="at-least-once", message=what)
 
 
-def nothing_begins_too_late(history: History) -> Iterator[Violation]:
+def no_starts_after_deadline(history: History) -> Iterator[Violation]:
     """I4: no run reaches its target for the first time after its job's `start_deadline_s`, under whatever token. Where
     no call was recorded, a first claim that led to a result stands in for it."""
     allowed_s = {job.job_id: job.start_deadline_s for job in jobs_with_constant(history, "start_deadline_s")}
@@ -202,4 +205,4 @@ def nothing_begins_too_late(history: History) -> Iterator[Violation]:
             late_s = (history.wall_ms(begun_s) - entry.release_ms) / 1000 - deadline_s
             if late_s > CLOCKS_S:
                 what = f"run {entry.run_id} began {late_s:.1f} s after it had to have begun"
-                yield Violation(promise="I4", what=what)
+                yield Violation(guarantee="at-least-once", message=what)

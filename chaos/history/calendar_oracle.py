@@ -12,7 +12,7 @@ from chaos.history.events import CalendarSet, History
 from node.interface import Job
 
 
-class ClosedDays:
+class CalendarOracle:
     """Of all versions of all calendars."""
 
     def __init__(self, history: History) -> None:
@@ -22,7 +22,7 @@ class ClosedDays:
             if isinstance(entry, CalendarSet):
                 self._versions[entry.name].append(entry)
 
-    def may_be_closed(self, job: Job, due_ms: int, from_s: float = 0.0, until_s: float = float("inf")) -> bool:
+    def may_be_excluded(self, job: Job, due_ms: int, from_s: float = 0.0, until_s: float = float("inf")) -> bool:
         """Whether some version that counted from then to then says that the tick is on a day off."""
         return any(
             is_closed(version, job.tz, due_ms)
@@ -30,7 +30,7 @@ class ClosedDays:
             for version in self._counted(name, from_s, until_s)
         )
 
-    def may_be_open(self, job: Job, due_ms: int, from_s: float = 0.0, until_s: float = float("inf")) -> bool:
+    def may_be_allowed(self, job: Job, due_ms: int, from_s: float = 0.0, until_s: float = float("inf")) -> bool:
         """Whether each of the job's calendars had a version then that does not say so."""
         return all(
             not versions or any(not is_closed(version, job.tz, due_ms) for version in versions)

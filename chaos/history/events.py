@@ -17,7 +17,7 @@ from node.interface import Backfill, Job, JobRequest, Run
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class BucketsGiven:
+class BucketsAssigned:
     """Buckets became a node's own: how many at once."""
 
     index: int
@@ -31,24 +31,24 @@ class VoteSent:
 
     at_s: float
     node: str
-    what: str
+    message_type: str
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Absence:
+class Outage:
     """A node was really not there: from when it was killed, ended or stopped (SIGSTOP) until it was started or went on;
     `until_s` is infinite if that never came."""
 
     node: str
     from_s: float
     until_s: float
-    how: Literal["down", "paused"]
+    kind: Literal["down", "paused"]
     process: Literal["both", "node", "log"] = "both"
     """paused: one of its two processes, or both."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class LeaderSeen:
+class LeaderObserved:
     """From `at_s` on this was the leader that a majority knew; None: there was none."""
 
     at_s: float
@@ -75,7 +75,7 @@ class Sample:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class BackfillAsked:
+class BackfillRange:
     """What a client wanted to be filled: a job's ticks from `from_ms` to before `to_ms`."""
 
     job_id: str
@@ -132,7 +132,7 @@ class CalendarSet:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class ChangedItself:
+class JobAutoChanged:
     """A job was paused or deleted by nobody's wish, but as its definition says. `version`: what its definition came to
     by the pause; None: it was deleted."""
 
@@ -142,7 +142,7 @@ class ChangedItself:
     version: int | None
 
 
-PolicyTruth = BackfillStepped | BackfillCancelled | Redriven | CalendarSet | ChangedItself
+PolicyTruth = BackfillStepped | BackfillCancelled | Redriven | CalendarSet | JobAutoChanged
 
 
 # What becomes of an attempt after its target's first answer, as values of a history: targets that take attempts over
@@ -171,7 +171,7 @@ class Completed:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Told:
+class Notification:
     """A try to tell a receiver what became of a run: written by the receiver."""
 
     at_s: float
@@ -188,7 +188,7 @@ class Told:
     failures: int
     """Dead runs in a row."""
     late_s: float | None
-    taken: bool
+    accepted: bool
     """Whether the receiver took it; its answer may have been lost all the same."""
 
 
@@ -204,7 +204,7 @@ class Pruned:
 
 HOSTILE_TEAM, BYSTANDER_TEAM = "hostile", "bystander"
 """The teams of the hostile-tenant workload, and the names of their clients."""
-TEAR_S = 0.5
+RESUME_GRACE_S = 0.5
 """So long after a pause has ended, a step that was torn from its check is done."""
 EARLY_S = 0.1
 """So much may a node's clock be ahead when a start that was torn is told from one that was made after the pause."""
@@ -226,7 +226,7 @@ flood: the hostile team creates a valid job; attack: any other request of that t
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Seen:
+class Observation:
     """What a read was answered. `jobs`: job id -> (name, version) of those that it found: of the one that was asked
     for, or of a whole team. `stale_s` is what the answer said of its own age: 0 for a linearizable read."""
 
@@ -249,12 +249,12 @@ class Operation:
     node: str
     invoked_s: float
     ended_s: float
-    answer: Answer
+    result: Answer
     client: str = ""
     subject: str | None = None
     name: str | None = None
     """create: the job's name."""
-    draft: JobRequest | None = None
+    definition: JobRequest | None = None
     """create, update: the definition that the client sent."""
     job_id: str | None = None
     """run_now, backfill: the job to run."""
@@ -262,12 +262,12 @@ class Operation:
     """A read with consistency=local."""
     next_ms: int | None = None
     """create: the first tick, as it was answered."""
-    seen: Seen | None = None
+    observed: Observation | None = None
     """Of reads that were answered; a job that was not found is an answer too, with no jobs in it."""
-    refusal: int | None = None
+    error_status: int | None = None
     """The HTTP status of a refusal; 409 on create: the name is taken."""
     detail: str = ""
-    earlier: str | None = None
+    original_job_id: str | None = None
     """repeat, misuse: the job that was made first under the key."""
     version: int | None = None
     """pause, resume, update: what the job's definition came to."""
@@ -286,7 +286,7 @@ class Operation:
     """run_now, backfill: the args that take the place of the job's, as JSON."""
     overlap_policy: str | None = None
     """And its overlap policy."""
-    asked: BackfillAsked | None = None
+    backfill_range: BackfillRange | None = None
     """plan, backfill."""
     planned: BackfillPlanned | None = None
     redriven: int | None = None
@@ -295,7 +295,7 @@ class Operation:
     @property
     def stale_s(self) -> float:
         """How old the answer may be: as old as it says, if that was allowed."""
-        return self.seen.stale_s if self.local and self.seen is not None else 0.0
+        return self.observed.stale_s if self.local and self.observed is not None else 0.0
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -376,12 +376,12 @@ class SessionOpened:
     at_s: float
     node: str
     incarnation: int
-    room: int | None = None
+    capacity: int | None = None
     """How many claims it will hold at once, due or ahead of their time."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class SessionOver:
+class SessionEnded:
     """`at_s`: when the first replica applied it, which is when another node may be given its claims."""
 
     index: int
@@ -400,11 +400,11 @@ class QuotaSet:
 
 
 OfRuns = Fired | Claimed | Started | Finished | Withdrawn | Detached | Completed | Pruned
-Truth = Defined | OfRuns | SessionOpened | SessionOver | BucketsGiven | QuotaSet | PolicyTruth
+Truth = Defined | OfRuns | SessionOpened | SessionEnded | BucketsAssigned | QuotaSet | PolicyTruth
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Effect:
+class TargetCall:
     """A target was called: written by the target, not by the node."""
 
     at_s: float
@@ -420,7 +420,7 @@ class Effect:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class EffectEnd:
+class TargetCallEnd:
     """The call of a target ended. `how` is what the target answered: "succeeded", "failed", "timed_out" (it was given
     up in time); or "killed": the caller hung up before there was an answer. None of a node that died in between."""
 
@@ -428,7 +428,7 @@ class EffectEnd:
     node: str
     run_id: str
     token: int
-    how: str
+    outcome: str
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -436,17 +436,17 @@ class Fault:
     """What was done to the cluster. `what` begins with the kind; `node`: to one node; `until_s`: if it lasts."""
 
     at_s: float
-    what: str
+    description: str
     node: str | None = None
     until_s: float | None = None
 
     @property
     def kind(self) -> str:
-        return self.what.partition(" ")[0]
+        return self.description.partition(" ")[0]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class About:
+class Metadata:
     """Where a history comes from, for whoever reads its report."""
 
     harness: Literal["simulated", "live"]
@@ -456,7 +456,7 @@ class About:
     """Of the build that was tried; empty if it is not known."""
     command: str
     """What runs the same again."""
-    began_ms: int | None = None
+    started_ms: int | None = None
     """Real time of the beginning; None where time is virtual."""
     real_s: float | None = None
     """How long it took."""
@@ -472,7 +472,7 @@ class FinalState:
     jobs: Mapping[str, Job]
     next_ms: Mapping[str, int | None]
     runs: Mapping[str, Run]
-    forgotten: Sequence[str] = ()
+    pruned_ids: Sequence[str] = ()
     """Ids of the runs and deleted jobs among those that are in fact there no more: they are shown as they were last."""
     held: Mapping[str, int] = field(default_factory=dict)
     """Of each team with jobs: the claims that it is charged with."""
@@ -487,24 +487,24 @@ class History:
 
     operations: Sequence[Operation]
     truth: Sequence[Truth]
-    effects: Sequence[Effect]
-    effect_ends: Sequence[EffectEnd]
+    calls: Sequence[TargetCall]
+    call_ends: Sequence[TargetCallEnd]
     faults: Sequence[Fault]
     states: Sequence[FinalState]
     healed_s: float
     """When everything was healed."""
-    leader_again_s: float | None
+    leader_agreed_s: float | None
     """When all nodes knew one leader after that; None if they never did."""
     end_s: float
     epoch_ms: int
     """Unix time of at_s = 0, on a right clock."""
-    broken: Sequence[str] = field(default=())
+    errors: Sequence[str] = field(default=())
     """Invariants that broke while it ran: errors that nobody caught, replicas that parted."""
-    absences: Sequence[Absence] = field(default=())
-    leaders: Sequence[LeaderSeen] = field(default=())
+    outages: Sequence[Outage] = field(default=())
+    leaders: Sequence[LeaderObserved] = field(default=())
     """In order of time, each only when it differs from the one before."""
     samples: Sequence[Sample] = field(default=())
-    told: Sequence[Told] = field(default=())
+    notifications: Sequence[Notification] = field(default=())
     votes: Sequence[VoteSent] = field(default=())
     workers: Sequence[str] = field(default=())
     """Nodes that only run, and are no members."""
@@ -512,39 +512,39 @@ class History:
     """What each node has that others may not, for the `run_on` of jobs."""
     caught_up_s: float | None = None
     """When every node had applied what any node had applied at the healing; None if that never came."""
-    witnessed: Sequence[str] = field(default=("http", "noop"))
+    recorded_targets: Sequence[str] = field(default=("http", "noop"))
     """The kinds of targets that write to the witness."""
-    pauses_tear: bool = False
+    preemptive_pauses: bool = False
     """A pause may fall between a check and the step that follows it, as it may in real processes."""
-    about: About | None = None
+    metadata: Metadata | None = None
 
     def wall_ms(self, at_s: float) -> int:
         """The right wall clock at a time of the experiment."""
         return self.epoch_ms + round(at_s * 1000)
 
-    def is_torn(self, node: str, at_s: float, release_ms: int) -> bool:
+    def is_preempted_start(self, node: str, at_s: float, release_ms: int) -> bool:
         """Whether a start of that node then may have been checked before a pause that had just ended (I9 excuses it):
         only if its time had come before the pause."""
-        return self.pauses_tear and any(
+        return self.preemptive_pauses and any(
             absence.node == node
-            and absence.how == "paused"
-            and absence.from_s < at_s <= absence.until_s + TEAR_S
+            and absence.kind == "paused"
+            and absence.from_s < at_s <= absence.until_s + RESUME_GRACE_S
             and release_ms <= self.wall_ms(absence.from_s + EARLY_S)
-            for absence in self.absences
+            for absence in self.outages
         )
 
     def went_down(self, node: str, from_s: float, until_s: float) -> bool:
         """Whether the node was killed or ended between then and then."""
         return any(
-            absence.node == node and absence.how == "down" and from_s <= absence.from_s <= until_s
-            for absence in self.absences
+            absence.node == node and absence.kind == "down" and from_s <= absence.from_s <= until_s
+            for absence in self.outages
         )
 
-    def absent_until(self, node: str, at_s: float) -> float | None:
+    def outage_end_s(self, node: str, at_s: float) -> float | None:
         """If what runs attempts on the node was not there then: until when; else None."""
         found = [
             absence.until_s
-            for absence in self.absences
+            for absence in self.outages
             if absence.node == node and absence.process != "log" and absence.from_s <= at_s < absence.until_s
         ]
         return max(found, default=None)
@@ -554,10 +554,10 @@ class History:
 class Violation:
     """A promise that was not kept: which one, and what was seen."""
 
-    promise: str
-    what: str
+    guarantee: str
+    message: str
     decided: bool = True
     """False: the checker gave up; it is not known whether the promise was kept."""
 
     def __str__(self) -> str:
-        return f"{self.promise}: {self.what}"
+        return f"{self.guarantee}: {self.message}"

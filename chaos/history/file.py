@@ -16,14 +16,14 @@ from chaos.history import events as h
 EVENTS: Mapping[str, tuple[type, ...]] = {
     "operations": (h.Operation,),
     "truth": get_args(h.Truth),
-    "effects": (h.Effect,),
-    "effect_ends": (h.EffectEnd,),
+    "calls": (h.TargetCall,),
+    "call_ends": (h.TargetCallEnd,),
     "faults": (h.Fault,),
     "states": (h.FinalState,),
-    "absences": (h.Absence,),
-    "leaders": (h.LeaderSeen,),
+    "outages": (h.Outage,),
+    "leaders": (h.LeaderObserved,),
     "samples": (h.Sample,),
-    "told": (h.Told,),
+    "notifications": (h.Notification,),
     "votes": (h.VoteSent,),
 }
 """The fields of a History that are lists of events, and what is in them: each has a line, in this order."""
@@ -31,7 +31,7 @@ ONCE = "History"
 _KINDS = {kind.__name__: (field, kind) for field, kinds in EVENTS.items() for kind in kinds}
 
 
-class NoHistory(Exception):
+class InvalidHistory(Exception):
     """The file is not a whole history of this version."""
 
 
@@ -42,11 +42,11 @@ def write_history(path: Path, history: h.History) -> None:
 
 
 def read_history(path: Path) -> h.History:
-    """Raises OSError or NoHistory."""
+    """Raises OSError or InvalidHistory."""
     try:
         return _read(path)
     except (ValueError, KeyError, msgspec.ValidationError) as error:
-        raise NoHistory(f"{path} is no history: {type(error).__name__}: {error}") from error
+        raise InvalidHistory(f"{path} is no history: {type(error).__name__}: {error}") from error
 
 
 def _read(path: Path) -> h.History:
@@ -58,7 +58,7 @@ def _read(path: Path) -> h.History:
                 return h.History(**{**lists, **_once(line["value"])})
             field, kind = _KINDS[line["kind"]]
             lists[field].append(msgspec.convert(line["value"], kind))
-    raise NoHistory(f"{path} has no line of kind {ONCE}: it was cut off")
+    raise InvalidHistory(f"{path} has no line of kind {ONCE}: it was cut off")
 
 
 def _once(values: Mapping[str, Any]) -> dict[str, Any]:

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from chaos.history.events import Told
+from chaos.history.events import Notification
 
 MESSAGE_ID = "webhook-id"
 EVENT_PREFIX = "run."
@@ -15,15 +15,17 @@ LOST = 0.2
 """Parts of the first tries that a flaky receiver refuses, and that it takes without saying so."""
 
 
-def is_refusable(url: str, tries: int) -> bool:
+def may_fail(url: str, tries: int) -> bool:
     """Only a first try goes wrong, of a receiver that is flaky: the back-offs after that are long."""
     return url.endswith("flaky") and tries == 1
 
 
-def told_of(at_s: float, node: str, url: str, body: bytes, message_id: str, *, taken: bool) -> Told:
+def parse_notification(
+    at_s: float, node: str, url: str, body: bytes, message_id: str, *, accepted: bool
+) -> Notification:
     message: dict[str, Any] = msgspec.json.decode(body)
     data = message["data"]
-    return Told(
+    return Notification(
         at_s=at_s,
         node=node,
         message_id=message_id,
@@ -35,5 +37,5 @@ def told_of(at_s: float, node: str, url: str, body: bytes, message_id: str, *, t
         attempt=data["attempt"],
         failures=data["consecutive_failures"],
         late_s=data["late_s"],
-        taken=taken,
+        accepted=accepted,
     )

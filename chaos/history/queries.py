@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from chaos.history.events import Claimed, Effect, FinalState, History, Redriven
+from chaos.history.events import Claimed, FinalState, History, Redriven, TargetCall
 from node.interface import Job, JobRequest, Run
 
 _NOTHING = FinalState(node="", applied_index=0, digest="", jobs={}, next_ms={}, runs={})
@@ -28,15 +28,15 @@ def requested_definitions(history: History, *, current: bool = False) -> dict[st
 
     With `current`, leave out those that an acknowledged update replaced. A job whose create got no response is absent.
     """
-    sent = [one for one in history.operations if one.draft is not None and one.answer != "fail"]
+    sent = [one for one in history.operations if one.definition is not None and one.result != "fail"]
     sent.sort(key=lambda one: one.invoked_s)
-    last = {one.subject: one for one in sent if one.answer == "ok"}
+    last = {one.subject: one for one in sent if one.result == "ok"}
     drafts: dict[str, list[JobRequest]] = {}
     for one in sent:
         # An earlier try of a retried request may still take effect late.
-        is_replaced = one.answer == "ok" and one.tries == 1 and last[one.subject] is not one
-        if one.subject and one.draft is not None and not (current and is_replaced):
-            drafts.setdefault(one.subject, []).append(one.draft)
+        is_replaced = one.result == "ok" and one.tries == 1 and last[one.subject] is not one
+        if one.subject and one.definition is not None and not (current and is_replaced):
+            drafts.setdefault(one.subject, []).append(one.definition)
     return drafts
 
 
@@ -57,7 +57,7 @@ def jobs_with_constant(history: History, *fields: str) -> list[Job]:
     return [job for job in latest_state(history).jobs.values() if job.job_id not in changed]
 
 
-def first_deliveries(history: History) -> list[Effect]:
+def first_deliveries(history: History) -> list[TargetCall]:
     """Return the first call that a target received for each run, whatever its attempt number or token.
 
     A call after a redrive is not among them: a client asked for it.
@@ -69,12 +69,12 @@ def first_deliveries(history: History) -> list[Effect]:
             redriven.add(entry.run_id)
         elif isinstance(entry, Claimed) and entry.run_id in redriven:
             after_redrive.add((entry.run_id, entry.token))
-    first: dict[str, Effect] = {}
-    for call in sorted(history.effects, key=lambda call: call.at_s):
+    first: dict[str, TargetCall] = {}
+    for call in sorted(history.calls, key=lambda call: call.at_s):
         first.setdefault(call.run_id, call)
     return [call for call in first.values() if (call.run_id, call.token) not in after_redrive]
 
 
-def is_witnessed(history: History, job: Job | JobRequest | None) -> bool:
+def is_recorded(history: History, job: Job | JobRequest | None) -> bool:
     """Whether calls of the job's target are recorded in `history.effects`."""
-    return job is not None and type(job.target).__struct_config__.tag in history.witnessed
+    return job is not None and type(job.target).__struct_config__.tag in history.recorded_targets

@@ -16,7 +16,7 @@ from chaos.history.events import BYSTANDER_TEAM, HOSTILE_TEAM
 from chaos.live.client import HttpScheduler
 from chaos.live.cluster import LiveCluster
 from chaos.workload.hostile import ADMIN, HostileWorkload
-from chaos.workload.requests import Call, NodeGone, Requests
+from chaos.workload.requests import Call, NodeUnreachable, Requests
 
 SLOTS_PER_NODE = 256
 """The default of `horae serve`."""
@@ -28,7 +28,7 @@ HOLD_S = 5.0
 
 
 class Attacker(HttpScheduler):
-    """A client of one node that can also misuse HTTP. Each method may raise NodeGone or a HoraeError."""
+    """A client of one node that can also misuse HTTP. Each method may raise NodeUnreachable or a HoraeError."""
 
     async def send_gzip_flood(self, body: bytes) -> None:
         headers = {"Content-Type": "application/x-ndjson", "Content-Encoding": "gzip"}
@@ -46,7 +46,7 @@ class Attacker(HttpScheduler):
                 try:
                     _, writer = await asyncio.open_connection(url.hostname, url.port)
                 except OSError:
-                    raise NodeGone(definite=True) from None
+                    raise NodeUnreachable(definite=True) from None
                 connections.callback(writer.close)
                 writer.write(request.encode())
             await asyncio.sleep(HOLD_S)

@@ -49,8 +49,8 @@ class LiveClient(Client):
     def draft(self) -> JobRequest:
         return self._at_the_sink(super().draft())
 
-    def steady_draft(self) -> JobRequest:
-        return self._at_the_sink(super().steady_draft())
+    def steady_job(self) -> JobRequest:
+        return self._at_the_sink(super().steady_job())
 
     def _at_the_sink(self, draft: JobRequest) -> JobRequest:
         # The nodes have no tags here, and checkers see what stands at the end: nothing may have been forgotten.
@@ -66,7 +66,7 @@ class LiveClient(Client):
 
 class HttpScheduler(NodeHttp):
     """Has the methods of node.interface.Scheduler that the workload calls; of the records only what it looks at. Each
-    may raise NodeGone or a HoraeError."""
+    may raise NodeUnreachable or a HoraeError."""
 
     async def create_job(self, draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
         body, _ = await self.ask("POST", "/v1/jobs", key=idempotency_key, body=draft)

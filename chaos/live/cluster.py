@@ -16,7 +16,7 @@ import aiohttp
 
 from bench.harness.local_cluster import ENTRY, NodePlace
 from bench.harness.ports import PortBlock
-from chaos.history.events import LeaderSeen, Sample
+from chaos.history.events import LeaderObserved, Sample
 from chaos.live import sink
 from chaos.live.auth import let_in
 from chaos.live.clock import forget_dead_clocks, libfaketime
@@ -64,7 +64,7 @@ class LiveCluster:
         self.clocks_off: dict[str, float] = {}
         self.shared = SharedLog()
         self.broken: list[str] = []
-        self.leaders: list[LeaderSeen] = []
+        self.leaders: list[LeaderObserved] = []
         self.samples: list[Sample] = []
         self.handovers = 0
         """Requests to hand the leadership over after which another led."""
@@ -351,7 +351,7 @@ class LiveCluster:
         known = max(set(named), key=named.count, default=None)
         leader = known if named.count(known) * 2 > len(self.nodes) else None
         if not self.leaders or (self.leaders[-1].node, self.leaders[-1].term) != (leader, term):
-            self.leaders.append(LeaderSeen(at_s=self.now(), node=leader, term=term))
+            self.leaders.append(LeaderObserved(at_s=self.now(), node=leader, term=term))
 
     async def _watch_processes(self) -> None:
         while True:

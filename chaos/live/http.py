@@ -9,7 +9,7 @@ from typing import Any
 import aiohttp
 import msgspec
 
-from chaos.workload.requests import NodeGone
+from chaos.workload.requests import NodeUnreachable
 from node.interface import HoraeError
 
 CONNECT_S = 3.0
@@ -26,7 +26,7 @@ class Answered(HoraeError):
 
 
 class NodeHttp:
-    """Where a node is asked. `ask` may raise NodeGone or a HoraeError."""
+    """Where a node is asked. `ask` may raise NodeUnreachable or a HoraeError."""
 
     def __init__(self, session: aiohttp.ClientSession, url: str, token: str | None = None) -> None:
         """`token` overrides the session's own."""
@@ -53,9 +53,9 @@ class NodeHttp:
             ) as response:
                 content = await response.read()
         except aiohttp.ClientConnectorError:
-            raise NodeGone(definite=not sends) from None
+            raise NodeUnreachable(definite=not sends) from None
         except (aiohttp.ClientError, OSError):
-            raise NodeGone(definite=False) from None
+            raise NodeUnreachable(definite=False) from None
         if response.status >= 300:
             raise Answered(response.status, _decoded(content) or {})
         return _decoded(content), response.headers

@@ -87,7 +87,7 @@ class Nemeses:
             self.injected.append(
                 Fault(
                     at_s=from_s,
-                    what=f"{planned.kind} {what}",
+                    description=f"{planned.kind} {what}",
                     node=node if node in self._cluster.nodes else None,
                     until_s=self._cluster.now(),
                 )

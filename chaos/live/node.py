@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Literal
 
 from bench.harness.local_cluster import NodePlace, death_signal
-from chaos.history.events import Absence, Sample
+from chaos.history.events import Outage, Sample
 from chaos.live.disk import FILLER
 
 RESTART_S = 0.3
@@ -46,7 +46,7 @@ class LiveNode:
     ) -> None:
         self.place = place
         self.ends: list[Ended] = []
-        self.absences: list[Absence] = []
+        self.absences: list[Outage] = []
         self.wanted = asyncio.Event()
         """Whether the supervisor keeps it up."""
         self._argv = argv
@@ -142,7 +142,7 @@ class LiveNode:
             await self.wanted.wait()
             self._process = await self._start()
             if down_s is not None:
-                self.absences.append(Absence(node=self.name, from_s=down_s, until_s=self._now(), how="down"))
+                self.absences.append(Outage(node=self.name, from_s=down_s, until_s=self._now(), kind="down"))
             code = await self._process.wait()
             down_s = self._now()
             self._resumed()
@@ -168,7 +168,7 @@ class LiveNode:
     def _resumed(self) -> None:
         for part, from_s in self._paused.items():
             until_s = self._now()
-            self.absences.append(Absence(node=self.name, from_s=from_s, until_s=until_s, how="paused", process=part))
+            self.absences.append(Outage(node=self.name, from_s=from_s, until_s=until_s, kind="paused", process=part))
         self._paused.clear()
 
     def _signal(self, part: Part, number: signal.Signals) -> None:

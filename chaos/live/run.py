@@ -14,10 +14,21 @@ from typing import Any
 import aiohttp
 
 from bench.harness.local_cluster import ENTRY
-from chaos.checkers.verdict import violations_of
-from chaos.history.events import About, Absence, Claimed, Effect, EffectEnd, FinalState, History, Told, Truth, Violation
+from chaos.checkers.verdict import find_violations
+from chaos.history.events import (
+    Claimed,
+    FinalState,
+    History,
+    Metadata,
+    Notification,
+    Outage,
+    TargetCall,
+    TargetCallEnd,
+    Truth,
+    Violation,
+)
 from chaos.history.file import write_history
-from chaos.history.notifications import told_of
+from chaos.history.notifications import parse_notification
 from chaos.live import sink
 from chaos.live.attacks import hostile_workload
 from chaos.live.client import HttpScheduler, LiveClient
@@ -132,7 +143,7 @@ class LiveRun:
         write_history(self._root / HISTORY_NAME, history)
         return LiveVerdict(
             history=history,
-            violations=violations_of(history),
+            violations=find_violations(history),
             entries=len(cluster.shared.entries),
             faults=Counter(fault.kind for fault in history.faults),
         )
@@ -178,7 +189,7 @@ class LiveRun:
         self._say(f"{self._healed_s:7.1f} s  healed")
         self._target = cluster.applied_max()
         for client in self._clients:
-            client.go_home()
+            client.stop()
         self._work = work
 
     async def _settle(self) -> None:
@@ -255,35 +266,35 @@ class LiveRun:
         return History(
             operations=[operation for client in self._clients for operation in client.operations],
             truth=replayed.truth,
-            effects=effects,
-            effect_ends=ends,
+            calls=effects,
+            call_ends=ends,
             faults=sorted(nemeses.injected, key=lambda fault: fault.at_s),
             states=states,
             healed_s=self._healed_s,
-            leader_again_s=self._leader_again_s,
+            leader_agreed_s=self._leader_again_s,
             end_s=self._end_s,
             epoch_ms=self._epoch_ms,
-            broken=[*cluster.broken, *cluster.shared.parted, *self._unlike(replayed, states), *self._contained_errors()]
+            errors=[*cluster.broken, *cluster.shared.parted, *self._unlike(replayed, states), *self._contained_errors()]
             + ([] if effects else ["no target was ever called: the run proves nothing"]),
-            absences=sorted(self._absences(), key=lambda absence: absence.from_s),
+            outages=sorted(self._absences(), key=lambda absence: absence.from_s),
             leaders=cluster.leaders,
-            told=self._told(),
+            notifications=self._told(),
             samples=cluster.samples,
             caught_up_s=self._caught_up_s,
-            witnessed=("http",),
-            pauses_tear=True,
-            about=About(
+            recorded_targets=("http",),
+            preemptive_pauses=True,
+            metadata=Metadata(
                 harness="live",
                 seed=self._plan.seed,
                 nodes=self._plan.nodes,
                 commit=self._plan.commit,
                 command=self._plan.command,
-                began_ms=self._began_ms,
+                started_ms=self._began_ms,
                 real_s=cluster.now(),
             ),
         )
 
-    def _absences(self) -> list[Absence]:
+    def _absences(self) -> list[Outage]:
         return [absence for node in self._cluster.nodes.values() for absence in node.absences]
 
     def _unlike(self, replayed: Replayed, states: list[FinalState]) -> list[str]:
@@ -300,33 +311,33 @@ class LiveRun:
                 found.append(f"the state of {state.node} at {state.applied_index} is not what the log comes to")
         return found
 
-    def _told(self) -> list[Told]:
+    def _told(self) -> list[Notification]:
         cluster = self._cluster
         return [
-            told_of(
+            parse_notification(
                 line.at - cluster.origin_s,
                 cluster.node_of_peer.get(line.peer, "?"),
                 cluster.sink_url + line.path,
                 line.body.encode(),
                 line.message_id,
-                taken=line.taken,
+                accepted=line.taken,
             )
             for line in sink.read_record(cluster.sink_file)
             if isinstance(line, sink.Heard)
         ]
 
-    def _witnessed(self, truth: Sequence[Truth]) -> tuple[list[Effect], list[EffectEnd]]:
+    def _witnessed(self, truth: Sequence[Truth]) -> tuple[list[TargetCall], list[TargetCallEnd]]:
         """Who called is told by the address; on loopback, where all have one, by the claim."""
         cluster = self._cluster
         holders = {(one.run_id, one.token): one.node for one in truth if isinstance(one, Claimed)}
-        effects, ends = list[Effect](), list[EffectEnd]()
+        effects, ends = list[TargetCall](), list[TargetCallEnd]()
         for line in sink.read_record(cluster.sink_file):
             if isinstance(line, sink.Heard):
                 continue
             node = cluster.node_of_peer.get(line.peer) or holders.get((line.run, line.token), "?")
             at_s = line.at - cluster.origin_s
             if isinstance(line, sink.Call):
-                call = Effect(
+                call = TargetCall(
                     at_s=at_s,
                     node=node,
                     run_id=line.run,
@@ -338,5 +349,5 @@ class LiveRun:
                 )
                 effects.append(call)
             else:
-                ends.append(EffectEnd(at_s=at_s, node=node, run_id=line.run, token=line.token, how=line.how))
+                ends.append(TargetCallEnd(at_s=at_s, node=node, run_id=line.run, token=line.token, outcome=line.how))
         return effects, ends

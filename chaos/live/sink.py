@@ -18,7 +18,7 @@ from typing import Literal
 import msgspec
 from aiohttp import web
 
-from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, is_refusable
+from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, may_fail
 from chaos.workload.hostile import INTERIM, STALL
 from chaos.workload.policies import LASTING, LASTING_S
 from node.base.clock import SystemClock
@@ -120,7 +120,7 @@ class Sink:
         """A notification: taken, refused, or taken and answered as if it were not."""
         message_id, body = request.headers[MESSAGE_ID], await request.text()
         self._tries[message_id] += 1
-        refusable = is_refusable(request.path, self._tries[message_id])
+        refusable = may_fail(request.path, self._tries[message_id])
         which = random.Random(f"{self._seed} {message_id}").random() if refusable else 1.0
         self._record.write(
             Heard(

@@ -6,7 +6,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from xml.etree.ElementTree import Element
 
-from chaos.checkers.timing import LATE_P99_S, delays_of
+from chaos.checkers.timing import DELAY_P99_MAX_S, start_delays
 from chaos.history.events import History, Sample
 from chaos.report.elements import element
 from chaos.report.scale import Scale, clock, duration, size, time_ticks
@@ -22,7 +22,7 @@ POINTS_MAX = 400
 
 def lateness_histogram(history: History) -> Element:
     counts = [0] * (len(BOUNDS_S) + 1)
-    for _, late_s in delays_of(history):
+    for _, late_s in start_delays(history):
         counts[bisect_right(BOUNDS_S, late_s)] += 1
     x = Scale(low=0, high=len(counts), start=LEFT, end=WIDTH - RIGHT)
     y = Scale(low=0, high=max(counts) or 1, start=HEIGHT - BOTTOM, end=TOP)
@@ -34,7 +34,7 @@ def lateness_histogram(history: History) -> Element:
             y=y.at(count),
             width=round(x.at(number + 1) - x.at(number) - 2, 1),
             height=round(y.at(0) - y.at(count), 1),
-            class_="bar late" if number >= len(BOUNDS_S) or BOUNDS_S[number] > LATE_P99_S else "bar",
+            class_="bar late" if number >= len(BOUNDS_S) or BOUNDS_S[number] > DELAY_P99_MAX_S else "bar",
         )
         for number, count in enumerate(counts)
     ]

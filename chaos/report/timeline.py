@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from xml.etree.ElementTree import Element
 
-from chaos.checkers.timing import LATE_P99_S, delays_of
-from chaos.history.events import Absence, Fault, History
+from chaos.checkers.timing import DELAY_P99_MAX_S, start_delays
+from chaos.history.events import Fault, History, Outage
 from chaos.report.elements import element
 from chaos.report.scale import LogScale, Scale, clock, duration, time_ticks
 from chaos.report.style import NODE_COLOURS
@@ -62,9 +62,9 @@ class Timeline:
 
     def _node(self, node: str) -> None:
         self._lane(node, [fault for fault in self._history.faults if fault.node == node], advance=False)
-        for absence in self._history.absences:
+        for absence in self._history.outages:
             if absence.node == node:
-                self._band(absence.from_s, absence.until_s, absence.how, _says(absence), inset=5.0)
+                self._band(absence.from_s, absence.until_s, absence.kind, _says(absence), inset=5.0)
         self._y += LANE + GAP
 
     def _lane(self, label: str, faults: Iterable[Fault], *, advance: bool = True) -> None:
@@ -72,7 +72,7 @@ class Timeline:
         for fault in faults:
             shown_s = self._history.end_s * POINT_S / 100
             until_s = fault.at_s + shown_s if fault.until_s is None else max(fault.until_s, fault.at_s + shown_s)
-            self._band(fault.at_s, until_s, "fault", f"{clock(fault.at_s)} {fault.what}")
+            self._band(fault.at_s, until_s, "fault", f"{clock(fault.at_s)} {fault.description}")
         if advance:
             self._y += LANE + GAP
 
@@ -82,7 +82,7 @@ class Timeline:
             places = [
                 (self._x.at(one.invoked_s), self._y + LANE / 2)
                 for one in self._history.operations
-                if one.answer == answer
+                if one.result == answer
             ]
             self._drawn.append(points(places, f"points {answer}"))
             self._y += LANE + GAP
@@ -95,12 +95,12 @@ class Timeline:
             self._rule(y.at(tick_s), "grid")
             self._drawn.append(element("text", duration(tick_s), x=LEFT - 8, y=y.at(tick_s) + 4, class_="end"))
         self._drawn.append(element("text", "starts, late by", x=4, y=top - 12, class_="strong"))
-        self._rule(y.at(LATE_P99_S), "limit")
+        self._rule(y.at(DELAY_P99_MAX_S), "limit")
         for late in (False, True):
             places = [
                 (self._x.at(release_s), y.at(delay_s))
-                for release_s, delay_s in delays_of(self._history)
-                if (delay_s > LATE_P99_S) == late
+                for release_s, delay_s in start_delays(self._history)
+                if (delay_s > DELAY_P99_MAX_S) == late
             ]
             self._drawn.append(points(places, "points late" if late else "points"))
         self._y = top + LATENESS_HEIGHT + GAP
@@ -146,15 +146,15 @@ class Timeline:
         self._drawn.append(band)
 
 
-def _says(absence: Absence) -> str:
+def _says(absence: Outage) -> str:
     until = "the end" if absence.until_s == float("inf") else clock(absence.until_s)
     which = "" if absence.process == "both" else f" ({absence.process} process)"
-    return f"{absence.node} {absence.how}{which} from {clock(absence.from_s)} to {until}"
+    return f"{absence.node} {absence.kind}{which} from {clock(absence.from_s)} to {until}"
 
 
 def nodes_of(history: History) -> list[str]:
     """Everybody who took part, by name."""
-    named = {state.node for state in history.states} | {absence.node for absence in history.absences}
+    named = {state.node for state in history.states} | {absence.node for absence in history.outages}
     named |= {leader.node for leader in history.leaders if leader.node is not None}
     return sorted(named | {sample.node for sample in history.samples})
 

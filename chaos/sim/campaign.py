@@ -10,9 +10,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from chaos.checkers.timing import RECOVERED_S, Lateness, lateness_of
-from chaos.checkers.verdict import violations_of
-from chaos.history.events import About, History, Violation
+from chaos.checkers.timing import RECOVERED_S, StartDelay, start_delay
+from chaos.checkers.verdict import find_violations
+from chaos.history.events import History, Metadata, Violation
 from chaos.sim.cluster import SimulatedCluster
 from chaos.sim.faults import KINDS
 from chaos.sim.plan import Plan
@@ -79,7 +79,7 @@ class SeedVerdict:
     operations: int
     effects: int
     entries: int
-    healthy_lateness: Lateness
+    healthy_lateness: StartDelay
     """Of the runs released after the recovery."""
     faults: Sequence[str]
     """What was injected, with number and time."""
@@ -107,7 +107,7 @@ def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> S
         shutil.rmtree(root, ignore_errors=True)
         gc.collect()
     real_s = monotonic() - began_s
-    about = About(
+    about = Metadata(
         harness="simulated",
         seed=seed,
         nodes=campaign.nodes,
@@ -118,16 +118,16 @@ def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> S
     return SeedVerdict(
         seed=seed,
         trace=cluster.trace,
-        violations=violations_of(history),
+        violations=find_violations(history),
         virtual_s=history.end_s,
         real_s=real_s,
         operations=len(history.operations),
-        effects=len(history.effects),
+        effects=len(history.calls),
         entries=cluster.truth.last_index,
-        healthy_lateness=lateness_of(history, history.healed_s + RECOVERED_S),
+        healthy_lateness=start_delay(history, history.healed_s + RECOVERED_S),
         faults=_schedule(campaign, history),
         replay=about.command,
-        history=replace(history, about=about) if campaign.keep_history else None,
+        history=replace(history, metadata=about) if campaign.keep_history else None,
     )
 
 
@@ -147,13 +147,13 @@ def failed_seed(seed: int, campaign: Campaign, why: str) -> SeedVerdict:
     return SeedVerdict(
         seed=seed,
         trace="",
-        violations=[Violation(promise=NOT_JUDGED, what=why)],
+        violations=[Violation(guarantee=NOT_JUDGED, message=why)],
         virtual_s=0.0,
         real_s=0.0,
         operations=0,
         effects=0,
         entries=0,
-        healthy_lateness=Lateness(count=0, p50_s=0.0, p99_s=0.0, max_s=0.0),
+        healthy_lateness=StartDelay(count=0, p50_s=0.0, p99_s=0.0, max_s=0.0),
         faults=(),
         replay=campaign.command(seed),
     )
@@ -161,6 +161,6 @@ def failed_seed(seed: int, campaign: Campaign, why: str) -> SeedVerdict:
 
 def _schedule(campaign: Campaign, history: History) -> list[str]:
     return [
-        f"{number} at {fault.at_s:.3f} s: {fault.what}"
+        f"{number} at {fault.at_s:.3f} s: {fault.description}"
         for number, fault in zip(campaign.numbers, history.faults, strict=False)  # a run that broke ended early
     ]

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from chaos.checkers.timing import RECOVERED_S
-from chaos.history.events import History, LeaderSeen, Pruned
+from chaos.history.events import History, LeaderObserved, Pruned
 from chaos.sim.downtime import Absences
 from chaos.sim.executor import Witness
 from chaos.sim.faults import WORKER, Faults, tags_of
@@ -28,7 +28,7 @@ from chaos.truth.recorder import TruthLog
 from chaos.truth.replica_state import Leftovers, final_state
 from chaos.workload.completions import CompletingTarget
 from chaos.workload.hostile import HostileWorkload
-from chaos.workload.leases import EDITORS, keep_changing, run_long_job
+from chaos.workload.leases import EDITOR_CLIENTS, keep_changing, run_long_job
 from chaos.workload.requests import Call, Requests
 from chaos.workload.workload import Client
 from executor.base.interface import Assignment
@@ -87,7 +87,7 @@ class SimulatedCluster:
         self._broken: list[str] = []
         self._errors_before = error_counts.copy()
         self._leaders: dict[int, str] = {}
-        self._leaders_seen: list[LeaderSeen] = []
+        self._leaders_seen: list[LeaderObserved] = []
         self._absences = Absences()
         self._leftovers = Leftovers()
         self._callbacks = 0
@@ -179,7 +179,7 @@ class SimulatedCluster:
         return works + [client.look(READ_EVERY_S) for client in clients[CLIENTS:]]
 
     def _lease_workload(self) -> list[Coroutine[None, None, None]]:
-        owner, *editors = (self._client(number) for number in range(1 + EDITORS))
+        owner, *editors = (self._client(number) for number in range(1 + EDITOR_CLIENTS))
         self.clients += [owner, *editors]
         changes = (keep_changing(editor, f"edited-{number}") for number, editor in enumerate(editors))
         return [run_long_job(owner), *changes]
@@ -216,7 +216,7 @@ class SimulatedCluster:
         target = CompletingTarget(Requests(name, tuple(self.nodes), self._reach, self.loop.time, dice))
         self.targets.append(target)
         beats = call.target.get("heartbeat_s") is not None
-        work = target.see_to(call.run_id, call.fence_token, call.timeout_s, beats=beats)
+        work = target.finish_attempt(call.run_id, call.fence_token, call.timeout_s, beats=beats)
         self.loop.call_soon(self.loop.create_task, work, context=self._user.context)
 
     def _heal(self) -> None:
@@ -226,7 +226,7 @@ class SimulatedCluster:
         known = [node.status.applied_index for node in self.nodes.values() if node.status is not None]
         self._known_at_healing = max(known, default=0)
         for client in self.clients:
-            client.go_home()
+            client.stop()
         self.network.mend()
         for node in self.nodes.values():
             node.repair()
@@ -252,7 +252,7 @@ class SimulatedCluster:
             leader = None
         last = self._leaders_seen[-1] if self._leaders_seen else None
         if last is None or (last.node, last.term) != (leader, term):
-            self._leaders_seen.append(LeaderSeen(at_s=self.loop.time(), node=leader, term=term))
+            self._leaders_seen.append(LeaderObserved(at_s=self.loop.time(), node=leader, term=term))
 
     def _see_recovery(self, statuses: Sequence[LogStatus]) -> None:
         if self._healed_s is None or len(statuses) < len(self._present()):
@@ -290,8 +290,8 @@ class SimulatedCluster:
                 *(one for target in self.targets for one in target.operations),
             ],
             truth=self.truth.truth,
-            effects=list(self.witness.effects),
-            effect_ends=list(self.witness.ends),  # more come when the processes are buried
+            calls=list(self.witness.effects),
+            call_ends=list(self.witness.ends),  # more come when the processes are buried
             faults=self.faults.injected,
             states=[
                 self.truth.forgotten.with_all(node.look(partial(final_state, node.name, job_ids=job_ids)), pruned)
@@ -299,13 +299,13 @@ class SimulatedCluster:
                 if node.log is not None
             ],
             healed_s=healed_s,
-            leader_again_s=self._leader_again_s,
+            leader_agreed_s=self._leader_again_s,
             end_s=self.loop.time(),
             epoch_ms=self.plan.epoch_ms,
-            broken=[*self._broken, *self.truth.parted, *self.truth.failures.values(), *self._contained_errors()],
-            absences=self._absences.all(),
+            errors=[*self._broken, *self.truth.parted, *self.truth.failures.values(), *self._contained_errors()],
+            outages=self._absences.all(),
             leaders=self._leaders_seen,
-            told=list(self.receiver.told),
+            notifications=list(self.receiver.told),
             votes=self.network.votes,
             workers=self.workers,
             tags={name: node.tags for name, node in self.nodes.items()},

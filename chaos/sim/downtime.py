@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from chaos.history.events import Absence
+from chaos.history.events import Outage
 
 FOREVER_S = float("inf")
 
@@ -13,11 +13,11 @@ class Absences:
     """Hears every note, and knows those that say that a node goes or comes."""
 
     def __init__(self) -> None:
-        self._ended: list[Absence] = []
-        self._down: dict[str, Absence] = {}
-        self._paused: list[Absence] = []
+        self._ended: list[Outage] = []
+        self._down: dict[str, Outage] = {}
+        self._paused: list[Outage] = []
 
-    def all(self) -> list[Absence]:
+    def all(self) -> list[Outage]:
         """Those that have not ended are infinite."""
         absences = [*self._ended, *self._paused, *self._down.values()]
         return sorted(absences, key=lambda absence: (absence.from_s, absence.node))
@@ -26,12 +26,12 @@ class Absences:
         match kind, facts:
             case "crash", (str(node), *_):
                 self._end_pauses(at_s, node)
-                self._down[node] = Absence(node=node, from_s=at_s, until_s=FOREVER_S, how="down")
+                self._down[node] = Outage(node=node, from_s=at_s, until_s=FOREVER_S, kind="down")
             case "boot", (str(node), *_) if node in self._down:
                 self._ended.append(replace(self._down.pop(node), until_s=at_s))
             case "pause", (str(node), "both" | "node" | "log" as process, float(seconds)):
                 until_s = at_s + seconds
-                absence = Absence(node=node, from_s=at_s, until_s=until_s, how="paused", process=process)
+                absence = Outage(node=node, from_s=at_s, until_s=until_s, kind="paused", process=process)
                 self._paused.append(absence)
             case "heal", _:
                 self._end_pauses(at_s)

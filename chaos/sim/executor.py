@@ -7,7 +7,7 @@ import random
 from collections.abc import Callable
 from typing import Protocol
 
-from chaos.history.events import Effect, EffectEnd
+from chaos.history.events import TargetCall, TargetCallEnd
 from chaos.workload.hostile import INTERIM, STALL
 from chaos.workload.jobs import LATER
 from chaos.workload.policies import LASTING, LASTING_S
@@ -32,8 +32,8 @@ class Witness:
     """Outside of the system: what targets saw, whatever became of the nodes that called them."""
 
     def __init__(self, now: Callable[[], float], note: Callable[..., None]) -> None:
-        self.effects: list[Effect] = []
-        self.ends: list[EffectEnd] = []
+        self.effects: list[TargetCall] = []
+        self.ends: list[TargetCallEnd] = []
         self.on_accepted: Callable[[Assignment], None] = lambda assignment: None
         """Told of each attempt that a target takes over when it is called: it may be done before its 202 has left."""
         self._now = now
@@ -42,7 +42,7 @@ class Witness:
     def called(self, node: str, assignment: Assignment) -> None:
         self._note("effect", node, assignment.run_id, assignment.fence_token)
         self.effects.append(
-            Effect(
+            TargetCall(
                 at_s=self._now(),
                 node=node,
                 run_id=assignment.run_id,
@@ -56,7 +56,9 @@ class Witness:
 
     def ended(self, node: str, assignment: Assignment, how: str) -> None:
         self.ends.append(
-            EffectEnd(at_s=self._now(), node=node, run_id=assignment.run_id, token=assignment.fence_token, how=how)
+            TargetCallEnd(
+                at_s=self._now(), node=node, run_id=assignment.run_id, token=assignment.fence_token, outcome=how
+            )
         )
 
 

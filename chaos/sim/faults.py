@@ -565,7 +565,7 @@ def _fault_of(at_s: float, what: str, members: Sequence[str]) -> Fault:
     lasts = _LASTS.fullmatch(words[-1]) if words else None
     return Fault(
         at_s=at_s,
-        what=what,
+        description=what,
         node=whom[0] if whom and whom == words[:1] else None,
         until_s=None if lasts is None else at_s + float(lasts[1]),
     )

@@ -148,7 +148,7 @@ class Network:
     def send(self, source: str, messages: Iterable[tuple[str, Message]]) -> None:
         for peer, message in messages:
             if message["type"] in VOTES:
-                self.votes.append(VoteSent(at_s=self._loop.now_s, node=source, what=message["type"]))
+                self.votes.append(VoteSent(at_s=self._loop.now_s, node=source, message_type=message["type"]))
             connection = self.connections.get((source, peer) if source < peer else (peer, source))
             if connection is None or connection.numbers[source] is None:
                 continue

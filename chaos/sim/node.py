@@ -17,7 +17,7 @@ from chaos.sim.plan import Plan
 from chaos.sim.receiver import ReceiverWitness, ScriptedReceiver
 from chaos.sim.virtual_loop import Process, VirtualLoop
 from chaos.truth.recorder import TruthLog
-from chaos.workload.requests import Call, NodeGone
+from chaos.workload.requests import Call, NodeUnreachable
 from node.base.config import NodeConfig
 from node.composition import Node, NodeDependencies, compose
 from node.interface.access import CALLER, Caller
@@ -218,7 +218,7 @@ class SimulatedNode:
         self.log = self.node = self._client = None
         for caller in list(self._callers):
             if not caller.done():
-                caller.set_exception(NodeGone(definite=False))
+                caller.set_exception(NodeUnreachable(definite=False))
         self._world.loop.call_later(away_s, self.boot, context=WORLD)
 
     def _draw_away_s(self) -> float:
@@ -361,9 +361,9 @@ class SimulatedNode:
     # --- its clients -------------------------------------------------------------------------------------------------
 
     async def call(self, call: Call) -> Any:
-        """A client's request. Raises NodeGone or what the node raises."""
+        """A client's request. Raises NodeUnreachable or what the node raises."""
         if self.node is None:
-            raise NodeGone(definite=True)
+            raise NodeUnreachable(definite=True)
         answer = self._world.loop.create_future()
         self._callers[answer] = None
         answer.add_done_callback(self._callers.pop)

@@ -7,15 +7,15 @@ import random
 from collections import Counter
 from collections.abc import Callable, Mapping
 
-from chaos.history.events import Told
-from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, is_refusable, told_of
+from chaos.history.events import Notification
+from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, may_fail, parse_notification
 
 
 class ReceiverWitness:
     """Outside of the system, and of all nodes."""
 
     def __init__(self, now: Callable[[], float], note: Callable[..., None]) -> None:
-        self.told: list[Told] = []
+        self.told: list[Notification] = []
         self._tries: Counter[str] = Counter()
         self._now = now
         self._note = note
@@ -23,10 +23,10 @@ class ReceiverWitness:
     def hear(self, node: str, url: str, body: bytes, message_id: str, dice: random.Random) -> str | None:
         """What the receiver answers. Only a first try goes wrong: the back-offs after that are long."""
         self._tries[message_id] += 1
-        which = dice.random() if is_refusable(url, self._tries[message_id]) else 1.0
-        told = told_of(self._now(), node, url, body, message_id, taken=which >= REFUSED)
+        which = dice.random() if may_fail(url, self._tries[message_id]) else 1.0
+        told = parse_notification(self._now(), node, url, body, message_id, accepted=which >= REFUSED)
         self.told.append(told)
-        self._note("told", node, message_id, told.taken)
+        self._note("told", node, message_id, told.accepted)
         return "no answer" if which < REFUSED + LOST else None
 
 

@@ -29,14 +29,14 @@ class Shrunk:
 
 def shrink_seed(failed: SeedVerdict, campaign: Campaign, monotonic: Callable[[], float]) -> Shrunk:
     """`failed` is the verdict of a seed of this campaign. What is found breaks one of the same promises."""
-    promises = {violation.promise for violation in failed.violations}
+    promises = {violation.guarantee for violation in failed.violations}
     smallest = failed
 
     def fails(numbers: Sequence[int]) -> bool:
         nonlocal smallest
         one = replace(campaign, first_seed=failed.seed, seeds=1, only=tuple(numbers))
         verdict = next(iter(run_campaign(one, monotonic)))
-        if promises.isdisjoint(violation.promise for violation in verdict.violations):
+        if promises.isdisjoint(violation.guarantee for violation in verdict.violations):
             return False
         smallest = verdict
         return True

@@ -56,4 +56,4 @@ class Forgotten:
         runs = {run_id: self._runs[run_id] for run_id in pruned if run_id not in state.runs}
         jobs = {job_id: job for job_id, job in self._jobs.items() if job_id not in state.jobs}
         forgotten = (*runs, *jobs)
-        return replace(state, runs={**runs, **state.runs}, jobs={**jobs, **state.jobs}, forgotten=forgotten)
+        return replace(state, runs={**runs, **state.runs}, jobs={**jobs, **state.jobs}, pruned_ids=forgotten)

@@ -11,19 +11,19 @@ from typing import Any, cast
 from chaos.history.events import (
     BackfillCancelled,
     BackfillStepped,
-    BucketsGiven,
+    BucketsAssigned,
     CalendarSet,
-    ChangedItself,
     Claimed,
     Completed,
     Defined,
     Detached,
     Finished,
     Fired,
+    JobAutoChanged,
     QuotaSet,
     Redriven,
+    SessionEnded,
     SessionOpened,
-    SessionOver,
     Started,
     Truth,
     Withdrawn,
@@ -179,7 +179,9 @@ def _of_command(index: int, at_s: float, command: c.Command, reply: c.AnyReply) 
         return [Completed(index=index, run_id=command.run_id, token=command.token, outcome=outcome, code=reply.code)]
     if isinstance(command, c.OpenSession) and reply.code == "ok":
         room = command.slots + command.ahead
-        return [SessionOpened(index=index, at_s=at_s, node=command.node, incarnation=command.incarnation, room=room)]
+        return [
+            SessionOpened(index=index, at_s=at_s, node=command.node, incarnation=command.incarnation, capacity=room)
+        ]
     return of_policy(index, at_s, command, reply)
 
 
@@ -195,7 +197,7 @@ def _jobs_changed_by(command: c.Command) -> set[str]:
 def _given(index: int, command: c.AssignBuckets, reply: c.AssignReply) -> Sequence[Truth]:
     moves = zip(command.moves, reply.codes, strict=False)
     given = Counter(move.node for move, code in moves if code == "ok" and move.node is not None)
-    return [BucketsGiven(index=index, node=node, count=count) for node, count in sorted(given.items())]
+    return [BucketsAssigned(index=index, node=node, count=count) for node, count in sorted(given.items())]
 
 
 def _defined(index: int, job: Job) -> Defined:
@@ -224,9 +226,9 @@ def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Seq
     goes unseen.)"""
     match decode_event(event.body):
         case ev.JobUpdated(job_id=job_id, version=version) if job_id not in commanded:
-            return [ChangedItself(index=index, at_s=at_s, job_id=job_id, version=version)]
+            return [JobAutoChanged(index=index, at_s=at_s, job_id=job_id, version=version)]
         case ev.JobDeleted(job_id=job_id) if job_id not in commanded:
-            return [ChangedItself(index=index, at_s=at_s, job_id=job_id, version=None)]
+            return [JobAutoChanged(index=index, at_s=at_s, job_id=job_id, version=None)]
         case ev.RunClaimed() as claim:
             return [
                 Claimed(
@@ -242,7 +244,7 @@ def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Seq
                 )
             ]
         case ev.SessionEnded(node=node, incarnation=incarnation):
-            return [SessionOver(index=index, at_s=at_s, node=node, incarnation=incarnation)]
+            return [SessionEnded(index=index, at_s=at_s, node=node, incarnation=incarnation)]
     return ()
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from chaos.history.events import BackfillAsked
+from chaos.history.events import BackfillRange
 from chaos.history.tick_oracle import period_ms_of
 from chaos.workload.client_state import Known
 from chaos.workload.requests import Requests, as_json
@@ -23,7 +23,7 @@ class Backfills:
 
     def __init__(self, requests: Requests, known: Known, epoch_ms: int) -> None:
         self._requests = requests
-        self._dice = requests.dice
+        self._dice = requests.rng
         self._known = known
         self._epoch_ms = epoch_ms
 
@@ -33,7 +33,7 @@ class Backfills:
         if asked is not None:
             job_id, from_ms, to_ms = asked.job_id, asked.from_ms, asked.to_ms
             call = lambda scheduler: scheduler.plan_backfill(job_id, from_ms=from_ms, to_ms=to_ms)  # noqa: E731
-            await self._requests.repeat("plan", call, asked=asked)
+            await self._requests.repeat("plan", call, backfill_range=asked)
 
     async def start(self) -> None:
         asked = self._range()
@@ -51,7 +51,7 @@ class Backfills:
                 overlap_policy=policy,
                 idempotency_key=key,
             ),
-            asked=asked,
+            backfill_range=asked,
             job_id=asked.job_id,
             args=as_json(args),
             overlap_policy=policy,
@@ -69,7 +69,7 @@ class Backfills:
         call = lambda scheduler: scheduler.cancel_backfill(backfill_id, reason="chaos")  # noqa: E731
         await self._requests.repeat("cancel_backfill", call, subject=backfill_id)
 
-    def _range(self) -> BackfillAsked | None:
+    def _range(self) -> BackfillRange | None:
         """Of one of the jobs that it made: a few of its ticks, some seconds or minutes ago."""
         known = [(draft, job_id) for draft, _, job_id in self._known.made if job_id in self._known.jobs]
         if not known:
@@ -78,7 +78,7 @@ class Backfills:
         schedule = [draft.schedule] if isinstance(draft.schedule, str) else draft.schedule or []
         period_ms = period_ms_of(schedule) or 60_000
         to_ms = self._epoch_ms + round(1000 * (self._requests.now() - self._dice.uniform(*SINCE_S)))
-        return BackfillAsked(job_id=job_id, from_ms=to_ms - self._ticks(draft) * period_ms, to_ms=to_ms)
+        return BackfillRange(job_id=job_id, from_ms=to_ms - self._ticks(draft) * period_ms, to_ms=to_ms)
 
     def _ticks(self, draft: JobRequest) -> int:
         """What is soon done may be many."""

@@ -22,7 +22,7 @@ class Calendars:
 
     def __init__(self, requests: Requests, epoch_ms: int) -> None:
         self._requests = requests
-        self._dice = requests.dice
+        self._dice = requests.rng
         self._epoch_ms = epoch_ms
 
     async def set_any(self) -> None:

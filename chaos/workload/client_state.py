@@ -15,7 +15,7 @@ MADE_KEPT = 20
 class Made(NamedTuple):
     """A job that it was told that it had made."""
 
-    draft: JobRequest
+    definition: JobRequest
     key: str
     job_id: str
 

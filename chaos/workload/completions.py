@@ -24,18 +24,18 @@ OTHER: dict[CompletionOutcome, CompletionOutcome] = {"succeeded": "failed", "fai
 
 
 class CompletingTarget:
-    """One attempt that a target took over. It has been called; `see_to` is what it does from then on."""
+    """One attempt that a target took over. It has been called; `finish_attempt` is what it does from then on."""
 
     def __init__(self, requests: Requests) -> None:
         self._requests = requests
-        self._dice = requests.dice
+        self._dice = requests.rng
 
     @property
     def operations(self) -> list[Operation]:
         """What it asked and was told."""
         return self._requests.operations
 
-    async def see_to(self, run_id: str, token: int, timeout_s: float, *, beats: bool) -> None:
+    async def finish_attempt(self, run_id: str, token: int, timeout_s: float, *, beats: bool) -> None:
         manner = self._dice.choice(MANNERS)
         works_s = 0.0 if manner == EARLY else self._dice.uniform(*WORKS_S)
         if manner == SILENT:

@@ -46,7 +46,7 @@ EXPENSIVE_SCHEDULE = ["0 0 * * *", "@every 316223999s", "@every 316223997s"]
 
 class HostileWorkload:
     """`connect(name)` opens a connection as HOSTILE_TEAM, BYSTANDER_TEAM or ADMIN. `slots` is the cluster's total;
-    `selectors` is the number of distinct `run_on` values. `more_attacks` are repeated by name until `go_home`."""
+    `selectors` is the number of distinct `run_on` values. `more_attacks` are repeated by name until `stop`."""
 
     def __init__(
         self,
@@ -72,7 +72,7 @@ class HostileWorkload:
     def operations(self) -> list[Operation]:
         return [operation for requests in self._connections for operation in requests.operations]
 
-    def go_home(self) -> None:
+    def stop(self) -> None:
         """Send no more requests. The hostile jobs stay, so their load lasts through the recovery."""
         self._leaving = True
 
@@ -106,7 +106,7 @@ class HostileWorkload:
     async def _create_bystander(self, requests: Requests, name: str, **fields: Any) -> Any:
         target = HttpTarget(url=f"{self._sink_url}/quick")
         draft = JobRequest(name=name, team=BYSTANDER_TEAM, target=target, schedule="@every 1s", max_retries=0, **fields)
-        return await requests.repeat("create", _create(draft), name=name, draft=draft)
+        return await requests.repeat("create", _create(draft), name=name, definition=draft)
 
     async def _probe(self, bystander: Requests) -> None:
         """Add a lowest-priority job once the slots are taken, then keep writing as its team and as the admin."""

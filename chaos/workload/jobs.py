@@ -92,11 +92,11 @@ TOO_MUCH: tuple[Mapping[str, Any], ...] = (
 class Drafts:
     """Of one client, whose name is part of its jobs' names. `epoch_ms`: unix time at 0 s of the experiment."""
 
-    def __init__(self, client: str, dice: random.Random, epoch_ms: int) -> None:
+    def __init__(self, client: str, rng: random.Random, epoch_ms: int) -> None:
         self._client = client
-        self._dice = dice
+        self._dice = rng
         self._epoch_ms = epoch_ms
-        self._policies = Policies(client, dice, epoch_ms)
+        self._policies = Policies(client, rng, epoch_ms)
 
     def steady(self, serial: int) -> JobRequest:
         """Quick, and always there: a run in which nothing happens proves nothing."""

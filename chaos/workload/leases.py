@@ -13,7 +13,7 @@ LONG_ATTEMPT_S = 15.0
 """Well above the session TTL plus an election, so that only a kill ends the attempt before its session ends."""
 CHANGE_EVERY_S = 1.3
 """Long enough for the next tick to be claimed, and out of phase with the ticks."""
-EDITORS = 4
+EDITOR_CLIENTS = 4
 """Clients that change jobs. Several, because one that calls the isolated node waits out the whole lease."""
 
 

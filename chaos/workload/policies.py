@@ -26,9 +26,9 @@ MISSED_AFTER_S = 2.0
 class Policies:
     """Drafts of one client. `epoch_ms`: unix time at 0 s of the experiment."""
 
-    def __init__(self, client: str, dice: random.Random, epoch_ms: int) -> None:
+    def __init__(self, client: str, rng: random.Random, epoch_ms: int) -> None:
         self._client = client
-        self._dice = dice
+        self._dice = rng
         self._epoch_ms = epoch_ms
 
     def draft(self, serial: int, now_s: float) -> JobRequest:

@@ -12,7 +12,7 @@ class Redrives:
 
     def __init__(self, requests: Requests, known: Known) -> None:
         self._requests = requests
-        self._dice = requests.dice
+        self._dice = requests.rng
         self._known = known
 
     async def one(self) -> None:

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from chaos.history.events import BackfillPlanned, Operation, OperationKind, Seen
+from chaos.history.events import BackfillPlanned, Observation, Operation, OperationKind
 from node.interface import (
     BackfillPlan,
     BackfillView,
@@ -38,10 +38,10 @@ NOT_FOUND = 404
 OTHER_ARGS = 0.5
 """Part of what is run by hand that is given args of its own."""
 READS = ("read", "read_run", "list")
-FOUND_NOTHING = Seen(applied_index=None, stale_s=0.0, jobs={})
+FOUND_NOTHING = Observation(applied_index=None, stale_s=0.0, jobs={})
 
 
-class NodeGone(Exception):
+class NodeUnreachable(Exception):
     """The connection was refused, or broke before the answer."""
 
     def __init__(self, *, definite: bool) -> None:
@@ -51,19 +51,19 @@ class NodeGone(Exception):
 
 Call = Callable[[Scheduler], Awaitable[Any]]
 Reach = Callable[[str, Call], Awaitable[Any]]
-"""Call a node by its name; raises NodeGone or a HoraeError."""
+"""Call a node by its name; raises NodeUnreachable or a HoraeError."""
 
 
 class Requests:
     """Of one client."""
 
     def __init__(
-        self, client: str, nodes: tuple[str, ...], reach: Reach, now: Callable[[], float], dice: random.Random
+        self, client: str, nodes: tuple[str, ...], reach: Reach, now: Callable[[], float], rng: random.Random
     ) -> None:
         self.now = now
-        self.dice = dice
+        self.rng = rng
         self.serial = 0
-        self.answered: list[Operation] = []
+        self.finished: list[Operation] = []
         self._client = client
         self._nodes = nodes
         self._reach = reach
@@ -72,7 +72,7 @@ class Requests:
     @property
     def operations(self) -> list[Operation]:
         """What was asked and told; also what was asked and is still waited for."""
-        return [*self.answered, *([] if self._under_way is None else [self._under_way])]
+        return [*self.finished, *([] if self._under_way is None else [self._under_way])]
 
     def number(self) -> int:
         """Another one each time."""
@@ -85,7 +85,7 @@ class Requests:
 
     def maybe_args(self) -> Any:
         """Args that take the place of a job's; None: its own are to be used."""
-        return {"asked": self.number()} if self.dice.random() < OTHER_ARGS else None
+        return {"asked": self.number()} if self.rng.random() < OTHER_ARGS else None
 
     async def repeat(self, kind: OperationKind, call: Call, **noted: Any) -> Any:
         """What was answered in the end, or None. `noted`: fields of the operation. Of the whole: once a try's fate was
@@ -95,7 +95,7 @@ class Requests:
             node="",
             invoked_s=self.now(),
             ended_s=float("inf"),
-            answer="info",
+            result="info",
             client=self._client,
             **noted,
         )
@@ -103,7 +103,7 @@ class Requests:
         unknown = False
         told: list[str] = []
         for tries in range(1, RETRIES_MAX + 1):
-            node = self.dice.choice(self._nodes)
+            node = self.rng.choice(self._nodes)
             # Each try of a read is a read of its own; the others leave nothing behind.
             invoked_s = self.now() if kind in READS else operation.invoked_s
             operation = self._under_way = replace(operation, node=node, invoked_s=invoked_s, tries=tries)
@@ -113,7 +113,7 @@ class Requests:
             except (TimeoutError, OutcomeUnknown) as error:
                 unknown = True
                 told.append(f"{node}: {error!r}")
-            except NodeGone as gone:
+            except NodeUnreachable as gone:
                 unknown = unknown or not gone.definite
                 told.append(f"{node}: {gone}")
             except HoraeError as error:
@@ -123,21 +123,21 @@ class Requests:
                     self._refused(operation, error, unknown)
                     return None
             else:
-                self._record(operation, answer="ok", **_learned(value))
+                self._record(operation, result="ok", **_learned(value))
                 return value
             await asyncio.sleep(AGAIN_S)
-        self._record(operation, answer="info" if unknown else "fail", detail="; ".join(told))
+        self._record(operation, result="info" if unknown else "fail", detail="; ".join(told))
         return None
 
     def _refused(self, operation: Operation, error: HoraeError, unknown: bool) -> None:
         """That there is no such thing is the answer of a read. A local one does not say then how old it is."""
         if operation.kind in READS and error.status == NOT_FOUND:
-            self._record(operation, answer="ok", seen=None if operation.local else FOUND_NOTHING)
+            self._record(operation, result="ok", observed=None if operation.local else FOUND_NOTHING)
             return
-        self._record(operation, answer="info" if unknown else "fail", refusal=error.status, detail=str(error))
+        self._record(operation, result="info" if unknown else "fail", error_status=error.status, detail=str(error))
 
     def _record(self, operation: Operation, **outcome: Any) -> None:
-        self.answered.append(replace(operation, ended_s=self.now(), **outcome))
+        self.finished.append(replace(operation, ended_s=self.now(), **outcome))
         self._under_way = None
 
 
@@ -170,14 +170,14 @@ def _learned(value: object) -> Mapping[str, Any]:
         case JobChanged():
             return {"version": value.view.job.version, "effective": value.effective}
         case JobPage():
-            return {"seen": _seen(value.read, *value.items, complete=value.next_cursor is None)}
+            return {"observed": _seen(value.read, *value.items, complete=value.next_cursor is None)}
         case (JobView() as view, Read() as read):
-            return {"seen": _seen(read, view)}
+            return {"observed": _seen(read, view)}
         case (Run() as run, Read() as read):
-            return {"seen": replace(_seen(read), run=(run.state.value, run.token))}
+            return {"observed": replace(_seen(read), run=(run.state.value, run.token))}
     return {}
 
 
-def _seen(read: Read, *views: JobView, complete: bool = True) -> Seen:
+def _seen(read: Read, *views: JobView, complete: bool = True) -> Observation:
     jobs = {view.job.job_id: (view.job.name, view.job.version) for view in views}
-    return Seen(applied_index=read.applied_index, stale_s=read.stale_s, jobs=jobs, complete=complete)
+    return Observation(applied_index=read.applied_index, stale_s=read.stale_s, jobs=jobs, complete=complete)

@@ -52,15 +52,15 @@ class Client:
         nodes: tuple[str, ...],
         reach: Reach,
         now: Callable[[], float],
-        dice: random.Random,
+        rng: random.Random,
         epoch_ms: int,
     ) -> None:
         """`epoch_ms`: the right unix time when `now` was 0."""
-        self._dice = dice
-        self._drafts = Drafts(name, dice, epoch_ms)
+        self._dice = rng
+        self._drafts = Drafts(name, rng, epoch_ms)
         self.leaving = False
         self._known = Known()
-        self._requests = Requests(name, nodes, reach, now, dice)
+        self._requests = Requests(name, nodes, reach, now, rng)
         self._backfills = Backfills(self._requests, self._known, epoch_ms)
         self._redrives = Redrives(self._requests, self._known)
         self._calendars = Calendars(self._requests, epoch_ms)
@@ -74,7 +74,10 @@ class Client:
         """A job of any kind, or this one."""
         draft, key = draft or self.draft(), self._requests.key()
         made = await self._requests.repeat(
-            "create", lambda scheduler: scheduler.create_job(draft, idempotency_key=key), name=draft.name, draft=draft
+            "create",
+            lambda scheduler: scheduler.create_job(draft, idempotency_key=key),
+            name=draft.name,
+            definition=draft,
         )
         if made is not None:
             self._known.jobs.append(made.job_id)
@@ -87,7 +90,7 @@ class Client:
             misused = self._dice.random() < MISUSED
             asked = self._drafts.other(draft) if misused else draft
             call = lambda scheduler: scheduler.create_job(asked, idempotency_key=key)  # noqa: E731
-            await self._requests.repeat("misuse" if misused else "repeat", call, earlier=job_id)
+            await self._requests.repeat("misuse" if misused else "repeat", call, original_job_id=job_id)
 
     async def ask_too_much(self) -> None:
         draft = self._drafts.bad(self._requests.number(), self._requests.now())
@@ -116,7 +119,7 @@ class Client:
     async def throttle_and_pause(self) -> None:
         """React to a node failure like an operator: lower the team's quota and pause its job. The runs that the node
         held then wait behind the quota while the pause takes effect."""
-        jobs = [one.job_id for one in self._known.made if one.draft.team == LIMITED_TEAM]
+        jobs = [one.job_id for one in self._known.made if one.definition.team == LIMITED_TEAM]
         if jobs:
             await self.set_quota(TeamRequest(max_concurrent=1))
             await self._pause(self._dice.choice(jobs))
@@ -134,7 +137,7 @@ class Client:
             draft, job_id = self._dice.choice(known)
             changed = self._drafts.changed(draft)
             call = lambda scheduler: scheduler.update_job(job_id, changed)  # noqa: E731
-            await self._requests.repeat("update", call, subject=job_id, draft=changed)
+            await self._requests.repeat("update", call, subject=job_id, definition=changed)
 
     async def run_now(self) -> None:
         if self._known.jobs:
@@ -186,7 +189,7 @@ class Client:
         """Until it is to go home: first the calendars and the jobs, then a mix."""
         for name in CALENDARS:
             await self._calendars.set(name)
-        await self.create(self.steady_draft())
+        await self.create(self.steady_job())
         for _ in range(jobs):
             if not self.leaving:
                 await self.create()
@@ -200,7 +203,7 @@ class Client:
         ]
         while not self.leaving:
             await self._dice.choice(acts)()
-            if self._requests.answered[-1].tries > 1 and not self.leaving and self._dice.random() < REACTS:
+            if self._requests.finished[-1].tries > 1 and not self.leaving and self._dice.random() < REACTS:
                 await self.throttle_and_pause()
             await asyncio.sleep(self._dice.expovariate(1 / every_s))
         await self._lift_quota()
@@ -209,7 +212,7 @@ class Client:
         """What waits for it is to be done by the end."""
         for _ in range(LIFTS_MAX):
             await self.set_quota(TeamRequest())
-            if self._requests.answered[-1].answer == "ok":
+            if self._requests.finished[-1].result == "ok":
                 return
 
     async def look(self, every_s: float) -> None:
@@ -223,12 +226,12 @@ class Client:
                 await self.read()
             await asyncio.sleep(self._dice.expovariate(1 / every_s))
 
-    def go_home(self) -> None:
+    def stop(self) -> None:
         """Ask nothing more; what is under way is waited for."""
         self.leaving = True
 
     def draft(self) -> JobRequest:
         return self._drafts.good(self._requests.number(), self._requests.now())
 
-    def steady_draft(self) -> JobRequest:
+    def steady_job(self) -> JobRequest:
         return self._drafts.steady(self._requests.number())

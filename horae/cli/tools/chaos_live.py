@@ -13,8 +13,8 @@ from pathlib import Path
 import click
 
 from bench.harness.machine import commit_of_build
-from chaos.checkers.timing import RECOVERED_S, lateness_of
-from chaos.checkers.verdict import judge, one_line
+from chaos.checkers.timing import RECOVERED_S, start_delay
+from chaos.checkers.verdict import check_history, summary_line
 from chaos.live.clock import libfaketime
 from chaos.live.network import NetworkFailed, missing_tools
 from chaos.live.plan import KINDS, WITHOUT_NAMESPACES
@@ -99,7 +99,7 @@ def live(
     _show(plan, verdict)
     if page is not None:
         write_page(page, verdict.history)
-    click.echo(one_line(judge(verdict.history)))
+    click.echo(summary_line(check_history(verdict.history)))
     if verdict.violations:
         click.echo(f"  reproduce: {plan.command}\n  artifacts: {root}")
         raise SystemExit(1)
@@ -143,7 +143,7 @@ async def _run_until_signal(run: LiveRun) -> LiveVerdict:
 
 
 def _show(plan: LivePlan, verdict: LiveVerdict) -> None:
-    history, late = verdict.history, lateness_of(verdict.history, verdict.history.healed_s + RECOVERED_S)
+    history, late = verdict.history, start_delay(verdict.history, verdict.history.healed_s + RECOVERED_S)
     for violation in verdict.violations[:SHOWN_MAX]:
         click.echo(f"  {violation}")
     if len(verdict.violations) > SHOWN_MAX:
@@ -152,6 +152,6 @@ def _show(plan: LivePlan, verdict: LiveVerdict) -> None:
     faults = ", ".join(f"{count} {kind}" for kind, count in sorted(verdict.faults.items()))
     click.echo(
         f"{result}: seed {plan.seed}, {plan.nodes} nodes, {plan.duration_s:g} s of"
-        f" faults ({faults}), {len(history.operations)} requests, {len(history.effects)} attempts,"
+        f" faults ({faults}), {len(history.operations)} requests, {len(history.calls)} attempts,"
         f" {verdict.entries} entries, late p99 {late.p99_s * 1000:.0f} ms, commit {plan.commit}"
     )

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import click
 
-from chaos.checkers.verdict import has_passed, judge, one_line
+from chaos.checkers.verdict import check_history, has_passed, summary_line
 from chaos.history.events import History
-from chaos.history.file import NoHistory, read_history
-from chaos.report.page import report_of
+from chaos.history.file import InvalidHistory, read_history
+from chaos.report.page import render_report
 
 PAGE = click.Path(dir_okay=False, writable=True, path_type=Path)
 
@@ -29,16 +29,16 @@ def report(history_file: Path, output: Path | None) -> None:
     """
     try:
         history = read_history(history_file)
-    except (OSError, NoHistory) as error:
+    except (OSError, InvalidHistory) as error:
         raise click.BadParameter(str(error), param_hint="HISTORY") from None
     if output is not None:
         write_page(output, history)
-    verdicts = judge(history)
-    click.echo(one_line(verdicts))
+    verdicts = check_history(history)
+    click.echo(summary_line(verdicts))
     if not has_passed(verdicts):
         raise SystemExit(1)
 
 
 def write_page(path: Path, history: History) -> None:
-    path.write_text(report_of(history), encoding="utf-8")
+    path.write_text(render_report(history), encoding="utf-8")
     click.echo(f"report: {path}")

@@ -10,17 +10,17 @@ from typing import Any
 import pytest
 
 from chaos.checkers.backfills import (
-    backfills_are_as_asked,
-    backfills_come_to_an_end,
-    backfills_run_their_ticks,
-    cancelled_backfills_make_nothing,
-    dry_runs_say_right,
+    backfills_cover_their_range,
+    backfills_finish,
+    backfills_match_requests,
+    cancelled_backfills_stop,
+    dry_runs_are_accurate,
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import (
-    BackfillAsked,
     BackfillCancelled,
     BackfillPlanned,
+    BackfillRange,
     BackfillStepped,
     CalendarSet,
     History,
@@ -32,7 +32,7 @@ from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, claimed, job, run
 
 ID = "F1"
 DUE_S = (10, 12, 14, 16)
-RANGE = BackfillAsked(job_id=JOB, from_ms=EPOCH_MS + 9_000, to_ms=EPOCH_MS + 18_000)
+RANGE = BackfillRange(job_id=JOB, from_ms=EPOCH_MS + 9_000, to_ms=EPOCH_MS + 18_000)
 EPOCH_DAY = date(2001, 9, 9).toordinal()
 """Of EPOCH_MS."""
 
@@ -64,9 +64,9 @@ def asked(kind: Any, **changes: Any) -> Operation:
         "node": "n1",
         "invoked_s": 30.0,
         "ended_s": 31.0,
-        "answer": "ok",
+        "result": "ok",
         "subject": ID,
-        "asked": RANGE,
+        "backfill_range": RANGE,
     }
     return Operation(**{**values, **changes})
 
@@ -107,57 +107,57 @@ STOPPED = BackfillCancelled(index=50, backfill_id=ID)
 ITS_CLAIM = claimed(10, index=60, run_id=of_backfill(10).run_id)
 
 BAD: list[tuple[str, Checker, History, str]] = [
-    ("a tick without a run", backfills_run_their_ticks, filled((10, 14, 16), backfill=record(made=3)), "no run of"),
-    ("none at all", backfills_run_their_ticks, filled((), backfill=record(made=0)), "no run of"),
-    ("a run beyond it", backfills_run_their_ticks, filled((*DUE_S, 18), backfill=record(made=5)), "no tick of its"),
-    ("one before it", backfills_run_their_ticks, filled((8, *DUE_S), backfill=record(made=5)), "no tick of its"),
-    ("one of no tick", backfills_run_their_ticks, filled((*DUE_S, 11), backfill=record(made=5)), "no tick of its"),
-    ("a gap before a cancel", backfills_run_their_ticks, filled((10, 14), backfill=CANCELLED), "no run of"),
-    ("a count that is not true", backfills_run_their_ticks, filled(backfill=record(made=3)), "says 3"),
+    ("a tick without a run", backfills_cover_their_range, filled((10, 14, 16), backfill=record(made=3)), "no run of"),
+    ("none at all", backfills_cover_their_range, filled((), backfill=record(made=0)), "no run of"),
+    ("a run beyond it", backfills_cover_their_range, filled((*DUE_S, 18), backfill=record(made=5)), "no tick of its"),
+    ("one before it", backfills_cover_their_range, filled((8, *DUE_S), backfill=record(made=5)), "no tick of its"),
+    ("one of no tick", backfills_cover_their_range, filled((*DUE_S, 11), backfill=record(made=5)), "no tick of its"),
+    ("a gap before a cancel", backfills_cover_their_range, filled((10, 14), backfill=CANCELLED), "no run of"),
+    ("a count that is not true", backfills_cover_their_range, filled(backfill=record(made=3)), "says 3"),
     (
         "a day off",
-        backfills_run_their_ticks,
+        backfills_cover_their_range,
         filled(backfill=record(), truth=[days_off(EPOCH_DAY)], calendars=("c",)),
         "excluded",
     ),
-    ("nobody's cancel", backfills_come_to_an_end, filled((10, 12), backfill=CANCELLED), "nobody asked"),
+    ("nobody's cancel", backfills_finish, filled((10, 12), backfill=CANCELLED), "nobody asked"),
     (
         "one that rests",
-        backfills_come_to_an_end,
+        backfills_finish,
         filled((10, 12), backfill=record(state="running", made=2)),
         "all its runs are over",
     ),
     (
         "one that is over before its runs",
-        backfills_come_to_an_end,
+        backfills_finish,
         filled(backfill=record(), runs=[of_backfill(10, RunState.QUEUED)]),
         "is queued",
     ),
-    ("one that is lost", backfills_are_as_asked, filled(), "was acknowledged and is None"),
-    ("lost, of a deleted job", backfills_are_as_asked, replace(of_a_deleted_job(), end_s=89.0), "is None"),
-    ("another range", backfills_are_as_asked, filled(backfill=record(to_ms=EPOCH_MS + 19_000)), "was acknowledged"),
-    ("a dry run that runs", backfills_are_as_asked, filled(backfill=record(), operations=[DRY]), "nobody asked"),
+    ("one that is lost", backfills_match_requests, filled(), "was acknowledged and is None"),
+    ("lost, of a deleted job", backfills_match_requests, replace(of_a_deleted_job(), end_s=89.0), "is None"),
+    ("another range", backfills_match_requests, filled(backfill=record(to_ms=EPOCH_MS + 19_000)), "was acknowledged"),
+    ("a dry run that runs", backfills_match_requests, filled(backfill=record(), operations=[DRY]), "nobody asked"),
     (
         "a refusal that runs",
-        backfills_are_as_asked,
-        filled(backfill=record(), operations=[asked("backfill", answer="fail", subject=None)]),
+        backfills_match_requests,
+        filled(backfill=record(), operations=[asked("backfill", result="fail", subject=None)]),
         "nobody asked",
     ),
     (
         "a wrong count",
-        dry_runs_say_right,
+        dry_runs_are_accurate,
         filled(operations=[replace(DRY, planned=BackfillPlanned(count=3, first_ms=None, last_ms=None))]),
         "says (3",
     ),
     (
         "a wrong end",
-        dry_runs_say_right,
+        dry_runs_are_accurate,
         filled(operations=[replace(DRY, planned=replace(PLANNED, last_ms=EPOCH_MS + 18_000))]),
         "says (4",
     ),
     (
         "more than there are",
-        dry_runs_say_right,
+        dry_runs_are_accurate,
         filled(
             operations=[replace(DRY, planned=BackfillPlanned(count=5, first_ms=None, last_ms=None))],
             truth=[days_off(EPOCH_DAY)],
@@ -167,28 +167,28 @@ BAD: list[tuple[str, Checker, History, str]] = [
     ),
     (
         "a run after the cancel",
-        cancelled_backfills_make_nothing,
+        cancelled_backfills_stop,
         filled(truth=[STOPPED, replace(MADE, index=51)]),
         "after its cancel",
     ),
     (
         "a run that is handed out all the same",
-        cancelled_backfills_make_nothing,
+        cancelled_backfills_stop,
         filled(truth=[STOPPED, ITS_CLAIM]),
         "had been cancelled",
     ),
     (
         "a cancel that is lost",
-        cancelled_backfills_make_nothing,
+        cancelled_backfills_stop,
         filled(backfill=record(), operations=[STOP]),
         "is completed",
     ),
 ]
 GOOD_ONES: dict[str, tuple[Checker, History]] = {
-    "all of its ticks": (backfills_run_their_ticks, filled(backfill=record())),
-    "the first of them": (backfills_run_their_ticks, filled((10, 12), backfill=CANCELLED)),
+    "all of its ticks": (backfills_cover_their_range, filled(backfill=record())),
+    "the first of them": (backfills_cover_their_range, filled((10, 12), backfill=CANCELLED)),
     "a day that was off for a while": (
-        backfills_run_their_ticks,
+        backfills_cover_their_range,
         filled(
             (10, 16),
             backfill=record(made=2),
@@ -197,50 +197,50 @@ GOOD_ONES: dict[str, tuple[Checker, History]] = {
         ),
     ),
     "a cancel that was asked for": (
-        backfills_come_to_an_end,
-        filled((10, 12), backfill=CANCELLED, operations=[asked("backfill"), replace(STOP, answer="info")]),
+        backfills_finish,
+        filled((10, 12), backfill=CANCELLED, operations=[asked("backfill"), replace(STOP, result="info")]),
     ),
     "a job that was deleted": (
-        backfills_come_to_an_end,
+        backfills_finish,
         filled((10, 12), backfill=CANCELLED, operations=[asked("delete", subject=JOB)]),
     ),
     "one that is under way": (
-        backfills_come_to_an_end,
+        backfills_finish,
         filled(backfill=record(state="running"), runs=[of_backfill(10, RunState.CLAIMED, finished_ms=None)]),
     ),
     "one that has just made its last run": (
-        backfills_come_to_an_end,
+        backfills_finish,
         filled((10,), backfill=record(state="running"), runs=[of_backfill(10, finished_ms=EPOCH_MS + 90_000)]),
     ),
     "a run that was redriven since": (
-        backfills_come_to_an_end,
+        backfills_finish,
         filled(
             backfill=record(),
             runs=[of_backfill(10, RunState.QUEUED)],
             truth=[Redriven(index=70, at_s=70.0, run_id=of_backfill(10).run_id)],
         ),
     ),
-    "what was asked for": (backfills_are_as_asked, filled(backfill=record())),
+    "what was asked for": (backfills_match_requests, filled(backfill=record())),
     "what may have been": (
-        backfills_are_as_asked,
-        filled(backfill=record(), operations=[asked("backfill", answer="info", subject=None)]),
+        backfills_match_requests,
+        filled(backfill=record(), operations=[asked("backfill", result="info", subject=None)]),
     ),
-    "one of a deleted job": (backfills_are_as_asked, replace(of_a_deleted_job(), end_s=91.0)),
-    "the right count": (dry_runs_say_right, filled(operations=[DRY])),
+    "one of a deleted job": (backfills_match_requests, replace(of_a_deleted_job(), end_s=91.0)),
+    "the right count": (dry_runs_are_accurate, filled(operations=[DRY])),
     "an empty range": (
-        dry_runs_say_right,
+        dry_runs_are_accurate,
         filled(
             operations=[
                 replace(
                     DRY,
-                    asked=replace(RANGE, to_ms=RANGE.from_ms + 500),
+                    backfill_range=replace(RANGE, to_ms=RANGE.from_ms + 500),
                     planned=BackfillPlanned(count=0, first_ms=None, last_ms=None),
                 )
             ]
         ),
     ),
     "fewer, for a day off": (
-        dry_runs_say_right,
+        dry_runs_are_accurate,
         filled(
             operations=[replace(DRY, planned=BackfillPlanned(count=0, first_ms=None, last_ms=None))],
             truth=[days_off(EPOCH_DAY)],
@@ -248,7 +248,7 @@ GOOD_ONES: dict[str, tuple[Checker, History]] = {
         ),
     ),
     "runs before the cancel": (
-        cancelled_backfills_make_nothing,
+        cancelled_backfills_stop,
         filled(
             (10,),
             backfill=CANCELLED,
@@ -257,7 +257,7 @@ GOOD_ONES: dict[str, tuple[Checker, History]] = {
         ),
     ),
     "a redrive after it": (
-        cancelled_backfills_make_nothing,
+        cancelled_backfills_stop,
         filled(truth=[STOPPED, Redriven(index=55, at_s=55.0, run_id=ITS_CLAIM.run_id), ITS_CLAIM]),
     ),
 }
@@ -278,5 +278,5 @@ def test_what_is_right_or_excused_passes(checker: Checker, good: History) -> Non
 def test_only_retention_excuses_a_missing_cancelled_backfill(deleted: bool, end_s: float, lost: bool) -> None:
     """Simulator seed 96: the job was deleted, and its cancelled backfill was pruned a minute later."""
     history = of_a_deleted_job() if deleted else filled()
-    history = replace(history, operations=[*history.operations, replace(STOP, asked=None)], end_s=end_s)
-    assert [violation.promise for violation in cancelled_backfills_make_nothing(history)] == ["I8"] * lost
+    history = replace(history, operations=[*history.operations, replace(STOP, backfill_range=None)], end_s=end_s)
+    assert [violation.guarantee for violation in cancelled_backfills_stop(history)] == ["effective-changes"] * lost

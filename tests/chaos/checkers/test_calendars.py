@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.ticks import calendars_are_kept, days_off_are_kept
+from chaos.checkers.ticks import calendars_are_durable, calendars_are_obeyed
 from chaos.checkers.verdict import Checker
 from chaos.history.calendar_oracle import is_closed
 from chaos.history.events import CalendarSet, Fired, History, Operation
@@ -41,48 +41,48 @@ def fired(
 
 
 def put(version: int) -> Operation:
-    return Operation(kind="calendar", node="n1", invoked_s=1.0, ended_s=2.0, answer="ok", subject="c", version=version)
+    return Operation(kind="calendar", node="n1", invoked_s=1.0, ended_s=2.0, result="ok", subject="c", version=version)
 
 
 CLOSED, OPEN = set_at(1.0, DAY), set_at(1.0, DAY + 1)
 BAD: list[tuple[str, Checker, History, str]] = [
-    ("a run on a day off", days_off_are_kept, fired(CLOSED, runs_s=(32,)), "on a day that is excluded"),
+    ("a run on a day off", calendars_are_obeyed, fired(CLOSED, runs_s=(32,)), "on a day that is excluded"),
     (
         "one that the second calendar excludes",
-        days_off_are_kept,
+        calendars_are_obeyed,
         fired(OPEN, set_at(2.0, DAY, name="d"), runs_s=(32,), calendars=("c", "d")),
         "on a day that is excluded",
     ),
     (
         "a change that was long ago",
-        days_off_are_kept,
+        calendars_are_obeyed,
         fired(OPEN, set_at(5.0, DAY, version=2), runs_s=(32,)),
         "on a day that is excluded",
     ),
-    ("a skip on a day that is open", days_off_are_kept, fired(OPEN, skip_s=(32, 34)), "on a day that is open"),
+    ("a skip on a day that is open", calendars_are_obeyed, fired(OPEN, skip_s=(32, 34)), "on a day that is open"),
     (
         "a day off in another zone",
-        days_off_are_kept,
+        calendars_are_obeyed,
         fired(set_at(1.0, DAY, tz=None), skip_s=(32, 34), tz="Pacific/Honolulu"),
         "on a day that is open",
     ),
-    ("a calendar that was never set", calendars_are_kept, fired(CLOSED, operations=[put(2)]), "never set"),
+    ("a calendar that was never set", calendars_are_durable, fired(CLOSED, operations=[put(2)]), "never set"),
     (
         "a version that is missing",
-        calendars_are_kept,
+        calendars_are_durable,
         fired(CLOSED, set_at(2.0, version=3), operations=[put(3)]),
         "never set",
     ),
 ]
 GOOD_ONES: dict[str, tuple[Checker, History]] = {
-    "a run on a day that is open": (days_off_are_kept, fired(OPEN, runs_s=(32,))),
-    "a skip on a day off": (days_off_are_kept, fired(CLOSED, skip_s=(32, 34))),
+    "a run on a day that is open": (calendars_are_obeyed, fired(OPEN, runs_s=(32,))),
+    "a skip on a day off": (calendars_are_obeyed, fired(CLOSED, skip_s=(32, 34))),
     "a change a moment ago": (
-        days_off_are_kept,
+        calendars_are_obeyed,
         fired(OPEN, set_at(29.0, DAY, version=2), runs_s=(32,), skip_s=(34, 36)),
     ),
-    "a calendar of another job": (days_off_are_kept, fired(CLOSED, runs_s=(32,), calendars=())),
-    "a calendar that was set": (calendars_are_kept, fired(CLOSED, set_at(2.0, version=2), operations=[put(2)])),
+    "a calendar of another job": (calendars_are_obeyed, fired(CLOSED, runs_s=(32,), calendars=())),
+    "a calendar that was set": (calendars_are_durable, fired(CLOSED, set_at(2.0, version=2), operations=[put(2)])),
 }
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.concurrency import missed_ticks_are_made_good, missed_ticks_run_in_order
+from chaos.checkers.concurrency import catch_up_drops_no_ticks, catch_up_runs_in_order
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Redriven
 from node.interface import Run, RunKind
@@ -30,38 +30,38 @@ def caught_up(
 
 
 BAD: list[tuple[str, Checker, History, str]] = [
-    ("ticks that are given up", missed_ticks_are_made_good, caught_up(runs=[skip(count=41)]), "is skipped (misfire)"),
-    ("two at a time", missed_ticks_run_in_order, caught_up(2, 4, 2.5, 4.5), "was handed out while"),
-    ("the later first", missed_ticks_run_in_order, caught_up(4, 4.5, 2, 2.5), "before 2-job1"),
-    ("a newer one before", missed_ticks_run_in_order, caught_up(2, 2.5, 6, 6.5, 4, 4.5), "before 4-job1"),
-    ("a newer one beside", missed_ticks_run_in_order, caught_up(2, 2.5, 4, 6, 4.5, 6.5), "was handed out while"),
+    ("ticks that are given up", catch_up_drops_no_ticks, caught_up(runs=[skip(count=41)]), "is skipped (misfire)"),
+    ("two at a time", catch_up_runs_in_order, caught_up(2, 4, 2.5, 4.5), "was handed out while"),
+    ("the later first", catch_up_runs_in_order, caught_up(4, 4.5, 2, 2.5), "before 2-job1"),
+    ("a newer one before", catch_up_runs_in_order, caught_up(2, 2.5, 6, 6.5, 4, 4.5), "before 4-job1"),
+    ("a newer one beside", catch_up_runs_in_order, caught_up(2, 2.5, 4, 6, 4.5, 6.5), "was handed out while"),
     (
         "one that is asked for by hand beside it",
-        missed_ticks_run_in_order,
+        catch_up_runs_in_order,
         caught_up(2, 8, 2.5, 8.5, runs=[*MISSED, BY_HAND]),
         "was handed out while",
     ),
     (
         "one that does not wait for it",
-        missed_ticks_run_in_order,
+        catch_up_runs_in_order,
         caught_up(8, 2, 2.5, 8.5, runs=[*MISSED, BY_HAND]),
         "was made good while",
     ),
 ]
 GOOD_ONES: dict[str, tuple[Checker, History]] = {
-    "all in order": (missed_ticks_run_in_order, caught_up(2, 2.5, 4, 4.5, 6, 6.5)),
+    "all in order": (catch_up_runs_in_order, caught_up(2, 2.5, 4, 4.5, 6, 6.5)),
     "newer ones beside each other": (
-        missed_ticks_run_in_order,
+        catch_up_runs_in_order,
         caught_up(2, 2.5, 6, 8, 6.5, 8.5, runs=[MISSED[0], NEWER, run(8)]),
     ),
-    "whoever allowed it": (missed_ticks_run_in_order, caught_up(2, 8, 2.5, 8.5, runs=[*MISSED, ALLOWED])),
+    "whoever allowed it": (catch_up_runs_in_order, caught_up(2, 8, 2.5, 8.5, runs=[*MISSED, ALLOWED])),
     "what was redriven": (
-        missed_ticks_run_in_order,
+        catch_up_runs_in_order,
         caught_up(4, 4.5, 2, 2.5, more=[Redriven(index=1, at_s=1.0, run_id=MISSED[0].run_id)]),
     ),
-    "nothing given up": (missed_ticks_are_made_good, caught_up()),
-    "what is too old": (missed_ticks_are_made_good, caught_up(runs=[skip(count=41)], misfire_window_s=9.0)),
-    "another policy": (missed_ticks_are_made_good, caught_up(runs=[skip(count=41)], misfire_policy="skip")),
+    "nothing given up": (catch_up_drops_no_ticks, caught_up()),
+    "what is too old": (catch_up_drops_no_ticks, caught_up(runs=[skip(count=41)], misfire_window_s=9.0)),
+    "another policy": (catch_up_drops_no_ticks, caught_up(runs=[skip(count=41)], misfire_policy="skip")),
 }
 
 

@@ -6,17 +6,23 @@ from dataclasses import replace
 
 import pytest
 
-from chaos.checkers.attempts import effects_have_claims, tokens_rise
+from chaos.checkers.attempts import calls_have_claims, tokens_increase
 from chaos.checkers.convergence import (
-    nothing_acknowledged_lost,
-    nothing_broke,
-    nothing_rests,
+    acknowledged_writes_are_durable,
+    no_errors,
+    no_stuck_runs,
     replicas_agree,
 )
-from chaos.checkers.ticks import every_tick_accounted, one_run_a_tick
-from chaos.checkers.timing import lateness_of, lateness_parts, nothing_given_up_early, nothing_starts_early, rarely_late
-from chaos.checkers.verdict import Checker, violations_of
-from chaos.history.events import Fault, Fired, History, SessionOpened, SessionOver
+from chaos.checkers.ticks import every_tick_is_recorded, one_run_per_tick
+from chaos.checkers.timing import (
+    no_early_misfires,
+    no_early_starts,
+    start_delay,
+    start_delay_by_phase,
+    start_delay_is_bounded,
+)
+from chaos.checkers.verdict import Checker, find_violations
+from chaos.history.events import Fault, Fired, History, SessionEnded, SessionOpened
 from node.interface import RunState
 from tests.support.chaos.histories import (
     EPOCH_MS,
@@ -32,53 +38,53 @@ from tests.support.chaos.histories import (
     run,
     skip,
     state,
-    with_effects,
+    with_calls,
     with_runs,
     with_truth,
 )
 
 BAD: list[tuple[str, Checker, History, str]] = [
-    ("uncaught error", nothing_broke, replace(GOOD, broken=["n1: KeyError"]), "KeyError"),
+    ("uncaught error", no_errors, replace(GOOD, errors=["n1: KeyError"]), "KeyError"),
     (
         "fired twice",
-        one_run_a_tick,
+        one_run_per_tick,
         with_truth(Fired(index=9, job_id=JOB, runs_ms=[EPOCH_MS + 4000], skips=[])),
         "fired 2 times",
     ),
     (
         "fired and skipped",
-        one_run_a_tick,
+        one_run_per_tick,
         with_truth(Fired(index=9, job_id=JOB, runs_ms=[], skips=[(EPOCH_MS + 8000, EPOCH_MS + 8000, 1, "misfire")])),
         "is skipped",
     ),
-    ("tick lost", every_tick_accounted, with_runs(*RUNS[:1], *RUNS[2:]), "neither run nor skip"),
-    ("last ticks lost", every_tick_accounted, with_runs(*RUNS[:-1]), "neither run nor skip"),
-    ("tick invented", every_tick_accounted, with_runs(*RUNS, run(5)), "is no tick"),
-    ("tick in a skip too", every_tick_accounted, with_runs(*RUNS, run(12)), "without a record of their own"),
-    ("wrong count of a skip", every_tick_accounted, with_runs(*RUNS[:-1], skip(count=40)), "without a record of"),
+    ("tick lost", every_tick_is_recorded, with_runs(*RUNS[:1], *RUNS[2:]), "neither run nor skip"),
+    ("last ticks lost", every_tick_is_recorded, with_runs(*RUNS[:-1]), "neither run nor skip"),
+    ("tick invented", every_tick_is_recorded, with_runs(*RUNS, run(5)), "is no tick"),
+    ("tick in a skip too", every_tick_is_recorded, with_runs(*RUNS, run(12)), "without a record of their own"),
+    ("wrong count of a skip", every_tick_is_recorded, with_runs(*RUNS[:-1], skip(count=40)), "without a record of"),
     (
         "first tick too late",
-        every_tick_accounted,
+        every_tick_is_recorded,
         replace(GOOD, states=[state(RUNS, jobs={JOB: job(first_due_ms=EPOCH_MS + 20_000)})]),
         "first tick",
     ),
-    ("token stays", tokens_rise, with_truth(claimed(8, 1)), "token 1 after 1"),
-    ("old token counts", tokens_rise, with_truth(claimed(8, 2), finished(8, 1)), "a result of token 1 counted"),
-    ("result counts twice", tokens_rise, with_truth(finished(8, 1)), "two results"),
-    ("effect without claim", effects_have_claims, with_effects(effect(8, 2)), "without a claim"),
-    ("effect on another node", effects_have_claims, with_effects(effect(8, node="n2")), "without a claim"),
-    ("started twice", effects_have_claims, with_effects(effect(8)), "started twice"),
-    ("stuck", nothing_rests, with_runs(*RUNS, run(7, RunState.CLAIMED)), "is claimed"),
-    ("job lost", nothing_acknowledged_lost, replace(GOOD, states=[state(RUNS, jobs={})]), "is lost"),
+    ("token stays", tokens_increase, with_truth(claimed(8, 1)), "token 1 after 1"),
+    ("old token counts", tokens_increase, with_truth(claimed(8, 2), finished(8, 1)), "a result of token 1 counted"),
+    ("result counts twice", tokens_increase, with_truth(finished(8, 1)), "two results"),
+    ("effect without claim", calls_have_claims, with_calls(effect(8, 2)), "without a claim"),
+    ("effect on another node", calls_have_claims, with_calls(effect(8, node="n2")), "without a claim"),
+    ("started twice", calls_have_claims, with_calls(effect(8)), "started twice"),
+    ("stuck", no_stuck_runs, with_runs(*RUNS, run(7, RunState.CLAIMED)), "is claimed"),
+    ("job lost", acknowledged_writes_are_durable, replace(GOOD, states=[state(RUNS, jobs={})]), "is lost"),
     (
         "delete lost",
-        nothing_acknowledged_lost,
+        acknowledged_writes_are_durable,
         replace(GOOD, states=[state(RUNS, jobs={JOB: job(), GONE: job(GONE)})]),
         "delete job2",
     ),
     (
         "run lost",
-        nothing_acknowledged_lost,
+        acknowledged_writes_are_durable,
         replace(GOOD, operations=[operation("run_now", "manual run")]),
         "run_now manual run",
     ),
@@ -91,19 +97,24 @@ BAD: list[tuple[str, Checker, History, str]] = [
     ),
     (
         "given up early",
-        nothing_given_up_early,
+        no_early_misfires,
         with_truth(
             Fired(index=9, at_s=143.9, job_id=JOB, runs_ms=[], skips=[(EPOCH_MS, EPOCH_MS + 90_000, 46, "misfire")])
         ),
         "given up 6.1 s before it was overdue",
     ),
-    ("early", nothing_starts_early, replace(GOOD, truth=[claimed(70)], effects=[effect(70, at_s=63.9)]), "6.1 s early"),
-    ("late", rarely_late, replace(with_truth(claimed(70)), effects=[effect(70, at_s=72.5)]), "p99 of 1 starts"),
+    ("early", no_early_starts, replace(GOOD, truth=[claimed(70)], calls=[effect(70, at_s=63.9)]), "6.1 s early"),
+    (
+        "late",
+        start_delay_is_bounded,
+        replace(with_truth(claimed(70)), calls=[effect(70, at_s=72.5)]),
+        "p99 of 1 starts",
+    ),
 ]
 
 
 def test_a_good_history_passes() -> None:
-    assert violations_of(GOOD) == []
+    assert find_violations(GOOD) == []
 
 
 @pytest.mark.parametrize(("checker", "history", "says"), [bad[1:] for bad in BAD], ids=[bad[0] for bad in BAD])
@@ -115,10 +126,10 @@ def test_a_bad_history_is_caught(checker: Checker, history: History, says: str) 
 
 def test_what_is_excused_is_not_caught() -> None:
     """A result that was refused, a run that had no time yet."""
-    assert list(tokens_rise(with_truth(claimed(8, 2), finished(8, 1, "fenced")))) == []
-    assert list(nothing_rests(with_runs(run(90, RunState.CLAIMED)))) == []
+    assert list(tokens_increase(with_truth(claimed(8, 2), finished(8, 1, "fenced")))) == []
+    assert list(no_stuck_runs(with_runs(run(90, RunState.CLAIMED)))) == []
     before_the_end = replace(GOOD, states=[state([*RUNS[:-1]])], end_s=19.0)
-    assert list(every_tick_accounted(before_the_end)) == []
+    assert list(every_tick_is_recorded(before_the_end)) == []
 
 
 def test_a_lone_wrong_clock_is_excused_until_three_nodes_have_sessions() -> None:
@@ -127,8 +138,8 @@ def test_a_lone_wrong_clock_is_excused_until_three_nodes_have_sessions() -> None
     def opened(at_s: float, *nodes: str) -> list[SessionOpened]:
         return [SessionOpened(index=1, at_s=at_s, node=node, incarnation=1) for node in nodes]
 
-    def over(at_s: float, *nodes: str) -> list[SessionOver]:
-        return [SessionOver(index=5, at_s=at_s, node=node, incarnation=1) for node in nodes]
+    def over(at_s: float, *nodes: str) -> list[SessionEnded]:
+        return [SessionEnded(index=5, at_s=at_s, node=node, incarnation=1) for node in nodes]
 
     three = opened(1.0, "n1", "n2", "n3")
     for truth, excused in (
@@ -141,21 +152,21 @@ def test_a_lone_wrong_clock_is_excused_until_three_nodes_have_sessions() -> None
         ([*three, *over(110.0, "n1", "n2"), *opened(140.5, "n1", "n2")], False),
     ):
         history = replace(GOOD, truth=[*truth, given_up], end_s=200.0)
-        assert (list(nothing_given_up_early(history)) == []) is excused, truth
+        assert (list(no_early_misfires(history)) == []) is excused, truth
 
 
 def test_lateness_is_that_of_first_deliveries() -> None:
-    history = with_effects(effect(8, 2, at_s=30.0), effect(10, 2, at_s=11.5))
+    history = with_calls(effect(8, 2, at_s=30.0), effect(10, 2, at_s=11.5))
     history = replace(history, truth=[*history.truth, claimed(8, 2), claimed(10, 2)])
-    late = lateness_of(history)
+    late = start_delay(history)
     assert (late.count, late.max_s) == (5, 1.5)
-    assert lateness_of(history, from_s=7.0).count == 2
-    assert lateness_of(replace(history, effects=[])).count == 0
+    assert start_delay(history, from_s=7.0).count == 2
+    assert start_delay(replace(history, calls=[])).count == 0
 
 
 def test_lateness_is_told_by_when_a_run_was_released() -> None:
-    faults = [Fault(at_s=5.0, what="kill n1")]
-    history = replace(with_truth(claimed(70)), faults=faults, effects=[*GOOD.effects, effect(70, at_s=70.5)])
-    parts = lateness_parts(history)
+    faults = [Fault(at_s=5.0, description="kill n1")]
+    history = replace(with_truth(claimed(70)), faults=faults, calls=[*GOOD.calls, effect(70, at_s=70.5)])
+    parts = start_delay_by_phase(history)
     assert (parts.overall.count, parts.in_faults.count, parts.recovered.count) == (5, 2, 1)
     assert parts.recovered.max_s == 0.5

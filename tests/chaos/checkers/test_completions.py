@@ -9,15 +9,15 @@ import msgspec
 import pytest
 
 from chaos.checkers.attempts import (
-    acknowledged_completions_count,
-    heartbeats_extend,
-    old_completions_are_fenced,
-    successes_were_seen,
-    unheard_targets_time_out,
+    completions_are_durable,
+    heartbeats_extend_leases,
+    silent_targets_time_out,
+    stale_completions_are_fenced,
+    successes_match_target,
 )
-from chaos.checkers.concurrency import no_two_at_once
+from chaos.checkers.concurrency import exclusive_runs_do_not_overlap
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Completed, Detached, EffectEnd, History, Operation
+from chaos.history.events import Completed, Detached, History, Operation, TargetCallEnd
 from node.interface import Attempt, AttemptOutcome, HttpTarget, Lease, Run, RunState
 from tests.support.chaos.histories import EPOCH_MS, GOOD, claimed, finished, job, operation, run, state
 
@@ -41,8 +41,8 @@ def ended(state_: RunState, *attempts: Attempt, **changes: Any) -> Run:
     return run(2, state_, **{"attempts": attempts, "attempt": len(attempts), **changes})
 
 
-def told(outcome: str = "succeeded", token: int = 1, answer: Any = "ok") -> Operation:
-    return replace(operation("complete", RUN_ID), token=token, outcome=outcome, answer=answer)
+def told(outcome: str = "succeeded", token: int = 1, result: Any = "ok") -> Operation:
+    return replace(operation("complete", RUN_ID), token=token, outcome=outcome, result=result)
 
 
 def asked(what: Operation, *runs: Run) -> History:
@@ -64,8 +64,8 @@ def exclusive(*truth: Any) -> History:
 
 def called(how: str, *operations: Operation) -> History:
     over = state([run(2)], jobs={"job1": job(target=HttpTarget(url="http://sink.example/later"))})
-    end = EffectEnd(at_s=2.2, node="n1", run_id=RUN_ID, token=1, how=how)
-    return replace(GOOD, operations=operations, effect_ends=[end], states=[over])
+    end = TargetCallEnd(at_s=2.2, node="n1", run_id=RUN_ID, token=1, outcome=how)
+    return replace(GOOD, operations=operations, call_ends=[end], states=[over])
 
 
 SUCCEEDED = ended(RunState.SUCCEEDED, attempt(1, "succeeded", 1))
@@ -76,10 +76,10 @@ MUCH_LATER_MS = EPOCH_MS + 3_600_000
 LAPSED_MS = EPOCH_MS + 6000
 LAPSED = ended(RunState.DEAD, attempt(1, "timed_out", finished_ms=LAPSED_MS))
 COUNTS, FENCED, HEARD, EXTENDS = (
-    acknowledged_completions_count,
-    old_completions_are_fenced,
-    unheard_targets_time_out,
-    heartbeats_extend,
+    completions_are_durable,
+    stale_completions_are_fenced,
+    silent_targets_time_out,
+    heartbeats_extend_leases,
 )
 
 BAD: list[tuple[str, Checker, History, str]] = [
@@ -126,10 +126,10 @@ BAD: list[tuple[str, Checker, History, str]] = [
     ),
     ("a silent target that succeeded", HEARD, replayed(*SILENT, runs=(SUCCEEDED,)), "attempt 1 succeeded"),
     ("a lease that lapsed early", EXTENDS, beaten(LAPSED_MS + 1, LAPSED), "1 ms before"),
-    ("a success that no target told of", successes_were_seen, called("accepted"), "no target said so"),
+    ("a success that no target told of", successes_match_target, called("accepted"), "no target said so"),
     (
         "a success of another outcome",
-        successes_were_seen,
+        successes_match_target,
         called("accepted", told("failed")),
         "no target said so",
     ),
@@ -141,7 +141,7 @@ BAD: list[tuple[str, Checker, History, str]] = [
     ),
     (
         "a run beside one that its target completed",
-        no_two_at_once,
+        exclusive_runs_do_not_overlap,
         exclusive(claimed(2), detached(), claimed(4), completed()),
         "was handed out while",
     ),
@@ -167,7 +167,7 @@ GOOD_ONES: dict[str, tuple[Checker, History]] = {
         COUNTS,
         asked(told("failed"), ended(RunState.SUCCEEDED, attempt(1, "failed", 1), attempt(2, "succeeded"), token=2)),
     ),
-    "a refusal": (COUNTS, asked(told(answer="fail"), LAPSED)),
+    "a refusal": (COUNTS, asked(told(result="fail"), LAPSED)),
     "a repeat": (FENCED, replayed(claimed(2), completed(), completed())),
     "a repeat that comes late": (
         FENCED,
@@ -191,10 +191,10 @@ GOOD_ONES: dict[str, tuple[Checker, History]] = {
         EXTENDS,
         beaten(LAPSED_MS + 1, ended(RunState.DEAD, attempt(1, "timed_out", finished_ms=LAPSED_MS), token=2)),
     ),
-    "a success that its target told of": (successes_were_seen, called("accepted", told())),
-    "one of which nobody knows whether it was told": (successes_were_seen, called("accepted", told(answer="info"))),
+    "a success that its target told of": (successes_match_target, called("accepted", told())),
+    "one of which nobody knows whether it was told": (successes_match_target, called("accepted", told(result="info"))),
     "a run after one that its target completed": (
-        no_two_at_once,
+        exclusive_runs_do_not_overlap,
         exclusive(claimed(2), detached(), completed(), claimed(4), completed()),
     ),
 }

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.cluster import deleted_starts_nothing
+from chaos.checkers.cluster import deleted_jobs_start_nothing
 from chaos.checkers.concurrency import calls_do_not_overlap
 from chaos.checkers.delivery import (
     at_most_once_is_not_repeated,
@@ -15,7 +15,7 @@ from chaos.checkers.delivery import (
     retries_stay_within_budget,
 )
 from chaos.checkers.job_end import max_runs_counts_executions
-from chaos.checkers.operations import paused_starts_nothing
+from chaos.checkers.operations import paused_jobs_start_no_ticks
 from chaos.checkers.ticks import dropped_runs_have_a_cause, stored_jobs_match_requests
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Redriven, Started, Truth
@@ -51,9 +51,9 @@ def history_of(steps: str, **requested: Any) -> History:
         if step in ("failed", "phantom"):
             truth.append(replace(finished(8, token), outcome="failed"))
         if step == "failed":
-            ends.append(effect_end(8, token, how="failed"))
+            ends.append(effect_end(8, token, outcome="failed"))
     states = [state([run(8, RunState.DEAD)])]
-    return replace(GOOD, operations=[create(**requested)], truth=truth, effects=calls, effect_ends=ends, states=states)
+    return replace(GOOD, operations=[create(**requested)], truth=truth, calls=calls, call_ends=ends, states=states)
 
 
 def skipped(reason: str, **requested: Any) -> History:
@@ -62,28 +62,33 @@ def skipped(reason: str, **requested: Any) -> History:
 
 RESUMED = replace(GOOD, states=[state([], jobs={JOB: job(overlap_policy="skip", version=3)})])
 BAD: list[tuple[str, Checker, History, str]] = [
-    ("never delivered", dead_runs_used_their_retries, history_of("unstarted", max_retries=0), "I4"),
-    ("not redelivered", dead_runs_used_their_retries, history_of("called", max_retries=0), "I4"),
-    ("phantom failure", dead_runs_used_their_retries, history_of("phantom", max_retries=0), "I4"),
-    ("loss used a retry", dead_runs_used_their_retries, history_of("called failed", max_retries=1), "I4"),
+    ("never delivered", dead_runs_used_their_retries, history_of("unstarted", max_retries=0), "at-least-once"),
+    ("not redelivered", dead_runs_used_their_retries, history_of("called", max_retries=0), "at-least-once"),
+    ("phantom failure", dead_runs_used_their_retries, history_of("phantom", max_retries=0), "at-least-once"),
+    ("loss used a retry", dead_runs_used_their_retries, history_of("called failed", max_retries=1), "at-least-once"),
     (
         "redrive without budget",
         dead_runs_used_their_retries,
         history_of("failed failed redrive failed", max_retries=1),
-        "I4",
+        "at-least-once",
     ),
-    ("nine losses", dead_runs_used_their_retries, history_of("called " * 9), "I4"),
-    ("unstarted claim", dead_runs_used_their_retries, history_of("unstarted", **ONCE), "I4"),
-    ("extra retry", retries_stay_within_budget, history_of("failed called", max_retries=0), "I4"),
-    ("repeated", at_most_once_is_not_repeated, history_of("called called", **ONCE), "I4"),
-    ("never executed", max_runs_counts_executions, history_of("unstarted", max_runs=1), "I2"),
-    ("retry counted as a tick", max_runs_counts_executions, history_of("failed failed", max_runs=2), "I2"),
-    ("other retries", stored_jobs_match_requests, history_of("", max_retries=0), "I5"),
-    ("other schedule", stored_jobs_match_requests, history_of("", schedule="@every 3s"), "I5"),
-    ("overlap is allowed", dropped_runs_have_a_cause, skipped("overlap: 2"), "I2"),
-    ("no deadline", dropped_runs_have_a_cause, skipped("deadline"), "I2"),
-    ("never paused", dropped_runs_have_a_cause, skipped("paused"), "I2"),
-    ("overlap after a resume", calls_do_not_overlap, replace(RESUMED, effect_ends=[effect_end(2, at_s=5.0)]), "I7"),
+    ("nine losses", dead_runs_used_their_retries, history_of("called " * 9), "at-least-once"),
+    ("unstarted claim", dead_runs_used_their_retries, history_of("unstarted", **ONCE), "at-least-once"),
+    ("extra retry", retries_stay_within_budget, history_of("failed called", max_retries=0), "at-least-once"),
+    ("repeated", at_most_once_is_not_repeated, history_of("called called", **ONCE), "at-least-once"),
+    ("never executed", max_runs_counts_executions, history_of("unstarted", max_runs=1), "no-silent-skips"),
+    ("retry counted as a tick", max_runs_counts_executions, history_of("failed failed", max_runs=2), "no-silent-skips"),
+    ("other retries", stored_jobs_match_requests, history_of("", max_retries=0), "durability"),
+    ("other schedule", stored_jobs_match_requests, history_of("", schedule="@every 3s"), "durability"),
+    ("overlap is allowed", dropped_runs_have_a_cause, skipped("overlap: 2"), "no-silent-skips"),
+    ("no deadline", dropped_runs_have_a_cause, skipped("deadline"), "no-silent-skips"),
+    ("never paused", dropped_runs_have_a_cause, skipped("paused"), "no-silent-skips"),
+    (
+        "overlap after a resume",
+        calls_do_not_overlap,
+        replace(RESUMED, call_ends=[effect_end(2, at_s=5.0)]),
+        "concurrency-limits",
+    ),
 ]
 VALID: list[tuple[Checker, History]] = [
     (dead_runs_used_their_retries, history_of("failed called failed", max_retries=1)),
@@ -106,7 +111,7 @@ VALID: list[tuple[Checker, History]] = [
 
 @pytest.mark.parametrize(("checker", "history", "promise"), [bad[1:] for bad in BAD], ids=[bad[0] for bad in BAD])
 def test_violation_is_caught(checker: Checker, history: History, promise: str) -> None:
-    assert [violation.promise for violation in checker(history)] == [promise]
+    assert [violation.guarantee for violation in checker(history)] == [promise]
 
 
 @pytest.mark.parametrize(("checker", "history"), VALID)
@@ -114,7 +119,9 @@ def test_valid_history_passes(checker: Checker, history: History) -> None:
     assert list(checker(history)) == []
 
 
-@pytest.mark.parametrize(("kind", "checker"), [("pause", paused_starts_nothing), ("delete", deleted_starts_nothing)])
+@pytest.mark.parametrize(
+    ("kind", "checker"), [("pause", paused_jobs_start_no_ticks), ("delete", deleted_jobs_start_nothing)]
+)
 def test_first_delivery_counts_whatever_its_attempt_number(kind: str, checker: Checker) -> None:
     change = replace(operation(kind, JOB), ended_s=9.5, effective=True)
     assert any(checker(replace(history_of("unstarted called"), operations=[change])))

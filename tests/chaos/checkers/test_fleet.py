@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.cluster import tags_are_kept, the_gone_hold_nothing, workers_only_run
+from chaos.checkers.cluster import dead_nodes_hold_no_claims, runs_match_node_tags, workers_only_execute
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Absence, BucketsGiven, History, VoteSent
+from chaos.history.events import BucketsAssigned, History, Outage, VoteSent
 from chaos.sim.faults import WORKER, tags_of
 from chaos.sim.plan import Plan
 from node.interface import Lease, Run, RunState
@@ -20,8 +20,8 @@ WANTS = run(2, run_on={"zone": "a"})
 LEASE = Lease(until_ms=EPOCH_MS + 99_000, ends_ms=EPOCH_MS + 99_000, heartbeat_ms=5000, backoff_ms=1000)
 
 
-def tagged(*truth: Any, effects: Any = ()) -> History:
-    return replace(GOOD, truth=list(truth), effects=list(effects), states=[state([WANTS])], tags=TAGS)
+def tagged(*truth: Any, calls: Any = ()) -> History:
+    return replace(GOOD, truth=list(truth), calls=list(calls), states=[state([WANTS])], tags=TAGS)
 
 
 def fleet(*truth: Any, votes: Any = ()) -> History:
@@ -29,44 +29,44 @@ def fleet(*truth: Any, votes: Any = ()) -> History:
 
 
 def gone(*runs: Run, from_s: float = 40.0, until_s: float = float("inf")) -> History:
-    absence = Absence(node="w1", from_s=from_s, until_s=until_s, how="down")
-    return replace(GOOD, states=[state(runs)], absences=[absence])
+    absence = Outage(node="w1", from_s=from_s, until_s=until_s, kind="down")
+    return replace(GOOD, states=[state(runs)], outages=[absence])
 
 
-def given(node: str) -> BucketsGiven:
-    return BucketsGiven(index=3, node=node, count=341)
+def given(node: str) -> BucketsAssigned:
+    return BucketsAssigned(index=3, node=node, count=341)
 
 
 def vote(node: str) -> VoteSent:
-    return VoteSent(at_s=1.0, node=node, what="response_vote")
+    return VoteSent(at_s=1.0, node=node, message_type="response_vote")
 
 
 HELD = run(2, RunState.CLAIMED, node="w1")
 
 BAD: list[tuple[str, Checker, History, str]] = [
-    ("a run that was handed to another zone", tags_are_kept, tagged(claimed(2, node="n2")), "handed to n2"),
-    ("one that was run in another zone", tags_are_kept, tagged(effects=[effect(2, node="n2")]), "run by n2"),
-    ("one on a node without tags", tags_are_kept, tagged(claimed(2, node="n9")), "not of its ['zone']"),
-    ("a worker with buckets", workers_only_run, fleet(given("w1")), "was given 341 buckets"),
-    ("a worker that votes", workers_only_run, fleet(votes=[vote("w1")]), "sent response_vote"),
-    ("a claim of a node that is gone", the_gone_hold_nothing, gone(HELD), "gone for 55 s"),
+    ("a run that was handed to another zone", runs_match_node_tags, tagged(claimed(2, node="n2")), "handed to n2"),
+    ("one that was run in another zone", runs_match_node_tags, tagged(calls=[effect(2, node="n2")]), "run by n2"),
+    ("one on a node without tags", runs_match_node_tags, tagged(claimed(2, node="n9")), "not of its ['zone']"),
+    ("a worker with buckets", workers_only_execute, fleet(given("w1")), "was given 341 buckets"),
+    ("a worker that votes", workers_only_execute, fleet(votes=[vote("w1")]), "sent response_vote"),
+    ("a claim of a node that is gone", dead_nodes_hold_no_claims, gone(HELD), "gone for 55 s"),
     (
         "an attempt of a node that is gone",
-        the_gone_hold_nothing,
+        dead_nodes_hold_no_claims,
         gone(run(2, RunState.RUNNING, node="w1")),
         "is held by w1",
     ),
 ]
 GOOD_ONES: dict[str, tuple[Checker, History]] = {
-    "a run in its zone": (tags_are_kept, tagged(claimed(2, node="n1"), claimed(2, 2, node="w1"))),
-    "a run that wants nothing": (tags_are_kept, tagged(claimed(4, node="n2"))),
-    "members with buckets": (workers_only_run, fleet(given("n1"), votes=[vote("n2")])),
-    "a worker that runs": (workers_only_run, fleet(claimed(2, node="w1"))),
-    "a claim of another": (the_gone_hold_nothing, gone(run(2, RunState.CLAIMED, node="n1"))),
-    "what a node ran that is gone": (the_gone_hold_nothing, gone(run(2, node="w1"))),
-    "what its target completes": (the_gone_hold_nothing, gone(run(2, RunState.RUNNING, node="w1", lease=LEASE))),
-    "a node that has just gone": (the_gone_hold_nothing, gone(HELD, from_s=85.0)),
-    "a node that came back": (the_gone_hold_nothing, gone(HELD, until_s=60.0)),
+    "a run in its zone": (runs_match_node_tags, tagged(claimed(2, node="n1"), claimed(2, 2, node="w1"))),
+    "a run that wants nothing": (runs_match_node_tags, tagged(claimed(4, node="n2"))),
+    "members with buckets": (workers_only_execute, fleet(given("n1"), votes=[vote("n2")])),
+    "a worker that runs": (workers_only_execute, fleet(claimed(2, node="w1"))),
+    "a claim of another": (dead_nodes_hold_no_claims, gone(run(2, RunState.CLAIMED, node="n1"))),
+    "what a node ran that is gone": (dead_nodes_hold_no_claims, gone(run(2, node="w1"))),
+    "what its target completes": (dead_nodes_hold_no_claims, gone(run(2, RunState.RUNNING, node="w1", lease=LEASE))),
+    "a node that has just gone": (dead_nodes_hold_no_claims, gone(HELD, from_s=85.0)),
+    "a node that came back": (dead_nodes_hold_no_claims, gone(HELD, until_s=60.0)),
 }
 
 

@@ -14,7 +14,7 @@ from chaos.checkers.cluster import (
     valid_floods_are_accepted,
 )
 from chaos.checkers.verdict import Checker
-from chaos.history.events import BYSTANDER_TEAM, HOSTILE_TEAM, Fault, History, Sample, SessionOver
+from chaos.history.events import BYSTANDER_TEAM, HOSTILE_TEAM, Fault, History, Sample, SessionEnded
 from chaos.live.http import instant_text
 from tests.support.chaos.histories import EPOCH_MS, GOOD, create, effect, operation
 
@@ -22,9 +22,9 @@ FLOOD = replace(operation("flood", "hog"), client=HOSTILE_TEAM, invoked_s=7.0)
 WRITE = replace(operation("quota", "t"), invoked_s=20.0, ended_s=20.1)
 TICKS = [effect(due_s, due_at=instant_text(EPOCH_MS + due_s * 1000)) for due_s in range(2, 96, 2)]
 UNHARMED = replace(
-    GOOD, operations=[create(team=BYSTANDER_TEAM), FLOOD, WRITE], truth=[], effects=[*TICKS, effect(7, job_id="hog")]
+    GOOD, operations=[create(team=BYSTANDER_TEAM), FLOOD, WRITE], truth=[], calls=[*TICKS, effect(7, job_id="hog")]
 )
-KILL = Fault(at_s=19.0, what="kill n1")
+KILL = Fault(at_s=19.0, description="kill n1")
 BLOATED = Sample(at_s=20.0, node="n1", process="node", descriptors=9, threads=1, rss_bytes=2**30, disk_bytes=0)
 
 
@@ -33,34 +33,34 @@ def harmed(**changes: Any) -> History:
 
 
 def lapsed(at_s: float) -> History:
-    return harmed(truth=[SessionOver(index=1, at_s=at_s, node="n1", incarnation=1)], faults=[KILL])
+    return harmed(truth=[SessionEnded(index=1, at_s=at_s, node="n1", incarnation=1)], faults=[KILL])
 
 
 BAD: list[tuple[str, Checker, History, str]] = [
     (
         "late tick",
         bystander_ticks_are_on_time,
-        harmed(effects=[replace(one, at_s=one.at_s + 2) for one in TICKS]),
+        harmed(calls=[replace(one, at_s=one.at_s + 2) for one in TICKS]),
         "2.1 s",
     ),
-    ("missing tick", bystander_ticks_are_on_time, harmed(effects=TICKS[:9] + TICKS[10:]), "20.0 s"),
+    ("missing tick", bystander_ticks_are_on_time, harmed(calls=TICKS[:9] + TICKS[10:]), "20.0 s"),
     ("throttled admin", bystander_requests_succeed, harmed(operations=[FLOOD, replace(WRITE, tries=2)]), "quota"),
     ("slow write", bystander_requests_succeed, harmed(operations=[FLOOD, replace(WRITE, ended_s=23.0)]), "3.0 s"),
     ("lapse before the faults", attacks_harm_no_node, lapsed(18.0), "n1"),
     ("lapse after the recovery", attacks_harm_no_node, lapsed(61.0), "n1"),
-    ("internal error", attacks_harm_no_node, harmed(operations=[replace(FLOOD, refusal=500)]), "internal"),
+    ("internal error", attacks_harm_no_node, harmed(operations=[replace(FLOOD, error_status=500)]), "internal"),
     ("memory", attacks_harm_no_node, harmed(samples=[BLOATED]), "1024 MiB"),
-    ("valid job refused", valid_floods_are_accepted, harmed(operations=[replace(FLOOD, refusal=422)]), "refused"),
-    ("attack never ran", valid_floods_are_accepted, harmed(effects=TICKS), "ran"),
+    ("valid job refused", valid_floods_are_accepted, harmed(operations=[replace(FLOOD, error_status=422)]), "refused"),
+    ("attack never ran", valid_floods_are_accepted, harmed(calls=TICKS), "ran"),
 ]
 
 
 @pytest.mark.parametrize(("checker", "history", "detail"), [bad[1:] for bad in BAD], ids=[bad[0] for bad in BAD])
 def test_harm_is_caught(checker: Checker, history: History, detail: str) -> None:
     assert not any(checker(UNHARMED))
-    assert any(detail in violation.what for violation in checker(history))
+    assert any(detail in violation.message for violation in checker(history))
 
 
 def test_injected_fault_is_an_excuse() -> None:
     assert not any(attacks_harm_no_node(lapsed(20.0)))
-    assert not any(bystander_ticks_are_on_time(harmed(effects=TICKS[:9] + TICKS[10:], faults=[KILL])))
+    assert not any(bystander_ticks_are_on_time(harmed(calls=TICKS[:9] + TICKS[10:], faults=[KILL])))

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.notifications import every_notification_arrives, nothing_else_is_told, recoveries_are_told
+from chaos.checkers.notifications import every_notification_arrives, no_spurious_notifications, recoveries_are_notified
 from chaos.checkers.verdict import Checker
-from chaos.history.events import History, Told
+from chaos.history.events import History, Notification
 from node.interface import Attempt, AttemptOutcome, Notify, Run, RunState
 from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, job, operation, run, state
 
@@ -18,7 +18,7 @@ ALL = Notify(url=URL, on=("dead", "failed", "recovered", "late", "skipped"), lat
 FAILED, TIMED_OUT, SUCCEEDED = AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT, AttemptOutcome.SUCCEEDED
 
 
-def told(event: str, due_s: int = 2, number: int = 1, **changes: Any) -> Told:
+def told(event: str, due_s: int = 2, number: int = 1, **changes: Any) -> Notification:
     run_id = f"{due_s}-{JOB}"
     values: dict[str, Any] = {
         "at_s": due_s + 3.0,
@@ -32,9 +32,9 @@ def told(event: str, due_s: int = 2, number: int = 1, **changes: Any) -> Told:
         "attempt": 1,
         "failures": 1,
         "late_s": None,
-        "taken": True,
+        "accepted": True,
     }
-    return Told(**{**values, **changes})
+    return Notification(**{**values, **changes})
 
 
 def attempt(number: int, outcome: AttemptOutcome, due_s: int = 2, late_s: float = 0.0) -> Attempt:
@@ -50,9 +50,9 @@ def ended(state_: RunState, *attempts: Attempt, due_s: int = 2, **changes: Any) 
     return run(due_s, state_, **{**values, **changes})
 
 
-def history(*runs: Run, said: tuple[Told, ...] = (), notify: Notify | None = ALL) -> History:
+def history(*runs: Run, said: tuple[Notification, ...] = (), notify: Notify | None = ALL) -> History:
     """What was said of these runs of a job that asked for it."""
-    return replace(GOOD, told=said, states=[state(runs, jobs={JOB: job(notify=notify)})])
+    return replace(GOOD, notifications=said, states=[state(runs, jobs={JOB: job(notify=notify)})])
 
 
 DEAD = ended(RunState.DEAD, attempt(1, FAILED))
@@ -65,11 +65,16 @@ ONLY_DEAD = Notify(url=URL, on=("dead",))
 ONLY_FAILED = Notify(url=URL, on=("failed",))
 SLOW_TO_TELL = Notify(url=URL, on=("dead", "recovered"), threshold=2)
 REDRIVEN = replace(history(DEAD), operations=[replace(operation("read_run", DEAD.run_id), kind="redrive")])
-ARRIVES, RECOVERS, NOTHING_ELSE = every_notification_arrives, recoveries_are_told, nothing_else_is_told
+ARRIVES, RECOVERS, NOTHING_ELSE = every_notification_arrives, recoveries_are_notified, no_spurious_notifications
 
 BAD: list[tuple[str, Checker, History, str]] = [
     ("a dead run", ARRIVES, history(DEAD), "was dead"),
-    ("one that was told to a receiver that refused", ARRIVES, history(DEAD, said=(told("dead", taken=False),)), "dead"),
+    (
+        "one that was told to a receiver that refused",
+        ARRIVES,
+        history(DEAD, said=(told("dead", accepted=False),)),
+        "dead",
+    ),
     ("a dead run of a job that asked for failures", ARRIVES, history(DEAD, notify=ONLY_FAILED), "attempt 1 was failed"),
     ("a failed attempt", ARRIVES, history(RETRIED), "attempt 1 was failed"),
     ("another attempt that failed", ARRIVES, history(RETRIED, said=(told("failed", attempt=2),)), "attempt 1 was"),
@@ -116,7 +121,7 @@ BAD: list[tuple[str, Checker, History, str]] = [
 ]
 GOOD_ONES: dict[str, tuple[Checker, History]] = {
     "a dead run that was told": (ARRIVES, history(DEAD, said=(told("dead"),))),
-    "one that was told twice": (ARRIVES, history(DEAD, said=(told("dead", taken=False), told("dead")))),
+    "one that was told twice": (ARRIVES, history(DEAD, said=(told("dead", accepted=False), told("dead")))),
     "a failed attempt that was told": (ARRIVES, history(RETRIED, said=(told("failed"),))),
     "one that nobody asked for": (ARRIVES, history(RETRIED, notify=ONLY_DEAD)),
     "a skip that was somebody's wish": (ARRIVES, history(ended(RunState.SKIPPED, reason="paused"))),

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from chaos.checkers.backfills import (
-    allowed_is_not_dropped,
-    overrides_are_kept,
-    targets_are_handed_the_args,
-    targets_are_told_when_it_was_due,
+    overrides_match_requests,
+    targets_receive_args,
+    targets_receive_due_time,
+    waiting_runs_are_not_skipped,
 )
-from chaos.checkers.concurrency import no_two_at_once
+from chaos.checkers.concurrency import exclusive_runs_do_not_overlap
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Operation, Redriven
 from node.interface import Run, RunKind, RunState
@@ -34,7 +34,7 @@ def asked(**changes: Any) -> Operation:
         "node": "n1",
         "invoked_s": 3.0,
         "ended_s": 4.0,
-        "answer": "ok",
+        "result": "ok",
         "subject": RUN_ID,
         "args": '{"a":1}',
         "overlap_policy": "allow",
@@ -46,90 +46,90 @@ def called(args: str | None, *runs: Run, operation: Operation | None = None, tru
     return replace(
         GOOD,
         operations=[asked() if operation is None else operation],
-        effects=[effect(4, run_id=RUN_ID, args=args)],
+        calls=[effect(4, run_id=RUN_ID, args=args)],
         states=[state(runs, jobs={JOB: job(args=b'{"job":1}', overlap_policy="skip")})],
         truth=list(truth),
     )
 
 
 def told(due_at: str | None) -> History:
-    return replace(GOOD, effects=[effect(4, due_at=due_at)])
+    return replace(GOOD, calls=[effect(4, due_at=due_at)])
 
 
 FILLED = by_hand(run_id=f"4-{JOB}-bF1", kind=RunKind.BACKFILL, overlap_policy="queue_all")
 BESIDE = (claimed(6), claimed(4, run_id=RUN_ID, index=7), replace(finished(4), run_id=RUN_ID, index=8), finished(6))
 
 BAD: list[tuple[str, Checker, History, str]] = [
-    ("the job's args", targets_are_handed_the_args, called('{"job":1}', by_hand()), "was called with"),
-    ("another's", targets_are_handed_the_args, called('{"a":2}', by_hand()), "was called with"),
-    ("an override for all", targets_are_handed_the_args, called('{"a":1}', by_hand(args=None)), "was called with"),
-    ("another time", targets_are_told_when_it_was_due, told("2001-09-09T01:46:46.000Z"), "it was due at"),
-    ("args that are lost", overrides_are_kept, called(None, by_hand(args=None)), "has args None"),
+    ("the job's args", targets_receive_args, called('{"job":1}', by_hand()), "was called with"),
+    ("another's", targets_receive_args, called('{"a":2}', by_hand()), "was called with"),
+    ("an override for all", targets_receive_args, called('{"a":1}', by_hand(args=None)), "was called with"),
+    ("another time", targets_receive_due_time, told("2001-09-09T01:46:46.000Z"), "it was due at"),
+    ("args that are lost", overrides_match_requests, called(None, by_hand(args=None)), "has args None"),
     (
         "a policy that is lost",
-        overrides_are_kept,
+        overrides_match_requests,
         called(None, by_hand(overlap_policy=None)),
         "has overlap policy None",
     ),
     (
         "args of a backfill that are lost",
-        overrides_are_kept,
+        overrides_match_requests,
         called(None, FILLED, operation=asked(kind="backfill", subject="F1", args='{"a":2}', overlap_policy=None)),
         "has args",
     ),
     (
         "one that is dropped",
-        allowed_is_not_dropped,
+        waiting_runs_are_not_skipped,
         called(None, by_hand(RunState.SKIPPED, reason=f"overlap: 6-{JOB}"), run(6)),
         "may wait",
     ),
     (
         "one of a backfill that is dropped",
-        allowed_is_not_dropped,
+        waiting_runs_are_not_skipped,
         called(None, by_hand(RunState.SKIPPED, overlap_policy="queue_all", reason=f"overlap: 6-{JOB}"), run(6)),
         "may wait",
     ),
     (
         "an overlap that nobody asked for",
-        no_two_at_once,
+        exclusive_runs_do_not_overlap,
         called(None, by_hand(overlap_policy="skip"), run(6), truth=BESIDE),
         "was handed out while",
     ),
     (
         "a second one beside the first",
-        no_two_at_once,
+        exclusive_runs_do_not_overlap,
         called(None, by_hand(), run(6), run(8), truth=[*BESIDE[:3], claimed(8, index=9), finished(8), finished(6)]),
         f"run 8-{JOB} was handed out while 6-{JOB}",
     ),
 ]
 GOOD_ONES: dict[str, tuple[Checker, History]] = {
-    "its own args": (targets_are_handed_the_args, called('{"a":1}', by_hand())),
-    "those of the job": (targets_are_handed_the_args, called('{"job":1}', by_hand(args=None))),
-    "the time of the tick": (targets_are_told_when_it_was_due, told("2001-09-09T01:46:44.000Z")),
-    "a time that nobody saw": (targets_are_told_when_it_was_due, told(None)),
-    "args that nobody saw": (targets_are_handed_the_args, called(None, by_hand())),
-    "what was asked for": (overrides_are_kept, called(None, by_hand())),
+    "its own args": (targets_receive_args, called('{"a":1}', by_hand())),
+    "those of the job": (targets_receive_args, called('{"job":1}', by_hand(args=None))),
+    "the time of the tick": (targets_receive_due_time, told("2001-09-09T01:46:44.000Z")),
+    "a time that nobody saw": (targets_receive_due_time, told(None)),
+    "args that nobody saw": (targets_receive_args, called(None, by_hand())),
+    "what was asked for": (overrides_match_requests, called(None, by_hand())),
     "a redrive since": (
-        overrides_are_kept,
+        overrides_match_requests,
         called(None, by_hand(overlap_policy="queue_all"), truth=[Redriven(index=9, at_s=9.0, run_id=RUN_ID)]),
     ),
     "a backfill as its job": (
-        overrides_are_kept,
+        overrides_match_requests,
         called(None, FILLED, operation=asked(kind="backfill", subject="F1", overlap_policy=None)),
     ),
     "one that may be dropped": (
-        allowed_is_not_dropped,
+        waiting_runs_are_not_skipped,
         called(None, by_hand(RunState.SKIPPED, overlap_policy="skip", reason=f"overlap: 6-{JOB}"), run(6)),
     ),
     "one that is replaced": (
-        allowed_is_not_dropped,
+        waiting_runs_are_not_skipped,
         called(
             None,
             by_hand(RunState.SKIPPED, overlap_policy="queue_all", reason=f"overlap: 6-{JOB}"),
             run(6, overlap_policy="replace"),
         ),
     ),
-    "an overlap that was asked for": (no_two_at_once, called(None, by_hand(), run(6), truth=BESIDE)),
+    "an overlap that was asked for": (exclusive_runs_do_not_overlap, called(None, by_hand(), run(6), truth=BESIDE)),
 }
 
 
@@ -150,7 +150,7 @@ def test_an_allowed_run_may_pass_a_tick_only_if_it_was_not_there_before(earlier_
     tick = claimed(6)
     allowed = replace(tick, run_id=RUN_ID, release_ms=tick.release_ms - earlier_ms)
     history = called(None, by_hand(), truth=(allowed, tick, *BESIDE[2:]))
-    assert any(no_two_at_once(history)) == is_caught
+    assert any(exclusive_runs_do_not_overlap(history)) == is_caught
 
 
 @pytest.mark.parametrize(("policy", "is_caught"), [("replace", False), ("skip", True)])
@@ -161,4 +161,4 @@ def test_a_redriven_run_had_the_policy_that_was_asked_for(policy: str, is_caught
     history = called(
         None, by_hand(overlap_policy="queue_all"), dropped, operation=asked(overlap_policy=policy), truth=[again]
     )
-    assert any(allowed_is_not_dropped(history)) == is_caught
+    assert any(waiting_runs_are_not_skipped(history)) == is_caught

@@ -7,9 +7,13 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.concurrency import charged_is_held, jobs_hold_no_more, quotas_hold
+from chaos.checkers.concurrency import (
+    jobs_stay_within_max_concurrent,
+    quota_usage_matches_claims,
+    teams_stay_within_quota,
+)
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Claimed, History, QuotaSet, SessionOver, Withdrawn
+from chaos.history.events import Claimed, History, QuotaSet, SessionEnded, Withdrawn
 from node.interface import RunState
 from tests.support.chaos.histories import GOOD, claimed, finished, job, run, state
 
@@ -35,27 +39,45 @@ def charged(held: int, *runs: Any) -> History:
 
 
 GIVEN_BACK = Withdrawn(index=1, run_id=claimed(2).run_id, token=1, code="ok")
-ENDED = SessionOver(index=1, at_s=3.0, node=claimed(2).node, incarnation=claimed(2).session)
+ENDED = SessionEnded(index=1, at_s=3.0, node=claimed(2).node, incarnation=claimed(2).session)
 HELD = (run(2, RunState.CLAIMED), run(4, RunState.RUNNING), run(6), run(8, RunState.QUEUED))
 
 BAD: list[tuple[str, Checker, History, str]] = [
-    ("a claim beyond the quota", quotas_hold, replayed(quota(2), *claims(2, 4, 6)), "held 3"),
-    ("one beyond a quota that was lowered", quotas_hold, replayed(*claims(2, 4), quota(1), *claims(6)), "is 1"),
-    ("a fenced report", quotas_hold, replayed(quota(1), *claims(2), finished(2, code="fenced"), *claims(4)), "held 2"),
-    ("another's end", quotas_hold, replayed(quota(1), *claims(2), replace(ENDED, node="n9"), *claims(4)), "held 2"),
-    ("a claim beyond its job's limit", jobs_hold_no_more, limited(*claims(2, 4, 6)), "held 3"),
-    ("a claim that was never released", charged_is_held, charged(3, *HELD), "charged with 3"),
-    ("a claim that was released twice", charged_is_held, charged(1, *HELD), "2 are held"),
+    ("a claim beyond the quota", teams_stay_within_quota, replayed(quota(2), *claims(2, 4, 6)), "held 3"),
+    (
+        "one beyond a quota that was lowered",
+        teams_stay_within_quota,
+        replayed(*claims(2, 4), quota(1), *claims(6)),
+        "is 1",
+    ),
+    (
+        "a fenced report",
+        teams_stay_within_quota,
+        replayed(quota(1), *claims(2), finished(2, code="fenced"), *claims(4)),
+        "held 2",
+    ),
+    (
+        "another's end",
+        teams_stay_within_quota,
+        replayed(quota(1), *claims(2), replace(ENDED, node="n9"), *claims(4)),
+        "held 2",
+    ),
+    ("a claim beyond its job's limit", jobs_stay_within_max_concurrent, limited(*claims(2, 4, 6)), "held 3"),
+    ("a claim that was never released", quota_usage_matches_claims, charged(3, *HELD), "charged with 3"),
+    ("a claim that was released twice", quota_usage_matches_claims, charged(1, *HELD), "2 are held"),
 ]
 GOOD_ONES: dict[str, tuple[Checker, History]] = {
-    "no quota": (quotas_hold, replayed(*claims(2, 4, 6))),
-    "a quota that is just kept": (quotas_hold, replayed(quota(2), *claims(2, 4))),
-    "a quota that was lifted": (quotas_hold, replayed(quota(1), *claims(2), quota(None), *claims(4))),
-    "a run that ended": (quotas_hold, replayed(quota(1), *claims(2), finished(2), *claims(4))),
-    "a claim that was given back": (quotas_hold, replayed(quota(1), *claims(2), GIVEN_BACK, *claims(4))),
-    "a session that ended": (quotas_hold, replayed(quota(1), *claims(2), ENDED, *claims(4))),
-    "a job's limit that is just kept": (jobs_hold_no_more, limited(*claims(2, 4), finished(2), *claims(6))),
-    "what nodes hold": (charged_is_held, charged(2, *HELD)),
+    "no quota": (teams_stay_within_quota, replayed(*claims(2, 4, 6))),
+    "a quota that is just kept": (teams_stay_within_quota, replayed(quota(2), *claims(2, 4))),
+    "a quota that was lifted": (teams_stay_within_quota, replayed(quota(1), *claims(2), quota(None), *claims(4))),
+    "a run that ended": (teams_stay_within_quota, replayed(quota(1), *claims(2), finished(2), *claims(4))),
+    "a claim that was given back": (teams_stay_within_quota, replayed(quota(1), *claims(2), GIVEN_BACK, *claims(4))),
+    "a session that ended": (teams_stay_within_quota, replayed(quota(1), *claims(2), ENDED, *claims(4))),
+    "a job's limit that is just kept": (
+        jobs_stay_within_max_concurrent,
+        limited(*claims(2, 4), finished(2), *claims(6)),
+    ),
+    "what nodes hold": (quota_usage_matches_claims, charged(2, *HELD)),
 }
 
 

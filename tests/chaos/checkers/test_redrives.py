@@ -8,18 +8,18 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.attempts import attempts_are_numbered
-from chaos.checkers.concurrency import no_two_at_once
-from chaos.checkers.convergence import nothing_rests
+from chaos.checkers.attempts import attempts_are_sequential
+from chaos.checkers.concurrency import exclusive_runs_do_not_overlap
+from chaos.checkers.convergence import no_stuck_runs
 from chaos.checkers.operations import (
-    nothing_is_redriven_unasked,
-    redriven_is_attempted,
-    redriven_is_over,
-    redrives_are_kept,
+    no_unrequested_redrives,
+    redriven_runs_are_dispatched,
+    redriven_runs_finish,
+    redrives_are_durable,
 )
-from chaos.checkers.reads import runs_stay_known
+from chaos.checkers.reads import run_reads_are_monotonic
 from chaos.checkers.verdict import Checker
-from chaos.history.events import History, Operation, Redriven, Seen
+from chaos.history.events import History, Observation, Operation, Redriven
 from node.interface import Attempt, AttemptOutcome, Run, RunState
 from tests.support.chaos.histories import EPOCH_MS, GOOD, JOB, claimed, finished, job, run, state
 
@@ -29,7 +29,7 @@ AGAIN = Redriven(index=40, at_s=40.0, run_id=RUN.run_id)
 
 def asked(kind: Any = "redrive", **changes: Any) -> Operation:
     subject = RUN.run_id if kind == "redrive" else JOB
-    values = {"kind": kind, "node": "n1", "invoked_s": 39.9, "ended_s": 40.1, "answer": "ok", "subject": subject}
+    values = {"kind": kind, "node": "n1", "invoked_s": 39.9, "ended_s": 40.1, "result": "ok", "subject": subject}
     return Operation(**{**values, **changes})
 
 
@@ -54,80 +54,80 @@ TWICE = run(4, RunState.DEAD, attempts=(SUCCESS, FAILURE))
 
 
 def seen(at_s: float, found: str, token: int) -> Operation:
-    what = Seen(applied_index=int(at_s), stale_s=0.0, jobs={}, run=(found, token))
-    return asked("read_run", subject=RUN.run_id, invoked_s=at_s, ended_s=at_s + 0.1, seen=what)
+    what = Observation(applied_index=int(at_s), stale_s=0.0, jobs={}, run=(found, token))
+    return asked("read_run", subject=RUN.run_id, invoked_s=at_s, ended_s=at_s + 0.1, observed=what)
 
 
 BAD: list[tuple[str, Checker, History, str]] = [
-    ("one that dies at once", redriven_is_attempted, redriven(FIRST, AGAIN, found=DEAD), "without an attempt"),
+    ("one that dies at once", redriven_runs_are_dispatched, redriven(FIRST, AGAIN, found=DEAD), "without an attempt"),
     (
         "one that is redriven and redriven",
-        redriven_is_attempted,
+        redriven_runs_are_dispatched,
         redriven(FIRST, AGAIN, replace(AGAIN, index=42), SECOND),
         "index 40 and died without",
     ),
-    ("an old token", redriven_is_attempted, redriven(FIRST, AGAIN, replace(SECOND, token=1)), "under token 1"),
-    ("an old attempt", redriven_is_attempted, redriven(FIRST, AGAIN, replace(SECOND, attempt=1)), "attempt 1"),
-    ("an answer for nothing", redrives_are_kept, redriven(FIRST), "it was 0"),
-    ("one that happened before", redrives_are_kept, redriven(FIRST, replace(AGAIN, at_s=20.0)), "it was 0"),
+    ("an old token", redriven_runs_are_dispatched, redriven(FIRST, AGAIN, replace(SECOND, token=1)), "under token 1"),
+    ("an old attempt", redriven_runs_are_dispatched, redriven(FIRST, AGAIN, replace(SECOND, attempt=1)), "attempt 1"),
+    ("an answer for nothing", redrives_are_durable, redriven(FIRST), "it was 0"),
+    ("one that happened before", redrives_are_durable, redriven(FIRST, replace(AGAIN, at_s=20.0)), "it was 0"),
     (
         "more than were",
-        redrives_are_kept,
+        redrives_are_durable,
         redriven(FIRST, AGAIN, operations=[asked("redrive_dead", redriven=2)]),
         "2 runs of",
     ),
-    ("nobody's redrive", nothing_is_redriven_unasked, redriven(FIRST, AGAIN, operations=[]), "0 were asked for"),
+    ("nobody's redrive", no_unrequested_redrives, redriven(FIRST, AGAIN, operations=[]), "0 were asked for"),
     (
         "two for one",
-        nothing_is_redriven_unasked,
+        no_unrequested_redrives,
         redriven(FIRST, AGAIN, SECOND, replace(AGAIN, index=50)),
         "redriven 2 times",
     ),
-    ("one that rests", redriven_is_over, redriven(FIRST, AGAIN, found=RESTS), "is queued"),
+    ("one that rests", redriven_runs_finish, redriven(FIRST, AGAIN, found=RESTS), "is queued"),
     (
         "one that is to be tried again in a year",
-        redriven_is_over,
+        redriven_runs_finish,
         redriven(FIRST, AGAIN, found=run(4, RunState.RETRYING, retry_at_ms=EPOCH_MS + 365 * 24 * 3_600_000)),
         "is retrying",
     ),
-    ("a success that is tried again", attempts_are_numbered, redriven(FIRST, found=TWICE), "after a success"),
+    ("a success that is tried again", attempts_are_sequential, redriven(FIRST, found=TWICE), "after a success"),
     (
         "a later life beside another run",
-        no_two_at_once,
+        exclusive_runs_do_not_overlap,
         redriven(FIRST, finished(4), AGAIN, SECOND, claimed(6, index=42), finished(4, 2), finished(6), exclusive=True),
         "was handed out while",
     ),
     (
         "a success that goes on",
-        runs_stay_known,
+        run_reads_are_monotonic,
         redriven(operations=[seen(10.0, "succeeded", 1), seen(20.0, "queued", 1)]),
         "is queued",
     ),
 ]
 GOOD_ONES: dict[str, tuple[Checker, History]] = {
-    "a further attempt": (redriven_is_attempted, redriven(FIRST, AGAIN, SECOND)),
-    "one that waits": (redriven_is_attempted, redriven(FIRST, AGAIN, found=RESTS)),
-    "one that was cancelled": (redriven_is_attempted, redriven(FIRST, AGAIN, found=run(4, RunState.CANCELLED))),
-    "an answer for one": (redrives_are_kept, redriven(FIRST, AGAIN, SECOND)),
-    "an answer for many": (redrives_are_kept, redriven(AGAIN, operations=[asked("redrive_dead", redriven=1)])),
-    "none of a job": (redrives_are_kept, redriven(operations=[asked("redrive_dead", redriven=0)])),
-    "a refusal": (redrives_are_kept, redriven(operations=[asked(answer="fail", refusal=409)])),
+    "a further attempt": (redriven_runs_are_dispatched, redriven(FIRST, AGAIN, SECOND)),
+    "one that waits": (redriven_runs_are_dispatched, redriven(FIRST, AGAIN, found=RESTS)),
+    "one that was cancelled": (redriven_runs_are_dispatched, redriven(FIRST, AGAIN, found=run(4, RunState.CANCELLED))),
+    "an answer for one": (redrives_are_durable, redriven(FIRST, AGAIN, SECOND)),
+    "an answer for many": (redrives_are_durable, redriven(AGAIN, operations=[asked("redrive_dead", redriven=1)])),
+    "none of a job": (redrives_are_durable, redriven(operations=[asked("redrive_dead", redriven=0)])),
+    "a refusal": (redrives_are_durable, redriven(operations=[asked(result="fail", error_status=409)])),
     "two for two tries": (
-        nothing_is_redriven_unasked,
+        no_unrequested_redrives,
         redriven(AGAIN, replace(AGAIN, index=50), operations=[asked(tries=2)]),
     ),
     "one by all": (
-        nothing_is_redriven_unasked,
-        redriven(AGAIN, operations=[asked("redrive_dead", answer="info")]),
+        no_unrequested_redrives,
+        redriven(AGAIN, operations=[asked("redrive_dead", result="info")]),
     ),
-    "one that is over": (redriven_is_over, redriven(FIRST, AGAIN, SECOND)),
+    "one that is over": (redriven_runs_finish, redriven(FIRST, AGAIN, SECOND)),
     "one that waited for others and is tried again": (
-        redriven_is_over,
+        redriven_runs_finish,
         redriven(FIRST, AGAIN, found=run(4, RunState.RETRYING, attempts=(LATE,), retry_at_ms=EPOCH_MS + 94_000)),
     ),
-    "a late success that was redriven": (attempts_are_numbered, redriven(FIRST, AGAIN, found=TWICE)),
+    "a late success that was redriven": (attempts_are_sequential, redriven(FIRST, AGAIN, found=TWICE)),
     "another run between two lives": (
-        no_two_at_once,
+        exclusive_runs_do_not_overlap,
         redriven(
             FIRST,
             finished(4),
@@ -140,7 +140,7 @@ GOOD_ONES: dict[str, tuple[Checker, History]] = {
         ),
     ),
     "a dead one that goes on": (
-        runs_stay_known,
+        run_reads_are_monotonic,
         redriven(operations=[seen(10.0, "dead", 1), seen(20.0, "queued", 1)]),
     ),
 }
@@ -160,8 +160,8 @@ def test_what_is_right_or_excused_passes(checker: Checker, good: History) -> Non
 def test_the_longer_back_offs_of_a_redriven_run_are_no_rest() -> None:
     """Seed 735."""
     retrying = run(4, RunState.RETRYING, attempts=(LATE,), retry_at_ms=EPOCH_MS + 106_000)
-    assert any(nothing_rests(redriven(FIRST, found=retrying)))
-    assert not any(nothing_rests(redriven(FIRST, AGAIN, found=retrying)))
+    assert any(no_stuck_runs(redriven(FIRST, found=retrying)))
+    assert not any(no_stuck_runs(redriven(FIRST, AGAIN, found=retrying)))
 
 
 @pytest.mark.parametrize(("failures", "rests"), [(2, True), (7, False)])
@@ -169,7 +169,7 @@ def test_a_back_off_excuses_as_long_as_the_attempts_so_far_make_it(failures: int
     failed = Attempt(attempt=1, node="n1", outcome=AttemptOutcome.FAILED, finished_ms=EPOCH_MS + 41_000)
     retrying = run(4, RunState.RETRYING, attempts=(failed,) * failures, retry_at_ms=EPOCH_MS + 105_000)
     states = [state([retrying], jobs={JOB: job(backoff_base_s=1.0)})]
-    assert any(redriven_is_over(replace(redriven(FIRST, AGAIN), states=states))) == rests
+    assert any(redriven_runs_finish(replace(redriven(FIRST, AGAIN), states=states))) == rests
 
 
 @pytest.mark.parametrize(("head", "rests"), [(RunState.RETRYING, False), (RunState.DEAD, True)])
@@ -178,4 +178,4 @@ def test_a_queue_may_outlast_the_healing_while_its_head_is_under_way(head: RunSt
     queue = [run(due_s, RunState.QUEUED, parked=True) for due_s in (4, 6)]
     first = run(2, head, exclusive=True, release_ms=EPOCH_MS + 90_000)
     history = replace(redriven(FIRST, AGAIN), states=[state([first, *queue])])
-    assert any(nothing_rests(history)) == any(redriven_is_over(history)) == rests
+    assert any(no_stuck_runs(history)) == any(redriven_runs_finish(history)) == rests

@@ -7,35 +7,40 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.reads import excess_is_refused, keys_answer_once, repeats_are_not_refused
+from chaos.checkers.reads import idempotency_keys_hold, invalid_requests_are_rejected, repeats_are_accepted
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Operation
 from tests.support.chaos.histories import GONE, GOOD, JOB
 
 
 def asked(kind: Any, **changes: Any) -> History:
-    values = {"kind": kind, "node": "n1", "invoked_s": 1.0, "ended_s": 2.0, "answer": "ok", "earlier": JOB}
+    values = {"kind": kind, "node": "n1", "invoked_s": 1.0, "ended_s": 2.0, "result": "ok", "original_job_id": JOB}
     return replace(GOOD, operations=[Operation(**{**values, **changes})])
 
 
 BAD: list[tuple[str, Checker, History, str]] = [
-    ("another answer under a key", keys_answer_once, asked("repeat", subject=GONE), GONE),
-    ("another job under a key", keys_answer_once, asked("misuse", subject=GONE), GONE),
-    ("the first job for another request", keys_answer_once, asked("misuse", subject=JOB), JOB),
-    ("a repeat that is refused", repeats_are_not_refused, asked("repeat", answer="fail", refusal=409), "409"),
-    ("a late one", repeats_are_not_refused, asked("repeat", answer="info", refusal=422), "422"),
-    ("too much that is taken", excess_is_refused, asked("excess"), "ok"),
-    ("too much that breaks the node", excess_is_refused, asked("excess", answer="info", refusal=500), "500"),
+    ("another answer under a key", idempotency_keys_hold, asked("repeat", subject=GONE), GONE),
+    ("another job under a key", idempotency_keys_hold, asked("misuse", subject=GONE), GONE),
+    ("the first job for another request", idempotency_keys_hold, asked("misuse", subject=JOB), JOB),
+    ("a repeat that is refused", repeats_are_accepted, asked("repeat", result="fail", error_status=409), "409"),
+    ("a late one", repeats_are_accepted, asked("repeat", result="info", error_status=422), "422"),
+    ("too much that is taken", invalid_requests_are_rejected, asked("excess"), "ok"),
+    (
+        "too much that breaks the node",
+        invalid_requests_are_rejected,
+        asked("excess", result="info", error_status=500),
+        "500",
+    ),
 ]
 GOOD_ONES: dict[str, tuple[Checker, History]] = {
-    "the same answer": (keys_answer_once, asked("repeat", subject=JOB)),
-    "no answer": (keys_answer_once, asked("repeat", answer="info")),
-    "a misuse that is refused": (keys_answer_once, asked("misuse", answer="fail", refusal=409)),
-    "a repeat that is answered": (repeats_are_not_refused, asked("repeat", subject=JOB)),
-    "a repeat at a full disk": (repeats_are_not_refused, asked("repeat", answer="fail", refusal=507)),
-    "a repeat that nobody answered": (repeats_are_not_refused, asked("repeat", answer="fail")),
-    "too much that is refused": (excess_is_refused, asked("excess", answer="fail", refusal=422)),
-    "too much that nobody answered": (excess_is_refused, asked("excess", answer="fail")),
+    "the same answer": (idempotency_keys_hold, asked("repeat", subject=JOB)),
+    "no answer": (idempotency_keys_hold, asked("repeat", result="info")),
+    "a misuse that is refused": (idempotency_keys_hold, asked("misuse", result="fail", error_status=409)),
+    "a repeat that is answered": (repeats_are_accepted, asked("repeat", subject=JOB)),
+    "a repeat at a full disk": (repeats_are_accepted, asked("repeat", result="fail", error_status=507)),
+    "a repeat that nobody answered": (repeats_are_accepted, asked("repeat", result="fail")),
+    "too much that is refused": (invalid_requests_are_rejected, asked("excess", result="fail", error_status=422)),
+    "too much that nobody answered": (invalid_requests_are_rejected, asked("excess", result="fail")),
 }
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.retention import nothing_comes_back, nothing_goes_too_soon, what_should_go_goes
+from chaos.checkers.retention import expired_runs_are_pruned, no_early_pruning, pruned_runs_stay_deleted
 from chaos.checkers.verdict import Checker
 from chaos.history.events import History, Pruned
 from node.interface import Run, RunKind, RunState
@@ -29,18 +29,18 @@ def pruned(due_s: int, at_s: float, index: int = 50) -> Pruned:
 def kept(*runs: Run, gone: tuple[Pruned, ...] = (), keeps: dict[str, Any] | None = None, **changes: Any) -> History:
     """What is left of a job, and what is not."""
     jobs = {JOB: job(first_due_ms=EPOCH_MS, **(keeps or {}))}
-    latest = state(runs, jobs=jobs, forgotten=[one.run_id for one in gone])
+    latest = state(runs, jobs=jobs, pruned_ids=[one.run_id for one in gone])
     return replace(GOOD, truth=list(gone), states=[latest], **changes)
 
 
 def long(*runs: Run, **rest: Any) -> History:
     """Looked at for long enough after the healing."""
-    return kept(*runs, healed_s=50.0, leader_again_s=51.0, end_s=400.0, **rest)
+    return kept(*runs, healed_s=50.0, leader_agreed_s=51.0, end_s=400.0, **rest)
 
 
 FOUR = tuple(ended(due_s) for due_s in (2, 4, 6, 8))
 COMES_BACK = kept(*FOUR, gone=(pruned(2, 90.0),), keeps=KEEP_TWO)
-SOON, BACK, GOES = nothing_goes_too_soon, nothing_comes_back, what_should_go_goes
+SOON, BACK, GOES = no_early_pruning, pruned_runs_stay_deleted, expired_runs_are_pruned
 
 BAD: list[tuple[str, Checker, History, str]] = [
     ("a run of a job that keeps all", SOON, kept(*FOUR, gone=(pruned(2, 90.0),)), "and 3 were newer"),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from chaos.checkers.verdict import CHECKS, PROMISES, has_passed, judge, one_line, violations_of
+from chaos.checkers.verdict import CHECKS, GUARANTEES, check_history, find_violations, has_passed, summary_line
 from chaos.history.events import History, Violation
 from tests.chaos.checkers import (
     test_backfills,
@@ -32,12 +32,12 @@ from tests.chaos.checkers import (
 from tests.support.chaos.histories import GOOD
 
 NOTHING = replace(
-    GOOD, operations=[], truth=[], effects=[], effect_ends=[], states=[], leader_again_s=50.0, caught_up_s=50.0
+    GOOD, operations=[], truth=[], calls=[], call_ends=[], states=[], leader_agreed_s=50.0, caught_up_s=50.0
 )
 
 
 def word(history: History, promise: str) -> str:
-    return next(verdict.word for verdict in judge(history) if verdict.promise == promise)
+    return next(verdict.status for verdict in check_history(history) if verdict.guarantee == promise)
 
 
 def test_every_checker_has_a_bad_history() -> None:
@@ -58,37 +58,37 @@ def test_every_checker_has_a_bad_history() -> None:
 
 
 def test_every_promise_has_checks() -> None:
-    assert {check.promise for check in CHECKS} == set(PROMISES)
+    assert {check.guarantee for check in CHECKS} == set(GUARANTEES)
 
 
 def test_a_good_history_passes() -> None:
-    verdicts = judge(GOOD)
+    verdicts = check_history(GOOD)
     assert has_passed(verdicts)
-    assert word(GOOD, "I1") == "kept"
-    assert one_line(verdicts).startswith(f"passed: of {len(PROMISES)} promises")
+    assert word(GOOD, "one-run-per-tick") == "kept"
+    assert summary_line(verdicts).startswith(f"passed: of {len(GUARANTEES)} promises")
 
 
 def test_what_was_not_looked_at_was_not_kept() -> None:
-    assert violations_of(NOTHING) == []
-    assert {verdict.word for verdict in judge(NOTHING)} == {"not exercised"}
-    assert one_line(judge(NOTHING)).startswith(
-        f"passed: of {len(PROMISES)} promises {len(PROMISES)} not exercised (I1, I2,"
+    assert find_violations(NOTHING) == []
+    assert {verdict.status for verdict in check_history(NOTHING)} == {"not exercised"}
+    assert summary_line(check_history(NOTHING)).startswith(
+        f"passed: of {len(GUARANTEES)} promises {len(GUARANTEES)} not exercised (I1, I2,"
     )
 
 
 def test_what_is_broken_is_named() -> None:
-    bad = replace(GOOD, broken=["n1: KeyError"], effects=[*GOOD.effects, GOOD.effects[0]])
-    verdicts = judge(bad)
+    bad = replace(GOOD, errors=["n1: KeyError"], calls=[*GOOD.calls, GOOD.calls[0]])
+    verdicts = check_history(bad)
     assert not has_passed(verdicts)
-    assert word(bad, "I1") == "broken"
-    assert word(bad, "broken") == "broken"
-    assert one_line(verdicts).startswith(f"FAILED: of {len(PROMISES)} promises 2 broken (I1, broken), ")
+    assert word(bad, "one-run-per-tick") == "broken"
+    assert word(bad, "no-errors") == "broken"
+    assert summary_line(verdicts).startswith(f"FAILED: of {len(GUARANTEES)} promises 2 broken (I1, broken), ")
 
 
 def test_what_could_not_be_decided_is_no_pass() -> None:
-    [verdict] = [verdict for verdict in judge(GOOD) if verdict.promise == "I10"]
-    gave_up = Violation(promise="I10", what="too many orders", decided=False)
+    [verdict] = [verdict for verdict in check_history(GOOD) if verdict.guarantee == "linearizable-reads"]
+    gave_up = Violation(guarantee="linearizable-reads", message="too many orders", decided=False)
     undecided = replace(verdict, checks=[replace(verdict.checks[0], violations=[gave_up]), *verdict.checks[1:]])
-    assert undecided.word == "not decided"
+    assert undecided.status == "not decided"
     assert not has_passed([undecided])
-    assert one_line([undecided]) == "FAILED: of 1 promises 1 not decided (I10)"
+    assert summary_line([undecided]) == "FAILED: of 1 promises 1 not decided (I10)"

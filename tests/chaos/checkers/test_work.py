@@ -7,11 +7,15 @@ from typing import Any
 
 import pytest
 
-from chaos.checkers.attempts import attempts_are_numbered, late_comers_are_excused, successes_were_seen
-from chaos.checkers.cluster import deleted_starts_nothing, lapsed_has_killed, lapsed_starts_nothing
-from chaos.checkers.concurrency import held_within_room, no_two_at_once, skips_say_why
+from chaos.checkers.attempts import attempts_are_sequential, call_tokens_never_decrease, successes_match_target
+from chaos.checkers.cluster import (
+    deleted_jobs_start_nothing,
+    ended_sessions_kill_attempts,
+    ended_sessions_start_nothing,
+)
+from chaos.checkers.concurrency import exclusive_runs_do_not_overlap, sessions_stay_within_capacity, skips_have_reasons
 from chaos.checkers.verdict import Checker
-from chaos.history.events import Absence, History, Withdrawn
+from chaos.history.events import History, Outage, Withdrawn
 from node.interface import Attempt, AttemptOutcome, RunState
 from tests.support.chaos.histories import (
     GONE,
@@ -24,7 +28,7 @@ from tests.support.chaos.histories import (
     job,
     run,
     state,
-    with_effects,
+    with_calls,
     with_runs,
     with_truth,
 )
@@ -46,89 +50,107 @@ def skipped(reason: str | None) -> History:
     return with_runs(run(2), run(4, RunState.SKIPPED, reason=reason))
 
 
-def running_at_the_end(ended_s: float | None, *absences: Absence) -> History:
+def running_at_the_end(ended_s: float | None, *absences: Outage) -> History:
     """An attempt of n1 that begins shortly before its session ends."""
     ends = [] if ended_s is None else [effect_end(8, 2, at_s=ended_s)]
-    history = replace(with_truth(claimed(8, 2)), absences=absences, effect_ends=ends)
-    return replace(history, effects=[effect(8, 2, at_s=58.0)])
+    history = replace(with_truth(claimed(8, 2)), outages=absences, call_ends=ends)
+    return replace(history, calls=[effect(8, 2, at_s=58.0)])
 
 
-def paused(from_s: float, until_s: float, **changes: Any) -> Absence:
-    return Absence(**{"node": "n1", "from_s": from_s, "until_s": until_s, "how": "paused", **changes})
+def paused(from_s: float, until_s: float, **changes: Any) -> Outage:
+    return Outage(**{"node": "n1", "from_s": from_s, "until_s": until_s, "kind": "paused", **changes})
 
 
 SUCCEEDED, FAILED = AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED
-TORN = replace(with_effects(effect(8, 2), effect(8, 1, at_s=9.3)), absences=[paused(8.1, 9.2)], pauses_tear=True)
+TORN = replace(with_calls(effect(8, 2), effect(8, 1, at_s=9.3)), outages=[paused(8.1, 9.2)], preemptive_pauses=True)
 
 BAD: list[tuple[str, Checker, History, str]] = [
-    ("two at once", no_two_at_once, exclusive(claimed(2), claimed(4), finished(2)), "while 2-job1"),
-    ("one in the back-off of another", no_two_at_once, exclusive(claimed(2), claimed(4), claimed(2, 2)), "while"),
-    ("a skip without a reason", skips_say_why, skipped(None), "for None"),
-    ("a skip for an unknown reason", skips_say_why, skipped("a whim"), "for 'a whim'"),
-    ("an overlap with nobody", skips_say_why, skipped("overlap"), "with nothing"),
-    ("an overlap with an unknown run", skips_say_why, skipped("overlap: 9-job1"), "with 9-job1"),
-    ("an overlap with itself", skips_say_why, skipped(f"overlap: 4-{JOB}"), "with 4-job1"),
+    ("two at once", exclusive_runs_do_not_overlap, exclusive(claimed(2), claimed(4), finished(2)), "while 2-job1"),
+    (
+        "one in the back-off of another",
+        exclusive_runs_do_not_overlap,
+        exclusive(claimed(2), claimed(4), claimed(2, 2)),
+        "while",
+    ),
+    ("a skip without a reason", skips_have_reasons, skipped(None), "for None"),
+    ("a skip for an unknown reason", skips_have_reasons, skipped("a whim"), "for 'a whim'"),
+    ("an overlap with nobody", skips_have_reasons, skipped("overlap"), "with nothing"),
+    ("an overlap with an unknown run", skips_have_reasons, skipped("overlap: 9-job1"), "with 9-job1"),
+    ("an overlap with itself", skips_have_reasons, skipped(f"overlap: 4-{JOB}"), "with 4-job1"),
     (
         "more than its room",
-        held_within_room,
+        sessions_stay_within_capacity,
         with_truth(*(claimed(100 + due_s) for due_s in range(9)))
         and replace(GOOD, truth=[*GOOD.truth[:-1], *(claimed(100 + due_s) for due_s in range(9))]),
         "held 9 claims",
     ),
     (
         "a success that no target told",
-        successes_were_seen,
-        replace(GOOD, effect_ends=GOOD.effect_ends[1:]),
+        successes_match_target,
+        replace(GOOD, call_ends=GOOD.call_ends[1:]),
         "no target",
     ),
     (
         "a success of another attempt",
-        successes_were_seen,
-        replace(GOOD, effect_ends=[*GOOD.effect_ends[1:], effect_end(2, 2)]),
+        successes_match_target,
+        replace(GOOD, call_ends=[*GOOD.call_ends[1:], effect_end(2, 2)]),
         "under token 1",
     ),
     (
         "a failure told as a success",
-        successes_were_seen,
-        replace(GOOD, effect_ends=[*GOOD.effect_ends[1:], effect_end(2, how="failed")]),
+        successes_match_target,
+        replace(GOOD, call_ends=[*GOOD.call_ends[1:], effect_end(2, outcome="failed")]),
         "no target",
     ),
     (
         "a gap between attempts",
-        attempts_are_numbered,
+        attempts_are_sequential,
         with_runs(run(2, attempts=attempts(SUCCEEDED, first=2))),
         "attempts [2]",
     ),
     (
         "tried again after a success",
-        attempts_are_numbered,
+        attempts_are_sequential,
         with_runs(run(2, attempts=attempts(SUCCEEDED, SUCCEEDED))),
         "after a success",
     ),
-    ("a failure that counts", attempts_are_numbered, with_runs(run(2, attempts=attempts(FAILED))), "did not"),
-    ("a zombie's call", late_comers_are_excused, with_effects(effect(8, 2), effect(8, 1, at_s=9.3)), "under token 1"),
-    ("a zombie that was awake", late_comers_are_excused, replace(TORN, absences=[paused(2.0, 8.0)]), "under token 1"),
-    ("started after its delete", deleted_starts_nothing, with_effects(effect(9, job_id=GONE)), "was deleted by"),
-    ("started after the lapse", lapsed_starts_nothing, with_effects(effect(8, at_s=60.5)), "its session ended"),
-    ("not killed at the lapse", lapsed_has_killed, running_at_the_end(61.0), "until 61"),
-    ("never ended", lapsed_has_killed, running_at_the_end(None), "until 95"),
-    ("not killed when it woke", lapsed_has_killed, running_at_the_end(66.0, paused(57.0, 62.0)), "until 66"),
-    ("it had woken before", lapsed_has_killed, running_at_the_end(62.0, paused(57.0, 59.0)), "until 62"),
-    ("only its log was stopped", lapsed_has_killed, running_at_the_end(62.0, paused(57.0, 65.0, process="log")), "62"),
-    ("another was stopped", lapsed_has_killed, running_at_the_end(62.0, paused(57.0, 65.0, node="n2")), "until 62"),
+    ("a failure that counts", attempts_are_sequential, with_runs(run(2, attempts=attempts(FAILED))), "did not"),
+    ("a zombie's call", call_tokens_never_decrease, with_calls(effect(8, 2), effect(8, 1, at_s=9.3)), "under token 1"),
+    ("a zombie that was awake", call_tokens_never_decrease, replace(TORN, outages=[paused(2.0, 8.0)]), "under token 1"),
+    ("started after its delete", deleted_jobs_start_nothing, with_calls(effect(9, job_id=GONE)), "was deleted by"),
+    ("started after the lapse", ended_sessions_start_nothing, with_calls(effect(8, at_s=60.5)), "its session ended"),
+    ("not killed at the lapse", ended_sessions_kill_attempts, running_at_the_end(61.0), "until 61"),
+    ("never ended", ended_sessions_kill_attempts, running_at_the_end(None), "until 95"),
+    ("not killed when it woke", ended_sessions_kill_attempts, running_at_the_end(66.0, paused(57.0, 62.0)), "until 66"),
+    ("it had woken before", ended_sessions_kill_attempts, running_at_the_end(62.0, paused(57.0, 59.0)), "until 62"),
+    (
+        "only its log was stopped",
+        ended_sessions_kill_attempts,
+        running_at_the_end(62.0, paused(57.0, 65.0, process="log")),
+        "62",
+    ),
+    (
+        "another was stopped",
+        ended_sessions_kill_attempts,
+        running_at_the_end(62.0, paused(57.0, 65.0, node="n2")),
+        "until 62",
+    ),
 ]
 
 GOOD_ONES: dict[str, tuple[Checker, History]] = {
-    "one after the other": (no_two_at_once, exclusive(claimed(2), finished(2), claimed(4), finished(4))),
-    "at once where that is allowed": (no_two_at_once, with_truth(claimed(70), claimed(72), finished(70))),
+    "one after the other": (exclusive_runs_do_not_overlap, exclusive(claimed(2), finished(2), claimed(4), finished(4))),
+    "at once where that is allowed": (
+        exclusive_runs_do_not_overlap,
+        with_truth(claimed(70), claimed(72), finished(70)),
+    ),
     "a result that was refused": (
-        no_two_at_once,
+        exclusive_runs_do_not_overlap,
         exclusive(claimed(2), finished(2), claimed(4), finished(2, 1, "fenced"), finished(4)),
     ),
-    "an overlap that names the other": (skips_say_why, skipped(f"overlap: 2-{JOB}")),
-    "a misfire": (skips_say_why, skipped("misfire")),
+    "an overlap that names the other": (skips_have_reasons, skipped(f"overlap: 2-{JOB}")),
+    "a misfire": (skips_have_reasons, skipped("misfire")),
     "its room again and again": (
-        held_within_room,
+        sessions_stay_within_capacity,
         replace(
             GOOD,
             truth=[
@@ -146,21 +168,21 @@ GOOD_ONES: dict[str, tuple[Checker, History]] = {
             ],
         ),
     ),
-    "targets that nobody watches": (successes_were_seen, replace(GOOD, effect_ends=[], witnessed=("http",))),
+    "targets that nobody watches": (successes_match_target, replace(GOOD, call_ends=[], recorded_targets=("http",))),
     "a success after failures": (
-        attempts_are_numbered,
+        attempts_are_sequential,
         with_runs(run(2, attempts=attempts(FAILED, AttemptOutcome.LOST, SUCCEEDED))),
     ),
-    "stopped between its check and its call": (late_comers_are_excused, TORN),
-    "a retry of a deleted job": (deleted_starts_nothing, with_effects(effect(8, 2, job_id=GONE))),
+    "stopped between its check and its call": (call_tokens_never_decrease, TORN),
+    "a retry of a deleted job": (deleted_jobs_start_nothing, with_calls(effect(8, 2, job_id=GONE))),
     "torn at the lapse": (
-        lapsed_starts_nothing,
-        replace(with_effects(effect(8, at_s=60.5)), absences=[paused(58.0, 60.4)], pauses_tear=True),
+        ended_sessions_start_nothing,
+        replace(with_calls(effect(8, at_s=60.5)), outages=[paused(58.0, 60.4)], preemptive_pauses=True),
     ),
-    "killed in time": (lapsed_has_killed, running_at_the_end(59.9)),
-    "killed when it woke": (lapsed_has_killed, running_at_the_end(65.5, paused(57.0, 65.0))),
-    "killed itself": (lapsed_has_killed, running_at_the_end(None, paused(59.0, 70.0, how="down"))),
-    "its target went on": (lapsed_has_killed, running_at_the_end(64.0, paused(59.0, 62.0, how="down"))),
+    "killed in time": (ended_sessions_kill_attempts, running_at_the_end(59.9)),
+    "killed when it woke": (ended_sessions_kill_attempts, running_at_the_end(65.5, paused(57.0, 65.0))),
+    "killed itself": (ended_sessions_kill_attempts, running_at_the_end(None, paused(59.0, 70.0, kind="down"))),
+    "its target went on": (ended_sessions_kill_attempts, running_at_the_end(64.0, paused(59.0, 62.0, kind="down"))),
 }
 
 
@@ -177,10 +199,10 @@ def test_what_is_right_or_excused_passes(checker: Checker, good: History) -> Non
 
 def test_a_pause_excuses_no_start_whose_time_came_while_it_lasted() -> None:
     """Nobody can have checked it before the pause."""
-    late = replace(with_effects(effect(8, at_s=60.5)), absences=[paused(6.0, 60.4)], pauses_tear=True)
-    assert list(lapsed_starts_nothing(late))
+    late = replace(with_calls(effect(8, at_s=60.5)), outages=[paused(6.0, 60.4)], preemptive_pauses=True)
+    assert list(ended_sessions_start_nothing(late))
 
 
 def test_a_pause_excuses_only_where_it_can_tear() -> None:
     """The simulator stops nobody between a check and its step, so there it is no excuse."""
-    assert list(late_comers_are_excused(replace(TORN, pauses_tear=False)))
+    assert list(call_tokens_never_decrease(replace(TORN, preemptive_pauses=False)))

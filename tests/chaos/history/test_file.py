@@ -11,48 +11,48 @@ import msgspec
 import pytest
 
 from chaos.history.events import (
-    About,
-    Absence,
-    BackfillAsked,
     BackfillPlanned,
+    BackfillRange,
     BackfillStepped,
     CalendarSet,
-    ChangedItself,
     History,
-    LeaderSeen,
+    JobAutoChanged,
+    LeaderObserved,
+    Metadata,
+    Notification,
+    Observation,
+    Outage,
     Redriven,
     Sample,
-    Seen,
-    Told,
     VoteSent,
 )
-from chaos.history.file import NoHistory, read_history, write_history
+from chaos.history.file import InvalidHistory, read_history, write_history
 from tests.support.chaos.histories import GOOD, operation
 
-ASKED = BackfillAsked(job_id="j", from_ms=1, to_ms=9)
-SEEN = Seen(applied_index=7, stale_s=0.5, jobs={"j": ("n", 1)})
+ASKED = BackfillRange(job_id="j", from_ms=1, to_ms=9)
+SEEN = Observation(applied_index=7, stale_s=0.5, jobs={"j": ("n", 1)})
 WHOLE = replace(
     GOOD,
     operations=[
         *GOOD.operations,
-        replace(operation("read", "j"), seen=SEEN),
-        replace(operation("plan", "j"), asked=ASKED, planned=BackfillPlanned(count=3, first_ms=2, last_ms=9)),
+        replace(operation("read", "j"), observed=SEEN),
+        replace(operation("plan", "j"), backfill_range=ASKED, planned=BackfillPlanned(count=3, first_ms=2, last_ms=9)),
     ],
     truth=[
         *GOOD.truth,
         BackfillStepped(index=2, backfill_id="b", ticks_ms=[2, 4]),
         Redriven(index=3, at_s=1.0, run_id="r"),
         CalendarSet(index=4, at_s=2.0, name="c", version=1, tz=None, spans=[(1, 2)]),
-        ChangedItself(index=5, at_s=3.0, job_id="j", version=None),
+        JobAutoChanged(index=5, at_s=3.0, job_id="j", version=None),
     ],
-    absences=[
-        Absence(node="n1", from_s=1.0, until_s=2.5, how="paused", process="log"),
-        Absence(node="n2", from_s=1.0, until_s=float("inf"), how="down"),
+    outages=[
+        Outage(node="n1", from_s=1.0, until_s=2.5, kind="paused", process="log"),
+        Outage(node="n2", from_s=1.0, until_s=float("inf"), kind="down"),
     ],
-    leaders=[LeaderSeen(at_s=0.5, node=None, term=1), LeaderSeen(at_s=1.5, node="n2", term=2)],
+    leaders=[LeaderObserved(at_s=0.5, node=None, term=1), LeaderObserved(at_s=1.5, node="n2", term=2)],
     samples=[Sample(at_s=1.0, node="n1", process="log", descriptors=9, threads=2, rss_bytes=5, disk_bytes=6)],
-    told=[
-        Told(
+    notifications=[
+        Notification(
             at_s=1.0,
             node="n1",
             message_id="r.dead.7",
@@ -64,14 +64,14 @@ WHOLE = replace(
             attempt=2,
             failures=1,
             late_s=None,
-            taken=True,
+            accepted=True,
         )
     ],
-    votes=[VoteSent(at_s=1.0, node="n1", what="request_vote")],
+    votes=[VoteSent(at_s=1.0, node="n1", message_type="request_vote")],
     workers=["w1"],
     tags={"w1": {"gpu": "yes"}},
-    about=About(harness="live", seed=1, nodes=3, commit="abc", command="horae", began_ms=5, real_s=2.0),
-    broken=["n1: KeyError"],
+    metadata=Metadata(harness="live", seed=1, nodes=3, commit="abc", command="horae", started_ms=5, real_s=2.0),
+    errors=["n1: KeyError"],
 )
 
 
@@ -91,8 +91,8 @@ def test_each_event_has_a_line(tmp_path: Path) -> None:
     write_history(tmp_path / "history", WHOLE)
     lines = (tmp_path / "history").read_bytes().splitlines()
     events = (
-        *(WHOLE.operations, WHOLE.truth, WHOLE.effects, WHOLE.effect_ends, WHOLE.faults),
-        *(WHOLE.states, WHOLE.absences, WHOLE.leaders, WHOLE.samples, WHOLE.told, WHOLE.votes),
+        *(WHOLE.operations, WHOLE.truth, WHOLE.calls, WHOLE.call_ends, WHOLE.faults),
+        *(WHOLE.states, WHOLE.outages, WHOLE.leaders, WHOLE.samples, WHOLE.notifications, WHOLE.votes),
     )
     assert len(lines) == sum(map(len, events)) + 1
 
@@ -101,5 +101,5 @@ def test_a_file_that_was_cut_off_is_refused(tmp_path: Path) -> None:
     write_history(tmp_path / "history", WHOLE)
     lines = (tmp_path / "history").read_bytes().splitlines(keepends=True)
     (tmp_path / "history").write_bytes(b"".join(lines[:-1]))
-    with pytest.raises(NoHistory, match="cut off"):
+    with pytest.raises(InvalidHistory, match="cut off"):
         read_history(tmp_path / "history")

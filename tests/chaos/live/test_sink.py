@@ -13,7 +13,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from chaos.history.notifications import MESSAGE_ID, told_of
+from chaos.history.notifications import MESSAGE_ID, parse_notification
 from chaos.live.sink import RECEIVERS, Call, CallEnd, Heard, Record, Sink, read_record, takes_s
 
 HEADERS = {"Horae-Run-Id": "r1", "Horae-Job-Id": "j1", "Horae-Attempt": "2", "Horae-Fence-Token": "5"}
@@ -123,7 +123,9 @@ async def test_a_notification_is_written_down_and_at_most_its_first_try_goes_wro
     heard = [line for line in read_record(tmp_path / "record") if isinstance(line, Heard)]
     refused = [one for one in heard if not one.taken]
     assert 0 < len(refused) < len([first for first, _ in statuses if first == 500])
-    told = told_of(1.0, "n1", url + heard[0].path, heard[0].body.encode(), heard[0].message_id, taken=True)
+    told = parse_notification(
+        1.0, "n1", url + heard[0].path, heard[0].body.encode(), heard[0].message_id, accepted=True
+    )
     assert (told.event, told.run_id, told.attempt, told.number, told.failures) == ("dead", "r1", 4, 0, 2)
 
 

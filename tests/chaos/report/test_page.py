@@ -11,32 +11,32 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from chaos.history.events import About, Absence, Fault, History, LeaderSeen, Sample
+from chaos.history.events import Fault, History, LeaderObserved, Metadata, Outage, Sample
 from chaos.history.file import write_history
-from chaos.report.page import VIOLATIONS_SHOWN_MAX, report_of
+from chaos.report.page import VIOLATIONS_SHOWN_MAX, render_report
 from chaos.report.scale import LogScale, Scale, clock, duration, size, time_ticks
 from chaos.report.timeline import points
 from horae.cli.main import main
-from tests.support.chaos.histories import GOOD, claimed, effect, operation, with_effects, with_truth
+from tests.support.chaos.histories import GOOD, claimed, effect, operation, with_calls, with_truth
 
 VOID = {"meta", "br", "hr", "img", "input", "link"}
 HOSTILE = "\"'><script>alert(1)</script>\x00\x1b[31m"
-ABOUT = About(
-    harness="live", seed=77, nodes=3, commit="abc1234", command="horae chaos live --seed 77", began_ms=0, real_s=300.0
+ABOUT = Metadata(
+    harness="live", seed=77, nodes=3, commit="abc1234", command="horae chaos live --seed 77", started_ms=0, real_s=300.0
 )
 WHOLE = replace(
     GOOD,
-    about=ABOUT,
+    metadata=ABOUT,
     faults=[
-        Fault(at_s=5.0, what="pause n1 both", node="n1", until_s=9.0),
-        Fault(at_s=6.0, what="kill-all at once"),
-        Fault(at_s=7.0, what="pause n2 log", node="n2", until_s=8.0),
+        Fault(at_s=5.0, description="pause n1 both", node="n1", until_s=9.0),
+        Fault(at_s=6.0, description="kill-all at once"),
+        Fault(at_s=7.0, description="pause n2 log", node="n2", until_s=8.0),
     ],
-    absences=[
-        Absence(node="n1", from_s=5.0, until_s=9.0, how="paused"),
-        Absence(node="n2", from_s=6.0, until_s=float("inf"), how="down"),
+    outages=[
+        Outage(node="n1", from_s=5.0, until_s=9.0, kind="paused"),
+        Outage(node="n2", from_s=6.0, until_s=float("inf"), kind="down"),
     ],
-    leaders=[LeaderSeen(at_s=1.0, node="n1", term=1), LeaderSeen(at_s=6.5, node="n2", term=2)],
+    leaders=[LeaderObserved(at_s=1.0, node="n1", term=1), LeaderObserved(at_s=6.5, node="n2", term=2)],
     samples=[
         Sample(at_s=at_s, node="n1", process="log", descriptors=9, threads=2, rss_bytes=5 << 20, disk_bytes=6)
         for at_s in (5.0, 70.0)
@@ -76,7 +76,7 @@ class Page(HTMLParser):
 
 
 def test_it_says_where_it_comes_from_and_what_held() -> None:
-    page = Page(report_of(WHOLE))
+    page = Page(render_report(WHOLE))
     for said in ("All promises were kept", "abc1234", "horae chaos live --seed 77", "5.0 min", "1970-01-01 00:00:00"):
         assert said in page.text
     assert "real processes" in page.text
@@ -86,13 +86,13 @@ def test_it_says_where_it_comes_from_and_what_held() -> None:
 
 
 def test_it_says_how_much_was_looked_at() -> None:
-    assert "4 calls of targets" in Page(report_of(WHOLE)).text
-    assert "0 calls of targets" in Page(report_of(replace(WHOLE, effects=[]))).text
+    assert "4 calls of targets" in Page(render_report(WHOLE)).text
+    assert "0 calls of targets" in Page(render_report(replace(WHOLE, calls=[]))).text
 
 
 def test_it_shows_what_broke_and_counts_what_it_does_not_show() -> None:
-    many = replace(WHOLE, broken=[f"error {number}" for number in range(VIOLATIONS_SHOWN_MAX + 3)])
-    page = Page(report_of(many))
+    many = replace(WHOLE, errors=[f"error {number}" for number in range(VIOLATIONS_SHOWN_MAX + 3)])
+    page = Page(render_report(many))
     assert "A promise was not kept" in page.text
     assert "error 19" in page.text
     assert "error 20" not in page.text
@@ -102,7 +102,7 @@ def test_it_shows_what_broke_and_counts_what_it_does_not_show() -> None:
 
 
 def test_the_timeline_draws_faults_absences_leaders_and_requests() -> None:
-    page = Page(report_of(WHOLE))
+    page = Page(render_report(WHOLE))
     assert len([band for band in page.of_class("fault") if "x" in band]) == len(WHOLE.faults)
     assert [len([band for band in page.of_class(kind) if "x" in band]) for kind in ("paused", "down")] == [1, 1]
     assert "n1 led from 0:01, term 1" in page.text
@@ -113,14 +113,14 @@ def test_the_timeline_draws_faults_absences_leaders_and_requests() -> None:
 
 
 def test_a_fault_is_as_long_as_it_lasted() -> None:
-    bands = [band for band in Page(report_of(WHOLE)).of_class("fault") if "x" in band]
+    bands = [band for band in Page(render_report(WHOLE)).of_class("fault") if "x" in band]
     widths = sorted(float(band["width"] or 0) for band in bands)
     assert widths[2] == pytest.approx(4 * widths[1], rel=0.02)
 
 
 def test_late_starts_are_told_apart() -> None:
-    late = replace(with_truth(claimed(70)), effects=[*GOOD.effects, effect(70, at_s=75.0)])
-    page = Page(report_of(late))
+    late = replace(with_truth(claimed(70)), calls=[*GOOD.calls, effect(70, at_s=75.0)])
+    page = Page(render_report(late))
     [path] = [path for path in page.of_class("late") if "d" in path]
     assert (path["d"] or "").count("M") == 1
     assert "5.0 s" in page.text
@@ -128,23 +128,23 @@ def test_late_starts_are_told_apart() -> None:
 
 def test_a_history_of_nothing_has_a_page() -> None:
     nothing = replace(
-        GOOD, operations=[], truth=[], effects=[], effect_ends=[], states=[], end_s=0.0, healed_s=0.0, caught_up_s=None
+        GOOD, operations=[], truth=[], calls=[], call_ends=[], states=[], end_s=0.0, healed_s=0.0, caught_up_s=None
     )
-    page = Page(report_of(nothing))
+    page = Page(render_report(nothing))
     for said in ("No run was started.", "Nobody asked anything.", "Nothing was broken on purpose.", "not recorded"):
         assert said in page.text
 
 
 def test_hostile_text_stays_text() -> None:
     history = replace(
-        with_effects(effect(8, run_id=HOSTILE, node=HOSTILE)),
-        about=replace(ABOUT, command=HOSTILE, commit=HOSTILE),
-        faults=[Fault(at_s=5.0, what=HOSTILE, node="n1")],
-        broken=[HOSTILE],
-        absences=[Absence(node=HOSTILE, from_s=1.0, until_s=2.0, how="down")],
+        with_calls(effect(8, run_id=HOSTILE, node=HOSTILE)),
+        metadata=replace(ABOUT, command=HOSTILE, commit=HOSTILE),
+        faults=[Fault(at_s=5.0, description=HOSTILE, node="n1")],
+        errors=[HOSTILE],
+        outages=[Outage(node=HOSTILE, from_s=1.0, until_s=2.0, kind="down")],
         operations=[replace(operation("create", HOSTILE), name=HOSTILE)],
     )
-    text = report_of(history)
+    text = render_report(history)
     page = Page(text)
     assert not [tag for tag, _ in page.elements if tag == "script"]
     assert "alert(1)" in page.text
@@ -152,7 +152,7 @@ def test_hostile_text_stays_text() -> None:
 
 
 def test_it_needs_nothing_else() -> None:
-    text = report_of(WHOLE)
+    text = render_report(WHOLE)
     page = Page(text)
     assert not {tag for tag, _ in page.elements} & {"script", "link", "img", "iframe", "object", "use"}
     assert not [attributes for _, attributes in page.elements if {"src", "href", "srcset"} & attributes.keys()]
@@ -184,8 +184,8 @@ def judged(tmp_path: Path, history: History) -> tuple[int, str]:
 def test_the_command_writes_the_page_and_says_a_line_with_an_exit_code(tmp_path: Path) -> None:
     code, said = judged(tmp_path, WHOLE)
     assert (code, said.splitlines()[-1][:6]) == (0, "passed")
-    assert (tmp_path / "page").read_text() == report_of(WHOLE)
-    code, said = judged(tmp_path, replace(WHOLE, broken=["n1: KeyError"]))
+    assert (tmp_path / "page").read_text() == render_report(WHOLE)
+    code, said = judged(tmp_path, replace(WHOLE, errors=["n1: KeyError"]))
     assert (code, said.splitlines()[-1][:6]) == (1, "FAILED")
 
 

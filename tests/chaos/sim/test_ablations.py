@@ -27,7 +27,7 @@ def test_reads_that_wait_for_no_barrier_are_caught() -> None:
         return any("held by" in what for what in found) and any("stood at" in what for what in found)
 
     with MUTANTS["read-without-barrier"].planted():
-        assert seen_by("I10", 6, both, steps=4, faults=("isolate", "partition"))
+        assert seen_by("linearizable-reads", 6, both, steps=4, faults=("isolate", "partition"))
 
 
 @pytest.mark.slow
@@ -36,7 +36,9 @@ def test_attempts_that_nobody_kills_at_the_lapse_are_caught(monkeypatch: pytest.
     monkeypatch.setattr(ClusterSettings, "kill_s", 2e6)
     monkeypatch.setattr(jobs, "SCRIPTS", ("hang",))
     monkeypatch.setattr(jobs, "ATTEMPT_S", 20.0)
-    assert seen_by("I9", 10, lambda found: any(" ran " in what for what in found), steps=6, faults=("isolate", "pause"))
+    assert seen_by(
+        "lease-safety", 10, lambda found: any(" ran " in what for what in found), steps=6, faults=("isolate", "pause")
+    )
 
 
 def drop_the_owners_duties(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -52,7 +54,7 @@ def drop_the_owners_duties(monkeypatch: pytest.MonkeyPatch) -> None:
 def what_rests(seed: int) -> list[str]:
     campaign = Campaign(first_seed=seed, seeds=1, nodes=3, steps=2, faults=("kill",))
     found = run_seed(seed, campaign, SystemClock().monotonic).violations
-    return [violation.what for violation in found if violation.promise == "I4"]
+    return [violation.message for violation in found if violation.guarantee == "at-least-once"]
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from chaos.checkers.verdict import violations_of
+from chaos.checkers.verdict import find_violations
 from chaos.history.events import History
 from chaos.sim.campaign import Campaign, run_seed
 from chaos.sim.cluster import SimulatedCluster
@@ -35,7 +35,7 @@ def run(plan: Plan, root: Path) -> tuple[History, Counter[str]]:
         history = cluster.run()
     finally:
         cluster.close()
-    assert violations_of(history) == []
+    assert find_violations(history) == []
     return history, cluster.happened
 
 

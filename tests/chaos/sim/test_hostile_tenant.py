@@ -26,4 +26,4 @@ def test_other_teams_are_unaffected() -> None:
 
 def test_attack_succeeds_without_headroom() -> None:
     with MUTANTS["no-headroom"].planted():
-        assert "isolation" in {violation.promise for violation in simulate().violations}
+        assert "tenant-isolation" in {violation.guarantee for violation in simulate().violations}

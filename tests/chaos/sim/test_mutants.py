@@ -40,13 +40,16 @@ def test_mutant_affects_existing_imports_and_is_removed_afterwards() -> None:
 
 @pytest.mark.slow
 def test_removed_fencing_check_is_caught_within_ten_seeds() -> None:
-    assert "tokens_rise" in hunt(MUTANTS["fencing-check-removed"], seeds=10).checkers
+    assert "tokens_increase" in hunt(MUTANTS["fencing-check-removed"], seeds=10).checkers
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "checker"),
-    [("lease-never-lapses", "lapsed_has_killed"), ("change-effective-too-early", "old_definitions_start_nothing")],
+    [
+        ("lease-never-lapses", "ended_sessions_kill_attempts"),
+        ("change-effective-too-early", "old_definitions_start_nothing"),
+    ],
 )
 def test_lease_workload_catches_mutant(name: str, checker: str) -> None:
     assert checker in hunt(MUTANTS[name], seeds=8).checkers

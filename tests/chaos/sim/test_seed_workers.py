@@ -20,7 +20,7 @@ DEADLY = 1
 WAIT_S = 60.0
 
 
-def judge(seed: int) -> SeedVerdict:
+def check_history(seed: int) -> SeedVerdict:
     """Called in a worker."""
     if seed == DEADLY:
         os.kill(os.getpid(), signal.SIGKILL)
@@ -29,12 +29,12 @@ def judge(seed: int) -> SeedVerdict:
 
 @pytest.mark.slow
 def test_a_worker_that_dies_is_its_own_seed_s_failure() -> None:
-    verdicts = list(in_workers(deque(range(3)), judge, CAMPAIGN, 2))
+    verdicts = list(in_workers(deque(range(3)), check_history, CAMPAIGN, 2))
     assert [verdict.seed for verdict in verdicts] == list(range(3))
     for verdict in verdicts:
         [violation] = verdict.violations
         died = "the process that simulated it died"
-        assert violation.what == (died if verdict.seed == DEADLY else f"judged {verdict.seed}")
+        assert violation.message == (died if verdict.seed == DEADLY else f"judged {verdict.seed}")
         assert verdict.replay == f"horae chaos sim --seed {verdict.seed} --nodes 3 --steps 0"
 
 
@@ -53,7 +53,7 @@ def test_a_simulation_that_raises_is_a_failed_seed(monkeypatch: pytest.MonkeyPat
 
     monkeypatch.setattr("chaos.sim.seed_workers.run_seed", broken)
     [verdict, *_] = run_campaign(CAMPAIGN, SystemClock().monotonic)
-    assert [violation.what for violation in verdict.violations] == ["the simulation broke down: ValueError: planted"]
+    assert [violation.message for violation in verdict.violations] == ["the simulation broke down: ValueError: planted"]
 
 
 @pytest.mark.slow

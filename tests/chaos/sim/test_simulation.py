@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from chaos.checkers.convergence import TARGETS_ASK
-from chaos.checkers.timing import RECOVERED_S, lateness_of
+from chaos.checkers.convergence import TARGET_OPERATIONS
+from chaos.checkers.timing import RECOVERED_S, start_delay
 from chaos.history.events import History
 from chaos.sim.campaign import FAULT_KINDS, Campaign, SeedVerdict, run_seed
 from chaos.sim.cluster import SimulatedCluster
@@ -91,11 +91,11 @@ def test_a_run_ends_when_nothing_is_left_to_wait_for(tmp_path: Path) -> None:
     history = simulated(1, tmp_path, steps=2)
     assert CALM_S <= history.end_s - history.healed_s < HEAL_S
     assert len({(state.applied_index, state.digest) for state in history.states}) == 1
-    assert all(one.ended_s <= history.end_s for one in history.operations if one.kind not in TARGETS_ASK)
+    assert all(one.ended_s <= history.end_s for one in history.operations if one.kind not in TARGET_OPERATIONS)
     recovered_ms = history.wall_ms(history.healed_s + RECOVERED_S)
     runs = history.states[0].runs.values()
     assert runs and all(run.state in FINAL_STATES for run in runs if run.release_ms < recovered_ms)
-    assert lateness_of(history, history.healed_s + RECOVERED_S).count > 5
+    assert start_delay(history, history.healed_s + RECOVERED_S).count > 5
 
 
 @pytest.mark.slow
@@ -144,4 +144,4 @@ def test_without_the_lease_guard_a_lapsed_node_is_caught(monkeypatch: pytest.Mon
     """A run that must fail: nodes that wake up after a pause go on starting what they held."""
     monkeypatch.setattr(ClusterSettings, "fence_s", 1e6)
     monkeypatch.setattr(ClusterSettings, "kill_s", 2e6)
-    assert seen_by("I9", 38, steps=2, faults=("pause",))
+    assert seen_by("lease-safety", 38, steps=2, faults=("pause",))

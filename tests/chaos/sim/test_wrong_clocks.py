@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from chaos.checkers.convergence import replicas_agree
-from chaos.checkers.ticks import one_run_a_tick
-from chaos.checkers.timing import nothing_given_up_early, nothing_starts_early
-from chaos.checkers.verdict import violations_of
+from chaos.checkers.ticks import one_run_per_tick
+from chaos.checkers.timing import no_early_misfires, no_early_starts
+from chaos.checkers.verdict import find_violations
 from chaos.history.events import Claimed, Fired, History
 from chaos.sim.cluster import SimulatedCluster
 from chaos.sim.faults import Faults
@@ -79,7 +79,7 @@ def majority(cluster: SimulatedCluster) -> list[str]:
 def delays_s(history: History) -> Iterator[float]:
     """From the release to the call of the target, on a right clock; first attempts."""
     claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
-    for effect in history.effects:
+    for effect in history.calls:
         if effect.attempt == 1:
             claim = claims[effect.run_id, effect.token]
             yield (history.wall_ms(effect.at_s) - claim.release_ms) / 1000
@@ -106,7 +106,7 @@ def test_nor_does_any_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, who
 
 def must_not_matter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, who: Who, jump_s: float) -> None:
     history = play(tmp_path, monkeypatch, jump_s, who)
-    assert violations_of(history) == []
+    assert find_violations(history) == []
     assert skipped(history) == []
     delays = list(delays_s(history))
     assert len(delays) > 100
@@ -120,8 +120,8 @@ def test_a_majority_that_is_wrong_is_followed_but_makes_and_drops_no_tick(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, jump_s: float
 ) -> None:
     history = play(tmp_path, monkeypatch, jump_s, majority)
-    assert [*one_run_a_tick(history), *replicas_agree(history)] == []
-    assert history.broken == []
+    assert [*one_run_per_tick(history), *replicas_agree(history)] == []
+    assert history.errors == []
 
 
 @pytest.mark.slow
@@ -136,5 +136,5 @@ def test_without_its_guards_a_wrong_clock_skips_ticks_and_starts_runs_early(
     monkeypatch.setattr("statemachine.jobs.fire._is_ahead_of", lambda clock_ms, item: False)
     history = play(tmp_path, monkeypatch, 3600.0, leader)
     assert skipped(history) != []
-    assert list(nothing_given_up_early(history)) != []
-    assert list(nothing_starts_early(history)) != []
+    assert list(no_early_misfires(history)) != []
+    assert list(no_early_starts(history)) != []

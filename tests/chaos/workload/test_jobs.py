@@ -59,14 +59,14 @@ def test_the_rarer_policies_are_taken_too() -> None:
 
 def test_the_days_of_a_calendar_are_days() -> None:
     """And in one of the zones, a day ends soon after each epoch."""
-    dice = random.Random(4)
+    rng = random.Random(4)
     for epoch_ms in EPOCHS_MS:
         drafted: list[CalendarRequest] = []
 
         async def keep(node: str, call: Any, drafted: list[CalendarRequest] = drafted) -> Any:
             return await call(Keeps(drafted))
 
-        requests = Requests("c0", ("n1",), keep, lambda: 20.0, dice)
+        requests = Requests("c0", ("n1",), keep, lambda: 20.0, rng)
         for _ in range(20):
             asyncio.run(Calendars(requests, epoch_ms).set_any())
         assert all(calendar_of("c", draft).spans for draft in drafted)

@@ -39,7 +39,7 @@ async def test_killed_and_stopped_nodes_keep_every_promise(tmp_path: Path, isola
     kinds = ("kill", "pause", "isolate-leader", "reset") if isolated else ("kill", "pause")
     verdict = await judged(LivePlan(seed=1, nodes=3, duration_s=20, nemeses=kinds, isolated=isolated), tmp_path)
     assert verdict.violations == []
-    assert len(verdict.history.effects) > 20, "a run in which nothing happens proves nothing"
+    assert len(verdict.history.calls) > 20, "a run in which nothing happens proves nothing"
     assert len(verdict.history.faults) > 2
     assert read_history(tmp_path / HISTORY_NAME).healed_s == verdict.history.healed_s
 
@@ -63,4 +63,4 @@ async def test_without_the_lease_guard_a_lapsed_node_is_caught(tmp_path: Path, m
     monkeypatch.setattr(live_run, "draw_schedule", lambda *_, **__: pauses)
     plan = LivePlan(seed=1, nodes=3, duration_s=40, nemeses=("pause",), isolated=False, entry=WITHOUT_THE_LEASE_GUARD)
     verdict = await judged(plan, tmp_path)
-    assert "I9" in {violation.promise for violation in verdict.violations}
+    assert "lease-safety" in {violation.guarantee for violation in verdict.violations}

@@ -8,15 +8,15 @@ from typing import Any
 
 from chaos.history.events import (
     Claimed,
-    Effect,
-    EffectEnd,
     FinalState,
     Finished,
     Fired,
     History,
     Operation,
+    SessionEnded,
     SessionOpened,
-    SessionOver,
+    TargetCall,
+    TargetCallEnd,
 )
 from node.interface import Job, JobRequest, NoopTarget, Run, RunKind, RunState
 
@@ -87,7 +87,7 @@ def claimed(due_s: int, token: int = 1, **changes: Any) -> Claimed:
     return Claimed(**{**values, **changes})
 
 
-def effect(due_s: int, token: int = 1, **changes: Any) -> Effect:
+def effect(due_s: int, token: int = 1, **changes: Any) -> TargetCall:
     values: dict[str, Any] = {
         "at_s": due_s + 0.1,
         "node": "n1",
@@ -96,18 +96,18 @@ def effect(due_s: int, token: int = 1, **changes: Any) -> Effect:
         "attempt": token,
         "token": token,
     }
-    return Effect(**{**values, **changes})
+    return TargetCall(**{**values, **changes})
 
 
-def effect_end(due_s: int, token: int = 1, **changes: Any) -> EffectEnd:
+def effect_end(due_s: int, token: int = 1, **changes: Any) -> TargetCallEnd:
     values: dict[str, Any] = {
         "at_s": due_s + 0.2,
         "node": "n1",
         "run_id": f"{due_s}-{JOB}",
         "token": token,
-        "how": "succeeded",
+        "outcome": "succeeded",
     }
-    return EffectEnd(**{**values, **changes})
+    return TargetCallEnd(**{**values, **changes})
 
 
 def finished(due_s: int, token: int = 1, code: str = "ok") -> Finished:
@@ -115,13 +115,13 @@ def finished(due_s: int, token: int = 1, code: str = "ok") -> Finished:
 
 
 def operation(kind: Any, subject: str) -> Operation:
-    return Operation(kind=kind, node="n1", invoked_s=0.4, ended_s=6.0, answer="ok", subject=subject)
+    return Operation(kind=kind, node="n1", invoked_s=0.4, ended_s=6.0, result="ok", subject=subject)
 
 
 def create(**changes: Any) -> Operation:
     """The request that created `job()`."""
     values: dict[str, Any] = {"name": JOB, "team": "t", "schedule": "@every 2s", "target": NoopTarget()}
-    return replace(operation("create", JOB), draft=JobRequest(**{**values, **changes}))
+    return replace(operation("create", JOB), definition=JobRequest(**{**values, **changes}))
 
 
 DUE_S = (2, 4, 6, 8)
@@ -129,18 +129,18 @@ RUNS = [*(run(due_s) for due_s in DUE_S), skip(count=41)]
 GOOD = History(
     operations=[operation("create", JOB), operation("create", GONE), operation("delete", GONE)],
     truth=[
-        SessionOpened(index=1, at_s=0.5, node="n1", incarnation=1, room=8),
+        SessionOpened(index=1, at_s=0.5, node="n1", incarnation=1, capacity=8),
         Fired(index=1, job_id=JOB, runs_ms=[EPOCH_MS + due_s * 1000 for due_s in DUE_S], skips=[]),
         Fired(index=1, job_id=JOB, runs_ms=[], skips=[(EPOCH_MS + 10_000, EPOCH_MS + 90_000, 41, "misfire")]),
         *(entry for due_s in DUE_S for entry in (claimed(due_s), finished(due_s))),
-        SessionOver(index=60, at_s=60.0, node="n1", incarnation=1),
+        SessionEnded(index=60, at_s=60.0, node="n1", incarnation=1),
     ],
-    effects=[effect(due_s) for due_s in DUE_S],
-    effect_ends=[effect_end(due_s) for due_s in DUE_S],
+    calls=[effect(due_s) for due_s in DUE_S],
+    call_ends=[effect_end(due_s) for due_s in DUE_S],
     faults=[],
     states=[state(RUNS), state(RUNS, "n2")],
     healed_s=50.0,
-    leader_again_s=51.0,
+    leader_agreed_s=51.0,
     end_s=95.0,
     epoch_ms=EPOCH_MS,
     caught_up_s=51.0,
@@ -155,5 +155,5 @@ def with_truth(*truth: Any) -> History:
     return replace(GOOD, truth=[*GOOD.truth, *truth])
 
 
-def with_effects(*effects: Effect) -> History:
-    return replace(GOOD, effects=[*GOOD.effects, *effects])
+def with_calls(*effects: TargetCall) -> History:
+    return replace(GOOD, calls=[*GOOD.calls, *effects])

@@ -20,10 +20,10 @@ class NothingToMutate(Exception):
     """The history has nothing of the kind that the mutation changes."""
 
 
-def pick(dice: random.Random, found: Sequence[One]) -> One:
+def pick(rng: random.Random, found: Sequence[One]) -> One:
     if not found:
         raise NothingToMutate
-    return found[dice.randrange(len(found))]
+    return found[rng.randrange(len(found))]
 
 
 def without(sequence: Sequence[One], gone: One) -> list[One]:

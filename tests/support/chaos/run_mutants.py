@@ -42,7 +42,7 @@ def _failed_checkers(seed: int, campaign: Campaign) -> list[str]:
     verdict = run_seed(seed, replace(campaign, keep_history=True), SystemClock().monotonic)
     history = verdict.history
     assert history is not None
-    for error in history.broken:
+    for error in history.errors:
         if any(name in error for name in PROGRAMMING_ERRORS):
             raise StaleMutant(error)
     return [check.checker.__name__ for check in CHECKS if verdict.violations and any(check.checker(history))]

@@ -18,7 +18,7 @@ def seen_by(
     """Whether some seed breaks the promise, and `wanted` is true of what was seen of that."""
     for seed in range(first_seed, first_seed + SEARCHED_MAX):
         verdict = run_seed(seed, Campaign(first_seed=seed, seeds=1, nodes=nodes, **campaign), SystemClock().monotonic)
-        seen = [violation.what for violation in verdict.violations if violation.promise == promise]
+        seen = [violation.message for violation in verdict.violations if violation.guarantee == promise]
         if seen and wanted(seen):
             return True
     return False
