@@ -1,5 +1,4 @@
-"""The API's reference as one page, made from the OpenAPI document: no script, nothing from elsewhere, readable on a
-phone."""
+"""The API reference as one self-contained HTML page without scripts, generated from the OpenAPI document."""
 
 from __future__ import annotations
 
@@ -29,25 +28,25 @@ _ORDER = ("get", "post", "put", "patch", "delete")
 
 
 def page_of(document: Json, *, style: str) -> str:
-    """The whole page; `style` is where its style sheet is."""
+    """Return the page. `style` is the URL of its style sheet."""
     info = document["info"]
     tags = [tag["name"] for tag in document["tags"]]
-    links = "".join(f'<a href="#{_text(tag)}">{_text(tag)}</a>' for tag in [*tags, "shapes"])
+    links = "".join(f'<a href="#{_text(tag)}">{_text(tag)}</a>' for tag in [*tags, "schemas"])
     sections = "".join(_section(tag, document) for tag in tags)
     return (
         '<!doctype html><html lang="en"><head><meta charset="utf-8">'
         '<meta name="viewport" content="width=device-width, initial-scale=1">'
         f'<title>{_text(info["title"])} API</title><link rel="stylesheet" href="{_text(style)}"></head><body>'
         f"<header><h1>{_text(info['title'])} API <small>{_text(info['version'])}</small></h1>"
-        f"<p>{_text(info['description'])} The same for programs: "
+        f"<p>{_text(info['description'])} Machine-readable version: "
         '<a href="/openapi.json">openapi.json</a>.</p>'
-        f"<nav>{links}</nav></header><main>{sections}{_shapes(document['components']['schemas'])}</main></body></html>"
+        f"<nav>{links}</nav></header><main>{sections}{_schemas(document['components']['schemas'])}</main></body></html>"
     )
 
 
 def _section(tag: str, document: Json) -> str:
     calls = "".join(
-        _call(method, path, operations[method])
+        _operation(method, path, operations[method])
         for path, operations in document["paths"].items()
         for method in _ORDER
         if tag in operations.get(method, {}).get("tags", ())
@@ -55,12 +54,12 @@ def _section(tag: str, document: Json) -> str:
     return f'<section id="{_text(tag)}"><h2>{_text(tag)}</h2>{calls}</section>'
 
 
-def _call(method: str, path: str, operation: Json) -> str:
+def _operation(method: str, path: str, operation: Json) -> str:
     parts = [f"<p>{_text(operation['description'])}</p>" if "description" in operation else ""]
     parts.append(_listing("Parameters", (_parameter(one) for one in operation.get("parameters", ()))))
     if "requestBody" in operation:
         parts.append(_body(operation["requestBody"]))
-    parts.append(_listing("Answers", (_answer(*one) for one in operation["responses"].items())))
+    parts.append(_listing("Responses", (_response(*one) for one in operation["responses"].items())))
     return (
         f'<details id="{_text(operation["operationId"])}"><summary><span class="method">{method.upper()}</span>'
         f" <code>{_text(path)}</code> {_text(operation['summary'])}</summary>{''.join(parts)}</details>"
@@ -76,7 +75,7 @@ def _parameter(one: Json) -> tuple[str, str]:
 
 def _body(body: Json) -> str:
     media, content = next(iter(body["content"].items()))
-    optional = "" if body["required"] else " It may be left out."
+    optional = "" if body["required"] else " The body is optional."
     example = ""
     if "example" in content:
         shown = content["example"]
@@ -85,17 +84,17 @@ def _body(body: Json) -> str:
     return f"<h4>Body</h4><p><code>{_text(media)}</code> {_kind(content['schema'])}{optional}</p>{example}"
 
 
-def _answer(status: str, answer: Json) -> tuple[str, str]:
-    kinds = " ".join(_kind(content["schema"]) for content in answer.get("content", {}).values())
-    return f"<code>{_text(status)}</code>", f"{_text(answer['description'])} {kinds}"
+def _response(status: str, response: Json) -> tuple[str, str]:
+    kinds = " ".join(_kind(content["schema"]) for content in response.get("content", {}).values())
+    return f"<code>{_text(status)}</code>", f"{_text(response['description'])} {kinds}"
 
 
-def _shapes(schemas: Json) -> str:
-    shown = "".join(_shape(name, schema) for name, schema in schemas.items())
-    return f'<section id="shapes"><h2>Shapes</h2>{shown}</section>'
+def _schemas(schemas: Json) -> str:
+    shown = "".join(_schema(name, schema) for name, schema in schemas.items())
+    return f'<section id="schemas"><h2>Schemas</h2>{shown}</section>'
 
 
-def _shape(name: str, schema: Json) -> str:
+def _schema(name: str, schema: Json) -> str:
     required = schema.get("required", ())
     fields = (
         (
@@ -119,7 +118,7 @@ def _listing(title: str, items: Iterable[tuple[str, str]]) -> str:
 
 
 def _kind(schema: Json) -> str:
-    """What a value may be, in a few words; shapes are links."""
+    """Describe a value's type and default, with links to named schemas."""
     words = " or ".join(dict.fromkeys(_kinds(schema)))
     default = f", default <code>{_text(json.dumps(schema['default']))}</code>" if "default" in schema else ""
     return f'<span class="note">({words}{default})</span>' if words else ""

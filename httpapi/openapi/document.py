@@ -1,5 +1,4 @@
-"""The OpenAPI document, put together from the routes that an application has and what their handlers are described with
-(operations.py). Schemas come from the very types that requests are read into, and from those of the answers."""
+"""The OpenAPI document, generated from the route declarations and the request and response types."""
 
 from __future__ import annotations
 
@@ -11,7 +10,7 @@ from typing import Any, NamedTuple
 import msgspec
 from aiohttp import web
 
-from httpapi.openapi.descriptions import LIMITS, words_of
+from node.interface import DEFINITION_FIELDS
 from httpapi.wire.operations import BINARY, EVENTS, HTML, NDJSON, TEXT, Operation, Parameter, Response, operation_of
 from httpapi.wire.problem import CONTENT_TYPE, SAFE_METHODS
 from httpapi.wire.responses import Problem
@@ -21,49 +20,48 @@ Json = dict[str, Any]
 OPENAPI_VERSION = "3.1.0"
 REFERENCE = "#/components/schemas/{name}"
 ANY_CALL = (400, 401, 403, 429, 500, 503)
-"""Errors that every call may answer."""
+"""Error statuses that every operation can return."""
 WITH_BODY = (408, 413, 415, 422)
 WITH_ID = (404,)
 CHANGES = (507,)
-ERROR_WORDS: Mapping[int, str] = {
-    400: "A query parameter or a header is wrong, or the body is not JSON.",
-    401: "The node asks for a token: send `Authorization: Bearer` and one that is known and has not expired.",
-    403: "The token's role or team does not allow it; or the request may not be made from there: a web page of another "
-    "origin, or a foreign Host on loopback.",
-    404: "There is no such thing.",
-    408: "The body did not arrive in time.",
-    409: "It contradicts what is there.",
-    412: "The object has changed since the version that If-Match names.",
-    413: "It is larger than its limit.",
-    415: "The body is not declared as JSON.",
-    422: "Fields are unknown, missing, of the wrong type or not acceptable; each is named.",
-    429: "Too many requests; Retry-After says when to try again.",
-    500: "Something went wrong inside the node; its log has more under the id that is given.",
-    501: "This version cannot do that.",
-    502: "The node that has what was asked for does not answer.",
-    503: "No majority can be reached, or no answer came in time; `outcome` says whether it may have happened.",
+ERROR_DESCRIPTIONS: Mapping[int, str] = {
+    400: "A query parameter or header is invalid, or the body is not JSON.",
+    401: "A valid, unexpired token is required in `Authorization: Bearer`.",
+    403: "The token's role or team does not allow the request, or its Origin or Host header is not allowed.",
+    404: "The resource does not exist.",
+    408: "The request body did not arrive in time.",
+    409: "The request conflicts with the current state.",
+    412: "The resource's version does not match If-Match.",
+    413: "The request exceeds a size limit.",
+    415: "The body's content type is not supported.",
+    422: "Some fields are unknown, missing or invalid. `errors` lists them.",
+    429: "A rate limit was exceeded. Retry after the time in Retry-After.",
+    500: "An internal error occurred. Search the node's log for the ID in `instance`.",
+    501: "This version does not support the operation.",
+    502: "The node that holds the requested data is unreachable.",
+    503: "There is no quorum, or the request timed out. `outcome` says whether a write may have been applied.",
     507: "The disk is nearly full.",
 }
-HEADER_WORDS: Mapping[str, str] = {
-    "ETag": "The object's version, for If-Match.",
-    "Location": "Where the new object is.",
-    "Horae-Applied-Index": "The applied index that the read saw.",
-    "Horae-Stale-Seconds": "How many seconds the read may be behind: 0.000 when linearizable; unknown before this node "
-    "first reached a majority.",
-    "Horae-Attempt": "Whose log it is.",
-    "Horae-Log-Truncated": "Whether something in the middle was not kept.",
-    "Horae-Log-Cut-Bytes": "How many bytes.",
-    "Retry-After": "Seconds to wait.",
+HEADER_DESCRIPTIONS: Mapping[str, str] = {
+    "ETag": "Version of the resource, for If-Match.",
+    "Location": "URL of the new resource.",
+    "Horae-Applied-Index": "Raft log index that the read reflects.",
+    "Horae-Stale-Seconds": "Maximum staleness of the read in seconds: 0.000 if linearizable, or `unknown` if the node "
+    "has not reached a quorum since it started.",
+    "Horae-Attempt": "Number of the attempt that wrote the log.",
+    "Horae-Log-Truncated": "True if the middle of the log was dropped.",
+    "Horae-Log-Cut-Bytes": "Number of bytes dropped.",
+    "Retry-After": "Seconds to wait before retrying.",
 }
-PATH_WORDS: Mapping[str, str] = {
-    "job_id": "The job's id.",
-    "run_id": "The run's id.",
-    "backfill_id": "The backfill's id.",
-    "team": "The team's name.",
-    "calendar": "The calendar's name.",
-    "secret": "The secret's name.",
-    "node": "The node's id.",
-    "token_id": "The token's id: the middle of its text.",
+PATH_DESCRIPTIONS: Mapping[str, str] = {
+    "job_id": "Job ID.",
+    "run_id": "Run ID.",
+    "backfill_id": "Backfill ID.",
+    "team": "Team name.",
+    "calendar": "Calendar name.",
+    "secret": "Secret name.",
+    "node": "Node ID.",
+    "token_id": "Token ID: the middle part of the token.",
 }
 MEDIA_SCHEMAS: Mapping[str, Json] = {
     TEXT: {"type": "string"},
@@ -74,7 +72,7 @@ MEDIA_SCHEMAS: Mapping[str, Json] = {
         "properties": {name: {"type": "string"} for name in ("id", "event", "data")},
     },
     HTML: {"type": "string"},
-    NDJSON: {"type": "string", "description": "A JSON object a line."},
+    NDJSON: {"type": "string", "description": "One JSON object per line."},
     BINARY: {"type": "string", "format": "binary"},
 }
 
@@ -89,7 +87,7 @@ class Described(NamedTuple):
 
 
 def described_routes(app: web.Application) -> Iterator[Described]:
-    """Every route of the application that is described, in the order in which they were added."""
+    """Yield the application's documented routes in registration order."""
     for route in app.router.routes():
         operation = operation_of(route.handler)
         if operation is not None and route.resource is not None and route.method != "HEAD":
@@ -97,7 +95,7 @@ def described_routes(app: web.Application) -> Iterator[Described]:
 
 
 def document(routes: Iterable[Described], *, version: str) -> Json:
-    """The OpenAPI document of these routes."""
+    """Return the OpenAPI document for these routes."""
     routes = list(routes)
     types = [one for route in routes for one in _types(route.operation)]
     unique = list(dict.fromkeys([*types, Problem]))
@@ -110,13 +108,13 @@ def document(routes: Iterable[Described], *, version: str) -> Json:
             name = route.operation.body.__name__
             components[f"{name}Patch"] = _patch_of(components[name])
     for name, schema in components.items():
-        _say_more(name.removesuffix("Patch"), schema)
+        _complete(name, schema)
     return {
         "openapi": OPENAPI_VERSION,
         "info": {
             "title": "Horae",
             "version": version,
-            "description": "A distributed cron that never loses a tick. Any node answers anything.",
+            "description": "A distributed cron that never loses a tick. Any node can serve any request.",
         },
         "tags": [{"name": tag} for tag in dict.fromkeys(route.operation.tag for route in routes)],
         "paths": paths,
@@ -127,7 +125,7 @@ def document(routes: Iterable[Described], *, version: str) -> Json:
 def _types(operation: Operation) -> Iterator[Any]:
     if operation.body is not None:
         yield operation.body
-    yield from (answer.content for answer in operation.responses.values() if answer.content is not None)
+    yield from (response.content for response in operation.responses.values() if response.content is not None)
 
 
 def _operation(route: Described, references: Mapping[Any, Json]) -> Json:
@@ -145,7 +143,7 @@ def _operation(route: Described, references: Mapping[Any, Json]) -> Json:
     if operation.body is not None:
         shown["requestBody"] = _body(operation, references[operation.body])
     shown["responses"] = {
-        str(status): _answer(answer, references) for status, answer in sorted(operation.responses.items())
+        str(status): _response(response, references) for status, response in sorted(operation.responses.items())
     } | {str(status): _error(status, references[Problem]) for status in _error_statuses(route)}
     return shown
 
@@ -153,7 +151,7 @@ def _operation(route: Described, references: Mapping[Any, Json]) -> Json:
 def _path_parameters(path: str) -> Iterator[Json]:
     for name in re.findall(r"\{(\w+)\}", path):
         schema = {"type": "string", "minLength": 1, "pattern": "^[^/:]+$"}
-        yield {"name": name, "in": "path", "required": True, "description": PATH_WORDS[name], "schema": schema}
+        yield {"name": name, "in": "path", "required": True, "description": PATH_DESCRIPTIONS[name], "schema": schema}
 
 
 def _parameter(parameter: Parameter) -> Json:
@@ -171,24 +169,24 @@ def _body(operation: Operation, reference: Json) -> Json:
     return {"required": not operation.body_optional, "content": {operation.body_media: media}}
 
 
-def _answer(answer: Response, references: Mapping[Any, Json]) -> Json:
-    shown: Json = {"description": answer.description}
-    if answer.headers:
-        shown["headers"] = {name: _header(name) for name in answer.headers}
-    if answer.media:
-        shown["content"] = {media: {"schema": MEDIA_SCHEMAS[media]} for media in answer.media}
-    elif answer.content is not None:
-        shown["content"] = {"application/json": {"schema": references[answer.content]}}
+def _response(response: Response, references: Mapping[Any, Json]) -> Json:
+    shown: Json = {"description": response.description}
+    if response.headers:
+        shown["headers"] = {name: _header(name) for name in response.headers}
+    if response.media:
+        shown["content"] = {media: {"schema": MEDIA_SCHEMAS[media]} for media in response.media}
+    elif response.content is not None:
+        shown["content"] = {"application/json": {"schema": references[response.content]}}
     return shown
 
 
 def _header(name: str) -> Json:
-    return {"description": HEADER_WORDS[name], "schema": {"type": "string"}}
+    return {"description": HEADER_DESCRIPTIONS[name], "schema": {"type": "string"}}
 
 
 def _error(status: int, reference: Json) -> Json:
     shown: Json = {
-        "description": f"{HTTPStatus(status).phrase}: {ERROR_WORDS[status]}",
+        "description": f"{HTTPStatus(status).phrase}: {ERROR_DESCRIPTIONS[status]}",
         "content": {CONTENT_TYPE: {"schema": reference}},
     }
     return shown | ({"headers": {"Retry-After": _header("Retry-After")}} if status in (429, 503) else {})
@@ -210,31 +208,33 @@ def _error_statuses(route: Described) -> list[int]:
 
 
 def _patch_of(schema: Json) -> Json:
-    """Every field may be left out, and null means its default; objects are merged, so a part of one will do."""
+    """Return the schema of a merge patch: every field is optional and nullable, and objects may be partial."""
     properties = {
-        name: {"anyOf": [_partly(member), {"type": "null"}]}
+        name: {"anyOf": [_partial(member), {"type": "null"}], "description": member["description"]}
         for name, member in schema["properties"].items()
         if name != "idempotency_key"
     }
     return {"type": "object", "properties": properties, "additionalProperties": False, "title": "JobPatch"}
 
 
-def _partly(schema: Json) -> Json:
+def _partial(schema: Json) -> Json:
     members = schema.get("anyOf", [schema])
     if any("$ref" in one for one in members):
         return {"type": "object"}
     return {name: value for name, value in schema.items() if name not in ("default", "description")}
 
 
-def _say_more(name: str, schema: Json) -> None:
-    """Words and limits for each field; no other fields, as a typo must not become a default."""
-    if "properties" not in schema:
-        return
-    schema["additionalProperties"] = False
-    for field, member in schema["properties"].items():
-        words = words_of(name, field)
-        if words is not None:
-            member.setdefault("description", words)
-        limits = LIMITS.get(f"{name}.{field}")
-        if limits is not None:
-            member.update(limits)
+def _complete(name: str, schema: Json) -> None:
+    """Add to a generated schema what its type does not express."""
+    fields = schema.get("properties", {})
+    if "properties" in schema:
+        schema["additionalProperties"] = False
+    if "type" in fields:
+        fields["type"].setdefault("description", "Target type.")
+    if "schedule" in fields and "target" in fields:
+        schema["properties"] = {field: fields[field] for field in ("job_id", *DEFINITION_FIELDS) if field in fields} | fields
+    if name.endswith("Response"):
+        # A field that is inherited from a request type has a default, but is always present in a response.
+        schema["required"] += [field for field, member in fields.items() if "default" in member]
+        for member in fields.values():
+            member.pop("default", None)

@@ -1,15 +1,15 @@
-"""Plain JSON values → typed structs, naming every field that is wrong.
+"""Conversion of decoded JSON to request structs, with an error for every invalid field.
 
-msgspec stops at the first fault and lets unknown fields of some structs pass; people mend a request faster when they
-see all faults at once, and a typo must not become a default.
+msgspec stops at the first error, and stored structs such as targets ignore unknown fields. A client needs all errors at
+once, and a misspelled field must not silently become a default.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from difflib import get_close_matches
-from functools import lru_cache
+from functools import cache
 from itertools import islice
 from typing import Any, TypeVar
 
@@ -21,11 +21,9 @@ from node.interface import FieldError, Invalid
 T = TypeVar("T", bound=msgspec.Struct)
 
 ERRORS_MAX = 32
-"""Faults that one answer names."""
-KINDS_KEPT_MAX = 64
-"""Kinds of bodies whose fields are remembered; there are a handful."""
+"""Maximum number of field errors in one response."""
 SHOWN_LENGTH_MAX = 64
-"""Characters of a client's own text that a message repeats."""
+"""Maximum number of characters of client input quoted in a message."""
 
 OTHER_NAMES = {
     "cron": "schedule",
@@ -37,10 +35,7 @@ OTHER_NAMES = {
     "command": "target",
     "image": "target",
 }
-"""What people call these fields elsewhere, where the spelling alone would not lead there."""
-
-NOT_YET: Mapping[str, frozenset[str]] = {}
-"""Values by path ('' and 'target': field names) that later versions know: the refusal says so."""
+"""Names that other schedulers use, for suggestions that spelling similarity would not find."""
 
 _JSON_TYPES = {"str": "a string", "int": "an integer", "float": "a number", "bool": "true or false"} | {
     "object": "an object",
@@ -53,110 +48,92 @@ _MISSING = re.compile(r"Object missing required field `([^`]+)`")
 
 
 def build(kind: type[T], value: Any) -> T:
-    """`value` as a `kind`. Raises Invalid with an error for each wrong, missing or unknown field."""
+    """Convert `value` to `kind`. Raises Invalid with an error for each invalid, missing or unknown field."""
     if not isinstance(value, dict):
         raise Invalid("The body must be a JSON object.", [FieldError(path="", message="must be an object")])
-    values, errors = _convert_fields(kind, value)
-    if errors:
+    try:
+        built = msgspec.convert(value, kind)
+    except msgspec.ValidationError:
+        built = None
+    fields = _fields(kind)
+    errors = unknown_names(value, fields, "")
+    for name, (field, annotation) in fields.items():
+        if name in value:
+            found = _member_errors(name, field.type, value[name])
+            errors += found if found or built is not None else _type_errors(name, field.type, annotation, value[name])
+        elif field.required:
+            errors.append(FieldError(path=name, message="is required"))
+    if errors or built is None:
         raise Invalid(errors=errors[:ERRORS_MAX])
-    return kind(**values)
+    return built
 
 
-@lru_cache(maxsize=KINDS_KEPT_MAX)
-def _shape(kind: type[msgspec.Struct]) -> tuple[inspect.StructType, dict[str, Any]]:
-    """What a kind's fields are. Asking took half of a node's time under a load of creates."""
+@cache
+def _fields(kind: type[msgspec.Struct]) -> dict[str, tuple[inspect.Field, Any]]:
+    """Return each field and its annotation by JSON name. Uncached, this took half the CPU time of a create."""
     info = inspect.type_info(kind)
     assert isinstance(info, inspect.StructType)
-    return info, {field.name: field.type for field in msgspec.structs.fields(kind)}
+    annotations = {field.name: field.type for field in msgspec.structs.fields(kind)}
+    return {field.encode_name: (field, annotations[field.name]) for field in info.fields}
 
 
-def _convert_fields(kind: type[msgspec.Struct], value: Mapping[str, Any]) -> tuple[dict[str, Any], list[FieldError]]:
-    values: dict[str, Any] = {}
-    info, annotations = _shape(kind)
-    errors = unknown_names(value, [field.encode_name for field in info.fields], "")
-    for field in info.fields:
-        if field.encode_name in value:
-            found = _field_errors(field, annotations[field.name], value[field.encode_name])
-            if found:
-                errors += found
-            else:
-                values[field.name] = msgspec.convert(value[field.encode_name], annotations[field.name])
-        elif field.required:
-            errors.append(FieldError(path=field.encode_name, message="is required"))
-    return values, errors
+def _member_errors(path: str, kind: inspect.Type, value: Any) -> list[FieldError]:
+    """Return the errors for an unknown `type` or unknown members in a nested object."""
+    if not isinstance(value, dict) or not (structs := _structs(kind)):
+        return []
+    if None in structs:
+        return unknown_names(value, [field.encode_name for field in structs[None].fields], path)
+    tag, tags = value.get("type"), [str(tag) for tag in structs]
+    if tag not in tags:
+        message = f"is required: one of {', '.join(tags)}" if tag is None else wrong_choice(tag, tags)
+        return [FieldError(path=f"{path}.type", message=message)]
+    return unknown_names(value, ["type", *(field.encode_name for field in structs[tag].fields)], path)
 
 
-def _field_errors(field: inspect.Field, annotation: Any, value: Any) -> list[FieldError]:
-    """What is wrong with one field: its kind, its unknown members, its type."""
-    path = field.encode_name
-    variants = _tagged_variants(field.type)
-    if isinstance(value, dict) and (plain := _plain_struct(field.type)) is not None:
-        unknown = unknown_names(value, [one.encode_name for one in plain.fields], path)
-        if unknown:
-            return unknown
-    if variants and isinstance(value, dict):
-        tag_field = next(iter(variants.values())).tag_field or "type"
-        tag = value.get(tag_field)
-        if not isinstance(tag, str) or tag not in variants:
-            return [_wrong_kind(f"{path}.{tag_field}", tag, list(variants))]
-        chosen = variants[tag]
-        unknown = unknown_names(value, [tag_field, *(one.encode_name for one in chosen.fields)], path)
-        if unknown:
-            return unknown
+def _type_errors(path: str, kind: inspect.Type, annotation: Any, value: Any) -> list[FieldError]:
     try:
         msgspec.convert(value, annotation)
-    except msgspec.ValidationError as fault:
-        return [_as_field_error(path, str(fault), value, field.type)]
+    except msgspec.ValidationError as error:
+        return [_as_field_error(path, str(error), value, kind)]
     return []
 
 
-def _tagged_variants(kind: inspect.Type) -> dict[str, inspect.StructType]:
-    members = kind.types if isinstance(kind, inspect.UnionType) else (kind,)
-    return {str(one.tag): one for one in members if isinstance(one, inspect.StructType) and one.tag is not None}
+def _alternatives(kind: inspect.Type) -> Sequence[inspect.Type]:
+    """Return the members of a union, or the type itself, without annotations."""
+    if isinstance(kind, inspect.Metadata):
+        return _alternatives(kind.type)
+    return kind.types if isinstance(kind, inspect.UnionType) else (kind,)
 
 
-def _plain_struct(kind: inspect.Type) -> inspect.StructType | None:
-    """An object without kinds, perhaps beside null."""
-    members = kind.types if isinstance(kind, inspect.UnionType) else (kind,)
-    return next((one for one in members if isinstance(one, inspect.StructType) and one.tag is None), None)
+def _structs(kind: inspect.Type) -> dict[Any, inspect.StructType]:
+    """Return the structs that a type allows, by tag. An untagged struct has the key None."""
+    return {one.tag: one for one in _alternatives(kind) if isinstance(one, inspect.StructType)}
 
 
 def _literals(kind: inspect.Type) -> list[str]:
-    members = kind.types if isinstance(kind, inspect.UnionType) else (kind,)
-    return [str(value) for one in members if isinstance(one, inspect.LiteralType) for value in one.values]
+    return [str(value) for one in _alternatives(kind) if isinstance(one, inspect.LiteralType) for value in one.values]
 
 
-def _wrong_kind(path: str, found: Any, known: Sequence[str]) -> FieldError:
-    choice = f"one of {', '.join(known)}"
-    if found is None:
-        return FieldError(path=path, message=f"is required: {choice}")
-    return FieldError(path=path, message=wrong_choice(path, found, known))
-
-
-def wrong_choice(path: str, found: Any, known: Sequence[str]) -> str:
-    """The message for a value that is none of `known`."""
-    if isinstance(found, str) and found in NOT_YET.get(path, ()):
-        return f"{found} is not supported yet; use {' or '.join(known)}"
+def wrong_choice(found: Any, known: Collection[str]) -> str:
+    """Return the error message for a value that is not in `known`."""
     hint = did_you_mean(found, known) if isinstance(found, str) else ""
     return f"must be one of {', '.join(known)}{hint}"
 
 
-def unknown_names(value: Mapping[str, Any], known: Sequence[str], path: str) -> list[FieldError]:
-    """An error for each key of `value` that is not in `known`, with the name that was probably meant. No more than an
-    answer names: to look for what was meant takes long enough that a body full of names would stop the node."""
+def unknown_names(value: Mapping[str, Any], known: Collection[str], path: str) -> list[FieldError]:
+    """Return an error, with a suggestion, for each key of `value` that is not in `known`.
+
+    At most ERRORS_MAX are returned: finding suggestions is slow, and a body full of unknown keys would stall the node.
+    """
     prefix = f"{path}." if path else ""
-    later = NOT_YET.get(path, frozenset())
     return [
-        FieldError(
-            path=f"{prefix}{shorten(name)}",
-            message="is not supported yet" if name in later else f"unknown field{did_you_mean(name, known)}",
-        )
+        FieldError(path=f"{prefix}{shorten(name)}", message=f"unknown field{did_you_mean(name, known)}")
         for name in islice((name for name in value if name not in known), ERRORS_MAX)
     ]
 
 
-def did_you_mean(name: str, known: Sequence[str]) -> str:
-    """'; did you mean "max_retries"?', or '' when nothing is near."""
+def did_you_mean(name: str, known: Collection[str]) -> str:
+    """Return a suffix such as '; did you mean "max_retries"?', or "" if no name is similar."""
     other = OTHER_NAMES.get(name.lower())
     if other is not None and other.partition(".")[0] in known:
         return f'; did you mean "{other}"?'
@@ -169,23 +146,21 @@ def shorten(text: str) -> str:
 
 
 def _at(kind: inspect.Type, value: Any, where: str) -> tuple[inspect.Type, Any]:
-    """The type and the value at a place such as '.on[0]' inside of a value that is well formed up to there."""
+    """Return the type and the value at a path such as ".on[0]". The value must be well formed up to there."""
     for name, index in _STEP.findall(where):
-        members = kind.types if isinstance(kind, inspect.UnionType) else (kind,)
         if name:
-            tagged = _tagged_variants(kind)
-            struct = tagged.get(value.get("type")) if tagged else _plain_struct(kind)
-            found = [one.type for one in struct.fields if one.encode_name == name] if struct is not None else []
-            kind, value = (found[0] if found else inspect.AnyType()), value[name]
+            structs = _structs(kind)
+            struct = structs.get(None) or structs[value["type"]]
+            kind, value = next(field.type for field in struct.fields if field.encode_name == name), value[name]
         else:
-            items = (getattr(one, "item_type", None) for one in members)
+            items = (getattr(one, "item_type", None) for one in _alternatives(kind))
             kind, value = next((one for one in items if one is not None), inspect.AnyType()), value[int(index)]
     return kind, value
 
 
-def _as_field_error(path: str, fault: str, value: Any, kind: inspect.Type) -> FieldError:
-    """msgspec's sentence as ours: the path without its '$', JSON's names for types."""
-    message, _, where = fault.partition(" - at `$")
+def _as_field_error(path: str, error: str, value: Any, kind: inspect.Type) -> FieldError:
+    """Convert a msgspec message to a field error that uses JSON's type names."""
+    message, _, where = error.partition(" - at `$")
     literals = _literals(kind)
     where = _with_key(value, where.rstrip("`"))
     missing = _MISSING.fullmatch(message)
@@ -195,17 +170,17 @@ def _as_field_error(path: str, fault: str, value: Any, kind: inspect.Type) -> Fi
         hint = did_you_mean(value, literals) if isinstance(value, str) else ""
         message = f"must be an integer from 0 to 9, or one of {', '.join(literals)}{hint}"
     elif literals and not where:
-        message = wrong_choice(path, value, literals)
+        message = wrong_choice(value, literals)
     elif message.startswith("Invalid enum value"):
         inner, found = _at(kind, value, where)
-        message = wrong_choice(f"{path}{where}", found, _literals(inner))
+        message = wrong_choice(found, _literals(inner))
     else:
         message = _in_json_words(message)
     return FieldError(path=f"{path}{where}", message=message)
 
 
 def _with_key(value: Any, where: str) -> str:
-    """msgspec writes '[...]' for any key of a mapping. Ours map text to text: the culprit is the first that is not."""
+    """Replace msgspec's "[...]" for a map key. All maps hold strings, so the key is the first with another type."""
     before, dots, after = where.partition("[...]")
     if not dots:
         return where

@@ -1,4 +1,4 @@
-"""Bodies that are accepted as they stand: in the documentation, and in tests that send them."""
+"""Valid request bodies for the API documentation and the tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PATCH of a job: RFC 7396 merged into the definition."""
+"""JSON merge patch (RFC 7396) for job definitions."""
 
 from __future__ import annotations
 
@@ -9,29 +9,28 @@ import msgspec
 
 from httpapi.wire.decode import unknown_names
 from httpapi.wire.render import job_definition
-from node.interface import FieldError, Invalid, Job, JobRequest
+from node.interface import DEFINITION_FIELDS, FieldError, Invalid, Job
 
 
 def merged(job: Job, patch: Any) -> dict[str, Any]:
-    """The body of a PUT that the patch makes of the job. A null takes a field back to its default. Raises Invalid for
-    what is no field of a definition."""
+    """Return the job's definition with the patch applied. Null resets a field. Raises Invalid for unknown fields."""
     if not isinstance(patch, dict):
         raise Invalid("The body must be a JSON object.", [FieldError(path="", message="must be an object")])
-    unknown = unknown_names(patch, [name for name in JobRequest.__struct_fields__ if name != "idempotency_key"], "")
+    unknown = unknown_names(patch, DEFINITION_FIELDS, "")
     if unknown:
         raise Invalid(errors=unknown)
-    # As it is kept: what is shown has a mask in the place of a secret.
+    # Use the stored values, because the rendered ones have their secrets masked.
     kept = {"target": msgspec.to_builtins(job.target), "notify": msgspec.to_builtins(job.notify)}
     definition = job_definition(job) | kept
     target = patch.get("target")
     if isinstance(target, dict) and target.get("type", definition["target"]["type"]) != definition["target"]["type"]:
-        # Fields of another kind of target mean nothing for this one.
+        # The old type's fields do not apply to the new type.
         definition["target"] = {}
     return merge(definition, patch)
 
 
 def merge(value: Any, patch: Mapping[str, Any]) -> dict[str, Any]:
-    """RFC 7396, section 2."""
+    """Apply a merge patch as defined in RFC 7396, section 2."""
     result = dict(value) if isinstance(value, dict) else {}
     for name, change in patch.items():
         if change is None:

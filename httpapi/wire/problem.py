@@ -1,6 +1,6 @@
-"""Errors on the wire: RFC 9457 problem details, and the refusals that only HTTP knows.
+"""Error responses as RFC 9457 problem details, and the errors that are specific to HTTP.
 
-Everything that goes wrong leaves through `problem_response`, so that no client ever has to read prose or a traceback.
+Every error is returned through `problem_response`. An error class's docstring is its default message.
 """
 
 from __future__ import annotations
@@ -18,51 +18,51 @@ from node.interface import HoraeError, Malformed
 
 CONTENT_TYPE = "application/problem+json"
 RETRY_AFTER_S = 1
-"""What a client is told to wait after 429 and 503: elections and queues move within a second."""
+"""The Retry-After value for 429 and 503. Elections and queues usually progress within a second."""
 TEXT_LENGTH_MAX = 2_000
 """Error texts may quote the request, so they are truncated."""
 SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
-"""The methods that change nothing; a failure of any other one says whether it may have happened."""
+"""Read-only methods. An error response to any other method says whether the write may have been applied."""
 
 
 class Forbidden(HoraeError):
-    """This request may not be made from there."""
+    """This request is not allowed."""
 
     status = 403
 
 
 class NoSuchPath(HoraeError):
-    """There is nothing at this path."""
+    """No resource exists at this path."""
 
     status = 404
 
 
 class MethodNotAllowed(HoraeError):
-    """This path does not know that method."""
+    """This path does not support the request method."""
 
     status = 405
 
 
 class TooSlow(HoraeError):
-    """The request's body did not arrive in time."""
+    """Timed out waiting for the request body."""
 
     status = 408
 
 
 class UnsupportedMediaType(HoraeError):
-    """The body has a content type that is not read here."""
+    """The request body has an unsupported content type."""
 
     status = 415
 
 
 class ExpectationFailed(HoraeError):
-    """What the Expect header asks for is not known here."""
+    """The Expect header has an unsupported value."""
 
     status = 417
 
 
 class TooMany(HoraeError):
-    """This client asks for more than its share; nothing was done."""
+    """Rate limit exceeded; the request was not processed."""
 
     status = 429
 
@@ -72,37 +72,37 @@ class TooMany(HoraeError):
 
 
 class Unexpected(HoraeError):
-    """Something went wrong inside this node; its log has the details under the id that is given."""
+    """Internal error. Search the node's log for the ID in `instance`."""
 
     status = 500
     definite = False
 
 
 class PeerUnreachable(HoraeError):
-    """The node that has what was asked for does not answer."""
+    """The node that holds the requested data is unreachable."""
 
     status = 502
 
 
 class PeerFellSilent(PeerUnreachable):
-    """The node that was asked in the caller's name did not answer; it may have done what it was asked for."""
+    """The request was forwarded to a node that did not respond; it may have been applied."""
 
     definite = False
 
 
-def unreadable_body(fault: Exception) -> Malformed:
-    """For a body that does not unpack, or whose sender has gone; aiohttp says on the last line what it was."""
-    reason = str(fault).strip().splitlines()[-1:]
-    return Malformed(f"The body cannot be read: {''.join(reason).strip()}")
+def unreadable_body(error: Exception) -> Malformed:
+    """Return the error for a corrupt or incomplete body. aiohttp gives the cause on the last line of its message."""
+    reason = str(error).strip().splitlines()[-1:]
+    return Malformed(f"Cannot read the request body: {''.join(reason).strip()}")
 
 
 def problem_type(error: HoraeError) -> str:
-    """A stable name for programs: the error's class, as a URN."""
+    """Return the stable error type: a URN derived from the class name."""
     return "urn:horae:error:" + re.sub(r"(?<!^)(?=[A-Z])", "-", type(error).__name__).lower()
 
 
 def problem(error: HoraeError, *, write: bool, instance: str | None = None) -> dict[str, Any]:
-    """The members of the problem document, always in this order."""
+    """Return the problem document for an error."""
     members: dict[str, Any] = {
         "type": problem_type(error),
         "title": HTTPStatus(error.status).phrase,
@@ -124,7 +124,7 @@ def problem(error: HoraeError, *, write: bool, instance: str | None = None) -> d
 def problem_response(
     error: HoraeError, *, method: str, headers: Mapping[str, str] | None = None, instance: str | None = None
 ) -> web.Response:
-    """The response to a failed request. `instance` names this one occurrence in the node's log."""
+    """Return the response to a failed request. `instance` identifies the error in the node's log."""
     body = problem(error, write=method not in SAFE_METHODS, instance=instance)
     response = web.Response(
         body=msgspec.json.encode(body), status=error.status, content_type=CONTENT_TYPE, headers=headers

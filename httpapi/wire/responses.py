@@ -1,454 +1,432 @@
-"""The shapes of successful answers, as types: `/openapi.json` describes them, and tests hold what render.py makes
-against them. Times are RFC 3339 UTC with milliseconds; a field that is UNSET by default is there only when it says
-something."""
+"""Response body types. They define the OpenAPI schemas, and render.py fills them from records.
 
-from __future__ import annotations
+Times are RFC 3339 UTC with milliseconds. A field whose default is UNSET is present only when it applies.
+"""
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Generic, Literal, TypeVar
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
 from node.interface import (
     AttemptOutcome,
-    DeliveryMode,
+    JobSpec,
     JobState,
-    MisfirePolicy,
-    Notify,
     OverlapPolicy,
     Role,
     RunKind,
     RunState,
-    Target,
+    TeamRequest,
+    doc,
+    field_doc,
 )
+from node.interface import JobRequest, TokenRequest
+
+Item = TypeVar("Item")
 
 Instant = Annotated[str, msgspec.Meta(extra_json_schema={"format": "date-time"})]
 Count = Annotated[int, msgspec.Meta(ge=0)]
 
+JobId = Annotated[str, doc("Job ID.")]
+RunId = Annotated[str, doc("Run ID.")]
+Team = Annotated[str, doc("Owning team.")]
+Version = Annotated[int, doc("Version, incremented by every change. It is also the `ETag`.")]
+CreatedAt = Annotated[Instant, doc("Creation time.")]
+UpdatedAt = Annotated[Instant, doc("Time of the last change.")]
+DueAt = Annotated[Instant, doc("Scheduled time of the tick.")]
+StartedAt = Annotated[Instant | None, doc("Start time, or null if no start has been reported.")]
+FinishedAt = Annotated[Instant | None, doc("Finish time, or null if unfinished.")]
+NextRunAt = Annotated[Instant | None, doc("Time of the next run, or null if there is none.")]
+NextCursor = Annotated[str | None, doc("Cursor for the next page, or null on the last page.")]
+Effective = Annotated[
+    bool,
+    doc(
+        "True if the change is in effect on every node. If false, an unresponsive node may still act on the old state "
+        "until its session expires a few seconds later."
+    ),
+]
+
 
 class ResponseBody(msgspec.Struct, frozen=True, kw_only=True):
-    """Base of all answers."""
+    """Base class of response bodies."""
 
 
-class FieldFault(ResponseBody, frozen=True, kw_only=True):
-    """A field or parameter that was refused: what is wrong with it, and what to write instead."""
+class PageResponse(ResponseBody, Generic[Item], frozen=True, kw_only=True):
+    """Base class of paginated responses."""
 
-    path: str
-    message: str
+    items: Annotated[list[Item], doc("Items on this page.")]
+    next_cursor: NextCursor
+
+
+class ProblemField(ResponseBody, frozen=True, kw_only=True):
+    """An invalid field or parameter."""
+
+    path: Annotated[str, doc("Path of the field in the request, such as `target.url`.")]
+    message: Annotated[str, doc("The error and how to fix it.")]
 
 
 class Problem(ResponseBody, frozen=True, kw_only=True):
-    """RFC 9457 problem details. `type` is stable, for programs; `outcome` is there when something was to change:
-    `definite`: nothing changed, nor will; `indefinite`: it may have, and the same request again is safe."""
+    """An error, as RFC 9457 problem details."""
 
-    type: str
-    title: str
-    status: int
-    detail: str
-    errors: list[FieldFault] | UnsetType = UNSET
-    outcome: Literal["definite", "indefinite"] | UnsetType = UNSET
-    instance: str | UnsetType = UNSET
+    type: Annotated[str, doc("Stable, machine-readable error type.")]
+    title: Annotated[str, doc("HTTP status text.")]
+    status: Annotated[int, doc("HTTP status code.")]
+    detail: Annotated[str, doc("The error and how to fix it.")]
+    errors: Annotated[list[ProblemField] | UnsetType, doc("Errors by field.")] = UNSET
+    outcome: Annotated[
+        Literal["definite", "indefinite"] | UnsetType,
+        doc("For writes. `definite`: nothing changed. `indefinite`: the write may have been applied; retry it safely."),
+    ] = UNSET
+    instance: Annotated[str | UnsetType, doc("ID of this error in the node's log.")] = UNSET
+
+
+# Jobs
 
 
 class JobCreatedResponse(ResponseBody, frozen=True, kw_only=True):
-    """A job that was made, now or by an earlier try of the same request."""
+    """A job created by this request, or by an earlier one with the same idempotency key."""
 
-    job_id: str
-    next_run_at: Instant | None
-    version: int
+    job_id: JobId
+    next_run_at: NextRunAt
+    version: Version
 
 
 class EndedRun(ResponseBody, frozen=True, kw_only=True):
-    """A run that is over, and when it was."""
+    """A finished run."""
 
-    run_id: str
-    at: Instant
+    run_id: RunId
+    at: Annotated[Instant, doc("Finish time.")]
 
 
 class RunCounts(ResponseBody, frozen=True, kw_only=True):
-    """Runs that are over, by how they ended."""
+    """Finished runs by final state."""
 
-    succeeded: Count
-    dead: Count
-    cancelled: Count
-    skipped: Count
+    succeeded: Annotated[Count, doc("Successful runs.")]
+    dead: Annotated[Count, doc("Runs that failed permanently: out of retries or time, lost, or quarantined.")]
+    cancelled: Annotated[Count, doc("Cancelled runs.")]
+    skipped: Annotated[Count, doc("Skipped runs. Each may cover a range of ticks.")]
 
 
 class JobStatsResponse(ResponseBody, frozen=True, kw_only=True):
-    """A job's history added up; it follows the runs by a second or two."""
+    """A job's run statistics. They lag by a second or two."""
 
-    runs: RunCounts
-    ticks_skipped: Count
-    attempts_retried: Count
-    consecutive_failures: Count
-    last_outcome: RunState | None
-    last_run: EndedRun | None
-    last_success: EndedRun | None
-    last_failure: EndedRun | None
+    runs: Annotated[RunCounts, doc("Finished runs by final state.")]
+    ticks_skipped: Annotated[Count, doc("Skipped ticks.")]
+    attempts_retried: Annotated[Count, doc("Failed attempts that were retried.")]
+    consecutive_failures: Annotated[Count, doc("Dead runs since the last success.")]
+    last_outcome: Annotated[RunState | None, doc("Final state of the last run that was not skipped.")]
+    last_run: Annotated[EndedRun | None, doc("Last finished run.")]
+    last_success: Annotated[EndedRun | None, doc("Last successful run.")]
+    last_failure: Annotated[EndedRun | None, doc("Last dead run.")]
 
 
-class JobResponse(ResponseBody, frozen=True, kw_only=True):
-    """A job: its definition, with every default filled in, and what the cluster added."""
+class JobResponse(JobSpec, frozen=True, kw_only=True):
+    """A job: its definition, with every default filled in, and its status."""
 
-    job_id: str
-    name: str
-    team: str
-    schedule: str | list[str] | None
-    run_at: Instant | None
-    tz: str
-    target: Target
-    args: Any
-    timeout_s: float
-    delivery: DeliveryMode
-    max_retries: int
-    backoff_base_s: float
-    backoff_multiplier: float
-    backoff_max_s: float
-    backoff_jitter: float
-    priority: Annotated[int, msgspec.Meta(ge=0, le=9)]
-    overlap_policy: OverlapPolicy
-    max_concurrent: int | None
-    start_deadline_s: float | None
-    run_timeout_s: float | None
-    misfire_policy: MisfirePolicy
-    misfire_grace_s: float
-    misfire_window_s: float | None
-    max_runs: int | None
-    jitter_s: float
-    dst_gap: Literal["after", "skip"]
-    dst_fold: Literal["default", "first", "both", "last"]
-    starts_at: Instant | None
-    ends_at: Instant | None
-    exclude_calendars: list[str]
-    labels: dict[str, str]
-    run_on: dict[str, str]
-    notify: Notify | None
-    pause_on_failure: int | None
-    after_completion: str
-    keep_runs: int | None
-    keep_days: float | None
-    state: JobState
-    paused_at: Instant | None
-    pause_reason: str | None
-    quarantined_at: Instant | None
-    quarantine_reason: str | None
-    version: int
-    next_run_at: Instant | None
-    created_at: Instant
-    updated_at: Instant
-    stats: JobStatsResponse
+    job_id: JobId
+    schedule: Annotated[str | list[str] | None, field_doc(JobRequest, "schedule")]
+    run_at: Annotated[Instant | None, doc("Time of a one-off job's run.")]
+    starts_at: Annotated[Instant | None, field_doc(JobRequest, "starts_at")]
+    ends_at: Annotated[Instant | None, field_doc(JobRequest, "ends_at")]
+    args: Annotated[Any, field_doc(JobRequest, "args")]
+    state: Annotated[JobState, doc("Job state. Only an active job is scheduled.")]
+    paused_at: Annotated[Instant | None, doc("Time of the pause, or null if the job is not paused.")]
+    pause_reason: Annotated[str | None, doc("Reason given for the pause.")]
+    quarantined_at: Annotated[Instant | None, doc("Time of the quarantine, or null if the job is not quarantined.")]
+    quarantine_reason: Annotated[
+        str | None, doc("The internal error that caused the quarantine: its type, operation and log index.")
+    ]
+    version: Version
+    next_run_at: NextRunAt
+    created_at: CreatedAt
+    updated_at: UpdatedAt
+    stats: Annotated[JobStatsResponse, doc("Run statistics.")]
 
 
 class JobChangedResponse(JobResponse, frozen=True, kw_only=True):
-    """A job as a change left it. `effective` false: a node that does not answer may still start what the definition
-    before made, until its session ends a few seconds later."""
+    """A job after a change."""
 
-    effective: bool
+    effective: Effective
 
 
 class JobDeletedResponse(ResponseBody, frozen=True, kw_only=True):
-    """A job that is gone; its history stays readable."""
+    """A deleted job. Its run history remains readable."""
 
-    job_id: str
-    effective: bool
+    job_id: JobId
+    effective: Effective
 
 
-class JobPageResponse(ResponseBody, frozen=True, kw_only=True):
+class JobPageResponse(PageResponse[JobResponse], frozen=True, kw_only=True):
     """A page of jobs."""
-
-    items: list[JobResponse]
-    next_cursor: str | None
-
-
-class AttemptResponse(ResponseBody, frozen=True, kw_only=True):
-    """An attempt that has ended."""
-
-    attempt: int
-    node: str | None
-    outcome: AttemptOutcome
-    status: int | None
-    started_at: Instant | None
-    finished_at: Instant | None
-    detail: str | UnsetType = UNSET
-
-
-class RunResponse(ResponseBody, frozen=True, kw_only=True):
-    """A run of a job: one tick, one backfilled tick or one manual run, with its attempts."""
-
-    run_id: str
-    job_id: str
-    team: str
-    kind: RunKind
-    state: RunState
-    due_at: Instant
-    release_at: Instant
-    started_at: Instant | None
-    finished_at: Instant | None
-    attempt: int
-    node: str | None
-    fence_token: int
-    reason: str | None
-    job_version: int
-    attempts: list[AttemptResponse]
-    log_url: str
-    log_bytes: int | UnsetType = UNSET
-    retry_at: Instant | UnsetType = UNSET
-    parked: bool | UnsetType = UNSET
-    catch_up: bool | UnsetType = UNSET
-    overlap_policy: OverlapPolicy | UnsetType = UNSET
-    stop: str | UnsetType = UNSET
-    lease_until: Instant | UnsetType | None = UNSET
-    progress: str | UnsetType | None = UNSET
-    until_at: Instant | UnsetType = UNSET
-    count: int | UnsetType = UNSET
-
-
-class RunCancelledResponse(RunResponse, frozen=True, kw_only=True):
-    """A run that is, or will be, cancelled. `effective`: its attempt is known to be gone."""
-
-    effective: bool
-
-
-class RunPageResponse(ResponseBody, frozen=True, kw_only=True):
-    """A page of runs."""
-
-    items: list[RunResponse]
-    next_cursor: str | None
-
-
-class RedrivenResponse(ResponseBody, frozen=True, kw_only=True):
-    """How many dead runs are tried anew, how many could not be, and whether there are more."""
-
-    redriven: Count
-    refused: Count
-    remaining: bool
-    next_cursor: str | None
-
-
-class HeartbeatResponse(ResponseBody, frozen=True, kw_only=True):
-    """Until when the target has to be heard again."""
-
-    run_id: str
-    lease_until: Instant | None
-
-
-class BackfillPlanResponse(ResponseBody, frozen=True, kw_only=True):
-    """What a backfill would run."""
-
-    count: Count
-    first_at: Instant | None
-    last_at: Instant | None
-
-
-class BackfillResponse(ResponseBody, frozen=True, kw_only=True):
-    """A backfill. `outstanding`: its runs that are not over."""
-
-    backfill_id: str
-    job_id: str
-    team: str
-    state: str
-    begin: Instant = msgspec.field(name="from")
-    to: Instant
-    next_at: Instant | None
-    overlap_policy: OverlapPolicy | None
-    made: Count
-    outstanding: Count
-    reason: str | None
-    created_at: Instant
-    finished_at: Instant | None
-
-
-class BackfillPageResponse(ResponseBody, frozen=True, kw_only=True):
-    """A page of backfills."""
-
-    items: list[BackfillResponse]
-    next_cursor: str | None
-
-
-class CalendarResponse(ResponseBody, frozen=True, kw_only=True):
-    """A named calendar of days on which the jobs that name it do not run."""
-
-    name: str
-    tz: str | None
-    days: list[str]
-    version: int
-    updated_at: Instant
-
-
-class CalendarPageResponse(ResponseBody, frozen=True, kw_only=True):
-    """A page of calendars."""
-
-    items: list[CalendarResponse]
-    next_cursor: str | None
-
-
-class TeamResponse(ResponseBody, frozen=True, kw_only=True):
-    """A team: its settings, and what it has. Version 0: it has the defaults."""
-
-    team: str
-    max_concurrent: int | None
-    weight: int
-    max_jobs: int | None
-    notify: Notify | None
-    keep_runs: int | None
-    keep_days: float | None
-    target_types: list[str] | None
-    version: int
-    jobs: Count
-    claims: Count
-    updated_at: Instant | None
-
-
-class TeamPageResponse(ResponseBody, frozen=True, kw_only=True):
-    """A page of teams."""
-
-    items: list[TeamResponse]
-    next_cursor: str | None
-
-
-class NodeResponse(ResponseBody, frozen=True, kw_only=True):
-    """A node of the cluster. `skew_s`: how far its wall clock is from the others'."""
-
-    node: str
-    http: str
-    raft: str
-    role: str
-    live: bool
-    buckets: int
-    running: int
-    slots: int
-    kind_slots: dict[str, int]
-    tags: dict[str, str]
-    applied_index: int | None
-    skew_s: float | None
-    draining: bool
-    disk_low: bool
-    version: str
-
-
-class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
-    """The cluster as the node that answers sees it."""
-
-    cluster_id: str
-    node: str
-    leader: str | None
-    term: int
-    applied_index: int
-    quorum: bool
-    tzdata: str
-    nodes: list[NodeResponse]
-
-
-class MembersResponse(ResponseBody, frozen=True, kw_only=True):
-    """Who the members are now."""
-
-    members: list[str]
-
-
-class LeaderResponse(ResponseBody, frozen=True, kw_only=True):
-    """Who leads now."""
-
-    leader: str
 
 
 class UpcomingResponse(ResponseBody, frozen=True, kw_only=True):
-    """Something that will start."""
+    """A future tick or attempt."""
 
-    at: Instant
-    due_at: Instant
-    job_id: str
-    name: str
-    team: str
-    run_id: str | None
-    state: RunState | None
-    attempt: int | None
+    at: Annotated[Instant, doc("Earliest start time, including jitter or retry backoff.")]
+    due_at: DueAt
+    job_id: JobId
+    name: Annotated[str, doc("Job name.")]
+    team: Team
+    run_id: Annotated[str | None, doc("Run ID, or null if the run has not been created yet.")]
+    state: Annotated[RunState | None, doc("Run state, if the run exists.")]
+    attempt: Annotated[int | None, doc("Number of the attempt that will start, if the run exists.")]
 
 
-class UpcomingPageResponse(ResponseBody, frozen=True, kw_only=True):
-    """A page of what will start."""
-
-    items: list[UpcomingResponse]
-    next_cursor: str | None
+class UpcomingPageResponse(PageResponse[UpcomingResponse], frozen=True, kw_only=True):
+    """A page of future ticks and attempts."""
 
 
 class PreviewResponse(ResponseBody, frozen=True, kw_only=True):
-    """What a schedule means: in words, its next ticks, and what is special about it."""
+    """A schedule's description and next ticks."""
 
-    schedule: list[str]
-    tz: str
-    description: str
-    ticks: list[Instant]
-    special: list[str]
-    jitter_s: float
-    excluded: list[Instant]
+    schedule: Annotated[list[str], doc("Schedule expressions.")]
+    tz: Annotated[str, doc("IANA time zone.")]
+    description: Annotated[str, doc("The schedule in plain English.")]
+    ticks: Annotated[list[Instant], doc("Next ticks.")]
+    special: Annotated[list[str], doc("Daylight saving gaps and folds that affect the schedule within a year.")]
+    jitter_s: Annotated[float, doc("Seconds by which the job's runs are delayed after each tick.")]
+    excluded: Annotated[list[Instant], doc("Ticks that the job's calendars exclude.")]
 
 
-class StatusResponse(ResponseBody, frozen=True, kw_only=True):
-    """That it is so."""
+# Runs
 
-    status: Literal["ok", "ready"]
+
+class AttemptResponse(ResponseBody, frozen=True, kw_only=True):
+    """A finished attempt."""
+
+    attempt: Annotated[int, doc("Attempt number, starting at 1.")]
+    node: Annotated[str | None, doc("Node that ran the attempt.")]
+    outcome: Annotated[AttemptOutcome, doc("Result of the attempt.")]
+    status: Annotated[int | None, doc("HTTP status or exit code.")]
+    started_at: StartedAt
+    finished_at: FinishedAt
+    detail: Annotated[str | UnsetType, doc("Details of the result.")] = UNSET
+
+
+class RunResponse(ResponseBody, frozen=True, kw_only=True):
+    """A scheduled, backfilled or manual run of a job, with its attempts."""
+
+    run_id: RunId
+    job_id: JobId
+    team: Team
+    kind: Annotated[RunKind, doc("Origin of the run.")]
+    state: Annotated[RunState, doc("Run state.")]
+    due_at: DueAt
+    release_at: Annotated[Instant, doc("Earliest start time: the tick plus the job's jitter.")]
+    started_at: StartedAt
+    finished_at: FinishedAt
+    attempt: Annotated[int, doc("Current or last attempt number, starting at 1.")]
+    node: Annotated[str | None, doc("Node of the current or last attempt.")]
+    fence_token: Annotated[int, doc("Fencing token, incremented by every claim. Results with an old one are rejected.")]
+    reason: Annotated[str | None, doc("Reason for the current state.")]
+    job_version: Annotated[int, doc("Version of the job that created the run.")]
+    attempts: Annotated[list[AttemptResponse], doc("The last 50 finished attempts.")]
+    log_url: Annotated[str, doc("URL of the run's log.")]
+    log_bytes: Annotated[int | UnsetType, doc("Size of the last attempt's stored log.")] = UNSET
+    retry_at: Annotated[Instant | UnsetType, doc("Time of the next attempt.")] = UNSET
+    parked: Annotated[bool | UnsetType, doc("True while the run waits for other runs of its job.")] = UNSET
+    catch_up: Annotated[bool | UnsetType, doc("True if the run catches up a missed tick.")] = UNSET
+    overlap_policy: Annotated[OverlapPolicy | UnsetType, doc("Overlap policy, if it overrides the job's.")] = UNSET
+    stop: Annotated[str | UnsetType, doc("Reason why the run is being stopped.")] = UNSET
+    lease_until: Annotated[Instant | UnsetType | None, doc("Deadline for the target's next heartbeat.")] = UNSET
+    progress: Annotated[str | UnsetType | None, doc("Progress from the target's last heartbeat.")] = UNSET
+    until_at: Annotated[Instant | UnsetType, doc("Last tick of a skipped range. `due_at` is the first.")] = UNSET
+    count: Annotated[int | UnsetType, doc("Number of ticks in a skipped range.")] = UNSET
+
+
+class RunCancelledResponse(RunResponse, frozen=True, kw_only=True):
+    """A run that is cancelled or is being cancelled."""
+
+    effective: Annotated[bool, doc("True if the attempt is known to have stopped.")]
+
+
+class RunPageResponse(PageResponse[RunResponse], frozen=True, kw_only=True):
+    """A page of runs."""
+
+
+class RedrivenResponse(ResponseBody, frozen=True, kw_only=True):
+    """The result of redriving a batch of dead runs."""
+
+    redriven: Annotated[Count, doc("Runs that were redriven.")]
+    refused: Annotated[Count, doc("Runs that could not be redriven.")]
+    remaining: Annotated[bool, doc("True if more dead runs remain.")]
+    next_cursor: NextCursor
+
+
+class HeartbeatResponse(ResponseBody, frozen=True, kw_only=True):
+    """The lease after a heartbeat."""
+
+    run_id: RunId
+    lease_until: Annotated[Instant | None, doc("Deadline for the next heartbeat.")]
+
+
+class BackfillPlanResponse(ResponseBody, frozen=True, kw_only=True):
+    """The ticks that a backfill would run."""
+
+    count: Annotated[Count, doc("Number of ticks.")]
+    first_at: Annotated[Instant | None, doc("First tick.")]
+    last_at: Annotated[Instant | None, doc("Last tick.")]
+
+
+class BackfillResponse(ResponseBody, frozen=True, kw_only=True):
+    """A backfill."""
+
+    backfill_id: Annotated[str, doc("Backfill ID.")]
+    job_id: JobId
+    team: Team
+    state: Annotated[str, doc("`running`, `completed` or `cancelled`.")]
+    from_at: Annotated[Instant, doc("Start of the range, inclusive.")] = msgspec.field(name="from")
+    to_at: Annotated[Instant, doc("End of the range, exclusive.")] = msgspec.field(name="to")
+    next_at: Annotated[Instant | None, doc("Next tick, or null once all runs have been created.")]
+    overlap_policy: Annotated[OverlapPolicy | None, doc("Overlap policy of the backfill's runs.")]
+    made: Annotated[Count, doc("Runs created so far.")]
+    outstanding: Annotated[Count, doc("Created runs that have not finished.")]
+    reason: Annotated[str | None, doc("Reason for the cancellation.")]
+    created_at: CreatedAt
+    finished_at: FinishedAt
+
+
+class BackfillPageResponse(PageResponse[BackfillResponse], frozen=True, kw_only=True):
+    """A page of backfills."""
+
+
+# Calendars, teams, tokens, secrets and audit
+
+
+class CalendarResponse(ResponseBody, frozen=True, kw_only=True):
+    """A named set of days that jobs can exclude."""
+
+    name: Annotated[str, doc("Calendar name.")]
+    tz: Annotated[str | None, doc("Time zone of the days, or null for each job's own time zone.")]
+    days: Annotated[list[str], doc("Dates and inclusive date ranges, in order.")]
+    version: Version
+    updated_at: UpdatedAt
+
+
+class CalendarPageResponse(PageResponse[CalendarResponse], frozen=True, kw_only=True):
+    """A page of calendars."""
+
+
+class TeamResponse(TeamRequest, frozen=True, kw_only=True):
+    """A team's settings and usage. Version 0 means that it has the default settings."""
+
+    team: Annotated[str, doc("Team name.")]
+    version: Version
+    jobs: Annotated[Count, doc("Number of jobs.")]
+    claims: Annotated[Count, doc("Number of runs that nodes have claimed.")]
+    updated_at: Annotated[Instant | None, doc("Time of the last change, or null for the default settings.")]
+
+
+class TeamPageResponse(PageResponse[TeamResponse], frozen=True, kw_only=True):
+    """A page of teams."""
 
 
 class TokenResponse(ResponseBody, frozen=True, kw_only=True):
-    """Somebody who may call the API. `team` null: all teams."""
+    """An API token, without its secret."""
 
-    token_id: str
-    name: str
-    role: Role
-    team: str | None
-    created_at: Instant
-    expires_at: Instant | None
+    token_id: Annotated[str, doc("Token ID: the middle part of the token.")]
+    name: Annotated[str, field_doc(TokenRequest, "name")]
+    role: Annotated[Role, field_doc(TokenRequest, "role")]
+    team: Annotated[str | None, field_doc(TokenRequest, "team")]
+    created_at: CreatedAt
+    expires_at: Annotated[Instant | None, field_doc(TokenRequest, "expires_at")]
 
 
 class TokenCreatedResponse(TokenResponse, frozen=True, kw_only=True):
-    """A new token; `token` is shown this once."""
+    """A new API token."""
 
-    token: str
+    token: Annotated[str, doc("The value to send as `Authorization: Bearer`. It is shown only once.")]
 
 
-class TokenPageResponse(ResponseBody, frozen=True, kw_only=True):
+class TokenPageResponse(PageResponse[TokenResponse], frozen=True, kw_only=True):
     """A page of tokens."""
-
-    items: list[TokenResponse]
-    next_cursor: str | None
 
 
 class SecretResponse(ResponseBody, frozen=True, kw_only=True):
     """A secret, without its value."""
 
-    name: str
-    team: str
-    version: int
-    created_at: Instant
-    updated_at: Instant
+    name: Annotated[str, doc("Secret name. Jobs refer to it as `${secret:NAME}`.")]
+    team: Team
+    version: Version
+    created_at: CreatedAt
+    updated_at: UpdatedAt
 
 
-class SecretPageResponse(ResponseBody, frozen=True, kw_only=True):
+class SecretPageResponse(PageResponse[SecretResponse], frozen=True, kw_only=True):
     """A page of secrets."""
-
-    items: list[SecretResponse]
-    next_cursor: str | None
 
 
 class AuditResponse(ResponseBody, frozen=True, kw_only=True):
-    """A change that somebody asked for."""
+    """An audit log entry."""
 
-    number: int
-    at: Instant
-    caller: str
-    caller_name: str
-    address: str
-    verb: str
-    about: str
-    name: str | None
-    team: str | None
-    version_before: int | None
-    version_after: int | None
-    outcome: str
+    number: Annotated[int, doc("Sequence number.")]
+    at: Annotated[Instant, doc("Time of the request.")]
+    caller: Annotated[str, doc("Token ID, `anonymous` if no token is required, or `cluster-key`.")]
+    caller_name: Annotated[str, doc("The token's name at the time.")]
+    address: Annotated[str, doc("Address of the client, or of the node that forwarded the request.")]
+    verb: Annotated[str, doc("Requested operation.")]
+    about: Annotated[str, doc("ID or name of the object.")]
+    name: Annotated[str | None, doc("Display name of the object, if it differs from `about`.")]
+    team: Annotated[str | None, doc("Team that owns the object, if any.")]
+    version_before: Annotated[int | None, doc("Previous version, or null if the object was new or is unversioned.")]
+    version_after: Annotated[int | None, doc("New version, or null if the object was deleted or is unversioned.")]
+    outcome: Annotated[str, doc("`ok`, `existing` for a repeated request, or the error code.")]
 
 
-class AuditPageResponse(ResponseBody, frozen=True, kw_only=True):
-    """A page of changes, newest first."""
+class AuditPageResponse(PageResponse[AuditResponse], frozen=True, kw_only=True):
+    """A page of audit log entries, newest first."""
 
-    items: list[AuditResponse]
-    next_cursor: str | None
+
+# Cluster
+
+
+class NodeResponse(ResponseBody, frozen=True, kw_only=True):
+    """A node of the cluster."""
+
+    node: Annotated[str, doc("Node ID.")]
+    http: Annotated[str, doc("API address.")]
+    raft: Annotated[str, doc("Raft address.")]
+    role: Annotated[str, doc("`leader`, `follower`, `worker`, or `learner` (not yet or no longer a voter).")]
+    live: Annotated[bool, doc("True if the node's session is open.")]
+    buckets: Annotated[int, doc("Number of buckets whose ticks the node fires.")]
+    running: Annotated[int, doc("Attempts in progress.")]
+    slots: Annotated[int, doc("Maximum number of attempts in progress.")]
+    kind_slots: Annotated[dict[str, int], doc("Slot limits by target type.")]
+    tags: Annotated[dict[str, str], doc("Tags that a job's `run_on` is matched against.")]
+    applied_index: Annotated[int | None, doc("Index of the last Raft log entry that the node applied.")]
+    skew_s: Annotated[float | None, doc("Seconds by which the node's clock is ahead of the other nodes'.")]
+    draining: Annotated[bool, doc("True if the node accepts no new claims or buckets.")]
+    disk_low: Annotated[bool, doc("True if the node's disk is nearly full.")]
+    version: Annotated[str, doc("Horae version.")]
+
+
+class ClusterResponse(ResponseBody, frozen=True, kw_only=True):
+    """The cluster, as seen by the responding node."""
+
+    cluster_id: Annotated[str, doc("Cluster ID.")]
+    node: Annotated[str, doc("ID of the responding node.")]
+    leader: Annotated[str | None, doc("ID of the leader, or null if none is known.")]
+    term: Annotated[int, doc("Current Raft term.")]
+    applied_index: Annotated[int, doc("Index of the last Raft log entry that the node applied.")]
+    quorum: Annotated[bool, doc("True if the node can reach a majority.")]
+    tzdata: Annotated[str, doc("Version of the time zone database.")]
+    nodes: Annotated[list[NodeResponse], doc("Every node that has had a session.")]
+
+
+class MembersResponse(ResponseBody, frozen=True, kw_only=True):
+    """The cluster's members."""
+
+    members: Annotated[list[str], doc("IDs of the voters.")]
+
+
+class LeaderResponse(ResponseBody, frozen=True, kw_only=True):
+    """The cluster's leader."""
+
+    leader: Annotated[str, doc("ID of the leader.")]
+
+
+class StatusResponse(ResponseBody, frozen=True, kw_only=True):
+    """A successful health or readiness check."""
+
+    status: Annotated[Literal["ok", "ready"], doc("Result of the check.")]

@@ -1,10 +1,10 @@
-"""The log of a run as server-sent events: what is sent for a piece of output, and how a receiver reads it back.
+"""Encoding and decoding of run logs as server-sent events.
 
-    id: 2:1042                                   attempt 2, and where to go on in what it put out
+    id: 2:1042                                   attempt 2; resume at byte 1042
     event: log
     data: {"attempt":2,"offset":1030,"text":"twelve bytes"}
 
-Output that is no UTF-8 comes as `base64` instead of `text`, so nothing is lost; a character is never torn apart.
+Output that is not valid UTF-8 is sent as `base64` instead of `text`. A character is never split across events.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from node.interface import LogPiece
 
 HEARTBEAT = b": still here\n\n"
 EVENT_BYTES_MAX = 1024 * 1024
-"""The longest event that is read; six times what the longest piece of output becomes."""
+"""Maximum size of a received event: six times that of the largest event the server sends."""
 _POSITION = re.compile(r"(?:([0-9]{1,9}):)?([0-9]{1,15})\Z")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Position:
-    """Where a reader is: in an attempt (None: the one that is asked for), and there after so many bytes."""
+    """A reader's position: an attempt (None for the requested one) and a byte offset in its output."""
 
     attempt: int | None = None
     offset: int = 0
@@ -40,7 +40,7 @@ START = Position()
 
 
 def parse_position(text: str) -> Position | None:
-    """The id of an event, or a bare offset; None when it is neither."""
+    """Parse an event ID or a bare offset. Return None if the text is neither."""
     found = _POSITION.match(text)
     if found is None:
         return None
@@ -60,27 +60,27 @@ def encoded(event: Event) -> bytes:
 
 
 class PieceEncoder:
-    """Pieces of one attempt's output, in their order, as `log` events."""
+    """Encoder of one attempt's consecutive output pieces as `log` events."""
 
     def __init__(self, attempt: int, offset: int) -> None:
         self._attempt = attempt
         self.offset = offset
-        """Up to here all has become events."""
+        """The offset up to which output has been encoded."""
         self._rest = b""
-        """The beginning of a character whose other bytes have not come."""
+        """The first bytes of an incomplete UTF-8 character."""
 
     def events(self, piece: LogPiece) -> Iterator[Event]:
         cut_bytes = piece.offset - self.offset - len(self._rest)
         if cut_bytes > 0:
             yield from self.flush()
         data = self._rest + piece.data
-        whole = len(data) - _torn_bytes(data)
+        whole = len(data) - _incomplete_bytes(data)
         self._rest = data[whole:]
         if whole:
             yield self._event(data[:whole], cut_bytes)
 
     def flush(self) -> Iterator[Event]:
-        """Nothing more comes: the rest is no character."""
+        """Yield the buffered bytes of an incomplete character, when no more of it will arrive."""
         rest, self._rest = self._rest, b""
         if rest:
             yield self._event(rest, 0)
@@ -101,8 +101,8 @@ def _as_json(data: bytes) -> dict[str, str]:
         return {"base64": base64.b64encode(data).decode()}
 
 
-def _torn_bytes(data: bytes) -> int:
-    """How many bytes at the end begin a character of which more must come."""
+def _incomplete_bytes(data: bytes) -> int:
+    """Return the number of trailing bytes that form an incomplete UTF-8 character."""
     for back in range(1, min(3, len(data)) + 1):
         byte = data[-back]
         if 0xC0 <= byte <= 0xF4:
@@ -113,26 +113,26 @@ def _torn_bytes(data: bytes) -> int:
     return 0
 
 
-# --- the receiver's side
+# Decoding
 
 
 def piece_of(event: Event) -> LogPiece:
-    """The output that a `log` event carries. Raises ValueError."""
+    """Return the output in a `log` event. Raises ValueError."""
     try:
         text, packed = event.data.get("text"), event.data.get("base64")
         data = base64.b64decode(packed, validate=True) if text is None else text.encode()
         return LogPiece(offset=int(event.data["offset"]), data=data)
-    except (AttributeError, TypeError, KeyError, UnicodeEncodeError) as fault:
-        raise ValueError("this event carries no output") from fault
+    except (AttributeError, TypeError, KeyError, UnicodeEncodeError) as error:
+        raise ValueError("the event contains no output") from error
 
 
 async def read_events(chunks: AsyncIterator[bytes]) -> AsyncIterator[Event | None]:
-    """The events of a stream; None for a heartbeat. Raises ValueError for what is no stream of ours."""
+    """Yield the events of a stream, and None for each heartbeat. Raises ValueError for a malformed stream."""
     buffered = b""
     async for chunk in chunks:
         *blocks, buffered = (buffered + chunk).split(b"\n\n")
         if len(buffered) > EVENT_BYTES_MAX:
-            raise ValueError("an event has no end")
+            raise ValueError(f"an event is longer than {EVENT_BYTES_MAX} bytes")
         for block in blocks:
             yield _decoded(block)
 
@@ -146,6 +146,6 @@ def _decoded(block: bytes) -> Event | None:
         return None
     try:
         data = msgspec.json.decode(fields.get("data", "null"))
-    except msgspec.DecodeError as fault:
-        raise ValueError(f"an event without values: {fault}") from None
+    except msgspec.DecodeError as error:
+        raise ValueError(f"an event has invalid JSON data: {error}") from None
     return Event(name=fields["event"], data=data, id=fields.get("id"))

@@ -88,7 +88,7 @@ from statemachine.model.job_spec import DEFINITION_FIELDS as DEFINITION_FIELDS
 from statemachine.model.job_spec import DeliveryMode, MisfirePolicy, Notify, OverlapPolicy
 from statemachine.model.job_spec import JobRequest as JobRequest
 from statemachine.model.job_spec import JobSpec as JobSpec
-from statemachine.model.job_spec import spec_doc as spec_doc
+from statemachine.model.fields import field_doc as field_doc
 from statemachine.model.limits import SCHEDULES_MAX as SCHEDULES_MAX
 from statemachine.model.records import ANONYMOUS as ANONYMOUS
 from statemachine.model.records import (

@@ -38,6 +38,11 @@ def doc(description: str, title: str | None = None, **limits: float) -> msgspec.
     return msgspec.Meta(description=description, title=title, extra_json_schema=schema, extra=limits)
 
 
+def field_doc(struct: type[msgspec.Struct], name: str) -> Any:
+    """Return the `doc` annotation of a field, to reuse it where the field has another type or default."""
+    return next(field.type.__metadata__[0] for field in msgspec.structs.fields(struct) if field.name == name)
+
+
 def limit_errors(struct: msgspec.Struct, prefix: str = "") -> Iterator[ErrorAt]:
     """Yield an error for each value outside its declared limits, including values in nested structs."""
     for name, default, limits in _documented_fields(type(struct)):

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal, get_type_hints
 
 import msgspec
 
-from statemachine.model.fields import doc
+from statemachine.model.fields import doc, field_doc
 from statemachine.model.limits import (
     ARGS_BYTES_MAX,
     CALENDAR_NAME_LENGTH_MAX,
@@ -225,15 +225,10 @@ class JobSpec(msgspec.Struct, frozen=True, kw_only=True):
     keep_days: KeepDays = None
 
 
-def spec_doc(field: str) -> Any:
-    """Return the annotation of a `JobSpec` field, for a subclass that changes its type or default."""
-    return get_type_hints(JobSpec, include_extras=True)[field].__metadata__[0]
-
-
 class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A job definition. Exactly one of `schedule` and `run_at` is required."""
 
-    team: Annotated[str, spec_doc("team")] = "default"
+    team: Annotated[str, field_doc(JobSpec, "team")] = "default"
 
     # These fields differ from their stored form. node/policy/validation.py converts them.
     schedule: Annotated[
@@ -251,11 +246,11 @@ class JobRequest(JobSpec, frozen=True, kw_only=True, forbid_unknown_fields=True)
     ] = None
     starts_at: Annotated[str | None, doc("Schedule no ticks before this time.", "Start time")] = None
     ends_at: Annotated[str | None, doc("Schedule no ticks after this time.", "End time")] = None
-    tz: Annotated[str | None, spec_doc("tz")] = None  # type: ignore[assignment]
-    args: Annotated[Any, spec_doc("args")] = None
-    max_retries: Annotated[int | None, spec_doc("max_retries")] = None  # type: ignore[assignment]
-    priority: Annotated[int | Literal["low", "normal", "high"], spec_doc("priority")] = 5  # type: ignore[assignment]
-    misfire_policy: Annotated[MisfirePolicy | None, spec_doc("misfire_policy")] = None  # type: ignore[assignment]
+    tz: Annotated[str | None, field_doc(JobSpec, "tz")] = None  # type: ignore[assignment]
+    args: Annotated[Any, field_doc(JobSpec, "args")] = None
+    max_retries: Annotated[int | None, field_doc(JobSpec, "max_retries")] = None  # type: ignore[assignment]
+    priority: Annotated[int | Literal["low", "normal", "high"], field_doc(JobSpec, "priority")] = 5  # type: ignore[assignment]
+    misfire_policy: Annotated[MisfirePolicy | None, field_doc(JobSpec, "misfire_policy")] = None  # type: ignore[assignment]
     idempotency_key: Annotated[
         str | None,
         doc(

@@ -65,6 +65,7 @@ def _section(command: click.Command, path: tuple[str, ...]) -> Iterator[str]:
         # Turn any further "Example" heading into a shell comment.
         text = re.sub(r"\n\x08\nExample", "\n# Example", examples.partition("\n")[2])
         yield "```\n" + re.sub(r"^ {2}", "", text.replace("\b\n", ""), flags=re.MULTILINE).strip("\n") + "\n```"
+    command.get_params(click.Context(command))  # loads lazily declared options
     options = [one for one in command.params if isinstance(one, click.Option) and not one.hidden]
     if options:
         yield "\n| Option | Description |"

@@ -12,7 +12,7 @@ from horae.cli.commands.backfill import backfill_job
 from horae.cli.commands.batch import batch
 from horae.cli.support.api import call, find_job, server_option
 from horae.cli.support.completers import complete_jobs, complete_teams
-from horae.cli.support.job_options import build_draft, draft_options, parse_json
+from horae.cli.support.job_options import JobCommand, TargetTypeChoice, build_request, parse_json
 from horae.cli.support.options import team_option
 from horae.cli.support.output import Json, cell, fields, output_option, show, table
 from horae.cli.support.paging import page_fetcher, page_options, with_page_hint
@@ -35,8 +35,7 @@ def job() -> None:
     """
 
 
-@job.command()
-@draft_options
+@job.command(cls=JobCommand)
 @_key_option
 @server_option
 @output_option
@@ -54,10 +53,10 @@ def create(server: str, output: str | None, idempotency_key: str | None, **optio
       horae job create --name sync --schedule '@every 5m' --command 'rsync -a /srv/in /srv/out'
       horae job create -f job.json
     """
-    draft = build_draft(options)
+    body = build_request(options)
 
     async def work(client: Client) -> Json:
-        return await client.create_job(draft, idempotency_key=idempotency_key)
+        return await client.create_job(body, idempotency_key=idempotency_key)
 
     show(call(server, work), output, _created)
 
@@ -68,7 +67,7 @@ def create(server: str, output: str | None, idempotency_key: str | None, **optio
 @click.option("-q", "--search", "q", help="Show jobs whose name contains this text.")
 @click.option("-l", "--label", metavar="NAME[=VALUE]", help="Filter by label.")
 @click.option("--state", type=click.Choice(["active", "paused", "quarantined"]), help="Filter by state.")
-@click.option("--target", type=click.Choice(["http", "container", "command", "noop"]), help="Filter by target type.")
+@click.option("--target", type=TargetTypeChoice(), help="Filter by target type.")
 @click.option("--sort", type=click.Choice(["name", "next_run_at"]), help="Sort order. [default: name]")
 @page_options()
 @watch_option

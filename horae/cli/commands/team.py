@@ -93,7 +93,7 @@ def team() -> None:
     "--target-types",
     type=TargetTypes(),
     metavar="TYPES|default",
-    help="Comma-separated target types that the team may use: http, container, command, noop. 'default' allows only "
+    help="Comma-separated target types that the team may use, such as http,container. 'default' allows only "
     "http if the cluster requires tokens, otherwise all types.",
 )
 @server_option

@@ -1,260 +1,258 @@
-"""The options of `horae job create`, and the body that they make."""
+"""The flags of `horae job create`, derived from the job spec, and the request body that they produce.
+
+The spec is imported on first use, so that `horae job --help` loads nothing but click.
+"""
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Sequence
-from typing import IO, Any, TypeVar
+from collections.abc import Callable, Iterable
+from functools import cache
+from typing import Any, NamedTuple, get_args
 
 import click
 
 from horae.cli.support.options import parse_tags
 
-TARGET_OPTIONS = (
-    click.option("--url", help="Call this URL."),
-    click.option("--image", help="Run a container of this image."),
-    click.option(
-        "--command",
-        help="Run this program on a node, or with --image in the container: words as a shell would split them; "
-        "nothing else of a shell happens.",
-    ),
-    click.option("--noop", is_flag=True, help="Do nothing, successfully."),
-    click.option("--method", help="With --url. [default: POST]"),
-    click.option("--header", multiple=True, help="With --url: 'Name: value'; may be repeated."),
-    click.option("--follow-redirects", is_flag=True, help="With --url: follow up to 5; secrets stay with its host."),
-    click.option(
-        "--signing-secret-file",
-        type=click.File("r"),
-        help="With --url: sign requests (Standard Webhooks) with the secret in this file; - reads standard input.",
-    ),
-    click.option("--heartbeat", type=float, help="With --url: how long it may go unheard after it answered 202."),
-    click.option("--entrypoint", help="With --image: what --command follows, instead of what the image says."),
-    click.option("--env", multiple=True, help="With --image or --command: NAME=VALUE; may be repeated."),
-    click.option("--memory-mb", type=int, help="With --image or --command: how much it may use, in MiB."),
-    click.option("--cpu", type=float, help="With --image: processors that it may keep busy, such as 0.5."),
-    click.option("--pull", help="With --image: missing, always or never. [default: missing]"),
-    click.option("--network", help="With --image: none, bridge, host or a network's name."),
-    click.option("--cwd", help="With --command: the folder to run in. [default: /]"),
-    click.option("--cpu-s", type=int, help="With --command: seconds of processor time that it may use."),
-    click.option("--open-files", type=int, help="With --command: files that it may have open at once."),
-)
-_BELONGS = {
-    "http": ("method", "header", "follow_redirects", "signing_secret_file", "heartbeat"),
-    "container": ("entrypoint", "env", "memory_mb", "cpu", "pull", "network"),
-    "command": ("env", "memory_mb", "cwd", "cpu_s", "open_files"),
-    "noop": (),
+Json = dict[str, Any]
+
+_IRREGULAR_NAMES = {
+    "exclude_calendars": "--exclude-calendar",
+    "labels": "--label",
+    "notify.signing_secret": "--notify-secret-file",
+    "target.argv": "--command",
+    "target.cpu_s": "--cpu-s",
+    "target.headers": "--header",
+    "target.signing_secret": "--signing-secret-file",
+    "target.verify_tls": "--no-verify-tls",
 }
-_OWNERS = {
-    "method": "--url",
-    "header": "--url",
-    "follow_redirects": "--url",
-    "signing_secret_file": "--url",
-    "heartbeat": "--url",
-    "env": "--image or --command",
-    "memory_mb": "--image or --command",
-    "cpu": "--image",
-    "entrypoint": "--image",
-    "pull": "--image",
-    "network": "--image",
-    "cwd": "--command without --image",
-    "cpu_s": "--command without --image",
-    "open_files": "--command without --image",
+"""Every other flag is named after its field, without the `_s` suffix."""
+_PARSERS: dict[str, Callable[[str, Any], Any]] = {
+    "args": lambda flag, text: parse_json(flag, text),
+    "priority": lambda flag, text: int(text) if text.isdecimal() else text,
+    "run_on": parse_tags,
+    "schedule": lambda flag, texts: texts[0] if len(texts) == 1 else list(texts),
+    "target.headers": lambda flag, texts: dict(map(_parse_header, texts)),
+    "target.method": lambda flag, text: text.upper(),
 }
+"""Every other value is parsed according to its field's type."""
 
 
-def build_target(given: dict[str, Any]) -> dict[str, Any]:
-    """The target of POST /v1/jobs. Checks what only the command line can get wrong; the server judges the rest."""
-    kind = _kind(given)
-    for name, owner in _OWNERS.items():
-        if name in given and name not in _BELONGS[kind]:
-            raise click.UsageError(f"--{name.replace('_', '-')} belongs to {owner}.")
-    target = {name: given[name] for name in _BELONGS[kind] if name in given}
-    if "env" in target:
-        target["env"] = dict(map(_variable, target["env"]))
-    if "entrypoint" in target:
-        target["entrypoint"] = _words("--entrypoint", target["entrypoint"])
-    if "method" in target:
-        target["method"] = target["method"].upper()
-    if "signing_secret_file" in target:
-        target["signing_secret"] = target.pop("signing_secret_file").read().strip()
-    if "heartbeat" in target:
-        target["heartbeat_s"] = target.pop("heartbeat")
-    if "header" in target:
-        target["headers"] = dict(map(_header, target.pop("header")))
-    return {"type": kind, **_what(kind, given), **target}
+class Flag(NamedTuple):
+    """The flag for the job field at `path`, which has the JSON Schema `schema`."""
+
+    path: str
+    schema: Json
+
+    @property
+    def name(self) -> str:
+        regular = self.path.removeprefix("target.").removesuffix("_s").replace(".", "-").replace("_", "-")
+        return _IRREGULAR_NAMES.get(self.path, f"--{regular}")
+
+    @property
+    def kind(self) -> str:
+        """Return the field's JSON type, or `secret` (read from a file) or `words` (split as a shell would)."""
+        types = {one.get("type", "string") for one in self.schema.get("anyOf", [self.schema])} - {"null"}
+        if self.path.endswith("_secret"):
+            return "secret"
+        if "array" in types:
+            return "words" if self.path.startswith("target.") else "array"
+        return str(types.pop()) if len(types) == 1 else "string"
+
+    def help(self) -> str:
+        parts = [self.schema["description"].replace("`", "")]
+        if self.kind == "boolean" and self.schema.get("default"):
+            return f"Do not {parts[0][0].lower()}{parts[0][1:]}"
+        members = self.schema.get("anyOf", [self.schema.get("items", self.schema)])
+        if self.path != "priority" and (choices := [value for one in members for value in one.get("enum", ())]):
+            parts.append(f"Values: {', '.join(choices)}.")
+        if self.kind in ("array", "object"):
+            parts.append("Repeatable.")
+        if self.kind == "secret":
+            parts.append("Read from this file, or from standard input with -.")
+        if default := self.schema.get("default"):
+            shown = ", ".join(default) if self.kind == "array" else f"{default:g}" if self.kind == "number" else default
+            parts.append(f"[default: {shown}]")
+        return " ".join(parts)
+
+    def option(self, help_text: str) -> click.Option:
+        kind = self.kind
+        if kind == "boolean":
+            return click.Option([self.name], is_flag=True, help=help_text)
+        pair = "'NAME: VALUE'" if self.path == "target.headers" else "NAME=VALUE"
+        return click.Option(
+            [self.name],
+            type={"integer": int, "number": float, "secret": click.File("r")}.get(kind, str),
+            multiple=kind in ("array", "object"),
+            metavar=pair if kind == "object" else None,
+            help=help_text,
+        )
+
+    def parse(self, value: Any) -> Any:
+        """Convert the flag's value to the field's value. Raises UsageError."""
+        if self.path in _PARSERS:
+            return _PARSERS[self.path](self.name, value)
+        match self.kind:
+            case "boolean":
+                return not self.schema.get("default")
+            case "secret":
+                return value.read().strip()
+            case "words":
+                return _parse_words(self.name, value)
+            case "array":
+                return list(value)
+            case "object":
+                return dict(_parse_pair(self.name, text) for text in value)
+            case _:
+                return value
 
 
-def _kind(given: dict[str, Any]) -> str:
-    kinds = {"url": "http", "image": "container", "command": "command", "noop": "noop"}
-    chosen = [kind for name, kind in kinds.items() if name in given]
-    if chosen == ["container", "command"]:
-        return "container"
-    if len(chosen) != 1:
-        raise click.UsageError("Say what to run: one of --url, --image, --command and --noop.")
-    return chosen[0]
+class Flags(NamedTuple):
+    """All flags. The first flag of each target type selects that type."""
+
+    job: list[Flag]
+    notify: list[Flag]
+    targets: dict[str, list[Flag]]
 
 
-def _what(kind: str, given: dict[str, Any]) -> dict[str, Any]:
-    match kind:
-        case "http":
-            return {"url": given["url"]}
-        case "container":
-            return {"image": given["image"]} | (
-                {"command": _words("--command", given["command"])} if "command" in given else {}
-            )
-        case "command":
-            return {"argv": _words("--command", given["command"])}
-        case _:
-            return {}
+@cache
+def job_flags() -> Flags:
+    """Return a flag for every field of a job definition."""
+    import msgspec
+
+    from statemachine.model.job_spec import DEFINITION_FIELDS, JobRequest
+    from statemachine.model.targets import Target
+
+    _, schemas = msgspec.json.schema_components([JobRequest])
+    targets = {}
+    for kind in get_args(Target):
+        tag, schema = kind.__struct_config__.tag, schemas[kind.__name__]
+        fields = schema["properties"]
+        targets[tag] = [Flag(f"target.{name}", field) for name, field in fields.items() if name != "type"]
+        if set(schema["required"]) <= {"type"}:
+            targets[tag].insert(0, Flag(tag, {"type": "boolean", "description": schema["description"]}))
+    fields = schemas["JobRequest"]["properties"]
+    return Flags(
+        job=[Flag(name, fields[name]) for name in DEFINITION_FIELDS if name not in ("target", "notify")],
+        notify=[Flag(f"notify.{name}", field) for name, field in schemas["Notify"]["properties"].items()],
+        targets=targets,
+    )
 
 
-def _words(option: str, text: str) -> Sequence[str]:
-    try:
-        return shlex.split(text)
-    except ValueError as error:
-        raise click.UsageError(f"{option}: cannot be split into words: {error}.") from None
+class JobCommand(click.Command):
+    """A command that has the job flags in addition to its own."""
+
+    _has_job_flags = False
+
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        if not self._has_job_flags:
+            self._has_job_flags = True
+            self.params[:0] = _options()
+        return super().get_params(ctx)
 
 
-def _variable(text: str) -> tuple[str, str]:
-    name, equals, value = text.partition("=")
-    if not equals or not name:
-        raise click.UsageError(f"--env {text!r}: write it as NAME=VALUE.")
-    return name, value
+class TargetTypeChoice(click.Choice[str]):
+    """A choice among the target types, which are looked up on first use."""
+
+    def __init__(self) -> None:
+        self.case_sensitive = True
+
+    @property
+    def choices(self) -> tuple[str, ...]:  # type: ignore[override]
+        return tuple(job_flags().targets)
 
 
-def _header(text: str) -> tuple[str, str]:
-    name, colon, value = text.partition(":")
-    if not colon or not name.strip():
-        raise click.UsageError(f"--header {text!r}: write it as 'Name: value'.")
-    return name.strip(), value.strip()
+def _options() -> list[click.Option]:
+    flags = job_flags()
+    file_help = "Read the job from a JSON file, or from standard input with -."
+    options = [click.Option(["-f", "--file"], type=click.File("rb"), help=file_help)]
+    options += [flag.option(flag.help()) for flag in flags.job]
+    # Target types may share a flag, with the same or different help.
+    shared: dict[str, tuple[Flag, dict[str, list[str]]]] = {}
+    for own in flags.targets.values():
+        for flag in own:
+            selectors = shared.setdefault(flag.name, (flag, {}))[1].setdefault(flag.help(), [])
+            selectors += [] if flag is own[0] else [own[0].name]
+    for flag, helps in shared.values():
+        texts = [f"With {' or '.join(names)}: {text}" if names else text for text, names in helps.items()]
+        options.append(flag.option(" ".join(sorted(texts, key=lambda text: text.startswith("With")))))
+    return options + [flag.option(flag.help()) for flag in flags.notify]
 
 
-Command = TypeVar("Command", bound=Callable[..., Any])
-
-_OPTIONS = (
-    click.option("-f", "--file", type=click.File("rb"), help="The body as JSON; - reads standard input."),
-    click.option("--name", help="Unique in its team."),
-    click.option("--team", help="Whose job it is. [default: default]"),
-    click.option("--schedule", multiple=True, help="A cron expression, @daily, @every 90s, …; may be repeated."),
-    click.option("--run-at", help="Run once, then: 2030-01-01T09:00:00 (read in --tz), or with an offset."),
-    click.option("--tz", help="An IANA time zone, such as Europe/Berlin. @every and times with an offset need none."),
-    *TARGET_OPTIONS,
-    click.option("--args", help="JSON that is handed to the target."),
-    click.option("--timeout", type=float, help="Seconds until an attempt is killed and has failed. [default: 60]"),
-    click.option("--max-retries", type=int, help="Retries after a failure or timeout. [default: 3; at_most_once: 0]"),
-    click.option(
-        "--delivery",
-        help="at_least_once repeats an attempt whose node is lost; at_most_once does not. [default: at_least_once]",
-    ),
-    click.option("--priority", help="Order within the team: 0 to 9 (9 first), or low, normal, high. [default: 5]"),
-    click.option("--run-on", multiple=True, metavar="TAG=VALUE", help="Only on nodes with this tag; may be repeated."),
-    click.option(
-        "--overlap-policy",
-        help="When the run before is not over: allow, skip, queue_one, queue_all or replace. [default: allow]",
-    ),
-    click.option("--max-concurrent", type=int, help="Runs that may be active at once. [default: see --overlap-policy]"),
-    click.option("--start-deadline", type=float, help="Seconds in which a run must begin. [default: any]"),
-    click.option("--run-timeout", type=float, help="Seconds for a run with all its retries. [default: any]"),
-    click.option("--misfire-policy", help="For ticks missed in an outage: skip, run_once or catch_up."),
-    click.option("--notify-url", help="Tell this URL what becomes of the runs (docs/notifications.md)."),
-    click.option(
-        "--notify-on",
-        multiple=True,
-        help="With --notify-url: dead, failed, recovered, late or skipped; may be repeated. [default: dead, recovered]",
-    ),
-    click.option(
-        "--notify-secret-file",
-        type=click.File("r"),
-        help="With --notify-url: sign what is told (Standard Webhooks) with the secret in this file.",
-    ),
-    click.option("--pause-on-failure", type=int, help="Pause it after so many dead runs in a row. [default: never]"),
-    click.option("--after-completion", help="When its last run is over: keep the job, or delete it. [default: keep]"),
-    click.option("--keep-runs", type=int, help="Runs that stay in the history at most. [default: as the team says]"),
-    click.option("--keep-days", type=float, help="Days that runs stay in it. [default: as team or cluster say]"),
-    click.option("--misfire-window", type=float, help="Seconds; missed ticks that are older never run."),
-    click.option("--exclude-calendar", multiple=True, help="A calendar on whose days no tick runs; may be repeated."),
-    click.option("--max-runs", type=int, help="Stop after this many ticks have executed. [default: no limit]"),
-)
-_SAME_NAME = (
-    *("name", "team", "run_at", "tz", "max_retries", "delivery"),
-    *("overlap_policy", "max_concurrent", "misfire_policy", "max_runs"),
-    *("pause_on_failure", "after_completion", "keep_runs", "keep_days"),
-)
-
-
-def draft_options(command: Command) -> Command:
-    """Give a command all options of a job's draft."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
-
-
-def build_draft(options: dict[str, Any]) -> dict[str, Any]:
-    """The body of POST /v1/jobs. Checks what only the command line can get wrong; the server judges the rest."""
+def build_request(options: dict[str, Any]) -> Json:
+    """Return the body for POST /v1/jobs. Raises UsageError for misused flags; the server validates the values."""
     file = options.pop("file")
-    given = {name: value for name, value in options.items() if value is not None and value is not False and value != ()}
-    if file is None:
-        return _from_options(given)
-    if given:
-        names = ", ".join("--" + name.replace("_", "-") for name in given)
-        raise click.UsageError(f"-f holds the whole job; leave out {names}.")
-    return _from_file(file)
-
-
-def _from_file(file: IO[bytes]) -> dict[str, Any]:
-    body = parse_json("-f", file.read())
-    if not isinstance(body, dict):
-        raise click.UsageError("-f: a JSON object is expected, with the fields of POST /v1/jobs.")
+    given = {
+        "--" + name.replace("_", "-"): value
+        for name, value in options.items()
+        if value is not None and value is not False and value != ()
+    }
+    if file is not None:
+        if given:
+            raise click.UsageError(f"-f defines the whole job; remove {', '.join(given)}.")
+        body = parse_json("-f", file.read())
+        if not isinstance(body, dict):
+            raise click.UsageError("-f: expected a JSON object with the fields of a job.")
+        return body
+    if "--name" not in given:
+        raise click.UsageError("Specify the job's name with --name, or the whole job with -f.")
+    if ("--schedule" in given) == ("--run-at" in given):
+        raise click.UsageError("Specify either --schedule or --run-at.")
+    flags = job_flags()
+    body = _values(flags.job, given) | {"target": _target(flags.targets, given)}
+    if notify := [flag.name for flag in flags.notify if flag.name in given]:
+        if "--notify-url" not in notify:
+            raise click.UsageError(f"{notify[0]} requires --notify-url.")
+        body["notify"] = _values(flags.notify, given)
     return body
 
 
-def _from_options(given: dict[str, Any]) -> dict[str, Any]:
-    if "name" not in given:
-        raise click.UsageError("Say what the job is called with --name (or give it whole with -f).")
-    if ("schedule" in given) == ("run_at" in given):
-        raise click.UsageError("Give either --schedule or --run-at.")
-    draft = {name: given[name] for name in _SAME_NAME if name in given}
-    draft["target"] = build_target(given)
-    if "schedule" in given:
-        draft["schedule"] = given["schedule"][0] if len(given["schedule"]) == 1 else list(given["schedule"])
-    if "run_on" in given:
-        draft["run_on"] = parse_tags("--run-on", given["run_on"])
-    if "args" in given:
-        draft["args"] = parse_json("--args", given["args"])
-    if "timeout" in given:
-        draft["timeout_s"] = given["timeout"]
-    for name in ("misfire_window", "start_deadline", "run_timeout"):
-        if name in given:
-            draft[f"{name}_s"] = given[name]
-    if "exclude_calendar" in given:
-        draft["exclude_calendars"] = list(given["exclude_calendar"])
-    if "priority" in given:
-        draft["priority"] = int(given["priority"]) if given["priority"].isdecimal() else given["priority"]
-    notify = _notify(given)
-    if notify is not None:
-        draft["notify"] = notify
-    return draft
+def _values(flags: Iterable[Flag], given: Json) -> Json:
+    return {flag.path.rpartition(".")[2]: flag.parse(given[flag.name]) for flag in flags if flag.name in given}
 
 
-def _notify(given: dict[str, Any]) -> dict[str, Any] | None:
-    if "notify_url" not in given:
-        for name in ("notify_on", "notify_secret_file"):
-            if name in given:
-                raise click.UsageError(f"--{name.replace('_', '-')} belongs to --notify-url.")
-        return None
-    notify: dict[str, Any] = {"url": given["notify_url"]}
-    if "notify_on" in given:
-        notify["on"] = given["notify_on"]
-    if "notify_secret_file" in given:
-        notify["signing_secret"] = given["notify_secret_file"].read().strip()
-    return notify
+def _target(targets: dict[str, list[Flag]], given: Json) -> Json:
+    names = {kind: [flag.name for flag in flags] for kind, flags in targets.items()}
+    selected = [kind for kind in names if names[kind][0] in given]
+    # --command selects a command target only without --image, for which it is an ordinary flag.
+    selected = [kind for kind in selected if not any(names[kind][0] in names[other][1:] for other in selected)]
+    if len(selected) != 1:
+        raise click.UsageError(f"Specify exactly one of {', '.join(own[0] for own in names.values())}.")
+    [kind] = selected
+    for name in given:
+        owners = [other for other in names if name in names[other]]
+        if owners and kind not in owners:
+            selectors = " or ".join(f"{other} targets ({names[other][0]})" for other in owners)
+            raise click.UsageError(f"{name} applies only to {selectors}, not to {kind} targets.")
+    return {"type": kind, **_values((flag for flag in targets[kind] if flag.path != kind), given)}
 
 
-def parse_json(option: str, text: str | bytes) -> Any:
-    """JSON from the command line. Raises UsageError naming the option."""
+def _parse_words(flag: str, text: str) -> list[str]:
+    try:
+        return shlex.split(text)
+    except ValueError as error:
+        raise click.UsageError(f"{flag}: cannot split the value into arguments: {error}.") from None
+
+
+def _parse_pair(flag: str, text: str) -> tuple[str, str]:
+    name, equals, value = text.partition("=")
+    if not equals or not name:
+        raise click.UsageError(f"{flag} {text!r}: expected NAME=VALUE.")
+    return name, value
+
+
+def _parse_header(text: str) -> tuple[str, str]:
+    name, colon, value = text.partition(":")
+    if not colon or not name.strip():
+        raise click.UsageError(f"--header {text!r}: expected 'Name: value'.")
+    return name.strip(), value.strip()
+
+
+def parse_json(flag: str, text: str | bytes) -> Any:
+    """Decode the JSON value of a flag. Raises UsageError."""
     import msgspec
 
     try:
         return msgspec.json.decode(text)
     except (msgspec.DecodeError, RecursionError) as error:
-        raise click.UsageError(f"{option}: this is not JSON: {error}") from None
+        raise click.UsageError(f"{flag}: invalid JSON: {error}") from None
