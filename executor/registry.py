@@ -1,21 +1,39 @@
-"""Which executor runs which kind of target."""
+"""The validator and the executor of each target type. The fields are declared in statemachine/model/targets.py."""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, NamedTuple
+
 from executor.base.interface import Executor
 from executor.base.owner import Owner
+from executor.base.secret_refs import FieldError, has_reference, needs_expansion, reference_errors, with_placeholders
 from executor.http.egress import EgressRules
 from executor.http.executor import HttpExecutor
+from executor.http.validation import check_http
 from executor.noop import NoopExecutor
 from executor.process.command import CommandExecutor
 from executor.process.container import ContainerExecutor
 from executor.process.docker import DockerClient
+from executor.process.validation import check_command, check_container
 
-NOBODY = Owner(cluster="", node="", incarnation="")
-"""For executors of kinds that leave nothing behind."""
-_REMEDIES = {
-    "command": "this node runs no commands: start it with --allow-commands",
-    "container": "this node runs no containers: start it with --docker-socket",
+NO_OWNER = Owner(cluster="", node="", incarnation="")
+"""Sufficient for executors that leave no processes or containers behind."""
+_PLACEHOLDER_KEY = "x" * 32
+
+
+class Registration(NamedTuple):
+    check: Callable[[Mapping[str, Any], bool], Iterable[FieldError]]
+    """Validator, called with the target and `allow_link_local`."""
+    enabled_by: str | None = None
+    """The `horae serve` flag that a node needs to run this type."""
+
+
+REGISTRY = {
+    "http": Registration(check_http),
+    "container": Registration(lambda target, _: check_container(target), enabled_by="--docker-socket"),
+    "command": Registration(lambda target, _: check_command(target), enabled_by="--allow-commands"),
+    "noop": Registration(lambda target, _: ()),
 }
 
 
@@ -26,10 +44,12 @@ def build_executors(
     allow_commands: bool = False,
     docker_socket: str | None = None,
     allow_host_network: bool = False,
-    owner: Owner = NOBODY,
+    owner: Owner = NO_OWNER,
 ) -> dict[str, Executor]:
-    """One executor a target type that this node runs. They open nothing before their first run; close each one when
-    the node stops. `owner` names the node among all clusters, and this start of it."""
+    """Return an executor for each target type that this node runs.
+
+    Executors open nothing until their first run, and must be closed at shutdown. `owner` identifies this node process.
+    """
     executors: dict[str, Executor] = {
         "http": HttpExecutor(allow_link_local=allow_link_local, rules=rules),
         "noop": NoopExecutor(),
@@ -44,5 +64,27 @@ def build_executors(
 
 
 def describe_missing(kind: str) -> str:
-    """Why a run of a kind that has no executor here failed, and what to do about it."""
-    return _REMEDIES.get(kind, f"this node cannot run targets of type {kind}")
+    """Return the error message for a run whose target type has no executor on this node."""
+    flag = REGISTRY[kind].enabled_by if kind in REGISTRY else None
+    return f"this node cannot run targets of type {kind}" + (f"; start it with {flag}" if flag else "")
+
+
+def check_target(target: Mapping[str, Any], *, allow_link_local: bool = False) -> list[FieldError]:
+    """Return the errors in a target, which is given as JSON values including `type`.
+
+    This does no I/O. It does not resolve host names, or check that secrets exist or that any node runs the type.
+    """
+    registration = REGISTRY.get(target.get("type", ""))
+    if registration is None:
+        return [("target.type", f"must be one of {', '.join(REGISTRY)}")]
+    errors = list(reference_errors(target))
+    paths = {path for path, _ in errors}
+    return errors + [one for one in registration.check(_as_expanded(target), allow_link_local) if one[0] not in paths]
+
+
+def _as_expanded(target: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Replace secret references with placeholders. The real values are checked when an attempt starts."""
+    if not needs_expansion(target):
+        return target
+    known = with_placeholders(target)
+    return known | {"signing_secret": _PLACEHOLDER_KEY} if has_reference(target.get("signing_secret") or "") else known

@@ -29,10 +29,9 @@ _HEAD = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://[^/?#\\]*(?=[/?#])")
 """The scheme and authority of a URL. It must be followed by a delimiter, or a secret could extend the host."""
 BODY_IS_SECRET = "body_is_secret"
 """A key that `expand` adds to a target whose body or Content-Type contains a secret."""
-_ARGUMENT_LISTS = {"container": ("entrypoint", "command"), "command": ("argv",)}
-"""Argument lists, in which references are not expanded."""
 
-Fault = tuple[str, str]
+FieldError = tuple[str, str]
+"""A field path such as `target.url`, and an error message."""
 ValueOf = Callable[[str], str]
 
 
@@ -77,9 +76,8 @@ def needs_expansion(target: Mapping[str, Any]) -> bool:
     return _expand_fields(target, lambda name: "") != target
 
 
-def reference_errors(target: Mapping[str, Any]) -> Iterator[Fault]:
+def reference_errors(target: Mapping[str, Any]) -> Iterator[FieldError]:
     """Yield (field path, message) for malformed references and for references in fields that do not allow them."""
-    kind = str(target.get("type"))
     references = 0
     for path, text in _texts(target):
         references += len(_REFERENCE.findall(text))
@@ -90,8 +88,9 @@ def reference_errors(target: Mapping[str, Any]) -> Iterator[Fault]:
             yield path, _malformed_message(misspelt)
         elif path == "target.url" and _has_reference_in_host(text):
             yield path, "has a secret reference in the host; write the host name literally"
-    for name in _ARGUMENT_LISTS.get(kind, ()):
-        for number, word in enumerate(target.get(name) or ()):
+    # References are not expanded in argument lists.
+    for name, value in target.items():
+        for number, word in enumerate(value if isinstance(value, list | tuple) else ()):
             if any(_name_of(match) is not None for match in _REFERENCE.finditer(word)):
                 message = "is visible to every user of the machine and cannot contain a secret; use target.env"
                 yield f"target.{name}[{number}]", message
@@ -120,7 +119,7 @@ def _expand_fields(target: Mapping[str, Any], value_of: ValueOf) -> dict[str, An
     return {**target, **changed}
 
 
-def _texts(target: Mapping[str, Any]) -> Iterator[Fault]:
+def _texts(target: Mapping[str, Any]) -> Iterator[FieldError]:
     """Yield (field path, text) for every field in which references are expanded."""
     found = [(f"target.{name}", target.get(name)) for name in ("url", "body", "signing_secret")]
     for name in ("headers", "env"):

@@ -1,4 +1,4 @@
-"""What a container or a command may be asked for: the checks of their targets, in words for whoever wrote the job."""
+"""Validation of container and command targets, when a job is created and again before each attempt."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from executor.base.environment import VARIABLES_MAX, variable_error
+from executor.base.secret_refs import FieldError
 
 ARGUMENTS_MAX = 128
 ARGUMENT_CHARS_MAX = 8192
@@ -16,31 +17,29 @@ PATH_CHARS_MAX = 4095
 PULLS = ("missing", "always", "never")
 CPU_MIN, CPU_MAX = 0.01, 1024
 CONTAINER_MEMORY_MB_MIN = 6
-"""Docker's own minimum."""
+"""Docker's minimum."""
 COMMAND_MEMORY_MB_MIN = 16
-"""Of address space: no dynamic program starts in less."""
+"""Address space. A dynamically linked program cannot start with less."""
 MEMORY_MB_MAX = 16 * 1024 * 1024
 CPU_S_MAX = 30 * 24 * 3600
 OPEN_FILES_MIN, OPEN_FILES_MAX = 8, 1_000_000
 
 _COMPONENT = r"[a-z0-9]+(?:(?:__|[._]|-+)[a-z0-9]+)*"
 _HOST = r"[A-Za-z0-9][A-Za-z0-9.-]*(?::\d{1,5})?"
-"""Never `..`: the image becomes part of a path in the engine's API."""
+"""Never matches `..`, because the image name becomes part of a Docker API path."""
 _IMAGE = re.compile(
     rf"(?:{_HOST}/)?{_COMPONENT}(?:/{_COMPONENT})*(?::\w[\w.-]{{0,127}})?(?:@sha256:[0-9a-f]{{64}})?", re.ASCII
 )
 _NETWORK = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,127}")
 
-Fault = tuple[str, str]
 
-
-def check_container(target: Mapping[str, Any]) -> Iterator[Fault]:
-    """The faults of a container target."""
+def check_container(target: Mapping[str, Any]) -> Iterator[FieldError]:
+    """Yield the errors in a container target."""
     image = target.get("image")
     if not isinstance(image, str) or not image:
-        yield "target.image", "is missing; write an image such as registry.example/report:1.4"
+        yield "target.image", "is missing; use an image such as registry.example/report:1.4"
     elif len(image) > IMAGE_CHARS_MAX or not _IMAGE.fullmatch(image):
-        yield "target.image", "is no image; write it as [host/]name[:tag][@sha256:…] in lower case, as docker pull does"
+        yield "target.image", "is not a valid image; use [host/]name[:tag][@sha256:…] in lower case, as for docker pull"
     entrypoint = target.get("entrypoint") or ()
     yield from _check_arguments("target.entrypoint", entrypoint)
     yield from _check_arguments("target.command", target.get("command") or (), beside=entrypoint)
@@ -51,15 +50,15 @@ def check_container(target: Mapping[str, Any]) -> Iterator[Fault]:
         yield "target.pull", f"must be one of {', '.join(PULLS)}"
     network = target.get("network")
     if network is not None and not (isinstance(network, str) and _NETWORK.fullmatch(network)):
-        # Another container's, container:ID, is none of these.
-        yield "target.network", "must be none, bridge, host, or the name of a network of the engine"
+        # This also rejects container:ID, which would join another container's network.
+        yield "target.network", "must be none, bridge, host, or the name of a Docker network"
 
 
-def check_command(target: Mapping[str, Any]) -> Iterator[Fault]:
-    """The faults of a command target."""
+def check_command(target: Mapping[str, Any]) -> Iterator[FieldError]:
+    """Yield the errors in a command target."""
     argv = target.get("argv") or ()
     if not argv or not argv[0]:
-        yield "target.argv", 'names no program; write a list such as ["/usr/bin/rsync", "-a", "/from", "/to"]'
+        yield "target.argv", 'must start with a program; use a list such as ["/usr/bin/rsync", "-a", "/from", "/to"]'
     yield from _check_arguments("target.argv", argv)
     yield from _check_variables(target.get("env") or {})
     cwd = target.get("cwd")
@@ -70,30 +69,30 @@ def check_command(target: Mapping[str, Any]) -> Iterator[Fault]:
     yield from _check_range("target.open_files", target.get("open_files"), OPEN_FILES_MIN, OPEN_FILES_MAX, "files")
 
 
-def _check_arguments(path: str, arguments: Any, *, beside: Any = ()) -> Iterator[Fault]:
+def _check_arguments(path: str, arguments: Any, *, beside: Any = ()) -> Iterator[FieldError]:
     if isinstance(arguments, str):
-        yield path, "must be a list of words"
+        yield path, "must be a list of arguments"
         return
     if len(arguments) > ARGUMENTS_MAX - len(beside):
-        yield path, f"has more than {ARGUMENTS_MAX} words"
+        yield path, f"has more than {ARGUMENTS_MAX} arguments"
         return
     for number, argument in enumerate(arguments):
         if len(argument) > ARGUMENT_CHARS_MAX:
             yield f"{path}[{number}]", f"is longer than {ARGUMENT_CHARS_MAX} characters"
         elif "\0" in argument:
-            yield f"{path}[{number}]", "has a NUL byte in it"
+            yield f"{path}[{number}]", "contains a NUL byte"
 
 
-def _check_variables(env: Mapping[str, Any]) -> Iterator[Fault]:
+def _check_variables(env: Mapping[str, Any]) -> Iterator[FieldError]:
     if len(env) > VARIABLES_MAX:
         yield "target.env", f"has more than {VARIABLES_MAX} variables"
         return
     for name, value in env.items():
-        fault = variable_error(name, value)
-        if fault is not None:
-            yield f"target.env.{name}", fault
+        error = variable_error(name, value)
+        if error is not None:
+            yield f"target.env.{name}", error
 
 
-def _check_range(path: str, value: float | None, least: float, most: float, unit: str) -> Iterator[Fault]:
+def _check_range(path: str, value: float | None, least: float, most: float, unit: str) -> Iterator[FieldError]:
     if value is not None and not (math.isfinite(value) and least <= value <= most):
         yield path, f"must be from {least:g} to {most:,} {unit}"

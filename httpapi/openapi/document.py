@@ -10,10 +10,10 @@ from typing import Any, NamedTuple
 import msgspec
 from aiohttp import web
 
-from node.interface import DEFINITION_FIELDS
 from httpapi.wire.operations import BINARY, EVENTS, HTML, NDJSON, TEXT, Operation, Parameter, Response, operation_of
 from httpapi.wire.problem import CONTENT_TYPE, SAFE_METHODS
 from httpapi.wire.responses import Problem
+from node.interface import DEFINITION_FIELDS
 
 Json = dict[str, Any]
 
@@ -232,7 +232,9 @@ def _complete(name: str, schema: Json) -> None:
     if "type" in fields:
         fields["type"].setdefault("description", "Target type.")
     if "schedule" in fields and "target" in fields:
-        schema["properties"] = {field: fields[field] for field in ("job_id", *DEFINITION_FIELDS) if field in fields} | fields
+        schema["properties"] = {
+            field: fields[field] for field in ("job_id", *DEFINITION_FIELDS) if field in fields
+        } | fields
     if name.endswith("Response"):
         # A field that is inherited from a request type has a default, but is always present in a response.
         schema["required"] += [field for field, member in fields.items() if "default" in member]

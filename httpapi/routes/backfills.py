@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 from aiohttp import web
@@ -23,7 +23,7 @@ from httpapi.web.routing import Routes
 from httpapi.wire import render
 from httpapi.wire.operations import Response
 from httpapi.wire.responses import BackfillPageResponse, BackfillPlanResponse, BackfillResponse
-from node.interface import FieldError, Invalid, OverlapPolicy, Scheduler
+from node.interface import FieldError, Invalid, OverlapPolicy, Scheduler, doc
 
 route = Routes(tag="backfills")
 
@@ -31,18 +31,20 @@ route = Routes(tag="backfills")
 class BackfillBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to start a backfill. Times need a UTC offset, and `args` overrides the job's arguments."""
 
-    begin: str = msgspec.field(name="from")
-    to: str
-    args: Any = None
-    overlap_policy: OverlapPolicy | None = None
-    """Defaults to `allow` if that is the job's policy, otherwise to `queue_all`, so that no tick is dropped."""
-    dry_run: bool = False
+    begin: Annotated[str, doc("Start of the range, inclusive.")] = msgspec.field(name="from")
+    to: Annotated[str, doc("End of the range, exclusive.")]
+    args: Annotated[Any, doc("Arguments that override the job's.")] = None
+    overlap_policy: Annotated[
+        OverlapPolicy | None,
+        doc("Defaults to `allow` if that is the job's policy, otherwise to `queue_all`, so no tick is dropped."),
+    ] = None
+    dry_run: Annotated[bool, doc("Count the ticks without running them.")] = False
 
 
 class CancelBackfillBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to cancel a backfill."""
 
-    reason: str | None = None
+    reason: Annotated[str | None, doc("Reason for the cancellation.")] = None
 
 
 @route(

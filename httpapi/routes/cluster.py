@@ -25,7 +25,7 @@ from httpapi.wire import render
 from httpapi.wire.decode import shorten
 from httpapi.wire.operations import BINARY, Response
 from httpapi.wire.responses import ClusterResponse, LeaderResponse, MembersResponse, NodeResponse
-from node.interface import Consistency, NotFound, Scheduler, Unavailable
+from node.interface import Consistency, NotFound, Scheduler, Unavailable, doc
 
 route = Routes(tag="cluster")
 
@@ -38,21 +38,23 @@ MEMBERS = {200: Response("The members after the change.", MembersResponse)}
 class TransferBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to transfer leadership. `to` is a member's node ID."""
 
-    to: str | None = None
+    to: Annotated[str | None, doc("ID of the new leader. Defaults to the most up-to-date member.")] = None
 
 
 class DrainBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to drain a node or to return it to service."""
 
-    node: str | None = None
-    undo: bool = False
+    node: Annotated[str | None, doc("Node ID. Defaults to the node that receives the request.")] = None
+    undo: Annotated[bool, doc("Return the node to service.")] = False
 
 
 class MemberBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to add a voting member."""
 
-    node: Annotated[str, msgspec.Meta(max_length=IDENTIFIER_LENGTH_MAX)]
-    raft: Annotated[str, msgspec.Meta(min_length=1, max_length=ADDRESS_LENGTH_MAX)]
+    node: Annotated[str, msgspec.Meta(max_length=IDENTIFIER_LENGTH_MAX), doc("Node ID.")]
+    raft: Annotated[
+        str, msgspec.Meta(min_length=1, max_length=ADDRESS_LENGTH_MAX), doc("The node's Raft address (`--raft`).")
+    ]
 
 
 @route(

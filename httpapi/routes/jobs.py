@@ -51,6 +51,7 @@ from httpapi.wire.responses import (
 from node.interface import (
     LABEL_FILTERS_MAX,
     NAME_LENGTH_MAX,
+    REASON_LENGTH_MAX,
     FieldError,
     Invalid,
     JobChanged,
@@ -66,6 +67,7 @@ from node.interface import (
     TargetType,
     TooLarge,
     Unavailable,
+    doc,
 )
 
 route = Routes(tag="jobs")
@@ -112,20 +114,23 @@ SORT = parameters.choice(
 class RunNowBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request for a manual run. Its fields override the job's for this run."""
 
-    args: Any = None
-    overlap_policy: OverlapPolicy | None = None
+    args: Annotated[Any, doc("JSON value passed to the target.")] = None
+    overlap_policy: Annotated[OverlapPolicy | None, doc("Overlap policy for this run.")] = None
 
 
 class PauseBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to pause a job."""
 
-    reason: str | None = None
+    reason: Annotated[str | None, doc("Reason for the pause.", max_length=REASON_LENGTH_MAX)] = None
 
 
 class ResumeBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to resume a job."""
 
-    since: ResumeFrom = msgspec.field(default="now", name="from")
+    since: Annotated[
+        ResumeFrom,
+        doc("`now` skips the ticks missed during the pause. `paused_at` applies the misfire policy to them."),
+    ] = msgspec.field(default="now", name="from")
 
 
 @route(

@@ -44,6 +44,7 @@ from node.interface import (
     Invalid,
     RunState,
     Scheduler,
+    doc,
     identifier_error,
 )
 
@@ -80,7 +81,7 @@ RUN_PAGE = {200: Response("A page of runs.", RunPageResponse, headers=READ_HEADE
 class CancelBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to cancel a run."""
 
-    reason: str | None = None
+    reason: Annotated[str | None, doc("Reason for the cancellation.")] = None
 
 
 class NoBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -90,25 +91,25 @@ class NoBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 class RedriveBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to redrive the dead runs of a team or a job."""
 
-    team: str | None = None
-    job_id: str | None = None
-    cursor: str | None = None
+    team: Annotated[str | None, doc("Redrive only this team's dead runs.")] = None
+    job_id: Annotated[str | None, doc("Redrive only this job's dead runs.")] = None
+    cursor: Annotated[str | None, doc("`next_cursor` from the previous response.")] = None
 
 
 class CompleteBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The result of an attempt, reported by its target."""
 
-    fence_token: int
-    outcome: CompletionOutcome
-    detail: str | None = None
-    output: str | None = None
+    fence_token: Annotated[int, doc("Fencing token of the attempt.")]
+    outcome: Annotated[CompletionOutcome, doc("Result of the attempt.")]
+    detail: Annotated[str | None, doc("Details of the result.")] = None
+    output: Annotated[str | None, doc("Text to store as the attempt's log.")] = None
 
 
 class HeartbeatBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A heartbeat from the target of a running attempt."""
 
-    fence_token: int
-    progress: str | None = None
+    fence_token: Annotated[int, doc("Fencing token of the attempt.")]
+    progress: Annotated[str | None, doc("Progress text to show on the run.")] = None
 
 
 @route("GET", "/v1/jobs/{job_id}/runs", role="viewer", scope=scopes.in_handler, responses=RUN_PAGE)

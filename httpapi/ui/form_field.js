@@ -3,7 +3,7 @@
 import { element, freshId } from "./dom.js";
 
 /** An invalid field value. The message is shown next to the field. */
-export class FieldFault extends Error {}
+export class FieldError extends Error {}
 
 const AS_JSON = { kind: "json", rows: 6, hint: "Shown as JSON because a value is empty, or has line breaks or surrounding spaces." };
 
@@ -21,21 +21,21 @@ export class FormField {
     const label = element("label", { for: id }, spec.kind === "flag" ? [this.control, spec.label] : [spec.label, mark]);
     const classes = `field${spec.wide ? " wide" : ""}${spec.kind === "flag" ? " check" : ""}`;
     this.whole = element("div", { class: classes }, label, spec.kind === "flag" ? null : this.control, hint, this.fault);
-    this.control.addEventListener("input", () => this.complain(null));
+    this.control.addEventListener("input", () => this.showError(null));
   }
 
   get path() {
     return this.spec.path;
   }
 
-  /** The JSON value, or null if the field is empty. Throws FieldFault if it is invalid. */
+  /** The JSON value, or null if the field is empty. Throws FieldError if it is invalid. */
   get value() {
     if (this.spec.kind === "flag") return this.control.checked;
     return READERS[this.spec.kind](this.control.value, this.spec);
   }
 
   /** Show an error message, or clear it if the argument is null. */
-  complain(words) {
+  showError(words) {
     this.fault.hidden = words === null;
     this.fault.textContent = words ?? "";
     if (words === null) this.control.removeAttribute("aria-invalid");
@@ -78,7 +78,7 @@ const READERS = {
   number: (text) => {
     const trimmed = text.trim();
     if (!trimmed) return null;
-    if (!/^-?[0-9]+([.][0-9]+)?$/.test(trimmed)) throw new FieldFault("must be a number, such as 60 or 0.5");
+    if (!/^-?[0-9]+([.][0-9]+)?$/.test(trimmed)) throw new FieldError("must be a number, such as 60 or 0.5");
     return Number(trimmed);
   },
   lines: (text, spec) => {
@@ -90,7 +90,7 @@ const READERS = {
     const pairs = {};
     for (const line of text.split("\n").filter((one) => one.trim())) {
       const sign = line.indexOf("=");
-      if (sign <= 0) throw new FieldFault(`“${line.trim()}” must be NAME=VALUE`);
+      if (sign <= 0) throw new FieldError(`“${line.trim()}” must be NAME=VALUE`);
       pairs[line.slice(0, sign).trim()] = line.slice(sign + 1).trim();
     }
     return Object.keys(pairs).length ? pairs : null;
@@ -100,7 +100,7 @@ const READERS = {
     try {
       return JSON.parse(text);
     } catch (fault) {
-      throw new FieldFault(`is not valid JSON: ${fault.message}`);
+      throw new FieldError(`is not valid JSON: ${fault.message}`);
     }
   },
 };

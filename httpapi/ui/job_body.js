@@ -1,29 +1,29 @@
-// Fields ⇄ the JSON of a job.
+// Conversion between form fields and a job's JSON.
 
-import { FieldFault } from "./form_field.js";
+import { FieldError } from "./form_field.js";
 
-/** The value at a dotted path; undefined where there is none. */
+/** Return the value at a dotted path, or undefined. */
 export function at(body, path) {
   return path.split(".").reduce((value, name) => value?.[name], body);
 }
 
-/** The body that fields make: those that are empty or say the default are left out. Marks the fields with faults, and
- * answers null when there are some. */
+/** Return the request body for the fields, omitting empty and default values. If any field is invalid, show its error
+ * and return null. */
 export function bodyOf(fields) {
   const body = {};
-  let isGood = true;
+  let isValid = true;
   for (const field of fields) {
     try {
       const value = field.value;
-      if (field.spec.required && value === null) throw new FieldFault("is needed");
+      if (field.spec.required && value === null) throw new FieldError("is required");
       if (value !== null && value !== field.spec.fallback) put(body, field.path, value);
-    } catch (fault) {
-      if (!(fault instanceof FieldFault)) throw fault;
-      field.complain(fault.message);
-      isGood = false;
+    } catch (error) {
+      if (!(error instanceof FieldError)) throw error;
+      field.showError(error.message);
+      isValid = false;
     }
   }
-  return isGood ? body : null;
+  return isValid ? body : null;
 }
 
 function put(body, path, value) {
@@ -34,7 +34,7 @@ function put(body, path, value) {
   place[last] = value;
 }
 
-/** The merge patch (RFC 7396) that makes `after` of `before`; undefined when nothing changed. */
+/** Return the merge patch (RFC 7396) from `before` to `after`, or undefined if they are equal. */
 export function patchOf(before, after) {
   if (isMap(before) && isMap(after)) {
     const patch = {};
@@ -51,14 +51,14 @@ function isMap(value) {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-/** Whether a merge patch could not say this value: it takes null for "remove". */
+/** Return true if the value contains a null, which a merge patch would treat as a removal. */
 export function hasInnerNull(value) {
   if (typeof value !== "object" || value === null) return value === null;
   return !Array.isArray(value) && Object.values(value).some(hasInnerNull);
 }
 
-/** The field that a path of the API means: `schedule[1]`, `target.headers.X-A` and `args.kind` are at home in one. */
+/** Return the field that contains an API error path such as `schedule[1]` or `target.headers.X-A`, or null. */
 export function fieldFor(fields, path) {
-  const homes = fields.filter(({ path: home }) => path === home || path.startsWith(`${home}.`) || path.startsWith(`${home}[`));
-  return homes.sort((a, b) => b.path.length - a.path.length)[0] ?? null;
+  const parents = fields.filter((field) => path === field.path || path.startsWith(`${field.path}.`) || path.startsWith(`${field.path}[`));
+  return parents.sort((a, b) => b.path.length - a.path.length)[0] ?? null;
 }

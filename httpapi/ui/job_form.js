@@ -1,29 +1,27 @@
-// The form of a job, new or changed, with the meaning of its schedule beside it.
+// The form for creating or editing a job, with a live preview of its schedule.
 
 import { element, freshId } from "./dom.js";
 import { at, bodyOf, fieldFor } from "./job_body.js";
 import { busy } from "./dialogs.js";
 import { FormField } from "./form_field.js";
-import { ARGS, GENERAL, MORE, RUN_AT, RUNNING, SCHEDULE, TARGET_TYPES, TARGETS, ZONE } from "./job_fields.js";
 import { livePreview } from "./live_preview.js";
 
 export class JobForm {
-  /** `job`: what the fields begin with. `save(body)` throws a Problem for what the API refuses. */
-  constructor({ job, verb, jobId = null, save, cancelAddress, signal }) {
+  /** `specs` comes from jobFields, and `job` has the initial values. `save(body)` throws a Problem if the API rejects it. */
+  constructor({ specs, job, verb, jobId = null, save, cancelAddress, signal }) {
     this.save = save;
     const field = (spec) => new FormField(spec, at(job, spec.path));
-    const fieldsOf = (specs) => specs.map(field);
-    this.general = fieldsOf(GENERAL);
-    this.schedule = field(SCHEDULE);
-    this.runAt = field(RUN_AT);
-    this.zone = field(ZONE);
-    this.targets = Object.fromEntries(Object.entries(TARGETS).map(([type, specs]) => [type, specs.map((spec) => new FormField(spec, job.target?.type === type ? at(job, spec.path) : undefined))]));
-    this.args = field(ARGS);
-    this.running = fieldsOf(RUNNING);
-    this.more = fieldsOf(MORE);
+    this.general = specs.general.map(field);
+    this.schedule = field(specs.schedule);
+    this.runAt = field(specs.runAt);
+    this.zone = field(specs.zone);
+    this.targets = Object.fromEntries(Object.entries(specs.targets).map(([type, own]) => [type, own.map((spec) => new FormField(spec, job.target?.type === type ? at(job, spec.path) : undefined))]));
+    this.args = field(specs.args);
+    this.execution = specs.execution.map(field);
+    this.more = specs.more.map(field);
     this.isOnce = Boolean(job.run_at);
-    this.type = field({ path: "target.type", label: "Kind", kind: "choice", options: TARGET_TYPES, fallback: "http" });
-    this.refusal = element("div", { role: "alert" });
+    this.type = field(specs.type);
+    this.summary = element("div", { role: "alert" });
     this.go = element("button", { type: "submit", class: "primary" }, verb);
     this.whole = this.#layout({ jobId, cancelAddress, signal });
     this.whole.addEventListener("submit", (event) => {
@@ -32,13 +30,13 @@ export class JobForm {
     });
   }
 
-  /** The fields that count as the form stands. */
+  /** The fields that apply to the selected schedule mode and target type. */
   get fields() {
     const when = this.isOnce ? this.runAt : this.schedule;
-    return [...this.general, when, this.zone, this.type, ...this.targets[this.type.value], this.args, ...this.running, ...this.more];
+    return [...this.general, when, this.zone, this.type, ...this.targets[this.type.value], this.args, ...this.execution, ...this.more];
   }
 
-  /** What the fields say, as the body of a job; null when some cannot be read, which is said there. */
+  /** The request body, or null if a field is invalid. */
   get body() {
     const body = bodyOf(this.fields);
     return body === null ? null : { ...body, target: { type: this.type.value, ...body.target } };
@@ -51,13 +49,13 @@ export class JobForm {
     return element(
       "form",
       { class: "job", novalidate: true },
-      card("What it is", grid(this.general)),
-      card("When", this.#modes(), this.schedule.whole, this.runAt.whole, grid([this.zone]), zones()),
+      card("General", grid(this.general)),
+      card("Timing", this.#modes(), this.schedule.whole, this.runAt.whole, grid([this.zone]), zones()),
       this.preview.whole,
-      card("What it runs", this.#targets()),
-      card("How it runs", grid(this.running)),
+      card("Target", this.#targets()),
+      card("Execution", grid(this.execution)),
       more,
-      this.refusal,
+      this.summary,
       element("div", { class: "actions" }, this.go, element("a", { class: "button", href: cancelAddress }, "Cancel")),
     );
   }
@@ -78,7 +76,7 @@ export class JobForm {
       this.runAt.whole.hidden = !this.isOnce;
     };
     adjust();
-    return element("fieldset", {}, element("legend", {}, "How often"), element("div", { class: "radios" }, mode("On a schedule", false), mode("Once", true)));
+    return element("fieldset", {}, element("legend", {}, "Frequency"), element("div", { class: "radios" }, mode("On a schedule", false), mode("Once", true)));
   }
 
   #targets() {
@@ -90,49 +88,50 @@ export class JobForm {
   }
 
   async #submit() {
-    this.refusal.replaceChildren();
-    for (const field of this.fields) field.complain(null);
+    this.summary.replaceChildren();
+    for (const field of this.fields) field.showError(null);
     const body = this.body;
     if (body === null) {
-      this.preview.refresh(); // it says again what is wrong with the schedule
-      this.#toFirstFault("Some fields cannot be read.", []);
+      this.preview.refresh(); // restores the schedule's error message
+      this.#showErrors("Some fields are invalid.", []);
       return;
     }
     try {
       await this.save(body);
     } catch (problem) {
-      const homeless = (problem.errors ?? []).filter((error) => !this.#complained(error));
-      this.#toFirstFault(problem.message, homeless, problem.outcome === "indefinite");
+      const others = (problem.errors ?? []).filter((error) => !this.#showAtField(error));
+      this.#showErrors(problem.message, others, problem.outcome === "indefinite");
     }
   }
 
-  /** Show what the API says of a field at that field; false when there is none. */
-  #complained({ path, message }) {
+  /** Show an API error next to its field. Return false if the form has no such field. */
+  #showAtField({ path, message }) {
     const field = fieldFor(this.fields, path);
     if (field === null) return false;
-    field.complain(path === field.path ? message : `${path} ${message}`);
+    field.showError(path === field.path ? message : `${path} ${message}`);
     if (this.more.includes(field)) this.moreBox.open = true;
     return true;
   }
 
-  #toFirstFault(words, homeless, mayHaveHappened = false) {
-    const faulty = this.fields.filter((field) => field.control.hasAttribute("aria-invalid"));
-    if (faulty.some((field) => this.more.includes(field))) this.moreBox.open = true;
-    this.refusal.replaceChildren(
+  /** Show the error summary and focus the first invalid field. `others` are errors without a field. */
+  #showErrors(summary, others, mayBeSaved = false) {
+    const invalid = this.fields.filter((field) => field.control.hasAttribute("aria-invalid"));
+    if (invalid.some((field) => this.more.includes(field))) this.moreBox.open = true;
+    this.summary.replaceChildren(
       element(
         "div",
         { class: "notice failure" },
-        element("p", {}, words),
+        element("p", {}, summary),
         element(
           "ul",
           {},
-          faulty.map((field) => element("li", {}, element("a", { href: `#${field.control.id}` }, field.spec.label), `: ${field.fault.textContent}`)),
-          homeless.map(({ path, message }) => element("li", {}, `${path} ${message}`)),
+          invalid.map((field) => element("li", {}, element("a", { href: `#${field.control.id}` }, field.spec.label), `: ${field.fault.textContent}`)),
+          others.map(({ path, message }) => element("li", {}, `${path} ${message}`)),
         ),
-        mayHaveHappened ? element("p", {}, "It may have been saved all the same; trying again is safe.") : null,
+        mayBeSaved ? element("p", {}, "The job may have been saved. It is safe to try again.") : null,
       ),
     );
-    (faulty[0]?.control ?? this.go).focus();
+    (invalid[0]?.control ?? this.go).focus();
   }
 }
 

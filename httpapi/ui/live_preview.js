@@ -26,8 +26,8 @@ export function livePreview({ form, jobId, signal }) {
       const query = { schedule: lines, tz: form.zone.value, n: TICKS, job_id: jobId };
       const result = await preview(query, signal);
       if (requestId !== latestRequest || signal.aborted) return;
-      form.schedule.complain(null);
-      form.zone.complain(null);
+      form.schedule.showError(null);
+      form.zone.showError(null);
       box.replaceChildren(...previewOf(result).filter(Boolean));
     } catch (problem) {
       if (requestId === latestRequest && !signal.aborted) showError(problem);
@@ -39,7 +39,7 @@ export function livePreview({ form, jobId, signal }) {
     const messages = [];
     for (const { path, message } of problem.errors) {
       const field = path.startsWith("tz") ? form.zone : path.startsWith("schedule") ? form.schedule : null;
-      field?.complain(message);
+      field?.showError(message);
       messages.push(`${path} ${message}`);
     }
     box.replaceChildren(element("p", { class: "text-bad" }, "Invalid schedule."), messages.length ? element("p", { class: "soft" }, messages.join("; ")) : element("p", { class: "soft" }, problem.message));

@@ -5,11 +5,33 @@ import { jobUrl } from "./urls.js";
 import { newIdempotencyKey, jobPath, Problem, read, write } from "./api.js";
 import { toast } from "./dialogs.js";
 import { hasInnerNull, patchOf } from "./job_body.js";
+import { jobFields } from "./job_fields.js";
 import { JobForm } from "./job_form.js";
 import { failure, loading } from "./view.js";
 
-export function showCreate(page) {
+let fieldSpecs = null;
+
+/** Return the form's field specs, which are loaded once. */
+async function loadSpecs(signal) {
+  fieldSpecs ??= jobFields((await read("/openapi.json", { signal })).body.components.schemas);
+  return fieldSpecs;
+}
+
+export async function showCreate(page) {
   page.title("New job");
+  page.show(page.heading, loading("the form"));
+  try {
+    const form = createForm(page, await loadSpecs(page.signal));
+    if (page.signal.aborted) return;
+    const hadFocus = document.activeElement === page.heading;
+    page.show(element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), " / new"), element("div", { class: "head" }, page.heading), form.whole);
+    if (hadFocus) page.heading.focus({ preventScroll: true });
+  } catch (problem) {
+    if (!page.signal.aborted) page.show(page.heading, failure(problem, () => showCreate(page)));
+  }
+}
+
+function createForm(page, specs) {
   let key = newIdempotencyKey();
   let sent = null;
   const save = async (body) => {
@@ -22,27 +44,26 @@ export function showCreate(page) {
     page.go(jobUrl(created.job_id));
   };
   const zone = Intl.DateTimeFormat().resolvedOptions().timeZone ?? "UTC";
-  const form = new JobForm({ job: { tz: zone, target: { type: "http" } }, verb: "Create job", save, cancelAddress: "/ui", signal: page.signal });
-  page.show(element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), " / new"), element("div", { class: "head" }, page.heading), form.whole);
+  return new JobForm({ specs, job: { tz: zone, target: { type: "http" } }, verb: "Create job", save, cancelAddress: "/ui", signal: page.signal });
 }
 
 export async function showEdit(page) {
   page.title("Edit job");
   page.show(page.heading, loading("the job"));
   try {
-    const { body: job, version } = await read(jobPath(page.id), { signal: page.signal });
+    const [{ body: job, version }, specs] = await Promise.all([read(jobPath(page.id), { signal: page.signal }), loadSpecs(page.signal)]);
     page.title(`Edit ${job.name}`);
     page.show(
       element("p", { class: "crumbs" }, element("a", { href: "/ui" }, "Jobs"), " / ", element("a", { href: jobUrl(page.id) }, job.name)),
       element("div", { class: "head" }, page.heading),
-      editForm(page, job, version).whole,
+      editForm(page, specs, job, version).whole,
     );
   } catch (problem) {
     if (!page.signal.aborted) page.show(page.heading, failure(problem, () => showEdit(page)));
   }
 }
 
-function editForm(page, job, version) {
+function editForm(page, specs, job, version) {
   let before = null;
   const save = async (body) => {
     const patch = changes(before, body);
@@ -58,7 +79,7 @@ function editForm(page, job, version) {
     }
     page.go(jobUrl(page.id));
   };
-  const form = new JobForm({ job, verb: "Save", jobId: page.id, save, cancelAddress: jobUrl(page.id), signal: page.signal });
+  const form = new JobForm({ specs, job, verb: "Save", jobId: page.id, save, cancelAddress: jobUrl(page.id), signal: page.signal });
   before = form.body;
   return form;
 }

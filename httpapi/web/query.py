@@ -83,7 +83,7 @@ class Query:
         if text is None:
             return parameter.schema.get("default")
         if text not in choices:
-            self.reject(parameter, wrong_choice(parameter.name, text, choices))
+            self.reject(parameter, wrong_choice(text, choices))
         return text
 
     def team(self, parameter: Parameter) -> str | None:
@@ -99,7 +99,7 @@ class Query:
         words = [word for value in self.texts(parameter) for word in value.split(",")]
         wrong = next((word for word in words if word not in known), None)
         if wrong is not None:
-            self.reject(parameter, wrong_choice(parameter.name, wrong, known))
+            self.reject(parameter, wrong_choice(wrong, known))
             return ()
         return tuple(RunState(word) for word in dict.fromkeys(words))
 

@@ -10,6 +10,7 @@ from msgspec import UNSET, UnsetType
 
 from node.interface import (
     AttemptOutcome,
+    JobRequest,
     JobSpec,
     JobState,
     OverlapPolicy,
@@ -17,10 +18,10 @@ from node.interface import (
     RunKind,
     RunState,
     TeamRequest,
+    TokenRequest,
     doc,
     field_doc,
 )
-from node.interface import JobRequest, TokenRequest
 
 Item = TypeVar("Item")
 

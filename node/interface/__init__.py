@@ -84,11 +84,11 @@ from node.interface.shared_limit import Tenant as Tenant
 from node.interface.teams import TeamRequest as TeamRequest
 from node.interface.teams import TeamView as TeamView
 from statemachine.model.fields import doc as doc
+from statemachine.model.fields import field_doc as field_doc
 from statemachine.model.job_spec import DEFINITION_FIELDS as DEFINITION_FIELDS
 from statemachine.model.job_spec import DeliveryMode, MisfirePolicy, Notify, OverlapPolicy
 from statemachine.model.job_spec import JobRequest as JobRequest
 from statemachine.model.job_spec import JobSpec as JobSpec
-from statemachine.model.fields import field_doc as field_doc
 from statemachine.model.limits import SCHEDULES_MAX as SCHEDULES_MAX
 from statemachine.model.records import ANONYMOUS as ANONYMOUS
 from statemachine.model.records import (

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Literal, Protocol, get_args
+from typing import Annotated, Literal, Protocol, get_args
 
 import msgspec
 
 from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page
+from statemachine.model.fields import doc
 from statemachine.model.records import ROLES, AuditEntry, Role, Token
 from statemachine.protocol.commands import AuditedCommand
 
@@ -45,12 +46,16 @@ CALLER: ContextVar[Caller | None] = ContextVar("caller", default=None)
 class TokenRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The body of POST /v1/tokens."""
 
-    name: str
-    role: Role
-    team: str | None = None
-    """Absent: all teams."""
-    expires_at: str | None = None
-    """Absent: never."""
+    name: Annotated[str, doc("Unique name that identifies the token's holder.")]
+    role: Annotated[
+        Role,
+        doc(
+            "Each role includes the previous ones. `viewer` reads. `operator` pauses, resumes, runs, cancels, redrives "
+            "and backfills. `editor` changes jobs, calendars and secrets. `admin` manages teams, tokens and the cluster."
+        ),
+    ]
+    team: Annotated[str | None, doc("The only team that the token can access, or null for cluster-wide access.")] = None
+    expires_at: Annotated[str | None, doc("Token expiry time, or null if it never expires.")] = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

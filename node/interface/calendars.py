@@ -3,21 +3,20 @@ interface.py."""
 
 from __future__ import annotations
 
-from typing import Protocol
+from typing import Annotated, Protocol
 
 import msgspec
 
 from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page, Read
+from statemachine.model.fields import doc
 from statemachine.model.records import Calendar
 
 
 class CalendarRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The body of PUT /v1/calendars/{name}."""
 
-    days: list[str]
-    """'2026-12-25', or '2026-12-24/2027-01-01' with both ends."""
-    tz: str | None = None
-    """Whose days they are; absent: those of each job's own zone."""
+    days: Annotated[list[str], doc("Dates such as 2026-12-25, or inclusive ranges such as 2026-12-24/2027-01-01.")]
+    tz: Annotated[str | None, doc("Time zone of the days. Defaults to each job's own time zone.")] = None
 
 
 CalendarPage = Page[Calendar]

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Annotated, Protocol
 
 import msgspec
 
 from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page, Read
+from statemachine.model.fields import doc
+from statemachine.model.limits import TEAM_LENGTH_MAX
 
 SECRET_VALUE_CHARS_MIN = 4
 """A shorter value could not be kept out of what is told about attempts, nor would it be one."""
@@ -17,9 +19,18 @@ SECRET_VALUE_BYTES_MAX = 16 * 1024
 class SecretRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The body of PUT /v1/secrets/{name}."""
 
-    value: str
-    team: str | None = None
-    """Absent: the token's team, or 'default'."""
+    value: Annotated[
+        str,
+        doc(
+            "Secret value. The API never returns it.",
+            min_length=SECRET_VALUE_CHARS_MIN,
+            max_length=SECRET_VALUE_BYTES_MAX,
+        ),
+    ]
+    team: Annotated[
+        str | None,
+        doc("Owning team. Defaults to the token's team, or `default`.", min_length=1, max_length=TEAM_LENGTH_MAX),
+    ] = None
 
     def __repr__(self) -> str:
         """For logs and assertions: no value."""

@@ -5,7 +5,7 @@ A field added to `JobSpec` is validated, stored, returned by the API and documen
 (see "Stored formats" in DESIGN.md).
 """
 
-from typing import Annotated, Any, Literal, get_type_hints
+from typing import Annotated, Any, Literal
 
 import msgspec
 

@@ -7,8 +7,8 @@ import pytest
 
 from executor import check_target
 from executor.base.environment import VALUE_CHARS_MAX, VARIABLES_MAX
+from executor.http.validation import BODY_BYTES_MAX, HEADERS_MAX, HEARTBEAT_S_MAX, HEARTBEAT_S_MIN, URL_CHARS_MAX
 from executor.process.validation import ARGUMENTS_MAX
-from executor.validation import BODY_BYTES_MAX, HEADERS_MAX, HEARTBEAT_S_MAX, HEARTBEAT_S_MIN, URL_CHARS_MAX
 
 URL = "https://example.com/hook"
 
@@ -103,7 +103,7 @@ def test_a_valid_target_has_no_faults(target: dict[str, Any]) -> None:
         (http(headers={"X": "a\nb"}), "target.headers.X", "line break"),
         (http(headers={"X": "a\0b"}), "target.headers.X", "control character"),
         (http(headers={"X": "a" * 5000}), "target.headers.X", "longer than"),
-        (http(headers={"X": "1", "x": "2"}), "target.headers.x", "is there twice"),
+        (http(headers={"X": "1", "x": "2"}), "target.headers.x", "duplicate"),
         ({"type": "container"}, "target.image", "is missing"),
         (container(""), "target.image", "is missing"),
         (container("Report"), "target.image", "in lower case"),
@@ -115,10 +115,10 @@ def test_a_valid_target_has_no_faults(target: dict[str, Any]) -> None:
         (container("a" * 600), "target.image", "docker pull"),
         (container("x?fromSrc=-"), "target.image", "docker pull"),
         (container("x\n"), "target.image", "docker pull"),
-        (container(command="ls -l"), "target.command", "a list of words"),
-        (container(command=["a"] * (ARGUMENTS_MAX + 1)), "target.command", f"more than {ARGUMENTS_MAX} words"),
+        (container(command="ls -l"), "target.command", "a list of arguments"),
+        (container(command=["a"] * (ARGUMENTS_MAX + 1)), "target.command", f"more than {ARGUMENTS_MAX} arguments"),
         (container(command=["a"] * ARGUMENTS_MAX, entrypoint=["a"]), "target.command", "more than"),
-        (container(entrypoint="ls"), "target.entrypoint", "a list of words"),
+        (container(entrypoint="ls"), "target.entrypoint", "a list of arguments"),
         (container(env={"HORAE_RUN_ID": "x"}), "target.env.HORAE_RUN_ID", "reserved"),
         (container(env={"A=B": "x"}), "target.env.A=B", "not a valid name"),
         (container(env={"": "x"}), "target.env.", "not a valid name"),
@@ -132,8 +132,8 @@ def test_a_valid_target_has_no_faults(target: dict[str, Any]) -> None:
         (container(pull="sometimes"), "target.pull", "missing, always, never"),
         (container(network="container:db"), "target.network", "none, bridge, host"),
         (container(network=""), "target.network", "none, bridge, host"),
-        ({"type": "command"}, "target.argv", "names no program"),
-        (command(""), "target.argv", "names no program"),
+        ({"type": "command"}, "target.argv", "must start with a program"),
+        (command(""), "target.argv", "must start with a program"),
         (command("ls", "x" * 9000), "target.argv[1]", "longer than"),
         (command("ls", "a\0b"), "target.argv[1]", "NUL"),
         (command("ls", env={"HORAE_MARK": "x"}), "target.env.HORAE_MARK", "reserved"),

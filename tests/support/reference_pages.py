@@ -5,51 +5,19 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
-from executor import validation
-from executor.base import environment
-from executor.http import signing
-from executor.process import validation as admission_processes
 from httpapi.openapi.document import described_routes, document
-from node.interface import ARGS_BYTES_MAX, LABELS_MAX
 from node.runlogs.archiver import ArchiveFigures
 from node.runlogs.store import LogFigures
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
 from node.telemetry.metrics import Metrics, StateGauges
 from raftlog.base.interface import LogStatus, Role
-from statemachine.model.limits import JOB_CALENDARS_MAX, RUN_ON_MAX
 from statemachine.model.records import Counters
+from statemachine.model.targets import Target
 from tests.support.httpapi.backend import open_backend
 
 GENERATED = "This page is generated from {source} by `make docs`.\n"
-TARGETS = ("HttpTarget", "ContainerTarget", "CommandTarget")
-CHECKED_ELSEWHERE: Mapping[str, str] = {
-    "JobRequest.args": f"{ARGS_BYTES_MAX // 1024} KiB as JSON",
-    "JobRequest.priority": "0 to 9",
-    "JobRequest.exclude_calendars": f"{JOB_CALENDARS_MAX} names",
-    "JobRequest.run_on": f"{RUN_ON_MAX} tags",
-    "JobRequest.labels": f"{LABELS_MAX} labels",
-    "HttpTarget.url": f"{validation.URL_CHARS_MAX} characters",
-    "HttpTarget.headers": f"{validation.HEADERS_MAX}, of {validation.HEADER_VALUE_CHARS_MAX} characters",
-    "HttpTarget.body": f"{validation.BODY_BYTES_MAX // 1024} KiB",
-    "HttpTarget.heartbeat_s": f"{validation.HEARTBEAT_S_MIN:g} to {validation.HEARTBEAT_S_MAX:g}",
-    "HttpTarget.signing_secret": f"{signing.PLAIN_CHARS_MIN} to {signing.PLAIN_CHARS_MAX} characters, "
-    f"or whsec_ and {signing.KEY_BYTES_MIN} to {signing.KEY_BYTES_MAX} bytes as base64",
-    "ContainerTarget.image": f"{admission_processes.IMAGE_CHARS_MAX} characters",
-    "ContainerTarget.cpu": f"{admission_processes.CPU_MIN:g} to {admission_processes.CPU_MAX:,}",
-    "ContainerTarget.memory_mb": f"{admission_processes.CONTAINER_MEMORY_MB_MIN} to "
-    f"{admission_processes.MEMORY_MB_MAX:,}",
-    "ContainerTarget.command": f"{admission_processes.ARGUMENTS_MAX} arguments, including `entrypoint`",
-    "ContainerTarget.env": f"{environment.VARIABLES_MAX} variables",
-    "CommandTarget.argv": f"1 to {admission_processes.ARGUMENTS_MAX} arguments",
-    "CommandTarget.env": f"{environment.VARIABLES_MAX} variables",
-    "CommandTarget.cwd": f"{admission_processes.PATH_CHARS_MAX} characters",
-    "CommandTarget.memory_mb": f"{admission_processes.COMMAND_MEMORY_MB_MIN} to {admission_processes.MEMORY_MB_MAX:,}",
-    "CommandTarget.cpu_s": f"1 to {admission_processes.CPU_S_MAX:,}",
-    "CommandTarget.open_files": f"{admission_processes.OPEN_FILES_MIN} to {admission_processes.OPEN_FILES_MAX:,}",
-}
-"""Limits that the schema does not express, taken from the validators' constants."""
 
 
 # --- jobs
@@ -68,7 +36,7 @@ def jobs_page() -> str:
         "\n## target\n",
         'The `type` field selects a [target type](targets.md). `{"type": "noop"}` has no other fields.',
     ]
-    for name in TARGETS:
+    for name in (kind.__name__ for kind in get_args(Target) if kind.__struct_fields__):
         [tag] = schemas[name]["properties"]["type"]["enum"]
         parts += [f"\n### {tag}\n", *_fields(name, schemas, without=("type",))]
     parts += ["\n## notify\n", "Webhook settings for run events. See [Notifications](notifications.md).\n"]
@@ -84,8 +52,7 @@ def _fields(name: str, schemas: Mapping[str, Any], *, without: tuple[str, ...] =
         if field in without:
             continue
         default = "required" if field in schema.get("required", ()) else f"`{json.dumps(member.get('default'))}`"
-        limits = CHECKED_ELSEWHERE.get(f"{name}.{field}") or _limits(member)
-        yield row(f"`{field}`", _kind(member), default, limits, member["description"])
+        yield row(f"`{field}`", _kind(member), default, _limits(member), member["description"])
 
 
 def _kind(schema: Mapping[str, Any]) -> str:
@@ -111,9 +78,13 @@ def _limits(schema: Mapping[str, Any]) -> str:
         return f"above {schema['exclusiveMinimum']:g}, at most {schema['maximum']:,g}"
     if "minimum" in schema:
         return f"{schema['minimum']:g} to {schema['maximum']:,.12g}"
-    if "maxLength" in schema:
-        return f"{schema.get('minLength', 0)} to {schema['maxLength']} characters"
-    return f"{schema['maxItems']} in a list" if "maxItems" in schema else ""
+    units = {
+        "maxLength": "characters",
+        "maxItems": "items",
+        "maxProperties": "entries",
+        "x-maxItemLength": "characters each",
+    }
+    return ", ".join(f"{schema[keyword]:,} {unit}" for keyword, unit in units.items() if keyword in schema)
 
 
 # --- metrics

@@ -123,7 +123,7 @@ async def test_oom_kill_is_reported(container: ContainerExecutor, output: KeptOu
         ({"image": "not-here:2", "pull": "never"}, "No such image: not-here:2"),
         ({"network": "no-net"}, "network no-net not found"),
         ({"cpu": 900}, "CPUs"),
-        ({"image": "Not An Image"}, "invalid target: target.image is no image"),
+        ({"image": "Not An Image"}, "invalid target: target.image is not a valid image"),
     ],
 )
 async def test_start_failure_is_explained(

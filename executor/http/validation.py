@@ -1,0 +1,82 @@
+"""Validation of HTTP targets when a job is created."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from executor.base.secret_refs import FieldError
+from executor.http.request import METHODS, header_error
+from executor.http.signing import HEADER_PREFIX, signing_key
+from executor.http.success_codes import parse_success_codes
+from executor.http.urls import parse_url, split_credentials, url_error
+
+URL_CHARS_MAX = 2048
+HEADERS_MAX = 64
+HEADER_VALUE_CHARS_MAX = 4096
+BODY_BYTES_MAX = 64 * 1024
+HEARTBEAT_S_MIN, HEARTBEAT_S_MAX = 5.0, 24 * 3600.0
+"""With a shorter timeout, a leader election would look like a dead target."""
+
+
+def check_http(target: Mapping[str, Any], allow_link_local: bool) -> Iterator[FieldError]:
+    """Yield the errors in an HTTP target."""
+    headers = target.get("headers") or {}
+    yield from _check_url(target.get("url"), headers, allow_link_local)
+    if str(target.get("method", "POST")).upper() not in METHODS:
+        yield "target.method", f"must be one of {', '.join(METHODS)}"
+    yield from _check_headers(headers)
+    yield from _check_signing(target.get("signing_secret"), headers)
+    body = target.get("body")
+    if body is not None and len(body.encode()) > BODY_BYTES_MAX:
+        yield "target.body", f"is longer than {BODY_BYTES_MAX} bytes"
+    heartbeat_s = target.get("heartbeat_s")
+    if heartbeat_s is not None and not HEARTBEAT_S_MIN <= heartbeat_s <= HEARTBEAT_S_MAX:
+        yield "target.heartbeat_s", f"must be from {HEARTBEAT_S_MIN:g} to {HEARTBEAT_S_MAX:g}"
+    try:
+        parse_success_codes(target.get("success_codes", "2xx"))
+    except ValueError as error:
+        yield "target.success_codes", str(error)
+
+
+def _check_url(text: Any, headers: Mapping[str, str], allow_link_local: bool) -> Iterator[FieldError]:
+    if not isinstance(text, str) or not text:
+        yield "target.url", "is missing; use an absolute URL such as https://example.com/hook"
+        return
+    if len(text) > URL_CHARS_MAX:
+        yield "target.url", f"is longer than {URL_CHARS_MAX} characters"
+        return
+    error = url_error(text, allow_link_local)
+    if error is not None:
+        yield "target.url", error
+    elif split_credentials(parse_url(text))[1] and any(name.lower() == "authorization" for name in headers):
+        yield "target.url", "contains credentials, but an Authorization header is also set; keep one of them"
+
+
+def _check_headers(headers: Mapping[str, str]) -> Iterator[FieldError]:
+    if len(headers) > HEADERS_MAX:
+        yield "target.headers", f"has more than {HEADERS_MAX} headers"
+        return
+    seen: set[str] = set()
+    for name, value in headers.items():
+        path = f"target.headers.{name}"
+        error = header_error(name, value)
+        if error is not None:
+            yield path, error
+        elif max(len(name), len(value)) > HEADER_VALUE_CHARS_MAX:
+            yield path, f"is longer than {HEADER_VALUE_CHARS_MAX} characters"
+        elif name.lower() in seen:
+            yield path, "is a duplicate (header names are case-insensitive)"
+        seen.add(name.lower())
+
+
+def _check_signing(secret: str | None, headers: Mapping[str, str]) -> Iterator[FieldError]:
+    if secret is None:
+        return
+    try:
+        signing_key(secret)
+    except ValueError as error:
+        yield "target.signing_secret", str(error)
+    for name in headers:
+        if name.lower().startswith(HEADER_PREFIX):
+            yield f"target.headers.{name}", "is set by Horae on targets with a signing_secret"
