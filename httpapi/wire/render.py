@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import datetime
-import re
 from collections.abc import Iterable
 from typing import Any
 
@@ -11,7 +10,6 @@ import msgspec
 
 from httpapi.wire import responses
 from node.base.clock import rfc3339
-from node.interface.signing import SECRET_MASK, is_reference
 from node.interface import (
     DEFINITION_FIELDS,
     AuditEntry,
@@ -36,6 +34,7 @@ from node.interface import (
     Upcoming,
     job_state,
 )
+from node.interface.signing import SECRET_MASK, is_reference
 
 Json = dict[str, Any]
 
@@ -50,7 +49,7 @@ def _fill(kind: type[msgspec.Struct], source: object, /, **given: Any) -> Json:
     A time field `x_at` comes from the attribute `x_ms`. Nothing that `kind` does not declare is exposed.
     """
     body = {}
-    for name, key in zip(kind.__struct_fields__, kind.__struct_encode_fields__, strict=True):  # type: ignore[attr-defined]
+    for name, key in zip(kind.__struct_fields__, kind.__struct_encode_fields__, strict=True):
         if name in given:
             body[key] = given[name]
         elif name.endswith("_at"):

@@ -50,8 +50,9 @@ class TokenRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     role: Annotated[
         Role,
         doc(
-            "Each role includes the previous ones. `viewer` reads. `operator` pauses, resumes, runs, cancels, redrives "
-            "and backfills. `editor` changes jobs, calendars and secrets. `admin` manages teams, tokens and the cluster."
+            "Each role includes the previous ones. `viewer` reads. `operator` pauses, resumes, runs, cancels, "
+            "redrives and backfills. `editor` changes jobs, calendars and secrets. "
+            "`admin` manages teams, tokens and the cluster."
         ),
     ]
     team: Annotated[str | None, doc("The only team that the token can access, or null for cluster-wide access.")] = None
