@@ -1,4 +1,4 @@
-"""Puts the parts of one node together: the runtime that works, and the scheduler that its API talks to."""
+"""Assemble a node from its runtime and its API services."""
 
 from __future__ import annotations
 
@@ -9,24 +9,39 @@ from typing import Protocol
 from executor.base.interface import Executor
 from node.base.clock import Clock
 from node.base.config import NodeConfig
+from node.base.encryption import SecretCipher
 from node.base.ulid import UlidSource
+from node.interface import Scheduler
 from node.leader.notifier import Sender
 from node.policy.validation import make_plan
 from node.runlogs.store import RunLogs
 from node.runtime import Runtime
-from node.service.jobs import WriteDependencies, Writes
-from node.service.service import Identity, Service
+from node.service.audit import Audit
+from node.service.backfills import Backfills
+from node.service.calendars import Calendars
+from node.service.cluster import Cluster
+from node.service.core.base import Dependencies, Identity
+from node.service.core.proposer import Proposer
+from node.service.core.reads import Reads
+from node.service.events import RunEvents
+from node.service.jobs import Jobs
+from node.service.logs import Logs
+from node.service.runs import Runs
+from node.service.secrets import Secrets
+from node.service.teams import Teams
+from node.service.tokens import Tokens
 from node.session.clock_skew import ClockSkews, CorrectedClock
 from node.state_view import ReaderSource
 from node.telemetry.metrics import Metrics
 from node.telemetry.state_gauges import read_state_gauges
+from node.worker.target_secrets import TargetSecrets
 from node.worker.tracing import AttemptTracer
 from raftlog.base.interface import Log
 from statemachine.reader import StateReader
 
 
 class Random(Protocol):
-    """Where randomness comes from: random.Random and random.SystemRandom are such."""
+    """A source of randomness, such as random.Random or random.SystemRandom."""
 
     def random(self) -> float: ...
 
@@ -35,13 +50,13 @@ class Random(Protocol):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class NodeDependencies:
-    """What a node is put into: everything that a test replaces."""
+    """A node's external dependencies, which tests and the simulator replace."""
 
     log: Log
     reader: StateReader
     executors: Mapping[str, Executor]
     sender: Sender
-    """Of notifications."""
+    """Sends notifications."""
     logs: RunLogs
     clock: Clock
     random: Random
@@ -51,75 +66,79 @@ class NodeDependencies:
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Node:
     runtime: Runtime
-    service: Service
+    service: Scheduler
 
 
 def compose(
     config: NodeConfig,
-    around: NodeDependencies,
+    deps: NodeDependencies,
     identity: Identity,
     *,
     version: str,
     allow_link_local: bool = False,
 ) -> Node:
-    """A node that does nothing yet: run its runtime."""
-    skews = ClockSkews(around.clock, config.node)
-    clock = CorrectedClock(around.clock, skews)
+    """Build a node. It does no background work until its runtime is run."""
+    skews = ClockSkews(deps.clock, config.node)
+    clock = CorrectedClock(deps.clock, skews)
     metrics = Metrics(
-        state_gauges=lambda: read_state_gauges(around.reader, clock.wall_ms),
-        log_status=lambda: around.log.status,
+        state_gauges=lambda: read_state_gauges(deps.reader, clock.wall_ms),
+        log_status=lambda: deps.log.status,
         running=lambda: runtime.worker.attempts.running_by_kind(),
         waiting=lambda: runtime.worker.attempts.waiting,
         executors_up=lambda: runtime.reaper.up_by_kind(),
         skew_s=lambda live: skews.skews_s(live).get(config.node),
         loop_lag_s=lambda: runtime.loop_lag.worst_s,
-        run_log_stats=lambda: around.logs.figures,
+        run_log_stats=lambda: deps.logs.figures,
     )
     runtime = Runtime(
         config=config,
-        log=around.log,
-        source=ReaderSource(around.reader),
-        executors=around.executors,
-        sender=around.sender,
-        logs=around.logs,
+        log=deps.log,
+        source=ReaderSource(deps.reader),
+        executors=deps.executors,
+        sender=deps.sender,
+        logs=deps.logs,
         clock=clock,
-        machine_clock=around.clock,
+        machine_clock=deps.clock,
         skews=skews,
-        random=around.random.random,
+        random=deps.random.random,
         metrics=metrics,
         make_plan=make_plan,
         version=version,
         tzdata=identity.tzdata,
-        tracer=around.tracer,
+        tracer=deps.tracer,
     )
-    return Node(runtime=runtime, service=_service(around, clock, identity, runtime, metrics, allow_link_local))
-
-
-def _service(
-    around: NodeDependencies,
-    clock: Clock,
-    identity: Identity,
-    runtime: Runtime,
-    metrics: Metrics,
-    allow_link_local: bool,
-) -> Service:
-    sources = WriteDependencies(
+    shared = Dependencies(
+        identity=identity,
+        log=deps.log,
+        reads=Reads(reader=deps.reader, probe=runtime.probe),
+        proposer=Proposer(log=deps.log, clock=clock),
         clock=clock,
-        make_id=UlidSource(wall_ms=clock.wall_ms, random_bytes=around.random.randbytes),
-        random=around.random.random,
+        make_id=UlidSource(wall_ms=clock.wall_ms, random_bytes=deps.random.randbytes),
+        random=deps.random.random,
+        random_bytes=deps.random.randbytes,
         allow_link_local=allow_link_local,
     )
-    return Service(
-        identity=identity,
-        reader=around.reader,
-        probe=runtime.probe,
-        make_writes=lambda reads: Writes(log=around.log, reads=reads, sources=sources),
-        log=around.log,
-        logs=around.logs,
-        clock=clock,
-        metrics=metrics,
-        not_ready=runtime.not_ready,
-        rest=runtime.set_draining,
-        skews=runtime.skews,
-        random_bytes=around.random.randbytes,
+    return Node(runtime=runtime, service=_services(shared, deps.logs, runtime, metrics))
+
+
+def _services(deps: Dependencies, logs: RunLogs, runtime: Runtime, metrics: Metrics) -> Scheduler:
+    cipher = SecretCipher(deps.identity.cluster_secret)
+    return Scheduler(
+        jobs=Jobs(deps),
+        runs=Runs(deps, logs=logs, secrets=TargetSecrets(ReaderSource(deps.reads.reader), cipher)),
+        logs=Logs(deps, logs=logs),
+        events=RunEvents(deps.log),
+        backfills=Backfills(deps),
+        calendars=Calendars(deps),
+        teams=Teams(deps),
+        secrets=Secrets(deps, cipher=cipher),
+        tokens=Tokens(deps),
+        audit=Audit(deps),
+        cluster=Cluster(
+            deps,
+            skews=runtime.skews,
+            set_draining=runtime.set_draining,
+            not_ready=runtime.not_ready,
+            metrics_text=metrics.text,
+        ),
     )

@@ -22,7 +22,7 @@ from node.base.config import NodeConfig
 from node.composition import Node, NodeDependencies, compose
 from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
-from node.service.service import Identity
+from node.service.core.base import Identity
 from raftlog.base.errors import NoQuorum, OutcomeUnknown
 from raftlog.base.interface import EVERY_NODE, EventListener, Lane, LogStatus, Proposal, Role, StatusListener
 from raftlog.storage.disk import LmdbDisk

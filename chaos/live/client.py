@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+import aiohttp
 import msgspec
 
 from chaos.live.http import Json, NodeHttp, instant_text, unix_ms
@@ -65,83 +66,108 @@ class LiveClient(Client):
 
 
 class HttpScheduler(NodeHttp):
-    """Has the methods of node.interface.Scheduler that the workload calls; of the records only what it looks at. Each
-    may raise NodeUnreachable or a HoraeError."""
+    """The part of node.interface.Scheduler that the workload uses, over HTTP.
 
-    async def create_job(self, draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
-        body, _ = await self.ask("POST", "/v1/jobs", key=idempotency_key, body=draft)
+    Records contain only the fields that the workload reads. Every method can raise NodeUnreachable or HoraeError.
+    """
+
+    def __init__(self, session: aiohttp.ClientSession, url: str, token: str | None = None) -> None:
+        super().__init__(session, url, token)
+        self.jobs = _Jobs(self)
+        self.teams = _Teams(self)
+        self.runs = _Runs(self)
+        self.calendars = _Calendars(self)
+        self.backfills = _Backfills(self)
+
+
+class _Service:
+    def __init__(self, http: NodeHttp) -> None:
+        self._http = http
+
+
+class _Jobs(_Service):
+    async def create(self, draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
+        body, _ = await self._http.ask("POST", "/v1/jobs", key=idempotency_key, body=draft)
         return JobCreated(
             job_id=body["job_id"], version=body["version"], next_run_ms=unix_ms(body["next_run_at"]), created=True
         )
 
-    async def job(self, job_id: str, *, consistency: Consistency = "linearizable") -> tuple[JobView, Read]:
-        body, headers = await self.ask("GET", f"/v1/jobs/{job_id}?consistency={consistency}")
+    async def get(self, job_id: str, *, consistency: Consistency = "linearizable") -> tuple[JobView, Read]:
+        body, headers = await self._http.ask("GET", f"/v1/jobs/{job_id}?consistency={consistency}")
         return _job_view(body), _read(headers)
 
-    async def jobs(self, *, limit: int = LIMIT, consistency: Consistency = "linearizable") -> JobPage:
-        body, headers = await self.ask("GET", f"/v1/jobs?limit={limit}&consistency={consistency}")
+    async def list(self, *, limit: int = LIMIT, consistency: Consistency = "linearizable") -> JobPage:
+        body, headers = await self._http.ask("GET", f"/v1/jobs?limit={limit}&consistency={consistency}")
         items = [_job_view(item) for item in body["items"]]
         return JobPage(items=items, next_cursor=body["next_cursor"], read=_read(headers))
 
-    async def delete_job(self, job_id: str) -> bool:
-        body, _ = await self.ask("DELETE", f"/v1/jobs/{job_id}")
+    async def delete(self, job_id: str) -> bool:
+        body, _ = await self._http.ask("DELETE", f"/v1/jobs/{job_id}")
         return bool(body["effective"])
 
-    async def update_job(self, job_id: str, draft: JobRequest) -> JobChanged:
-        body, _ = await self.ask("PUT", f"/v1/jobs/{job_id}", body=draft)
+    async def update(self, job_id: str, draft: JobRequest) -> JobChanged:
+        body, _ = await self._http.ask("PUT", f"/v1/jobs/{job_id}", body=draft)
         return _job_changed(body)
 
-    async def pause_job(self, job_id: str, *, reason: str, idempotency_key: str) -> JobChanged:
-        body, _ = await self.ask("POST", f"/v1/jobs/{job_id}:pause", key=idempotency_key, body={"reason": reason})
+    async def pause(self, job_id: str, *, reason: str, idempotency_key: str) -> JobChanged:
+        body, _ = await self._http.ask("POST", f"/v1/jobs/{job_id}:pause", key=idempotency_key, body={"reason": reason})
         return _job_changed(body)
 
-    async def resume_job(self, job_id: str, *, since: ResumeFrom, idempotency_key: str) -> JobChanged:
-        body, _ = await self.ask("POST", f"/v1/jobs/{job_id}:resume", key=idempotency_key, body={"from": since})
+    async def resume(self, job_id: str, *, since: ResumeFrom, idempotency_key: str) -> JobChanged:
+        body, _ = await self._http.ask("POST", f"/v1/jobs/{job_id}:resume", key=idempotency_key, body={"from": since})
         return _job_changed(body)
-
-    async def put_team(self, team: str, draft: TeamRequest) -> None:
-        await self.ask("PUT", f"/v1/teams/{team}", body=draft)
 
     async def run_now(
         self, job_id: str, *, args: Any, overlap_policy: OverlapPolicy | None, idempotency_key: str
     ) -> Run:
         asked = {"args": args, "overlap_policy": overlap_policy}
-        body, _ = await self.ask("POST", f"/v1/jobs/{job_id}:run", key=idempotency_key, body=asked)
+        body, _ = await self._http.ask("POST", f"/v1/jobs/{job_id}:run", key=idempotency_key, body=asked)
         return _run(body)
 
-    async def run(self, run_id: str, *, consistency: Consistency = "linearizable") -> tuple[Run, Read]:
-        body, headers = await self.ask("GET", f"/v1/runs/{run_id}?consistency={consistency}")
+
+class _Teams(_Service):
+    async def put(self, team: str, draft: TeamRequest) -> None:
+        await self._http.ask("PUT", f"/v1/teams/{team}", body=draft)
+
+
+class _Runs(_Service):
+    async def get(self, run_id: str, *, consistency: Consistency = "linearizable") -> tuple[Run, Read]:
+        body, headers = await self._http.ask("GET", f"/v1/runs/{run_id}?consistency={consistency}")
         return _run(body), _read(headers)
 
-    async def runs_of_job(self, job_id: str, *, states: Sequence[RunState]) -> RunPage:
+    async def list(self, job_id: str, *, states: Sequence[RunState]) -> RunPage:
         wanted = "".join(f"&state={state.value}" for state in states)
-        body, headers = await self.ask("GET", f"/v1/jobs/{job_id}/runs?limit={LIMIT}{wanted}")
+        body, headers = await self._http.ask("GET", f"/v1/jobs/{job_id}/runs?limit={LIMIT}{wanted}")
         items = [_run(item) for item in body["items"]]
         return RunPage(items=items, next_cursor=body["next_cursor"], read=_read(headers))
 
-    async def cancel_run(self, run_id: str, *, reason: str | None = None) -> RunCancelled:
-        body, _ = await self.ask("POST", f"/v1/runs/{run_id}:cancel", body={"reason": reason})
+    async def cancel(self, run_id: str, *, reason: str | None = None) -> RunCancelled:
+        body, _ = await self._http.ask("POST", f"/v1/runs/{run_id}:cancel", body={"reason": reason})
         return RunCancelled(run=_run(body), effective=body["effective"])
 
-    async def redrive_run(self, run_id: str) -> Run:
-        body, _ = await self.ask("POST", f"/v1/runs/{run_id}:redrive", body={})
+    async def redrive(self, run_id: str) -> Run:
+        body, _ = await self._http.ask("POST", f"/v1/runs/{run_id}:redrive", body={})
         return _run(body)
 
     async def redrive_dead(self, *, job_id: str) -> Redriven:
-        body, _ = await self.ask("POST", "/v1/runs:redrive", body={"job_id": job_id})
+        body, _ = await self._http.ask("POST", "/v1/runs:redrive", body={"job_id": job_id})
         return Redriven(redriven=body["redriven"], refused=body["refused"], remaining=body["remaining"])
 
-    async def put_calendar(self, name: str, draft: CalendarRequest) -> Calendar:
-        body, _ = await self.ask("PUT", f"/v1/calendars/{name}", body=draft)
+
+class _Calendars(_Service):
+    async def put(self, name: str, draft: CalendarRequest) -> Calendar:
+        body, _ = await self._http.ask("PUT", f"/v1/calendars/{name}", body=draft)
         return Calendar(name=body["name"], version=body["version"])
 
-    async def plan_backfill(self, job_id: str, *, from_ms: int, to_ms: int) -> BackfillPlan:
+
+class _Backfills(_Service):
+    async def plan(self, job_id: str, *, from_ms: int, to_ms: int) -> BackfillPlan:
         asked = {"from": instant_text(from_ms), "to": instant_text(to_ms), "dry_run": True}
-        body, _ = await self.ask("POST", f"/v1/jobs/{job_id}:backfill", body=asked)
+        body, _ = await self._http.ask("POST", f"/v1/jobs/{job_id}:backfill", body=asked)
         first_ms, last_ms = unix_ms(body["first_at"]), unix_ms(body["last_at"])
         return BackfillPlan(count=body["count"], first_ms=first_ms, last_ms=last_ms)
 
-    async def start_backfill(
+    async def start(
         self,
         job_id: str,
         *,
@@ -153,11 +179,11 @@ class HttpScheduler(NodeHttp):
     ) -> BackfillView:
         times = {"from": instant_text(from_ms), "to": instant_text(to_ms)}
         asked = {**times, "args": args, "overlap_policy": overlap_policy}
-        body, _ = await self.ask("POST", f"/v1/jobs/{job_id}:backfill", key=idempotency_key, body=asked)
+        body, _ = await self._http.ask("POST", f"/v1/jobs/{job_id}:backfill", key=idempotency_key, body=asked)
         return _backfill(body)
 
-    async def cancel_backfill(self, backfill_id: str, *, reason: str) -> BackfillView:
-        body, _ = await self.ask("POST", f"/v1/backfills/{backfill_id}:cancel", body={"reason": reason})
+    async def cancel(self, backfill_id: str, *, reason: str) -> BackfillView:
+        body, _ = await self._http.ask("POST", f"/v1/backfills/{backfill_id}:cancel", body={"reason": reason})
         return _backfill(body)
 
 

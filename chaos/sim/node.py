@@ -22,7 +22,7 @@ from node.base.config import NodeConfig
 from node.composition import Node, NodeDependencies, compose
 from node.interface.access import CALLER, Caller
 from node.runlogs.store import RunLogs
-from node.service.service import Identity
+from node.service.core.base import Identity
 from raftlog.base.config import RaftConfig
 from raftlog.base.errors import LogError
 from raftlog.base.interface import Lane, LogStatus, Role

@@ -32,7 +32,7 @@ class Backfills:
         asked = self._range()
         if asked is not None:
             job_id, from_ms, to_ms = asked.job_id, asked.from_ms, asked.to_ms
-            call = lambda scheduler: scheduler.plan_backfill(job_id, from_ms=from_ms, to_ms=to_ms)  # noqa: E731
+            call = lambda scheduler: scheduler.backfills.plan(job_id, from_ms=from_ms, to_ms=to_ms)  # noqa: E731
             await self._requests.repeat("plan", call, backfill_range=asked)
 
     async def start(self) -> None:
@@ -43,7 +43,7 @@ class Backfills:
         args = self._requests.maybe_args()
         begun = await self._requests.repeat(
             "backfill",
-            lambda scheduler: scheduler.start_backfill(
+            lambda scheduler: scheduler.backfills.start(
                 asked.job_id,
                 from_ms=asked.from_ms,
                 to_ms=asked.to_ms,
@@ -66,7 +66,7 @@ class Backfills:
             await self._cancel(self._known.backfills.pop(self._dice.randrange(len(self._known.backfills))))
 
     async def _cancel(self, backfill_id: str) -> None:
-        call = lambda scheduler: scheduler.cancel_backfill(backfill_id, reason="chaos")  # noqa: E731
+        call = lambda scheduler: scheduler.backfills.cancel(backfill_id, reason="chaos")  # noqa: E731
         await self._requests.repeat("cancel_backfill", call, subject=backfill_id)
 
     def _range(self) -> BackfillRange | None:

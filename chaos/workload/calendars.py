@@ -30,7 +30,7 @@ class Calendars:
 
     async def set(self, name: str) -> None:
         draft = self._draft()
-        await self._requests.repeat("calendar", lambda scheduler: scheduler.put_calendar(name, draft), subject=name)
+        await self._requests.repeat("calendar", lambda scheduler: scheduler.calendars.put(name, draft), subject=name)
 
     def _draft(self) -> CalendarRequest:
         tz = self._dice.choice([None, *ZONES])

@@ -50,7 +50,7 @@ class CompletingTarget:
 
     async def complete(self, run_id: str, token: int, outcome: CompletionOutcome) -> Any:
         completion = Completion(outcome=outcome, detail="chaos")
-        call = lambda scheduler: scheduler.complete_run(run_id, token=token, completion=completion)  # noqa: E731
+        call = lambda scheduler: scheduler.runs.complete(run_id, token=token, completion=completion)  # noqa: E731
         return await self._requests.repeat("complete", call, subject=run_id, token=token, outcome=outcome)
 
     async def _work(self, run_id: str, token: int, seconds: float, *, beats: bool) -> None:
@@ -60,5 +60,5 @@ class CompletingTarget:
             return
         for _ in range(self._dice.randint(1, 3)):
             await asyncio.sleep(min(seconds, BEATS_EVERY_S))
-            call = lambda scheduler: scheduler.heartbeat_run(run_id, token=token, progress="at it")  # noqa: E731
+            call = lambda scheduler: scheduler.runs.heartbeat(run_id, token=token, progress="at it")  # noqa: E731
             await self._requests.repeat("heartbeat", call, subject=run_id, token=token)

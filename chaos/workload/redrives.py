@@ -20,14 +20,14 @@ class Redrives:
             return
         job_id = self._dice.choice(self._known.jobs)
         page = await self._requests.repeat(
-            "list_runs", lambda scheduler: scheduler.runs_of_job(job_id, states=(RunState.DEAD,))
+            "list_runs", lambda scheduler: scheduler.runs.list(job_id, states=(RunState.DEAD,))
         )
         if page is not None and page.items:
             run_id = self._dice.choice(page.items).run_id
-            await self._requests.repeat("redrive", lambda scheduler: scheduler.redrive_run(run_id), subject=run_id)
+            await self._requests.repeat("redrive", lambda scheduler: scheduler.runs.redrive(run_id), subject=run_id)
 
     async def many(self) -> None:
         if self._known.jobs:
             job_id = self._dice.choice(self._known.jobs)
-            call = lambda scheduler: scheduler.redrive_dead(job_id=job_id)  # noqa: E731
+            call = lambda scheduler: scheduler.runs.redrive_dead(job_id=job_id)  # noqa: E731
             await self._requests.repeat("redrive_dead", call, subject=job_id)

@@ -75,7 +75,7 @@ class Client:
         draft, key = draft or self.draft(), self._requests.key()
         made = await self._requests.repeat(
             "create",
-            lambda scheduler: scheduler.create_job(draft, idempotency_key=key),
+            lambda scheduler: scheduler.jobs.create(draft, idempotency_key=key),
             name=draft.name,
             definition=draft,
         )
@@ -89,23 +89,23 @@ class Client:
             draft, key, job_id = self._dice.choice(self._known.made)
             misused = self._dice.random() < MISUSED
             asked = self._drafts.other(draft) if misused else draft
-            call = lambda scheduler: scheduler.create_job(asked, idempotency_key=key)  # noqa: E731
+            call = lambda scheduler: scheduler.jobs.create(asked, idempotency_key=key)  # noqa: E731
             await self._requests.repeat("misuse" if misused else "repeat", call, original_job_id=job_id)
 
     async def ask_too_much(self) -> None:
         draft = self._drafts.bad(self._requests.number(), self._requests.now())
-        await self._requests.repeat("excess", lambda scheduler: scheduler.create_job(draft))
+        await self._requests.repeat("excess", lambda scheduler: scheduler.jobs.create(draft))
 
     async def set_quota(self, draft: TeamRequest | None = None) -> None:
         quota = self._drafts.quota() if draft is None else draft
         await self._requests.repeat(
-            "quota", lambda scheduler: scheduler.put_team(LIMITED_TEAM, quota), subject=LIMITED_TEAM
+            "quota", lambda scheduler: scheduler.teams.put(LIMITED_TEAM, quota), subject=LIMITED_TEAM
         )
 
     async def delete(self) -> None:
         if self._known.jobs:
             job_id = self._known.jobs.pop(self._dice.randrange(len(self._known.jobs)))
-            await self._requests.repeat("delete", lambda scheduler: scheduler.delete_job(job_id), subject=job_id)
+            await self._requests.repeat("delete", lambda scheduler: scheduler.jobs.delete(job_id), subject=job_id)
 
     async def pause(self) -> None:
         if self._known.jobs:
@@ -113,7 +113,7 @@ class Client:
 
     async def _pause(self, job_id: str) -> None:
         key = self._requests.key()
-        call = lambda scheduler: scheduler.pause_job(job_id, reason="chaos", idempotency_key=key)  # noqa: E731
+        call = lambda scheduler: scheduler.jobs.pause(job_id, reason="chaos", idempotency_key=key)  # noqa: E731
         await self._requests.repeat("pause", call, subject=job_id)
 
     async def throttle_and_pause(self) -> None:
@@ -127,7 +127,7 @@ class Client:
     async def resume(self) -> None:
         if self._known.jobs:
             job_id, key, since = self._dice.choice(self._known.jobs), self._requests.key(), self._dice.choice(SINCE)
-            call = lambda scheduler: scheduler.resume_job(job_id, since=since, idempotency_key=key)  # noqa: E731
+            call = lambda scheduler: scheduler.jobs.resume(job_id, since=since, idempotency_key=key)  # noqa: E731
             await self._requests.repeat("resume", call, subject=job_id)
 
     async def update(self) -> None:
@@ -136,14 +136,14 @@ class Client:
         if known:
             draft, job_id = self._dice.choice(known)
             changed = self._drafts.changed(draft)
-            call = lambda scheduler: scheduler.update_job(job_id, changed)  # noqa: E731
+            call = lambda scheduler: scheduler.jobs.update(job_id, changed)  # noqa: E731
             await self._requests.repeat("update", call, subject=job_id, definition=changed)
 
     async def run_now(self) -> None:
         if self._known.jobs:
             job_id, key = self._dice.choice(self._known.jobs), self._requests.key()
             args, policy = self._requests.maybe_args(), self._dice.choice(OVERLAPS)
-            call = lambda scheduler: scheduler.run_now(  # noqa: E731
+            call = lambda scheduler: scheduler.jobs.run_now(  # noqa: E731
                 job_id, args=args, overlap_policy=policy, idempotency_key=key
             )
             run = await self._requests.repeat("run_now", call, job_id=job_id, args=as_json(args), overlap_policy=policy)
@@ -156,11 +156,11 @@ class Client:
             return
         job_id = self._dice.choice(self._known.jobs)
         page = await self._requests.repeat(
-            "list_runs", lambda scheduler: scheduler.runs_of_job(job_id, states=UNFINISHED)
+            "list_runs", lambda scheduler: scheduler.runs.list(job_id, states=UNFINISHED)
         )
         if page is not None and page.items:
             run_id = self._dice.choice(page.items).run_id
-            call = lambda scheduler: scheduler.cancel_run(run_id, reason="chaos")  # noqa: E731
+            call = lambda scheduler: scheduler.runs.cancel(run_id, reason="chaos")  # noqa: E731
             await self._requests.repeat("cancel", call, subject=run_id)
 
     async def read(self) -> None:
@@ -168,20 +168,20 @@ class Client:
             job_id, local = self._dice.choice(self._known.jobs), self._dice.random() < LOCAL_READS
             how = HOW[local]
             await self._requests.repeat(
-                "read", lambda scheduler: scheduler.job(job_id, consistency=how), subject=job_id, local=local
+                "read", lambda scheduler: scheduler.jobs.get(job_id, consistency=how), subject=job_id, local=local
             )
 
     async def read_run(self) -> None:
         if self._known.runs:
             run_id = self._dice.choice(self._known.runs[-RUNS_READ_MAX:])
-            await self._requests.repeat("read_run", lambda scheduler: scheduler.run(run_id), subject=run_id)
+            await self._requests.repeat("read_run", lambda scheduler: scheduler.runs.get(run_id), subject=run_id)
 
     async def list_jobs(self) -> JobPage | None:
         """None: no answer."""
         local = self._dice.random() < LOCAL_READS
         how = HOW[local]
         page: JobPage | None = await self._requests.repeat(
-            "list", lambda scheduler: scheduler.jobs(limit=LIST_LIMIT_MAX, consistency=how), local=local
+            "list", lambda scheduler: scheduler.jobs.list(limit=LIST_LIMIT_MAX, consistency=how), local=local
         )
         return page
 

@@ -44,7 +44,7 @@ from node.runlogs.local import LogFolder
 from node.runlogs.remote import LogStore
 from node.runlogs.s3 import open_store
 from node.runlogs.store import RunLogs
-from node.service.service import Identity
+from node.service.core.base import Identity
 from node.session.divergence import ReplicaDiverged
 from node.telemetry.log_format import set_up_logging
 from node.worker.tracing import AttemptTracer, open_tracer
@@ -142,7 +142,7 @@ async def _serve(settings: ServeSettings, tracer: AttemptTracer | None, tls: Nod
         reloading = asyncio.create_task(tls.watch_files())
         stack.callback(reloading.cancel)
         logger.info("node %s: API listening on %s", settings.node_id, settings.node_config().own_url)
-        notifying = asyncio.create_task(notifier.run(node.service.ready))
+        notifying = asyncio.create_task(notifier.run(node.service.cluster.ready))
         stack.callback(notifying.cancel)
         await _run_runtime(node, log, stop_requested, notifier)
 

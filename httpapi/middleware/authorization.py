@@ -74,8 +74,8 @@ async def _authorize(request: web.Request, scheduler: Scheduler, access: Access)
     token = _bearer_token(request)
     if role == "attempt" and token.startswith(ATTEMPT_TOKEN_PREFIX):
         return _target_caller(scheduler, request.match_info["run_id"], token, address)
-    request[_RECHECK] = partial(scheduler.caller_of, token)
-    caller = replace(await scheduler.caller_of(token), address=address, credential=f"Bearer {token}")
+    request[_RECHECK] = partial(scheduler.tokens.authenticate, token)
+    caller = replace(await scheduler.tokens.authenticate(token), address=address, credential=f"Bearer {token}")
     minimum: Role = "operator" if role == "attempt" else "viewer" if role == "probe" else role
     if not caller.may(minimum):
         raise Forbidden(f"This operation needs the role {minimum}; the token {caller.name} has the role {caller.role}.")
@@ -94,7 +94,7 @@ def _route_role(request: web.Request) -> RouteRole:
 async def _is_anonymous(request: web.Request, scheduler: Scheduler) -> bool:
     """Return whether to serve the request without authentication. A node that cannot know accepts only tokens."""
     try:
-        return not await scheduler.requires_tokens()
+        return not await scheduler.tokens.are_required()
     except Unavailable:
         if "Authorization" in request.headers:
             return False
@@ -102,7 +102,7 @@ async def _is_anonymous(request: web.Request, scheduler: Scheduler) -> bool:
 
 
 async def _check_still_open(scheduler: Scheduler) -> None:
-    if await scheduler.requires_tokens():
+    if await scheduler.tokens.are_required():
         raise Unauthorized
 
 
@@ -114,7 +114,7 @@ def _bearer_token(request: web.Request) -> str:
 
 
 def _target_caller(scheduler: Scheduler, run_id: str, token: str, address: str) -> Caller:
-    fence_token = scheduler.fence_of(run_id, token)
+    fence_token = scheduler.tokens.verify_completion_token(run_id, token)
     if fence_token is None:
         raise Unauthorized("The completion token is not valid for this run. Use the token sent with the attempt.")
     return Caller(caller_id=TARGET, name=f"target of {run_id}", role="viewer", fence_token=fence_token, address=address)

@@ -50,7 +50,7 @@ async def _tenant_of(request: web.Request, scheduler: Scheduler) -> Tenant:
         return UNAUTHENTICATED
     if caller.fence_token is not None:
         with suppress(NotFound):
-            run, _ = await scheduler.run(request.match_info["run_id"], consistency="local")
+            run, _ = await scheduler.runs.get(request.match_info["run_id"], consistency="local")
             return Tenant(f"targets of team {run.team}")
         return UNAUTHENTICATED
     if caller.team is None:

@@ -56,4 +56,4 @@ async def list_entries(
     """
     team = scopes.team_filter(team)
     where = AuditFilter(team=team, caller_id=caller_id, verb=verb, about=about, from_ms=from_ms, to_ms=to_ms)
-    return page_response(await api.audit(where=where, **page), render.audit_entry)
+    return page_response(await api.audit.list(where=where, **page), render.audit_entry)

@@ -66,8 +66,8 @@ async def start(api: Scheduler, job_id: str, body: BackfillBody, key: Idempotenc
     """
     from_ms, to_ms = _range_ms(body)
     if body.dry_run:
-        return json_response(render.backfill_plan(await api.plan_backfill(job_id, from_ms=from_ms, to_ms=to_ms)))
-    backfill = await api.start_backfill(
+        return json_response(render.backfill_plan(await api.backfills.plan(job_id, from_ms=from_ms, to_ms=to_ms)))
+    backfill = await api.backfills.start(
         job_id, from_ms=from_ms, to_ms=to_ms, args=body.args, overlap_policy=body.overlap_policy, idempotency_key=key
     )
     return json_response(render.backfill(backfill), status=201)
@@ -82,7 +82,7 @@ async def start(api: Scheduler, job_id: str, body: BackfillBody, key: Idempotenc
 )
 async def list_backfills(api: Scheduler, job_id: str, page: Paging) -> web.Response:
     """List a job's backfills, oldest first."""
-    return page_response(await api.backfills(job_id, **page), render.backfill)
+    return page_response(await api.backfills.list(job_id, **page), render.backfill)
 
 
 @route(
@@ -100,7 +100,7 @@ async def cancel(api: Scheduler, backfill_id: str, body: CancelBackfillBody, _ke
 
     Cancelling it again has no effect. Fails with 409 if the backfill has completed.
     """
-    return json_response(render.backfill(await api.cancel_backfill(backfill_id, reason=checked_reason(body.reason))))
+    return json_response(render.backfill(await api.backfills.cancel(backfill_id, reason=checked_reason(body.reason))))
 
 
 def _range_ms(body: BackfillBody) -> list[int]:

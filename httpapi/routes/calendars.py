@@ -35,7 +35,7 @@ route = Routes(tag="calendars")
 )
 async def list_calendars(api: Scheduler, page: Paging) -> web.Response:
     """List calendars by name."""
-    return page_response(await api.calendars(**page), render.calendar)
+    return page_response(await api.calendars.list(**page), render.calendar)
 
 
 @route(
@@ -47,7 +47,7 @@ async def list_calendars(api: Scheduler, page: Paging) -> web.Response:
 )
 async def show(api: Scheduler, calendar: str, consistency: ReadConsistency) -> web.Response:
     """Get a calendar."""
-    found, read = await api.calendar(calendar, consistency=consistency)
+    found, read = await api.calendars.get(calendar, consistency=consistency)
     return json_response(render.calendar(found), headers=read_headers(read) | etag(found.version))
 
 
@@ -65,7 +65,7 @@ async def put(api: Scheduler, calendar: str, body: CalendarRequest, version: IfM
 
     With `If-Match: "0"`, the request succeeds only if the calendar does not exist yet.
     """
-    saved = await api.put_calendar(calendar, body, expected_version=version)
+    saved = await api.calendars.put(calendar, body, expected_version=version)
     return json_response(render.calendar(saved), headers=etag(saved.version))
 
 
@@ -82,5 +82,5 @@ async def delete(api: Scheduler, calendar: str, version: IfMatch) -> web.Respons
 
     Fails with 409 if a job uses the calendar.
     """
-    await api.delete_calendar(calendar, expected_version=version)
+    await api.calendars.delete(calendar, expected_version=version)
     return web.Response(status=204)

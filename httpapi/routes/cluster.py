@@ -66,7 +66,7 @@ class MemberBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 )
 async def cluster(api: Scheduler, consistency: ReadConsistency) -> web.Response:
     """Get cluster status."""
-    view = await api.cluster(consistency=consistency)
+    view = await api.cluster.status(consistency=consistency)
     return json_response(render.cluster(view), headers={APPLIED_INDEX_HEADER: str(view.applied_index)})
 
 
@@ -88,7 +88,7 @@ async def transfer(api: Scheduler, request: web.Request, body: TransferBody) -> 
     leader = await _leader(api, request, "local")
     if leader != request.app[PEERS].node:
         return await _forward_to_leader(api, request, leader, body)
-    return json_response({"leader": await api.transfer_leadership(to=body.to)})
+    return json_response({"leader": await api.cluster.transfer_leadership(to=body.to)})
 
 
 @route(
@@ -109,8 +109,8 @@ async def drain(api: Scheduler, request: web.Request, body: DrainBody) -> web.Re
     """
     peers = request.app[PEERS]
     if body.node is None or body.node == peers.node or FORWARDED_HEADER in request.headers:
-        return json_response(render.node(await api.drain(undo=body.undo)))
-    address = api.node_addresses().get(body.node)
+        return json_response(render.node(await api.cluster.drain(undo=body.undo)))
+    address = api.cluster.node_addresses().get(body.node)
     if address is None:
         raise NotFound.of("live node", repr(shorten(body.node)))
     unreachable = f"Node {body.node} is not responding."
@@ -135,7 +135,7 @@ async def add_member(api: Scheduler, request: web.Request, body: MemberBody) -> 
     leader = await _leader(api, request)
     if leader != request.app[PEERS].node:
         return await _forward_to_leader(api, request, leader, body)
-    return json_response({"members": await api.add_member(body.node, raft=body.raft)})
+    return json_response({"members": await api.cluster.add_member(body.node, raft=body.raft)})
 
 
 @route("DELETE", "/v1/cluster/members", role="admin", scope=scopes.all_teams, responses=MEMBERS, errors=(404, 409, 502))
@@ -148,10 +148,10 @@ async def remove_member(api: Scheduler, request: web.Request, node: Annotated[st
     """
     leader, own = await _leader(api, request), request.app[PEERS].node
     if leader == node == own:
-        leader = await api.transfer_leadership()
+        leader = await api.cluster.transfer_leadership()
     if leader != own:
         return await _forward_to_leader(api, request, leader)
-    return json_response({"members": await api.remove_member(node)})
+    return json_response({"members": await api.cluster.remove_member(node)})
 
 
 @route(
@@ -167,7 +167,7 @@ async def snapshot(api: Scheduler, request: web.Request) -> web.StreamResponse:
     A consistent snapshot of all jobs, runs, teams, calendars and secrets, including every write acknowledged before
     the request. Run logs are not included. Use `horae cluster restore` to create a new cluster from it.
     """
-    async with contextlib.aclosing(api.backup()) as chunks:
+    async with contextlib.aclosing(api.cluster.backup()) as chunks:
         first = await anext(chunks)  # before the headers are sent, so that an early failure is a normal error response
         response = web.StreamResponse(headers={"Content-Type": BINARY})
         await response.prepare(request)
@@ -185,13 +185,13 @@ async def _leader(api: Scheduler, request: web.Request, consistency: Consistency
     """Return the leader's ID. For a forwarded request, return this node's, so that it is never forwarded twice."""
     if FORWARDED_HEADER in request.headers:
         return request.app[PEERS].node
-    return (await api.cluster(consistency=consistency)).leader
+    return (await api.cluster.status(consistency=consistency)).leader
 
 
 async def _forward_to_leader(
     api: Scheduler, request: web.Request, leader: str | None, body: msgspec.Struct | None = None
 ) -> web.Response:
-    address = api.node_addresses().get(leader or "")
+    address = api.cluster.node_addresses().get(leader or "")
     if address is None:
         raise Unavailable("No leader is known to this node; nothing was changed. Retry the request.")
     return await request.app[PEERS].request(

@@ -56,7 +56,7 @@ async def follow(
             team in (None, change.team) and job_id in (None, change.job_id) and (not states or change.state in states)
         )
 
-    events = _to_sse(api.run_events(after=_parse_id(last_id)), scopes.caller_team(), matches)
+    events = _to_sse(api.events.follow(after=_parse_id(last_id)), scopes.caller_team(), matches)
     return await request.app[STREAMS].serve(request, events)
 
 

@@ -149,7 +149,7 @@ class ResumeBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 )
 async def create(api: Scheduler, body: JobRequest, key: IdempotencyKey) -> web.Response:
     """Create a job."""
-    created = await api.create_job(body, idempotency_key=merge_idempotency_keys(key, body.idempotency_key))
+    created = await api.jobs.create(body, idempotency_key=merge_idempotency_keys(key, body.idempotency_key))
     headers = {"Location": f"/v1/jobs/{created.job_id}"} | etag(created.version)
     return json_response(render.job_created(created), status=201 if created.created else 200, headers=headers)
 
@@ -178,7 +178,7 @@ async def list_jobs(
     jobs, so a short page can still have a `next_cursor`.
     """
     where = JobFilter(team=scopes.team_filter(team), name=name, text=text, labels=labels, state=state, target=target)
-    return page_response(await api.jobs(where=where, sort=sort, **page), render.job)
+    return page_response(await api.jobs.list(where=where, sort=sort, **page), render.job)
 
 
 @route(
@@ -190,7 +190,7 @@ async def list_jobs(
 )
 async def show(api: Scheduler, job_id: str, consistency: ReadConsistency) -> web.Response:
     """Get a job."""
-    view, read = await api.job(job_id, consistency=consistency)
+    view, read = await api.jobs.get(job_id, consistency=consistency)
     scopes.check_owner(view.job.team, "job", job_id)
     return json_response(render.job(view), headers=read_headers(read) | etag(view.job.version))
 
@@ -207,7 +207,7 @@ async def show(api: Scheduler, job_id: str, consistency: ReadConsistency) -> web
 )
 async def run_now(api: Scheduler, job_id: str, body: RunNowBody, key: IdempotencyKey) -> web.Response:
     """Run a job now."""
-    run = await api.run_now(job_id, args=body.args, overlap_policy=body.overlap_policy, idempotency_key=key)
+    run = await api.jobs.run_now(job_id, args=body.args, overlap_policy=body.overlap_policy, idempotency_key=key)
     return json_response(render.run(run), status=201, headers={"Location": f"/v1/runs/{run.run_id}"})
 
 
@@ -264,7 +264,7 @@ async def replace(api: Scheduler, job_id: str, body: JobRequest, version: IfMatc
     Omitted fields are reset to their defaults. A paused job stays paused.
     """
     scopes.check_team(body.team)
-    return _changed(await api.update_job(job_id, body, expected_version=version))
+    return _changed(await api.jobs.update(job_id, body, expected_version=version))
 
 
 @route(
@@ -285,14 +285,14 @@ async def patch(api: Scheduler, request: web.Request, job_id: str, version: IfMa
     """
     body = await read_any_json(request)
     for _ in range(PATCH_TRIES_MAX):
-        job = (await api.job(job_id))[0].job
+        job = (await api.jobs.get(job_id))[0].job
         scopes.check_owner(job.team, "job", job_id)  # holds for the update too, which requires this version
         if version not in (None, job.version):
             raise PreconditionFailed
         patched = build(JobRequest, merged(job, body))
         scopes.check_team(patched.team)
         try:
-            return _changed(await api.update_job(job_id, patched, expected_version=job.version))
+            return _changed(await api.jobs.update(job_id, patched, expected_version=job.version))
         except PreconditionFailed:
             if version is not None:
                 raise
@@ -308,7 +308,7 @@ async def patch(api: Scheduler, request: web.Request, job_id: str, version: IfMa
 )
 async def delete(api: Scheduler, job_id: str, version: IfMatch) -> web.Response:
     """Delete a job."""
-    return json_response({"job_id": job_id, "effective": await api.delete_job(job_id, expected_version=version)})
+    return json_response({"job_id": job_id, "effective": await api.jobs.delete(job_id, expected_version=version)})
 
 
 @route(
@@ -327,7 +327,7 @@ async def pause(api: Scheduler, job_id: str, body: PauseBody, version: IfMatch, 
     Responds once no node can start a run that was scheduled before the pause. Pausing a paused job has no effect.
     """
     reason = checked_reason(body.reason)
-    return _changed(await api.pause_job(job_id, reason=reason, expected_version=version, idempotency_key=key))
+    return _changed(await api.jobs.pause(job_id, reason=reason, expected_version=version, idempotency_key=key))
 
 
 @route(
@@ -345,7 +345,7 @@ async def resume(api: Scheduler, job_id: str, body: ResumeBody, version: IfMatch
 
     Resuming a job that is not paused has no effect.
     """
-    return _changed(await api.resume_job(job_id, since=body.since, expected_version=version, idempotency_key=key))
+    return _changed(await api.jobs.resume(job_id, since=body.since, expected_version=version, idempotency_key=key))
 
 
 @route(
@@ -360,7 +360,7 @@ async def release(api: Scheduler, job_id: str) -> web.Response:
 
     The job's misfire policy applies to the ticks that it missed. Releasing a job that is not quarantined has no effect.
     """
-    return json_response(render.job(await api.release_quarantine(job_id)))
+    return json_response(render.job(await api.jobs.release(job_id)))
 
 
 def _changed(changed: JobChanged) -> web.Response:

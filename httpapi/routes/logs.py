@@ -69,7 +69,7 @@ async def show(
         return await _follow(api, request, run_id, attempt, _start_position(last_id, attempt))
     try:
         async with request.app[LOCAL_READS].wait_and_hold():
-            return _text_response(await api.run_log(run_id, attempt=attempt))
+            return _text_response(await api.logs.read(run_id, attempt=attempt))
     except LogElsewhere as elsewhere:
         peers = request.app[PEERS]
         if FORWARDED_HEADER in request.headers or elsewhere.node == peers.node:
@@ -103,7 +103,7 @@ async def _read_remote(api: Scheduler, peers: Peers, node: str, run_id: str, att
         )
     except PeerUnreachable:
         with contextlib.suppress(HoraeError):
-            return _text_response(await api.run_log(run_id, attempt=attempt, archived=True))
+            return _text_response(await api.logs.read(run_id, attempt=attempt, archived=True))
         raise
 
 

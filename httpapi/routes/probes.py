@@ -50,7 +50,7 @@ async def readyz(api: Scheduler) -> web.Response:
     Succeeds if this node can reach a quorum and its scheduling is making progress. Otherwise, fails with 503 and the
     reason.
     """
-    if (reason := api.ready()) is not None:
+    if (reason := api.cluster.ready()) is not None:
         raise Unavailable(reason)
     return json_response({"status": "ready"})
 
@@ -65,5 +65,5 @@ async def readyz(api: Scheduler) -> web.Response:
 )
 async def metrics(api: Scheduler, request: web.Request) -> web.Response:
     """Get Prometheus metrics."""
-    body, content_type = api.metrics_text()
+    body, content_type = api.cluster.metrics_text()
     return web.Response(body=body + request.app[MORE_METRICS](), headers={"Content-Type": content_type})

@@ -127,7 +127,7 @@ async def list_runs(
     """
     await scopes.check_job_history(api, job_id, page["consistency"])
     from_ms, to_ms = from_ms and max(from_ms, 0), to_ms and max(to_ms, 0)  # run keys cannot hold times before 1970
-    return page_response(await api.runs_of_job(job_id, states=states, from_ms=from_ms, to_ms=to_ms, **page), render.run)
+    return page_response(await api.runs.list(job_id, states=states, from_ms=from_ms, to_ms=to_ms, **page), render.run)
 
 
 @route(
@@ -139,7 +139,7 @@ async def list_runs(
 )
 async def show(api: Scheduler, run_id: str, consistency: ReadConsistency) -> web.Response:
     """Get a run."""
-    run, read = await api.run(run_id, consistency=consistency)
+    run, read = await api.runs.get(run_id, consistency=consistency)
     scopes.check_owner(run.team, "run", run_id)
     return json_response(render.run(run), headers=read_headers(read))
 
@@ -154,9 +154,9 @@ async def list_dead(
 ) -> web.Response:
     """List dead runs, newest first."""
     if job_id is None:
-        return page_response(await api.dead_runs(team=scopes.team_filter(team), **page), render.run)
+        return page_response(await api.runs.list_dead(team=scopes.team_filter(team), **page), render.run)
     await scopes.check_job_history(api, job_id, page["consistency"])
-    return page_response(await api.runs_of_job(job_id, states=states, **page), render.run)
+    return page_response(await api.runs.list(job_id, states=states, **page), render.run)
 
 
 @route(
@@ -174,7 +174,7 @@ async def cancel(api: Scheduler, run_id: str, body: CancelBody, _key: Idempotenc
 
     `effective` is true once the attempt is known to have stopped. The request is safe to retry.
     """
-    return json_response(render.run_cancelled(await api.cancel_run(run_id, reason=checked_reason(body.reason))))
+    return json_response(render.run_cancelled(await api.runs.cancel(run_id, reason=checked_reason(body.reason))))
 
 
 @route(
@@ -192,7 +192,7 @@ async def redrive(api: Scheduler, run_id: str, body: NoBody, _key: IdempotencyKe
 
     Retries the run with the job's current definition. Fails with 409 if the run is not dead.
     """
-    return json_response(render.run(await api.redrive_run(run_id)))
+    return json_response(render.run(await api.runs.redrive(run_id)))
 
 
 @route(
@@ -216,7 +216,7 @@ async def redrive_many(api: Scheduler, body: RedriveBody, _key: IdempotencyKey) 
         await scopes.check_job_history(api, body.job_id)
     if body.job_id is None or team is not None:
         team = scopes.team_filter(team)
-    return json_response(asdict(await api.redrive_dead(team=team, job_id=body.job_id, cursor=body.cursor)))
+    return json_response(asdict(await api.runs.redrive_dead(team=team, job_id=body.job_id, cursor=body.cursor)))
 
 
 @route(
@@ -237,7 +237,7 @@ async def complete(api: Scheduler, run_id: str, body: CompleteBody, _key: Idempo
     _check_attempt(body.fence_token)
     output = None if body.output is None else body.output.encode("utf-8", "replace")
     completion = Completion(outcome=body.outcome, detail=on_one_line(body.detail), output=output)
-    return json_response(render.run(await api.complete_run(run_id, token=body.fence_token, completion=completion)))
+    return json_response(render.run(await api.runs.complete(run_id, token=body.fence_token, completion=completion)))
 
 
 @route(
@@ -255,7 +255,7 @@ async def heartbeat(api: Scheduler, run_id: str, body: HeartbeatBody, _key: Idem
     Fails with 409 if the attempt has ended, in which case the target can stop its work.
     """
     _check_attempt(body.fence_token)
-    lease = await api.heartbeat_run(run_id, token=body.fence_token, progress=on_one_line(body.progress))
+    lease = await api.runs.heartbeat(run_id, token=body.fence_token, progress=on_one_line(body.progress))
     return json_response(render.heartbeat(run_id, lease))
 
 

@@ -95,9 +95,9 @@ async def preview(
     """Preview a schedule."""
     if job_id is not None:
         await scopes.check_job(api, job_id)
-    result = await api.preview(schedule=schedule, tz=tz, from_ms=from_ms, count=count, job_id=job_id)
+    result = await api.jobs.preview(schedule=schedule, tz=tz, from_ms=from_ms, count=count, job_id=job_id)
     if not schedule and job_id is not None:
-        job = (await api.job(job_id))[0].job
+        job = (await api.jobs.get(job_id))[0].job
         scopes.check_owner(job.team, "job", job_id)
         schedule, tz = list(job.expressions), job.tz
     return json_response(render.preview(result, schedule=schedule, tz=tz))
@@ -119,4 +119,6 @@ async def upcoming(api: Scheduler, within_s: Annotated[int, WITHIN], team: TeamF
     (with a null `run_id`). Runs that are already due and ticks excluded by a calendar are omitted. Overlap policies
     are not applied until a run is due.
     """
-    return page_response(await api.upcoming(within_s=within_s, team=scopes.team_filter(team), **page), render.upcoming)
+    return page_response(
+        await api.jobs.upcoming(within_s=within_s, team=scopes.team_filter(team), **page), render.upcoming
+    )

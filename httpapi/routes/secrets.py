@@ -46,7 +46,7 @@ async def list_secrets(api: Scheduler, team: TeamFilter, page: Paging) -> web.Re
 
     Values are never returned.
     """
-    return page_response(await api.secrets(team=scopes.team_filter(team), **page), render.secret)
+    return page_response(await api.secrets.list(team=scopes.team_filter(team), **page), render.secret)
 
 
 @route(
@@ -61,7 +61,7 @@ async def show(api: Scheduler, secret: str, team: Owner, consistency: ReadConsis
 
     The value is never returned.
     """
-    view, read = await api.secret(secret, team=scopes.team_filter(team), consistency=consistency)
+    view, read = await api.secrets.get(secret, team=scopes.team_filter(team), consistency=consistency)
     return json_response(render.secret(view), headers=read_headers(read) | etag(view.version))
 
 
@@ -81,7 +81,7 @@ async def put(api: Scheduler, secret: str, body: SecretRequest, version: IfMatch
     `If-Match: "0"`, the request succeeds only if the secret does not exist yet.
     """
     body = msgspec.structs.replace(body, team=scopes.team_filter(body.team))
-    view = await api.put_secret(secret, body, expected_version=version)
+    view = await api.secrets.put(secret, body, expected_version=version)
     return json_response(render.secret(view), headers=etag(view.version))
 
 
@@ -97,5 +97,5 @@ async def delete(api: Scheduler, secret: str, team: Owner, version: IfMatch) -> 
 
     Later attempts that refer to the secret fail.
     """
-    await api.delete_secret(secret, team=scopes.team_filter(team), expected_version=version)
+    await api.secrets.delete(secret, team=scopes.team_filter(team), expected_version=version)
     return web.Response(status=204)

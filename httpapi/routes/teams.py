@@ -40,12 +40,12 @@ async def list_teams(api: Scheduler, page: Paging) -> web.Response:
     """
     own = scopes.caller_team()
     if own is None:
-        return page_response(await api.teams(**page), render.team)
+        return page_response(await api.teams.list(**page), render.team)
     try:
-        view, read = await api.team(own, consistency=page["consistency"])
+        view, read = await api.teams.get(own, consistency=page["consistency"])
         items = [view]
     except NotFound:
-        items, read = [], (await api.teams(limit=1, consistency=page["consistency"])).read
+        items, read = [], (await api.teams.list(limit=1, consistency=page["consistency"])).read
     return page_response(Page(items=items, next_cursor=None, read=read), render.team)
 
 
@@ -58,7 +58,7 @@ async def list_teams(api: Scheduler, page: Paging) -> web.Response:
 )
 async def show(api: Scheduler, team: str, consistency: ReadConsistency) -> web.Response:
     """Get a team."""
-    view, read = await api.team(team, consistency=consistency)
+    view, read = await api.teams.get(team, consistency=consistency)
     return json_response(render.team(view), headers=read_headers(read) | etag(view.team.version))
 
 
@@ -76,7 +76,7 @@ async def put(api: Scheduler, team: str, body: TeamRequest, version: IfMatch) ->
 
     Omitted fields are reset to their defaults.
     """
-    view = await api.put_team(team, body, expected_version=version)
+    view = await api.teams.put(team, body, expected_version=version)
     return json_response(render.team(view), headers=etag(view.team.version))
 
 
@@ -93,5 +93,5 @@ async def delete(api: Scheduler, team: str, version: IfMatch) -> web.Response:
 
     The team's jobs are kept.
     """
-    await api.delete_team(team, expected_version=version)
+    await api.teams.delete(team, expected_version=version)
     return web.Response(status=204)

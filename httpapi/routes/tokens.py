@@ -36,7 +36,7 @@ async def list_tokens(api: Scheduler, team: TeamFilter, page: Paging) -> web.Res
 
     Token values are not stored, so they are never returned.
     """
-    return page_response(await api.tokens(team=scopes.team_filter(team), **page), render.token)
+    return page_response(await api.tokens.list(team=scopes.team_filter(team), **page), render.token)
 
 
 @route(
@@ -54,7 +54,7 @@ async def create(api: Scheduler, body: TokenRequest, _key: IdempotencyKey) -> we
     The value, `token`, is returned only once. Names are unique, so a retry after a lost response fails with 409 even
     with an `Idempotency-Key`. In that case, revoke the token and create another.
     """
-    created = await api.create_token(body)
+    created = await api.tokens.create(body)
     return json_response(render.token(created.token) | {"token": created.text}, status=201)
 
 
@@ -67,5 +67,5 @@ async def create(api: Scheduler, body: TokenRequest, _key: IdempotencyKey) -> we
 )
 async def revoke(api: Scheduler, token_id: str) -> web.Response:
     """Revoke a token."""
-    await api.revoke_token(token_id, team=scopes.caller_team())
+    await api.tokens.revoke(token_id, team=scopes.caller_team())
     return web.Response(status=204)

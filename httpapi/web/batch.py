@@ -172,7 +172,7 @@ class Batch:
         key = job.idempotency_key or (None if self._key is None else f"{self._key}:{number}")
         for left in reversed(range(OVERLOADED_TRIES)):
             try:
-                created = await self._scheduler.create_job(job, idempotency_key=key)
+                created = await self._scheduler.jobs.create(job, idempotency_key=key)
                 return {"status": 201 if created.created else 200, **render.job_created(created)}
             except Overloaded:
                 if not left:

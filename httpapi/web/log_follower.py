@@ -69,14 +69,14 @@ class LogFollower:
     async def _read_run(self) -> Run:
         """Prefer a linearizable read, because the local replica may not have a new run yet."""
         try:
-            return (await self._scheduler.run(self._run_id))[0]
+            return (await self._scheduler.runs.get(self._run_id))[0]
         except Unavailable:
-            return (await self._scheduler.run(self._run_id, consistency="local"))[0]
+            return (await self._scheduler.runs.get(self._run_id, consistency="local"))[0]
 
     async def _poll_run(self, run: Run) -> Run | None:
         """Return the run from the local replica, the previous `run` on a transient error, or None if it was deleted."""
         try:
-            return (await self._scheduler.run(self._run_id, consistency="local"))[0]
+            return (await self._scheduler.runs.get(self._run_id, consistency="local"))[0]
         except NotFound:
             return None
         except HoraeError:
@@ -135,7 +135,7 @@ class LogFollower:
 
     async def _pieces(self, number: int, offset: int, finished: bool) -> AsyncIterator[LogPiece]:
         try:
-            async for piece in self._scheduler.follow_log(self._run_id, attempt=number, offset=offset):
+            async for piece in self._scheduler.logs.follow(self._run_id, attempt=number, offset=offset):
                 yield piece
         except LogElsewhere as elsewhere:
             if elsewhere.node == self._peers.node:
@@ -153,7 +153,7 @@ class LogFollower:
             if not finished:
                 raise
             try:
-                stored = self._scheduler.follow_log(self._run_id, attempt=number, offset=offset, archived=True)
+                stored = self._scheduler.logs.follow(self._run_id, attempt=number, offset=offset, archived=True)
                 async for piece in stored:
                     yield piece
             except NotFound:
@@ -177,7 +177,7 @@ class LogFollower:
 
 def log_node_address(scheduler: Scheduler, node: str) -> str:
     """Return the HTTP address of the node that has a log. Raise PeerUnreachable if it has no live session."""
-    address = scheduler.node_addresses().get(node)
+    address = scheduler.cluster.node_addresses().get(node)
     if address is None:
         raise PeerUnreachable(f"The log is on node {node}, which is down or has left the cluster.")
     return address
@@ -186,7 +186,7 @@ def log_node_address(scheduler: Scheduler, node: str) -> str:
 async def local_events(scheduler: Scheduler, run_id: str, *, attempt: int, offset: int) -> AsyncIterator[Event]:
     """Yield this node's output of one attempt, for a forwarded request."""
     encoder = PieceEncoder(attempt, offset)
-    async for piece in scheduler.follow_log(run_id, attempt=attempt, offset=offset):
+    async for piece in scheduler.logs.follow(run_id, attempt=attempt, offset=offset):
         for event in encoder.events(piece):
             yield event
     for event in encoder.flush():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
-from typing import Annotated, Any, TypedDict, get_args
+from typing import Annotated, Any, get_args
 
 from httpapi.web.parsing import IDEMPOTENCY_KEY_LENGTH_MAX, IDENTIFIER_LENGTH_MAX, expected_version, idempotency_key
 from httpapi.web.query import Query, parse_instant_ms
@@ -15,6 +15,7 @@ from node.interface import (
     LIST_LIMIT_MAX,
     TEAM_LENGTH_MAX,
     Consistency,
+    PageOptions,
     RunState,
 )
 
@@ -114,15 +115,7 @@ LAST_EVENT_ID = Parameter(
 )
 
 
-class PageQuery(TypedDict):
-    """The keyword arguments that every list method of the scheduler accepts."""
-
-    limit: int
-    cursor: str | None
-    consistency: Consistency
-
-
-Paging = Annotated[PageQuery, LIMIT, CURSOR, CONSISTENCY]
+Paging = Annotated[PageOptions, LIMIT, CURSOR, CONSISTENCY]
 ReadConsistency = Annotated[Consistency, CONSISTENCY]
 TeamFilter = Annotated[str | None, TEAM]
 JobIdFilter = Annotated[str | None, JOB_ID]

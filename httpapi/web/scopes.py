@@ -32,15 +32,15 @@ async def run(api: Scheduler, arguments: Arguments) -> None:
     run_id = arguments["run_id"]
     try:
         # A run's team never changes, so a local read is enough. Logs must stay readable without a quorum.
-        found, _ = await api.run(run_id, consistency="local")
+        found, _ = await api.runs.get(run_id, consistency="local")
     except NotFound:
-        found, _ = await api.run(run_id)
+        found, _ = await api.runs.get(run_id)
     check_owner(found.team, "run", run_id)
 
 
 async def backfill(api: Scheduler, arguments: Arguments) -> None:
     """Require that the backfill in the path belongs to the caller's team."""
-    view = await api.backfill(arguments["backfill_id"])
+    view = await api.backfills.get(arguments["backfill_id"])
     check_owner(view.backfill.team, "backfill", arguments["backfill_id"])
 
 
@@ -105,7 +105,7 @@ def team_filter(requested: str | None) -> str | None:
 async def check_job(api: Scheduler, job_id: str) -> None:
     """Raise NotFound unless the job exists and belongs to the caller's team."""
     if caller_team() is not None:
-        view, _ = await api.job(job_id)
+        view, _ = await api.jobs.get(job_id)
         check_owner(view.job.team, "job", job_id)
 
 
@@ -114,8 +114,8 @@ async def check_job_history(api: Scheduler, job_id: str, consistency: Consistenc
     if caller_team() is None:
         return
     try:
-        owner = (await api.job(job_id, consistency=consistency))[0].job.team
+        owner = (await api.jobs.get(job_id, consistency=consistency))[0].job.team
     except NotFound:
-        latest = (await api.runs_of_job(job_id, limit=1, consistency=consistency)).items
+        latest = (await api.runs.list(job_id, limit=1, consistency=consistency)).items
         owner = latest[0].team if latest else ""
     check_owner(owner, "job", job_id)

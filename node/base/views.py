@@ -75,7 +75,7 @@ class CoordinatorView(Protocol):
         """Return the latest session of every node, live or not."""
         ...
 
-    def bucket_owners(self) -> Sequence[BucketOwner]:
+    def buckets(self) -> Sequence[BucketOwner]:
         """Return the bucket owners, indexed by bucket."""
         ...
 
@@ -143,7 +143,7 @@ class TickerView(DueCount, JobSource, Protocol):
         """Return ticks in index order, after `after` (None: from the start) and up to `until_ms` inclusive."""
         ...
 
-    def timers_until(self, until_ms: int, after: TimerDue | None = None) -> Iterable[TimerDue]:
+    def due_timers(self, until_ms: int, after: TimerDue | None = None) -> Iterable[TimerDue]:
         """Return timers in index order, after `after` (None: from the start) and up to `until_ms` inclusive."""
         ...
 
@@ -159,7 +159,6 @@ class TickerView(DueCount, JobSource, Protocol):
 class ClaimsView(Protocol):
     """State read to reconcile the release timers."""
 
-    @property
     def applied_index(self) -> int: ...
 
     def claims_of(self, node: str, incarnation: int) -> Iterable[tuple[str, int]]:

@@ -1,50 +1,47 @@
-"""Who calls, as the API found out: known to everything that is done for a request, without being handed on by hand.
-
-A context variable holds it, since each request is worked on in a task of its own, and tasks that it starts inherit it.
-What a node does by itself has no caller."""
+"""Callers, API tokens and audit log filters."""
 
 from __future__ import annotations
 
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Annotated, Literal, Protocol, get_args
+from typing import Annotated, Literal, get_args
 
 import msgspec
 
-from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page
 from statemachine.model.fields import doc
 from statemachine.model.records import ROLES, AuditEntry, Role, Token
 from statemachine.protocol.commands import AuditedCommand
 
 CLUSTER_KEY = "cluster-key"
-"""The id of those who have proven that they hold the cluster's secret."""
+"""The ID of callers that authenticate with a token derived from the cluster secret."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Caller:
-    """`team` None: all teams, and what belongs to none."""
+    """An authenticated client. `team` is None if it is not limited to a team."""
 
     caller_id: str
     name: str
     role: Role
     team: str | None = None
     address: str = ""
-    """The IP address that the request came from; another node's, if that passed it on."""
+    """The client's IP address, or the forwarding node's."""
     credential: str | None = field(default=None, repr=False)
-    """What it showed, as it was shown: another node that is asked in its name judges by it anew."""
+    """The Authorization header, which is passed on when the request is forwarded."""
     fence_token: int | None = None
-    """Of the one attempt that it may report about; it may do nothing else."""
+    """For a completion token, the one attempt that the caller may report on."""
 
     def may(self, role: Role) -> bool:
-        """Whether its role is this one or a greater one."""
+        """Return whether the caller has at least this role."""
         return ROLES.index(self.role) >= ROLES.index(role)
 
 
 CALLER: ContextVar[Caller | None] = ContextVar("caller", default=None)
+"""The caller of the current request, inherited by the tasks that it starts. None for a node's own work."""
 
 
 class TokenRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The body of POST /v1/tokens."""
+    """A request to create an API token."""
 
     name: Annotated[str, doc("Unique name that identifies the token's holder.")]
     role: Annotated[
@@ -61,13 +58,11 @@ class TokenRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TokenCreated:
-    """A token, and its text: shown this once, and kept nowhere."""
+    """A new token and its value, which is never stored."""
 
     token: Token
     text: str = field(repr=False)
 
-
-TokenPage = Page[Token]
 
 AuditAction = Literal["backup", "drain", "undrain", "transfer_leadership", "add_member", "remove_member"]
 """Audited operations that are not state machine commands."""
@@ -79,7 +74,7 @@ AUDIT_VERBS: tuple[str, ...] = (
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class AuditFilter:
-    """Which changes: all that is given must fit. from inclusive, to exclusive."""
+    """Criteria for listing audit entries. An entry must match all that are set. `to_ms` is exclusive."""
 
     team: str | None = None
     caller_id: str | None = None
@@ -100,54 +95,3 @@ class AuditFilter:
 
 
 ANY_CHANGE = AuditFilter()
-
-
-AuditPage = Page[AuditEntry]
-
-
-class AccessScheduler(Protocol):
-    """The part of a scheduler that knows who may call."""
-
-    async def create_token(self, draft: TokenRequest) -> TokenCreated:
-        """Conflict if another token has the name."""
-        ...
-
-    async def tokens(
-        self,
-        *,
-        team: str | None = None,
-        limit: int = LIST_LIMIT_DEFAULT,
-        cursor: str | None = None,
-        consistency: Consistency = "linearizable",
-    ) -> TokenPage:
-        """In order of their making; expired ones, too. `team`: only that team's."""
-        ...
-
-    async def revoke_token(self, token_id: str, *, team: str | None = None) -> None:
-        """From now on nobody gets in with it: at once on this node, on the others as soon as they have heard of it,
-        which takes milliseconds. `team`: only if it is that team's. NotFound if there is none."""
-        ...
-
-    async def audit(
-        self,
-        *,
-        where: AuditFilter = ANY_CHANGE,
-        limit: int = LIST_LIMIT_DEFAULT,
-        cursor: str | None = None,
-        consistency: Consistency = "linearizable",
-    ) -> AuditPage:
-        """Who changed what, newest first. A page may be short, or empty, and still have a next."""
-        ...
-
-    async def requires_tokens(self) -> bool:
-        """Return whether the cluster requires tokens. Raises Unavailable if this node cannot know, because it has not
-        caught up with the cluster since it started."""
-        ...
-
-    async def caller_of(self, text: str) -> Caller:
-        """Whose token this is. Raises Unauthorized; Unavailable if this node does not know it and cannot ask."""
-        ...
-
-    def fence_of(self, run_id: str, text: str) -> int | None:
-        """The fencing token of the attempt of that run whose target was handed this to report with; None: of none."""
-        ...

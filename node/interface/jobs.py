@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Literal, Protocol
+from typing import Literal
 
-from node.interface.paging import LIST_LIMIT_DEFAULT, Consistency, Page
+from node.interface.paging import Page
 from statemachine.model.records import Job, JobStats, Run
 from statemachine.model.targets import TargetType
 
+ResumeFrom = Literal["now", "paused_at"]
 JobSort = Literal["name", "next_run_at"]
 JobState = Literal["active", "paused", "quarantined"]
 LABEL_FILTERS_MAX = 8
@@ -81,35 +83,32 @@ class Upcoming:
         return self.at_ms, self.job_id if self.run is None else self.run.run_id
 
 
-UpcomingPage = Page[Upcoming]
+@dataclass(frozen=True, kw_only=True, slots=True)
+class JobCreated:
+    """The result of creating a job. `created` is False if the same idempotency key and body created it earlier."""
+
+    job_id: str
+    version: int
+    next_run_ms: int | None
+    created: bool
 
 
-class ListingScheduler(Protocol):
-    """The part of a scheduler that lists jobs, and what they are going to do."""
+@dataclass(frozen=True, kw_only=True, slots=True)
+class JobChanged:
+    """A job after a change."""
 
-    async def upcoming(
-        self,
-        *,
-        within_s: float,
-        team: str | None = None,
-        limit: int = LIST_LIMIT_DEFAULT,
-        cursor: str | None = None,
-        consistency: Consistency = "linearizable",
-    ) -> UpcomingPage:
-        """What will start within so many seconds, in order of time: runs that were made, and ticks as the jobs are
-        defined now. Invalid when too many jobs have ticks in that time."""
-        ...
+    view: JobView
+    effective: bool
+    """False if an unresponsive node may still start a run of the previous version, until its session expires."""
 
-    async def jobs(
-        self,
-        *,
-        where: JobFilter = ANY_JOB,
-        sort: JobSort | None = None,
-        limit: int = LIST_LIMIT_DEFAULT,
-        cursor: str | None = None,
-        consistency: Consistency = "linearizable",
-    ) -> JobPage:
-        """In order of id (of their making) unless `sort` says otherwise. `next_run_at` goes by the tick that each job
-        stands at, so runs that are made ahead may show a job's next one out of it by some seconds; jobs without a tick
-        are the last. A page looks at so many jobs at most: it may be short, or empty, and still have a next."""
-        ...
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Preview:
+    """A schedule's next ticks, its description, and notes on the daylight saving gaps and folds within a year."""
+
+    ticks_ms: Sequence[int]
+    description: str
+    special: Sequence[str]
+    jitter_ms: int = 0
+    excluded_ms: Sequence[int] = ()
+    """Ticks in the same period that the job's calendars exclude, up to the requested count."""

@@ -1,28 +1,38 @@
-"""What reads of lists answer, and where a read stood. Users take these from interface.py."""
+"""Pagination and read consistency."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Generic, Literal, TypeVar
+from typing import Generic, Literal, TypedDict, TypeVar
 
 Consistency = Literal["linearizable", "local"]
 LIST_LIMIT_DEFAULT = 50
+LIST_LIMIT_MAX = 500
+CURSOR_LENGTH_MAX = 512
 
 Item = TypeVar("Item", covariant=True)
 
 
+class PageOptions(TypedDict, total=False):
+    """The keyword arguments of every list method. The default is a linearizable read of the first page."""
+
+    limit: int
+    cursor: str | None
+    consistency: Consistency
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Read:
-    """Where a read stood: its applied index, and how stale it may be (local reads; 0 for linearizable ones)."""
+    """The applied index that a read saw, and its maximum staleness (0 for a linearizable read)."""
 
     applied_index: int
     stale_s: float
 
 
-@dataclass(frozen=True, kw_only=True)  # without slots, or Python 3.11 could not make a Page[Run](…)
+@dataclass(frozen=True, kw_only=True)  # with slots, Page[Run](...) fails on Python 3.11
 class Page(Generic[Item]):
-    """A part of a list. `next_cursor` leads to the next one; None: this was the last."""
+    """One page of a list. `next_cursor` is None on the last page."""
 
     items: Sequence[Item]
     next_cursor: str | None

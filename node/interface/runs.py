@@ -1,19 +1,42 @@
-"""What becomes of runs, live, as users of the scheduler see it. They take it from interface.py."""
+"""Run results, events, logs, and the reports of asynchronous targets."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
 from dataclasses import dataclass
-from typing import Literal, NamedTuple, Protocol
+from typing import Literal, NamedTuple
 
+from node.interface.paging import Page
+from statemachine.model.records import Run
 from statemachine.protocol.events import RunChange
 
+RunPage = Page[Run]
+CompletionOutcome = Literal["succeeded", "failed"]
+COMPLETION_TEXT_LENGTH_MAX = 1000
+"""A completion's detail and a heartbeat's progress are truncated to this length."""
 ENTRY_END = 2**62
-"""A number beyond all: the place is behind the whole entry."""
+"""The EventPlace number that comes after all changes of a log entry."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class RunCancelled:
+    """A cancelled run. `effective` is False until the node running it confirms that the attempt has stopped."""
+
+    run: Run
+    effective: bool
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Redriven:
+    """The result of a bulk redrive. If dead runs remain, `next_cursor` continues with them."""
+
+    redriven: int
+    refused: int
+    remaining: bool
+    next_cursor: str | None = None
 
 
 class EventPlace(NamedTuple):
-    """Where a watcher is: behind change `number` of the log's entry at an index. The same on every node."""
+    """A position in the event stream: after change `number` of a Raft log entry. It is the same on every node."""
 
     applied_index: int
     number: int
@@ -21,7 +44,7 @@ class EventPlace(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RunEvent:
-    """A change, and the place behind it."""
+    """A run's state change and the position after it."""
 
     place: EventPlace
     change: RunChange
@@ -29,30 +52,18 @@ class RunEvent:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class EventGap:
-    """Changes after `after` are not known here any more (None: the watcher named no place); what follows is complete
-    from `place` on."""
+    """A discontinuity: events after `after` are unavailable, and the stream is complete from `place` on.
+
+    `after` is None at the start of a stream that was opened without a position.
+    """
 
     after: EventPlace | None
     place: EventPlace
 
 
-class EventScheduler(Protocol):
-    """The part of a scheduler that tells what becomes of runs."""
-
-    def run_events(self, *, after: EventPlace | None = None) -> AsyncIterator[RunEvent | EventGap]:
-        """Every change of a run of the cluster that this node applies, from `after` on, or from now. The first is a gap
-        unless all that came after the place is known; there is one, too, when a watcher is too slow. Never ends."""
-        ...
-
-
-CompletionOutcome = Literal["succeeded", "failed"]
-COMPLETION_TEXT_LENGTH_MAX = 1000
-"""Of the detail of a completion and the progress of a heartbeat; longer ones are cut."""
-
-
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Completion:
-    """What a target says of the end of an attempt. `output` becomes the attempt's log, which THIS node keeps."""
+    """An attempt's result, reported by its target. The receiving node stores `output` as the attempt's log."""
 
     outcome: CompletionOutcome
     detail: str | None = None
@@ -61,26 +72,27 @@ class Completion:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Heartbeat:
-    """Until when the target has to be heard again, or the attempt ends timed_out. None: the node that called it has not
-    told the cluster of its 202 yet; its lease begins then."""
+    """The deadline for the next heartbeat, after which the attempt times out.
+
+    `until_ms` is None if the lease has not started, because the target's 202 response is not recorded yet.
+    """
 
     until_ms: int | None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RunLog:
-    """The kept output of one attempt. A line in it says where something is missing."""
+    """The stored output of one attempt. A marker line shows where it was truncated."""
 
     attempt: int
     output: bytes
     cut_bytes: int = 0
-    """How much of what was put out is not kept."""
+    """Bytes of output that were dropped."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class LogPiece:
-    """A part of an attempt's output; `offset` is where it begins in all that the attempt put out. A piece that begins
-    later than the one before it ends says that what lies between is not kept."""
+    """A chunk of an attempt's output, starting at byte `offset`. A gap between chunks is output that was dropped."""
 
     offset: int
     data: bytes

@@ -1,4 +1,4 @@
-"""What a team may be told to use, and how it is shown. Users take these from interface.py."""
+"""Team requests and usage."""
 
 from __future__ import annotations
 
@@ -33,8 +33,7 @@ class TeamRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TeamView:
-    """A team's settings (version 0: it has none of its own), the jobs it has, and the claims that nodes hold of its
-    runs."""
+    """A team's settings (version 0 for the defaults), its number of jobs, and its number of claimed runs."""
 
     team: Team
     jobs: int

@@ -136,7 +136,7 @@ class Coordinator:
         nodes = [node for node in eligible if self._is_healthy(now_s, node)]
         if nodes == self._balanced_among and now_s < self._balanced_until_s:
             return []
-        moves = plan_moves(view.bucket_owners(), nodes)
+        moves = plan_moves(view.buckets(), nodes)
         if not moves:
             self._balanced_among, self._balanced_until_s = nodes, now_s + BALANCE_CHECK_EVERY_S
             return []

@@ -325,7 +325,7 @@ class Ticker:
         held_back = set(self._catching_up)
         bypass_at, self._bypass_at = self._bypass_at, None
         in_flight = sum(until is None for until in self._releasing.values())
-        for timer in view.timers_until(now_ms + TIMER_AHEAD_MS) if owned else ():
+        for timer in view.due_timers(now_ms + TIMER_AHEAD_MS) if owned else ():
             key = (timer.run_id, timer.token)
             if timer.at_ms in added_ms and self._releasing.get(key) is not None and key not in self._rejected:
                 del self._releasing[key]  # An update rescheduled a run that was just released, under the same token.
@@ -342,7 +342,7 @@ class Ticker:
                 if bypass_at is None and now_ms >= self._next_bypass_ms:
                     bypass_at, self._bypassed = timer, Counter({timer.team: BYPASS_TEAM_MAX})
                 if bypass_at is not None and in_flight < 2 * self._releases_max:
-                    releases += self._bypass(now_ms, view.timers_until(now_ms, bypass_at), owned)
+                    releases += self._bypass(now_ms, view.due_timers(now_ms, bypass_at), owned)
                 break
             self._releasing[key] = None
             releases.append(Release(now_ms=now_ms, run_id=timer.run_id, token=timer.token))

@@ -1,34 +1,35 @@
-"""Backfills as the API knows them: planned, started, listed, cancelled."""
+"""The backfill service."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from hashlib import blake2b
-from typing import Any
+from typing import Any, Unpack
 
-from node.base.clock import Clock
 from node.cron.schedule import instant_text
 from node.interface import (
     REASON_LENGTH_MAX,
-    BackfillPage,
     BackfillPlan,
     BackfillView,
     Conflict,
-    Consistency,
     FieldError,
     Invalid,
     NotFound,
+    OverlapPolicy,
+    Page,
+    PageOptions,
 )
 from node.policy.excluded_days import ExcludedDays
 from node.policy.plans import excluded_days_of
 from node.policy.validation import make_plan, parse_args
-from node.service.core.cursors import backfills_of
-from node.service.core.pages import page_of
-from node.service.core.proposer import Proposing, expect_ok, other_body, seen_afterwards
-from node.service.core.reads import Reads, live_job
+from node.service.core.base import BaseService
+from node.service.core.proposer import expect_ok, read_after_commit
+from node.service.core.reads import live_job
 from node.service.core.scans import in_turns
-from statemachine.model.job_spec import OverlapPolicy
 from statemachine.model.limits import BACKFILLS_ACTIVE_MAX
+from statemachine.model.records import (
+    Backfill,
+)
 from statemachine.protocol.commands import BackfillReply, CancelBackfill, StartBackfill
 from statemachine.queries.read_view import ReadView
 
@@ -36,28 +37,20 @@ PLAN_PART_MS = 366 * 86_400_000
 """The time span that a dry run counts without yielding."""
 
 
-class Backfills:
-    """Reads and changes of backfills."""
-
-    def __init__(self, *, reads: Reads, writes: Proposing, clock: Clock, make_id: Callable[[], str]) -> None:
-        self._reads = reads
-        self._writes = writes
-        self._clock = clock
-        self._make_id = make_id
+class Backfills(BaseService):
+    """Implements BackfillService."""
 
     async def plan(self, job_id: str, *, from_ms: int, to_ms: int) -> BackfillPlan:
-        """Count the ticks on open days, yielding to the event loop between parts of the range."""
         _check_range(from_ms, to_ms, self._clock.wall_ms())
-        index = await self._reads.stand_at()
-        with self._reads.open_at(index) as (snapshot, _):
-            job = live_job(snapshot, job_id)
-            closed = excluded_days_of(snapshot, job)
+        with await self._reads.open() as (view, _):
+            job = live_job(view, job_id)
+            excluded = excluded_days_of(view, job)
         ticks = make_plan(job).ticks
         count, first_ms, last_part = 0, None, None
-        async for begin_ms, end_ms in in_turns(_open_parts(closed, from_ms, to_ms)):
-            if found := ticks.count_between(begin_ms - 1, end_ms - 1):
-                first_ms = first_ms if count else ticks.next(begin_ms - 1)
-                last_part = (begin_ms - 1, end_ms - 1)
+        async for start_ms, end_ms in in_turns(_allowed_parts(excluded, from_ms, to_ms)):
+            if found := ticks.count_between(start_ms - 1, end_ms - 1):
+                first_ms = first_ms if count else ticks.next(start_ms - 1)
+                last_part = (start_ms - 1, end_ms - 1)
                 count += found
         last_ms = None if last_part is None else ticks.last_between(*last_part)
         return BackfillPlan(count=count, first_ms=first_ms, last_ms=last_ms)
@@ -68,9 +61,9 @@ class Backfills:
         *,
         from_ms: int,
         to_ms: int,
-        args: Any,
-        overlap_policy: OverlapPolicy | None,
-        idempotency_key: str | None,
+        args: Any = None,
+        overlap_policy: OverlapPolicy | None = None,
+        idempotency_key: str | None = None,
     ) -> BackfillView:
         own_args = None if args is None else parse_args(args)
         now_ms = self._clock.wall_ms()
@@ -78,7 +71,7 @@ class Backfills:
         body = f"backfill\0{job_id}\0{from_ms}\0{to_ms}\0{overlap_policy}\0".encode() + (own_args or b"")
         command = StartBackfill(
             now_ms=now_ms,
-            backfill_id=self._make_id(),
+            backfill_id=self._deps.make_id(),
             job_id=job_id,
             from_ms=from_ms,
             to_ms=to_ms,
@@ -87,11 +80,9 @@ class Backfills:
             idempotency_key=idempotency_key,
             body_digest=blake2b(body, digest_size=16).digest(),
         )
-        reply = await self._writes.propose(command)
+        reply = await self._proposer.propose(command)
         if reply.code == "unknown_job":
-            raise NotFound(f"There is no job {job_id}.")
-        if reply.code == "idempotency_conflict":
-            raise other_body()
+            raise NotFound.of("job", job_id)
         if reply.code == "backfills_limit":
             raise Conflict(
                 f"The team has used its share of {BACKFILLS_ACTIVE_MAX} running backfills; wait for one, or cancel it."
@@ -99,71 +90,53 @@ class Backfills:
         if reply.code != "existing":
             expect_ok(reply)
         assert isinstance(reply, BackfillReply) and reply.backfill_id is not None
-        return await seen_afterwards("The backfill was started", self._backfill(reply.backfill_id))
+        return await read_after_commit("The backfill was started", self.get(reply.backfill_id))
 
-    async def cancel(self, backfill_id: str, *, reason: str | None) -> BackfillView:
+    async def get(self, backfill_id: str) -> BackfillView:
+        with await self._reads.open() as (view, _):
+            found = view.backfill(backfill_id)
+            if found is None:
+                raise NotFound.of("backfill", backfill_id)
+            return _backfill_view(view, found)
+
+    async def list(self, job_id: str, **page: Unpack[PageOptions]) -> Page[BackfillView]:
+        def items_after(view: ReadView, after: str | None) -> Iterator[BackfillView]:
+            if view.job(job_id) is None:
+                raise NotFound.of("job", job_id)
+            return (_backfill_view(view, one) for one in view.backfills_of(job_id, after))
+
+        return await self._reads.page(f"backfills of {job_id}", items_after, lambda one: one.backfill.backfill_id, page)
+
+    async def cancel(self, backfill_id: str, *, reason: str | None = None) -> BackfillView:
         if len(reason or "") > REASON_LENGTH_MAX or not (reason or "").isprintable():
             message = f"must be at most {REASON_LENGTH_MAX} printable characters"
             raise Invalid(errors=[FieldError(path="reason", message=message)])
         command = CancelBackfill(now_ms=self._clock.wall_ms(), backfill_id=backfill_id, reason=reason)
-        reply = await self._writes.propose(command)
+        reply = await self._proposer.propose(command)
         if reply.code in ("unknown_backfill", "malformed"):
-            raise NotFound(f"There is no backfill {backfill_id}.")
+            raise NotFound.of("backfill", backfill_id)
         if reply.code == "illegal_state":
-            raise Conflict(f"Backfill {backfill_id} is {reply.detail}.")
+            raise Conflict(f"Backfill {backfill_id} is {reply.detail} and cannot be cancelled.")
         expect_ok(reply)
-        return await seen_afterwards("The backfill is cancelled", self._backfill(backfill_id))
-
-    async def of_job(self, job_id: str, *, limit: int, cursor: str | None, consistency: Consistency) -> BackfillPage:
-        def views_after(snapshot: ReadView, after: str | None) -> Iterator[BackfillView]:
-            if snapshot.job(job_id) is None:
-                raise NotFound(f"There is no job {job_id}.")
-            for one in snapshot.backfills_of(job_id, after):
-                yield BackfillView(backfill=one, outstanding=_outstanding(snapshot, one.backfill_id))
-
-        page = await page_of(
-            self._reads,
-            backfills_of(job_id),
-            views_after,
-            lambda view: view.backfill.backfill_id,
-            limit=limit,
-            cursor=cursor,
-            consistency=consistency,
-        )
-        return BackfillPage(items=page.items, next_cursor=page.next_cursor, read=page.read)
-
-    async def one(self, backfill_id: str) -> BackfillView:
-        index = await self._reads.stand_at()
-        with self._reads.open_at(index) as (snapshot, _):
-            found = snapshot.backfill(backfill_id)
-            if found is None:
-                raise NotFound(f"There is no backfill {backfill_id}.")
-            return BackfillView(backfill=found, outstanding=_outstanding(snapshot, backfill_id))
-
-    async def _backfill(self, backfill_id: str) -> BackfillView:
-        index = await self._reads.stand_at()
-        with self._reads.open_at(index) as (snapshot, _):
-            found = snapshot.backfill(backfill_id)
-            assert found is not None, "a backfill that was answered exists"
-            return BackfillView(backfill=found, outstanding=_outstanding(snapshot, backfill_id))
+        return await read_after_commit("The backfill was cancelled", self.get(backfill_id))
 
 
-def _open_parts(closed: ExcludedDays | None, from_ms: int, to_ms: int) -> Iterator[tuple[int, int]]:
+def _backfill_view(view: ReadView, backfill: Backfill) -> BackfillView:
+    return BackfillView(backfill=backfill, outstanding=view.backfill_outstanding(backfill.backfill_id))
+
+
+def _allowed_parts(excluded: ExcludedDays | None, from_ms: int, to_ms: int) -> Iterator[tuple[int, int]]:
     """Split a range into half-open parts of at most PLAN_PART_MS that contain no excluded day."""
-    excluded = [] if closed is None else closed.spans(from_ms, to_ms)
-    for closed_ms, reopened_ms in (*excluded, (to_ms, to_ms)):
-        for begin_ms in range(from_ms, closed_ms, PLAN_PART_MS):
-            yield begin_ms, min(begin_ms + PLAN_PART_MS, closed_ms)
-        from_ms = reopened_ms
-
-
-def _outstanding(snapshot: ReadView, backfill_id: str) -> int:
-    return snapshot.backfill_outstanding(backfill_id)
+    spans = [] if excluded is None else excluded.spans(from_ms, to_ms)
+    for span_start_ms, span_end_ms in (*spans, (to_ms, to_ms)):
+        for start_ms in range(from_ms, span_start_ms, PLAN_PART_MS):
+            yield start_ms, min(start_ms + PLAN_PART_MS, span_start_ms)
+        from_ms = span_end_ms
 
 
 def _check_range(from_ms: int, to_ms: int, now_ms: int) -> None:
     if from_ms >= to_ms:
         raise Invalid(errors=[FieldError(path="to", message="must be after from; it is exclusive")])
     if to_ms > now_ms:
-        message = f"is to come; a backfill is for what is past, at most to {instant_text(now_ms)}"
+        message = f"is in the future; a backfill must end by {instant_text(now_ms)}"
         raise Invalid(errors=[FieldError(path="to", message=message)])

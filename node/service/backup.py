@@ -1,11 +1,11 @@
-"""A backup of a cluster as bytes: the whole state as of one moment, with a check over all of it.
+"""Backup and restore. A backup is a consistent, checksummed copy of the replicated state:
 
-    HORAE BACKUP 1\n            then length (4 bytes) and the header, JSON
-    length, chunk               the state's own chunks, as they go from node to node
+    HORAE BACKUP 1\n            followed by a 4-byte length and the JSON header
+    length, chunk               the chunks of a Raft snapshot
     ...
-    0, digest                   BLAKE2b over all that was before
+    0, digest                   BLAKE2b of all preceding bytes
 
-What runs put out is not in it: it lies in files of the nodes, or in the log store.
+Run logs are not included; they are in the nodes' files or the log store.
 """
 
 from __future__ import annotations
@@ -33,19 +33,24 @@ from statemachine.store.snapshot import StateCopy
 MAGIC = b"HORAE BACKUP 1\n"
 CHUNK_BYTES = 128 * 1024
 CHUNK_BYTES_MAX = 64 * 1024 * 1024
-"""The longest that is read: a chunk ends with the entry that fills it, and no entry comes near this."""
+"""Sanity limit when reading. A chunk exceeds CHUNK_BYTES by at most one record, which is far smaller than this."""
 BACKUP_S_MAX = 1800.0
-"""While a backup is read, no page that changes can be used again: a reader that takes longer is cut off."""
+"""Time limit for a download, because LMDB cannot reuse freed pages while the read transaction is open."""
 DIGEST_BYTES = 32
+CHUNKS_PER_COMMIT = 64
 _LENGTH = struct.Struct(">I")
 
 
 class BadBackup(Exception):
-    """The file is no backup, or not a whole one; the message says what to do."""
+    """The file is not a complete, valid backup."""
+
+
+class NotEmpty(Exception):
+    """The data directory is not empty, and a restore must not overwrite it."""
 
 
 class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
-    """What a backup is of. `term`: of the entry that the state stands at, or later."""
+    """Backup metadata. `term` is at least the term of the entry at `applied_index`."""
 
     format: int
     cluster_id: str
@@ -55,19 +60,21 @@ class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Backups:
-    """Those of one node: one at a time."""
+    """The backups that one node streams, one at a time."""
 
     def __init__(self, *, cluster_id: str, clock: Clock) -> None:
         self._cluster_id = cluster_id
         self._clock = clock
-        self._under_way = False
+        self._in_progress = False
 
     async def stream(self, reader: StateReader, *, term: int) -> AsyncGenerator[bytes]:
-        """The bytes, a chunk of the state at a time; what is cut off lacks its end, so nobody takes it for whole.
-        Raises Overloaded while another one is under way, TimeoutError when it takes too long."""
-        if self._under_way:
-            raise Overloaded("Another backup is being read from this node; try again later, or another node.")
-        self._under_way = True
+        """Yield a backup in chunks. An interrupted one lacks its checksum, so it cannot pass as complete.
+
+        Raise Overloaded while another backup is in progress, and TimeoutError after BACKUP_S_MAX.
+        """
+        if self._in_progress:
+            raise Overloaded("Another backup is in progress on this node. Retry later, or use another node.")
+        self._in_progress = True
         copy = reader.open_snapshot()
         try:
             header = BackupHeader(
@@ -85,7 +92,7 @@ class Backups:
             yield check.digest()
         finally:
             copy.close()
-            self._under_way = False
+            self._in_progress = False
 
     def _parts(self, copy: StateCopy, header: BackupHeader) -> Iterator[bytes]:
         until_s = self._clock.monotonic() + BACKUP_S_MAX
@@ -93,30 +100,29 @@ class Backups:
         position: bytes | None = b""
         while position is not None:
             if self._clock.monotonic() > until_s:
-                raise TimeoutError(f"a backup that takes longer than {BACKUP_S_MAX:g} s is cut off")
+                raise TimeoutError(f"the backup took longer than {BACKUP_S_MAX:g} s")
             chunk, position = copy.read(position, CHUNK_BYTES)
             yield _framed(chunk)
         yield _framed(b"")
 
 
 def read_backup(file: BinaryIO) -> tuple[BackupHeader, Iterator[bytes]]:
-    """The header, and the chunks; the iterator raises BadBackup at the end if the file is not whole. Raises
-    BadBackup."""
+    """Return the header and a chunk iterator. Either step can raise BadBackup; the checksum is verified last."""
     check = blake2b(digest_size=DIGEST_BYTES)
     frames = _Frames(file, check)
     if frames.take(len(MAGIC)) != MAGIC:
-        raise BadBackup("this is no backup of Horae, or one of another version")
+        raise BadBackup("not a Horae backup, or from an incompatible version")
     try:
         header = msgspec.json.decode(frames.frame(), type=BackupHeader)
-    except msgspec.DecodeError as fault:
-        raise BadBackup(f"its header cannot be read: {fault}") from None
+    except msgspec.DecodeError as error:
+        raise BadBackup(f"the header is invalid: {error}") from None
     if header.format != FORMAT_VERSION:
-        raise BadBackup(f"its state has format {header.format}, this version reads {FORMAT_VERSION}")
+        raise BadBackup(f"the backup has format {header.format}, but this version reads {FORMAT_VERSION}")
     return header, frames.chunks()
 
 
 class _Frames:
-    """Reads lengths and what follows them, and adds all of it to the check."""
+    """A reader of length-prefixed frames that updates the checksum."""
 
     def __init__(self, file: BinaryIO, check: blake2b) -> None:
         self._file = file
@@ -125,15 +131,15 @@ class _Frames:
     def take(self, count: int) -> bytes:
         data = self._file.read(count)
         if len(data) < count:
-            raise BadBackup("it ends too early; take it again")
+            raise BadBackup("the file is truncated; take a new backup")
         self._check.update(data)
         return data
 
     def frame(self) -> bytes:
-        """Empty at the end."""
+        """Return the next frame, which is empty at the end."""
         length = _LENGTH.unpack(self.take(_LENGTH.size))[0]
         if length > CHUNK_BYTES_MAX:
-            raise BadBackup("it is damaged: a part of it would be longer than any can be")
+            raise BadBackup("the file is corrupt: a chunk length is out of range")
         return self.take(length)
 
     def chunks(self) -> Iterator[bytes]:
@@ -141,45 +147,37 @@ class _Frames:
             yield chunk
         digest = self._check.digest()
         if self._file.read(DIGEST_BYTES + 1) != digest:
-            raise BadBackup("it is damaged: its check does not fit")
+            raise BadBackup("the file is corrupt: the checksum does not match")
 
 
 def _framed(data: bytes) -> bytes:
     return _LENGTH.pack(len(data)) + data
 
 
-# The data directory of a node, made of a backup, before the node's first start. Every member of the new cluster must
-# be made of the same backup.
-
-CHUNKS_A_COMMIT = 64
-
-
-class NotEmpty(Exception):
-    """The data directory has something in it, which a backup must not take the place of."""
-
-
 def restore(backup: Path, data_dir: Path) -> BackupHeader:
-    """Make `data_dir`, which must be missing or empty, that of a node at the moment of the backup. Nothing is there
-    before all of it is. Raises BadBackup, NotEmpty, OSError."""
+    """Create a node's data directory from a backup, atomically. Raise BadBackup, NotEmpty or OSError.
+
+    `data_dir` must be missing or empty. Every member of the new cluster must be restored from the same backup.
+    """
     if data_dir.exists() and (not data_dir.is_dir() or any(data_dir.iterdir())):
         raise NotEmpty(f"{data_dir} is not empty; give a directory that does not exist yet")
     check(backup)
-    making = data_dir.with_name(f".{data_dir.name}.restoring")
-    shutil.rmtree(making, ignore_errors=True)
-    making.mkdir(parents=True, mode=0o700)
+    staging = data_dir.with_name(f".{data_dir.name}.restoring")
+    shutil.rmtree(staging, ignore_errors=True)
+    staging.mkdir(parents=True, mode=0o700)
     try:
-        header = _make(backup, making)
+        header = _write_state(backup, staging)
         if data_dir.exists():
             data_dir.rmdir()
-        making.rename(data_dir)
+        staging.rename(data_dir)
     except BaseException:
-        shutil.rmtree(making, ignore_errors=True)
+        shutil.rmtree(staging, ignore_errors=True)
         raise
     return header
 
 
 def check(backup: Path) -> BackupHeader:
-    """Read all of it. Raises BadBackup, OSError."""
+    """Verify a backup file and return its header. Raise BadBackup or OSError."""
     with backup.open("rb") as file:
         header, chunks = read_backup(file)
         for _ in chunks:
@@ -187,7 +185,7 @@ def check(backup: Path) -> BackupHeader:
     return header
 
 
-def _make(backup: Path, data_dir: Path) -> BackupHeader:
+def _write_state(backup: Path, data_dir: Path) -> BackupHeader:
     disk = LmdbDisk(database_path(data_dir))
     try:
         machine = Machine(disk.environment)
@@ -195,11 +193,11 @@ def _make(backup: Path, data_dir: Path) -> BackupHeader:
             header, chunks = read_backup(file)
             for number, chunk in enumerate(chunks, 1):
                 if not machine.receive(disk.transaction, chunk):
-                    raise BadBackup("its state was written by another version")
-                if number % CHUNKS_A_COMMIT == 0:
+                    raise BadBackup("the state was written by an incompatible version")
+                if number % CHUNKS_PER_COMMIT == 0:
                     disk.commit()
         if not machine.install(disk.transaction, index=header.applied_index):
-            raise BadBackup(f"its state does not stand at {header.applied_index}, as it says")
+            raise BadBackup(f"the state does not match the header's index {header.applied_index}")
         incarnation = machine.newest_incarnation(disk.transaction)
         disk.commit()
         init_from_state(disk, index=header.applied_index, term=header.term, incarnation=incarnation)

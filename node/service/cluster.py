@@ -1,156 +1,223 @@
-"""Members come and go, as the leader's node sees to it. What is safe the log judges; here, whether the node is what
-the operator takes it for."""
+"""The cluster service: status, draining, leadership transfer, membership and backups."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import (
+    aclosing,
+    suppress,
+)
+from dataclasses import replace
 
-from node.interface.cluster import NodeView
-from node.interface.errors import Conflict, NotFound, OutcomeUnknown, Unavailable
-from node.service.core.reads import Reads
-from node.service.jobs import Writes
+from node.interface import (
+    ClusterView,
+    Conflict,
+    Consistency,
+    FieldError,
+    Invalid,
+    NodeView,
+    NotFound,
+    OutcomeUnknown,
+    Unavailable,
+)
+from node.service.backup import Backups
+from node.service.core.base import BaseService, Dependencies
+from node.session.clock_skew import ClockSkews
 from raftlog.base.errors import LogError, MembershipChangeRejected
-from raftlog.base.interface import Log, LogStatus
-from statemachine.model.records import Session
+from raftlog.base.interface import LogStatus
+from statemachine.model.records import (
+    Session,
+)
 from statemachine.queries.read_view import ReadView
 
+ANNOUNCE_TIMEOUT_S = 5.0
+"""Time for a drain to reach the replicated state: several session renewals."""
+REBALANCE_TIMEOUT_S = 5.0
+"""Time for the leader to move a draining node's buckets."""
+POLL_S = 0.05
 
-class Membership:
-    """See `ClusterScheduler.add_member` and `remove_member`."""
 
-    def __init__(self, *, reads: Reads, writes: Writes, log: Log) -> None:
-        self._reads = reads
-        self._writes = writes
-        self._log = log
+class Cluster(BaseService):
+    """Implements ClusterService."""
 
-    async def add(self, node: str, *, raft: str) -> tuple[str, ...]:
+    def __init__(
+        self,
+        deps: Dependencies,
+        *,
+        skews: ClockSkews,
+        set_draining: Callable[[bool], None],
+        not_ready: Callable[[], str | None],
+        metrics_text: Callable[[], tuple[bytes, str]],
+    ) -> None:
+        super().__init__(deps)
+        self._node = deps.identity.node
+        self._log = deps.log
+        self._skews = skews
+        self._set_draining = set_draining
+        self._backups = Backups(cluster_id=deps.identity.cluster_id, clock=deps.clock)
+        self.ready = not_ready
+        self.metrics_text = metrics_text
+
+    async def status(self, *, consistency: Consistency = "linearizable") -> ClusterView:
+        with await self._reads.open(consistency) as (view, read):
+            status = self._log.status
+            nodes = self._node_views(status, view)
+        return ClusterView(
+            cluster_id=self._deps.identity.cluster_id,
+            node=self._node,
+            leader=status.leader,
+            term=status.term,
+            applied_index=read.applied_index,
+            quorum=status.quorum,
+            tzdata=self._deps.identity.tzdata,
+            nodes=[replace(one, applied_index=read.applied_index) if one.node == self._node else one for one in nodes],
+        )
+
+    def node_addresses(self) -> Mapping[str, str]:
+        with self._reads.open_at(0) as (view, _):
+            return {session.node: session.http for session in view.sessions() if session.live}
+
+    async def backup(self) -> AsyncGenerator[bytes]:
+        await self._proposer.audit("backup")
+        await self._reads.read_index()
+        async with aclosing(self._backups.stream(self._reads.reader, term=self._log.status.term)) as chunks:
+            async for chunk in chunks:
+                yield chunk
+
+    async def drain(self, *, undo: bool = False) -> NodeView:
+        await self._proposer.audit("undrain" if undo else "drain", self._node)
+        with await self._reads.open() as (view, _):
+            eligible = {one.node for one in view.sessions() if one.live and one.takes_buckets and not one.draining}
+        if not undo and not eligible - {self._node}:
+            raise Conflict(f"Node {self._node} cannot be drained: no other node can take its buckets.")
+        self._set_draining(not undo)
+        if not await self._wait(ANNOUNCE_TIMEOUT_S, lambda view: _is_draining(view.session(self._node)) != undo):
+            raise OutcomeUnknown("The change was not recorded in time and may still apply. Check the cluster status.")
+        if not undo:
+            if self._log.status.leader == self._node:
+                with suppress(LogError):  # best effort: a draining node can safely remain the leader
+                    await self._log.transfer_leadership()
+            await self._wait(REBALANCE_TIMEOUT_S, lambda view: all(one.node != self._node for one in view.buckets()))
+        return next(one for one in (await self.status()).nodes if one.node == self._node)
+
+    async def transfer_leadership(self, *, to: str | None = None) -> str:
+        members, leader = self._log.status.members, self._log.status.leader
+        if to is not None and to not in members:
+            message = f"is not a member of this cluster; the members are {', '.join(members)}"
+            raise Invalid(f"Node {to!r} {message}.", errors=[FieldError(path="to", message=message)])
+        if leader != self._node:
+            raise Unavailable(f"This node is not the leader ({leader} is); nothing was changed. Retry the request.")
+        if to is None and members == (self._node,):
+            raise Conflict(f"Cannot transfer leadership: node {self._node} is the only member.")
+        await self._proposer.audit("transfer_leadership", to or "")
+        try:
+            transferred = to == self._node or await self._log.transfer_leadership(to)
+        except LogError as error:
+            raise Unavailable from error
+        if not transferred:
+            raise Unavailable("No other node took over in time, so this node is still the leader.")
+        return self._log.status.leader or ""
+
+    async def add_member(self, node: str, *, raft: str) -> Sequence[str]:
         session = await self._session_of(node)
         if node not in self._log.status.members:
-            _check_newcomer(node, raft, session)
-        await self._writes.note("add_member", node)
-        return await self._change(node, raft)
+            _check_learner(node, raft, session)
+        await self._proposer.audit("add_member", node)
+        return await self._change_member(node, raft)
 
-    async def remove(self, node: str) -> tuple[str, ...]:
+    async def remove_member(self, node: str) -> Sequence[str]:
         session, members = await self._session_of(node), self._log.status.members
         if session is None and node not in members:
             raise NotFound(f"There is no node {node!r}; the members are {', '.join(members)}.")
-        await self._writes.note("remove_member", node)
-        return await self._change(node, None)
+        await self._proposer.audit("remove_member", node)
+        return await self._change_member(node, None)
 
     async def _session_of(self, node: str) -> Session | None:
-        with self._reads.open_at(await self._reads.stand_at()) as (snapshot, _):
-            return next((session for session in snapshot.sessions() if session.node == node), None)
+        with await self._reads.open() as (view, _):
+            return next((session for session in view.sessions() if session.node == node), None)
 
-    async def _change(self, node: str, raft: str | None) -> tuple[str, ...]:
+    async def _change_member(self, node: str, raft: str | None) -> Sequence[str]:
+        """Add a voter, or remove it if `raft` is None. The Raft log checks that the change is safe."""
         try:
             await self._log.change_member(node, raft)
         except MembershipChangeRejected as error:
             raise Conflict(f"The members were not changed: {error}.") from error
         except LogError as error:
             if error.definite:
-                raise Unavailable(f"The members were not changed: {error}. Ask again.") from error
-            raise OutcomeUnknown("No majority has confirmed it in time, and may yet; asking again is safe.") from error
+                raise Unavailable(f"The members were not changed: {error}. Retry the request.") from error
+            raise OutcomeUnknown(
+                "The change was not confirmed in time and may still apply. Retrying is safe."
+            ) from error
         return self._log.status.members
 
-
-def _check_newcomer(node: str, raft: str, session: Session | None) -> None:
-    """A member that is not there, or not where it is said to be, would be a vote that is missing. Raises Conflict."""
-    if session is None or not session.live:
-        raise Conflict(
-            f"Node {node!r} does not run. Start it first: horae serve, with the members and itself as --peers, and "
-            "without --bootstrap."
-        )
-    if not session.raft:
-        raise Conflict(f"Node {node} is a worker, and listens for no other node; start one without --worker.")
-    if session.raft != raft:
-        raise Conflict(f"Node {node} listens on {session.raft}; give that as raft.")
-
-
-TOLD_S = 5.0
-"""How long the cluster may take to hear of it: some renewals."""
-HANDED_OVER_S = 5.0
-"""How long the leader may take to give its buckets to others."""
-POLL_S = 0.05
-
-
-class Draining:
-    """Of one node. What it was told is forgotten with a restart."""
-
-    def __init__(self, *, node: str, reads: Reads, log: Log, rest: Callable[[bool], None]) -> None:
-        self._node = node
-        self._reads = reads
-        self._log = log
-        self._rest = rest
-
-    async def turn(self, *, on: bool) -> None:
-        """Raises Conflict when nobody is left to take over, OutcomeUnknown when the cluster does not hear of it in
-        time."""
-        index = await self._reads.stand_at()
-        with self._reads.open_at(index) as (snapshot, _):
-            if on and not self._has_others(snapshot):
-                raise Conflict(f"Node {self._node} is the only one that takes buckets; nothing was changed.")
-        self._rest(on)
-        if not await self._wait(TOLD_S, lambda snapshot: self._is_draining(snapshot) == on):
-            raise OutcomeUnknown("The cluster has not heard of it in time, and may yet; look at the cluster's nodes.")
-        if on:
-            if self._log.status.leader == self._node:
-                with contextlib.suppress(LogError):  # it goes on leading, which costs nothing but the wish
-                    await self._log.transfer_leadership()
-            await self._wait(HANDED_OVER_S, lambda snapshot: self._node not in {one.node for one in snapshot.buckets()})
-
-    def _has_others(self, snapshot: ReadView) -> bool:
-        """Whether another node could take its buckets."""
-        takers = (one for one in snapshot.sessions() if one.live and one.takes_buckets and not one.draining)
-        return any(one.node != self._node for one in takers)
-
-    def _is_draining(self, snapshot: ReadView) -> bool:
-        session = snapshot.session(self._node)
-        return session is not None and session.live and session.draining
-
-    async def _wait(self, seconds: float, is_so: Callable[[ReadView], bool]) -> bool:
-        """Whether it is so, by this node's own copy, in time."""
+    async def _wait(self, seconds: float, condition: Callable[[ReadView], bool]) -> bool:
+        """Poll the local replica until `condition` holds. Return False on timeout."""
         loop = asyncio.get_running_loop()
-        until_s = loop.time() + seconds
-        while loop.time() < until_s:
-            with self._reads.open_at(0) as (snapshot, _):
-                if is_so(snapshot):
+        deadline_s = loop.time() + seconds
+        while loop.time() < deadline_s:
+            with self._reads.open_at(0) as (view, _):
+                if condition(view):
                     return True
             await asyncio.sleep(POLL_S)
         return False
 
+    def _node_views(self, status: LogStatus, view: ReadView) -> list[NodeView]:
+        """Describe every member, every worker that ever had a session, and the live learners."""
+        sessions = {one.node: one for one in view.sessions() if one.node in status.members or one.live or not one.raft}
+        for node in set(status.members) - set(sessions):
+            sessions[node] = _placeholder_session(node, self._deps.identity.raft_addresses.get(node, ""))
+        buckets = Counter(owner.node for owner in view.buckets())
+        skews_s = self._skews.skews_s([node for node, session in sessions.items() if session.live])
+        return [
+            NodeView(
+                node=node,
+                http=session.http,
+                raft=session.raft,
+                role=_role_of(session, status),
+                live=session.live,
+                buckets=buckets[node],
+                running=session.running,
+                slots=session.slots,
+                kind_slots=session.kind_slots,
+                tags=session.tags,
+                applied_index=session.applied_index or None,
+                draining=_is_draining(session),
+                disk_low=node in status.low_disks,
+                skew_s=skews_s.get(node),
+                version=session.version,
+                tzdata=session.tzdata,
+            )
+            for node, session in sorted(sessions.items())
+        ]
 
-def role_of(node: str, status: LogStatus, *, listens: bool) -> str:
-    """`listens`: for other nodes, so it could be a member."""
-    if node not in status.members:
-        return "learner" if listens else "worker"
-    return "leader" if node == status.leader else "follower"
+
+def _check_learner(node: str, raft: str, session: Session | None) -> None:
+    """Raise Conflict unless the node is running at that address. An unreachable voter would weaken the quorum."""
+    if session is None or not session.live:
+        raise Conflict(
+            f"Node {node!r} is not running. Start it with `horae serve`, without --bootstrap and with the members "
+            "and itself as --peers."
+        )
+    if not session.raft:
+        raise Conflict(f"Node {node} is a worker and cannot vote. Start a node without --worker.")
+    if session.raft != raft:
+        raise Conflict(f"Node {node} listens on {session.raft}; set raft to that address.")
 
 
-def node_view(session: Session, *, role: str, buckets: int, disk_low: bool, skew_s: float | None) -> NodeView:
-    return NodeView(
-        node=session.node,
-        http=session.http,
-        raft=session.raft,
-        role=role,
-        live=session.live,
-        buckets=buckets,
-        running=session.running,
-        slots=session.slots,
-        kind_slots=session.kind_slots,
-        tags=session.tags,
-        applied_index=session.applied_index or None,
-        draining=session.live and session.draining,
-        disk_low=disk_low,
-        skew_s=skew_s,
-        version=session.version,
-        tzdata=session.tzdata,
-    )
+def _is_draining(session: Session | None) -> bool:
+    return session is not None and session.live and session.draining
 
 
-def never_seen(node: str, raft: str) -> Session:
-    """What stands for the session of a member that has not opened one yet."""
+def _role_of(session: Session, status: LogStatus) -> str:
+    if session.node not in status.members:
+        return "learner" if session.raft else "worker"
+    return "leader" if session.node == status.leader else "follower"
+
+
+def _placeholder_session(node: str, raft: str) -> Session:
+    """Return an empty session for a member that has never opened one."""
     return Session(
         node=node,
         incarnation=0,

@@ -1,47 +1,67 @@
-"""What users change: each a command through the log, repeatable, and honest about whether it may have happened."""
+"""The job service.
+
+A change to a job is *effective* once no node holds an unstarted claim that an earlier version created. Update, pause,
+resume and delete wait for that before they return.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from functools import partial
 from hashlib import blake2b
-from typing import Any
+from typing import Any, Unpack
 
 import msgspec
 
-from node.base.clock import Clock
+from node.base.isolation import contain
+from node.cron.schedule import ScheduleSpec
 from node.interface import (
+    ANY_JOB,
     Conflict,
+    Consistency,
+    FieldError,
     Invalid,
     JobChanged,
     JobCreated,
+    JobFilter,
+    JobPage,
     JobRequest,
+    JobSort,
     JobView,
     NotFound,
     OverlapPolicy,
+    Page,
+    PageOptions,
     PreconditionFailed,
+    Preview,
     Quarantined,
+    Read,
     ResumeFrom,
-    RunCancelled,
     Unavailable,
+    Upcoming,
 )
+from node.policy import previews
+from node.policy.misfire import next_allowed
+from node.policy.plans import excluded_days_of
 from node.policy.resume_point import ResumePoint, resume_from_now, resume_from_pause, skipped_range
 from node.policy.validation import Before, admit, has_same_ticks, make_plan, parse_args, spec_of
-from node.service.core.proposer import (
-    Proposing,
-    WriteDependencies,
-    expect_ok,
-    other_body,
-    seen_afterwards,
-    unknown_calendar,
-)
-from node.service.core.reads import Reads, live_job
-from node.service.runs import Cancelling, Completions, Redriving
-from raftlog.base.interface import Lane, Log
+from node.service.core.base import BaseService
+from node.service.core.cursors import encode_cursor
+from node.service.core.job_listing import find_jobs, listing_of
+from node.service.core.proposer import expect_ok, read_after_commit
+from node.service.core.reads import live_job
+from node.service.core.scans import in_turns
+from node.service.runs import read_run
+from node.service.upcoming import UPCOMING, key_of, place_of, upcoming
+from raftlog.base.interface import Lane
 from statemachine.model.limits import IDEMPOTENCY_KEPT_MS, INT_MAX
-from statemachine.model.records import Job, Run, RunState, SkipReason
+from statemachine.model.records import (
+    Job,
+    Run,
+    RunState,
+    SkipReason,
+)
 from statemachine.protocol.commands import (
     AnyReply,
     Command,
@@ -55,331 +75,117 @@ from statemachine.protocol.commands import (
     RunNow,
     RunReply,
 )
-
-# When a change of a job is effective: once nobody holds a claim of the job that an earlier definition made and that
-# has not started (a pause, an update, a delete: I8).
+from statemachine.queries.read_view import ReadView
 
 EFFECTIVE_TIMEOUT_S = 12.0
-"""How long a change waits for those that hold the job's claims: a session that does not answer is over by then."""
+"""Time to wait for a change to become effective. An unresponsive node's session expires sooner."""
 EFFECTIVE_POLL_S = 0.02
 EFFECTIVE_POLL_GROWTH = 1.5
 EFFECTIVE_POLL_MAX_S = 0.25
-"""It looks again after so long, and after longer each time: many changes under load must not add to it."""
+"""Polling backs off, so that many concurrent changes do not add to the load."""
 SLICE_MAX = 2_000
-"""Claims of the cluster that are looked at between two turns of the loop."""
+"""Claims scanned before yielding to the event loop."""
 EVERY_VERSION = INT_MAX
-
-Held = Mapping[str, int]
-"""Run ids of claims, and the token of each."""
-
-
-class Effect:
-    """Looks at the state until a change is effective."""
-
-    def __init__(self, *, reads: Reads, clock: Clock) -> None:
-        self._reads = reads
-        self._clock = clock
-
-    async def wait(self, job_id: str, before_version: int) -> bool:
-        """Until no claim of a version before this one waits for its start; False: some still does after a while.
-
-        Runs of earlier versions are handed out no more, so what is claimed now is all that there is to wait for. A
-        `claimed` run may have started a moment ago; it ends, or says so within a second."""
-        deadline_s = self._clock.monotonic() + EFFECTIVE_TIMEOUT_S
-        pause_s = EFFECTIVE_POLL_S
-        index = await self._reads.stand_at()
-        held = await self._held(job_id, before_version, index)
-        while held := self._still_held(held, index):
-            if self._clock.monotonic() > deadline_s:
-                return False
-            await asyncio.sleep(pause_s)
-            pause_s = min(pause_s * EFFECTIVE_POLL_GROWTH, EFFECTIVE_POLL_MAX_S)
-        return True
-
-    async def _held(self, job_id: str, before_version: int, index: int) -> Held:
-        held: dict[str, int] = {}
-        async with self._reads.scan_at(index) as (snapshot, _):
-            for number, run_id in enumerate(snapshot.claims_of_job(job_id), start=1):
-                run = None if run_id is None else snapshot.run(run_id)
-                if run is not None and _is_unstarted(run) and _is_affected(run, before_version):
-                    held[run.run_id] = run.token
-                if number % SLICE_MAX == 0:
-                    await asyncio.sleep(0)
-        return held
-
-    def _still_held(self, held: Held, index: int) -> Held:
-        """A run that was given back and made anew has another token by the time it is claimed again."""
-        with self._reads.open_at(index) as (snapshot, _):
-            now = [snapshot.run(run_id) for run_id in held]
-        return {run.run_id: run.token for run in now if run and _is_unstarted(run) and run.token == held[run.run_id]}
-
-
-def _is_unstarted(run: Run) -> bool:
-    return run.state is RunState.CLAIMED
-
-
-def _is_affected(run: Run, before_version: int) -> bool:
-    """A retry continues under the version that made it, unless the job is deleted."""
-    return before_version == EVERY_VERSION or (run.job_version < before_version and not run.retries)
-
-
-# Changes of what a job is: update, pause, resume, delete. Each answers when it is effective, or that it is not yet.
-# What a change passes over is computed from what was read; the state machine refuses it if the job has moved since,
-# and then it is computed anew.
-
 TRIES_MAX = 5
-"""How often a change is computed anew because the job moved under it: it does so at its own ticks only."""
-MOVED = ("version_conflict", "not_due")
+"""Attempts to apply a change to a job that is being modified or fired concurrently."""
+RETRY_CODES = ("version_conflict", "not_due")
+_SERVER_FIELDS = ("version", "created_ms", "updated_ms", "first_due_ms", "ticks_after_ms", "paused_ms", "pause_reason")
+"""Job fields that a request cannot set."""
 
 
-class JobChanges(Proposing):
-    """Update, pause, resume and delete."""
+class Jobs(BaseService):
+    """Implements JobService."""
 
-    def __init__(self, *, log: Log, reads: Reads, sources: WriteDependencies) -> None:
-        super().__init__(log=log, reads=reads, sources=sources)
-        self._effect = Effect(reads=reads, clock=sources.clock)
+    # --- Reads
 
-    async def update_job(self, job_id: str, draft: JobRequest, *, expected_version: int | None = None) -> JobChanged:
-        def command(before: Before) -> PutJob | None:
-            if expected_version not in (None, before.job.version):
-                raise PreconditionFailed
-            return self._put(draft, before)
+    async def get(self, job_id: str, *, consistency: Consistency = "linearizable") -> tuple[JobView, Read]:
+        with await self._reads.open(consistency) as (view, read):
+            return _job_view(view, live_job(view, job_id)), read
 
-        return await self._change(job_id, expected_version, command, "The job is updated")
+    async def list(
+        self, *, where: JobFilter = ANY_JOB, sort: JobSort | None = None, **page: Unpack[PageOptions]
+    ) -> JobPage:
+        index, after, limit = await self._reads.start_page(listing_of(sort), page)
+        async with self._reads.scan_at(index) as (view, read):
+            found = await find_jobs(view, where, sort, after, limit)
+            items = [_job_view(view, job) async for job in in_turns(found.jobs)]
+        cursor = None if found.place is None else encode_cursor(listing_of(sort), found.place)
+        return JobPage(items=items, next_cursor=cursor, read=read)
 
-    async def pause_job(
+    async def upcoming(
+        self, *, within_s: float, team: str | None = None, **page: Unpack[PageOptions]
+    ) -> Page[Upcoming]:
+        index, place, limit = await self._reads.start_page(UPCOMING, page)
+        after, now_ms = key_of(place), self._clock.wall_ms()
+        until_ms = now_ms + round(within_s * 1000)
+        async with self._reads.scan_at(index) as (view, read):
+            found = await upcoming(view, now_ms=now_ms, until_ms=until_ms, team=team, after=after, limit=limit + 1)
+        cursor = encode_cursor(UPCOMING, place_of(found[limit - 1])) if len(found) > limit else None
+        return Page(items=found[:limit], next_cursor=cursor, read=read)
+
+    async def preview(
         self,
-        job_id: str,
         *,
-        reason: str | None = None,
-        expected_version: int | None = None,
-        idempotency_key: str | None = None,
-    ) -> JobChanged:
-        def command(before: Before) -> PauseJob:
-            return PauseJob(
-                now_ms=self._sources.clock.wall_ms(),
-                job_id=job_id,
-                reason=reason,
-                expected_version=expected_version,
-                idempotency_key=idempotency_key,
-                body_digest=_digest("pause", job_id, reason or ""),
-            )
+        schedule: Sequence[str],
+        tz: str,
+        from_ms: int | None = None,
+        count: int = 10,
+        job_id: str | None = None,
+    ) -> Preview:
+        spec = ScheduleSpec(expressions=tuple(schedule), tz=tz)
+        from_ms = self._clock.wall_ms() if from_ms is None else from_ms
+        if job_id is None:
+            return previews.preview(spec, from_ms=from_ms, count=count)
+        with await self._reads.open() as (view, _):
+            job = live_job(view, job_id)
+            excluded = excluded_days_of(view, job)
+        own = spec_of(job)
+        spec = replace(spec, dst_gap=own.dst_gap, dst_fold=own.dst_fold) if schedule else own
+        return previews.preview(spec, from_ms=from_ms, count=count, job=job, excluded=excluded)
 
-        return await self._change(job_id, expected_version, command, "The job is paused")
+    async def _read_back(self, job_id: str, index: int | None = None) -> JobView:
+        """Return a job after a write, even if that write caused it to be deleted. `index` is a later read index."""
+        with self._reads.open_at(await self._reads.read_index() if index is None else index) as (view, _):
+            job = view.job(job_id)
+            if job is None:
+                raise NotFound.of("job", job_id)
+            return _job_view(view, job)
 
-    async def resume_job(
-        self,
-        job_id: str,
-        *,
-        since: ResumeFrom = "now",
-        expected_version: int | None = None,
-        idempotency_key: str | None = None,
-    ) -> JobChanged:
-        def command(before: Before) -> ResumeJob:
-            now_ms = self._sources.clock.wall_ms()
-            goes_on = _goes_on(before, since, now_ms)
-            return ResumeJob(
-                now_ms=now_ms,
-                job_id=job_id,
-                expected_version=before.job.version if expected_version is None else expected_version,
-                first_due_ms=goes_on.first_due_ms,
-                skip=goes_on.skip,
-                idempotency_key=idempotency_key,
-                body_digest=_digest("resume", job_id, since),
-            )
+    # --- New jobs and manual runs
 
-        return await self._change(job_id, expected_version, command, "The job is resumed")
-
-    async def release_quarantine(self, job_id: str) -> JobView:
-        command = ReleaseQuarantine(now_ms=self._sources.clock.wall_ms(), job_id=job_id)
-        _version_of(job_id, await self.propose(command))
-        return await seen_afterwards("The job is released", self._reads.job_as_last(job_id))
-
-    async def delete_job(self, job_id: str, *, expected_version: int | None = None) -> bool:
-        command = DeleteJob(now_ms=self._sources.clock.wall_ms(), job_id=job_id, expected_version=expected_version)
-        reply = await self.propose(command, lane=self._lane_of_what_makes_room())
-        if reply.code == "unknown_job":
-            raise _no_job(job_id)
-        if reply.code == "version_conflict":
-            raise PreconditionFailed
-        expect_ok(reply)
-        return await seen_afterwards("The job is deleted", self._effect.wait(job_id, EVERY_VERSION))
-
-    async def _change(
-        self, job_id: str, expected_version: int | None, make: Callable[[Before], Command | None], done: str
-    ) -> JobChanged:
-        """Read the job, propose what `make` makes of it (None: nothing is to be changed), again if it moved meanwhile;
-        then wait until that is effective."""
-        refused_ms: int | None = None
-        for _ in range(TRIES_MAX):
-            before = await self._before(job_id, refused_ms)
-            command = make(before)
-            if command is None:
-                return await seen_afterwards(done, self._changed(job_id, before.job.version))
-            reply = await self.propose(command)
-            if reply.code == "version_conflict" and expected_version is not None:
-                raise PreconditionFailed
-            if reply.code not in MOVED:
-                return await seen_afterwards(done, self._changed(job_id, _version_of(job_id, reply)))
-            refused_ms = _goes_on_at(command)
-        raise Unavailable("Nothing was done: the job changed again and again meanwhile.")
-
-    async def _before(self, job_id: str, refused_ms: int | None) -> Before:
-        """The job as it is; `refused_ms` is where it was refused to go on."""
-        index = await self._reads.stand_at()
-        with self._reads.open_at(index) as (snapshot, _):
-            job = live_job(snapshot, job_id)
-            if job.quarantine is not None:
-                raise Quarantined
-            first_ms = snapshot.first_unrecorded_ms(job_id)
-            return Before(
-                job=job,
-                unrecorded_ms=first_ms,
-                recorded_ms=frozenset() if first_ms is None else snapshot.recorded_ticks(job_id, first_ms),
-                settled_ms=None if refused_ms is None else snapshot.skipped_until_ms(job_id, refused_ms),
-            )
-
-    async def _changed(self, job_id: str, version: int) -> JobChanged:
-        effective = await self._effect.wait(job_id, version)
-        view = await self._reads.job_as_last(job_id)  # the change may have ended a job that goes when it is over
-        return JobChanged(view=view, effective=effective)
-
-    def _put(self, draft: JobRequest, before: Before) -> PutJob | None:
-        now_ms = self._sources.clock.wall_ms()
-        job = admit(
-            draft,
-            job_id=before.job.job_id,
-            now_ms=now_ms,
-            allow_link_local=self._sources.allow_link_local,
-            before=before,
-        )
-        if _is_same(job, before.job):
-            return None
-        return PutJob(now_ms=now_ms, job=job, expected_version=before.job.version, skip=_passed_by(job, before, now_ms))
-
-
-def _goes_on(before: Before, since: ResumeFrom, now_ms: int) -> ResumePoint:
-    if before.job.paused_ms is None:
-        return ResumePoint(first_due_ms=None, skip=None)
-    plan = make_plan(before.job)
-    if since == "now":
-        released_ms = now_ms - plan.jitter_ms
-        return resume_from_now(plan.ticks, before, released_ms)
-    return resume_from_pause(plan.ticks, before.unrecorded_ms, before.since_ms(now_ms, plan.jitter_ms))
-
-
-def _goes_on_at(command: Command) -> int | None:
-    """The tick at which a changed job was to go on."""
-    if isinstance(command, PutJob):
-        return command.job.first_due_ms
-    return command.first_due_ms if isinstance(command, ResumeJob) else None
-
-
-def _passed_by(job: Job, before: Before, now_ms: int) -> FireSkip | None:
-    """The ticks of the definition before whose time is past and that have no run, unless the new one stands at them."""
-    first_ms = before.unrecorded_ms
-    if first_ms is None or has_same_ticks(spec_of(job), before.job):
-        return None
-    plan = make_plan(before.job)
-    paused_ms = before.job.paused_ms
-    until_ms = (now_ms if paused_ms is None else paused_ms) - plan.jitter_ms
-    # A one-off may lie in the past, on one of these ticks. It gets a record of its own.
-    recorded_ms = before.recorded_ms if job.run_at_ms is None else before.recorded_ms | {job.run_at_ms}
-    return skipped_range(plan.ticks, first_ms, until_ms, SkipReason.SUPERSEDED, recorded_ms)
-
-
-def _is_same(job: Job, before: Job) -> bool:
-    """Whether the new definition says what the one before says."""
-    told = {name: getattr(before, name) for name in _NOT_TOLD}
-    return msgspec.structs.replace(job, **told) == before
-
-
-_NOT_TOLD = ("version", "created_ms", "updated_ms", "first_due_ms", "ticks_after_ms", "paused_ms", "pause_reason")
-"""Fields of a job that no draft says."""
-
-
-def _version_of(job_id: str, reply: AnyReply) -> int:
-    """The version that a change came to. Raises what the refusal means."""
-    if reply.code == "unknown_job":
-        raise _no_job(job_id)
-    if reply.code == "name_taken":
-        raise Conflict.of_field("name", "another job of the team has this name")
-    if reply.code == "unknown_calendar":
-        raise unknown_calendar(reply)
-    if reply.code == "idempotency_conflict":
-        raise other_body()
-    if reply.code != "existing":
-        expect_ok(reply)
-    assert isinstance(reply, JobReply)
-    if reply.version is None:
-        raise _no_job(job_id)
-    return reply.version
-
-
-def _no_job(job_id: str) -> NotFound:
-    return NotFound(f"There is no job {job_id}.")
-
-
-def _digest(*parts: str) -> bytes:
-    return blake2b("\0".join(parts).encode(), digest_size=16).digest()
-
-
-__all__ = ["WriteDependencies", "Writes"]
-
-
-class Writes(JobChanges):
-    """The writing half of the scheduler."""
-
-    def __init__(self, *, log: Log, reads: Reads, sources: WriteDependencies) -> None:
-        super().__init__(log=log, reads=reads, sources=sources)
-        self.redriving = Redriving(propose=self.propose, reads=reads, clock=sources.clock)
-        self._cancelling = Cancelling(propose=self.propose, reads=reads, clock=sources.clock)
-        # As urgent as the results that nodes report: they are no less.
-        propose = partial(self.propose, lane=Lane.WORK)
-        self.completions = Completions(propose=propose, reads=reads, clock=sources.clock, random=sources.random)
-
-    @property
-    def allow_link_local(self) -> bool:
-        """Whether jobs may call link-local addresses."""
-        return self._sources.allow_link_local
-
-    async def create_job(self, draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
-        """The same key and body answer the first job, however late the repeat."""
-        key = idempotency_key or draft.idempotency_key
-        digest = digest_of(draft)
-        now_ms = self._sources.clock.wall_ms()
+    async def create(self, request: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
+        key = idempotency_key or request.idempotency_key
+        digest = digest_of(request)
+        now_ms = self._clock.wall_ms()
         try:
             job = admit(
-                draft,
-                job_id=self._sources.make_id(),
-                now_ms=now_ms,
-                allow_link_local=self._sources.allow_link_local,
+                request, job_id=self._deps.make_id(), now_ms=now_ms, allow_link_local=self._deps.allow_link_local
             )
         except Invalid:
-            # A repeat may come when the run_at that was accepted is past: the first answer stands.
-            made = None if key is None else await self._made_by(draft.team, key, digest)
-            if made is None:
+            # A retry can arrive after its run_at has passed. It must still get the original result.
+            earlier = None if key is None else await self._created_earlier(request.team, key, digest)
+            if earlier is None:
                 raise
-            return made
-        reply = await self.propose(PutJob(now_ms=now_ms, job=job, idempotency_key=key, body_digest=digest))
-        created = _created(draft, reply)
-        return await self._as_calendars_say(created) if draft.exclude_calendars else created
-
-    async def _as_calendars_say(self, created: JobCreated) -> JobCreated:
-        """The tick that the job stands at may be on an excluded day."""
-        view = await seen_afterwards("The job was created", self._reads.job_as_last(created.job_id))
+            return earlier
+        reply = await self._proposer.propose(PutJob(now_ms=now_ms, job=job, idempotency_key=key, body_digest=digest))
+        created = _created(request, reply)
+        if not request.exclude_calendars:
+            return created
+        # The tick in the reply may fall on an excluded day.
+        view = await read_after_commit("The job was created", self._read_back(created.job_id))
         return replace(created, next_run_ms=view.next_run_ms)
 
-    async def _made_by(self, team: str, key: str, digest: bytes) -> JobCreated | None:
-        index = await self._reads.stand_at()
-        with self._reads.open_at(index) as (snapshot, _):
-            entry = snapshot.idempotency_entry(team, key)
-            if entry is None or entry.digest != digest:
+    async def _created_earlier(self, team: str, key: str, digest: bytes) -> JobCreated | None:
+        with await self._reads.open() as (view, _):
+            entry = view.idempotency_entry(team, key)
+            if (
+                entry is None
+                or entry.digest != digest
+                or entry.created_ms + IDEMPOTENCY_KEPT_MS <= self._clock.wall_ms()
+            ):
                 return None
-            if entry.created_ms + IDEMPOTENCY_KEPT_MS <= self._sources.clock.wall_ms():
-                return None
-            job = snapshot.job(entry.job_id)
-            next_run_ms = snapshot.next_run_ms(entry.job_id)
+            job = view.job(entry.job_id)
+            next_run_ms = view.next_run_ms(entry.job_id)
         version = 1 if job is None else job.version
         return JobCreated(job_id=entry.job_id, version=version, next_run_ms=next_run_ms, created=False)
 
@@ -391,59 +197,262 @@ class Writes(JobChanges):
         overlap_policy: OverlapPolicy | None = None,
         idempotency_key: str | None = None,
     ) -> Run:
-        """A manual run. The same key answers the same run."""
         own_args = None if args is None else parse_args(args)
         command = RunNow(
-            now_ms=self._sources.clock.wall_ms(),
+            now_ms=self._clock.wall_ms(),
             job_id=job_id,
-            nonce=self._sources.make_id(),
+            nonce=self._deps.make_id(),
             args=own_args,
             overlap_policy=overlap_policy,
             idempotency_key=idempotency_key,
-            body_digest=_digest_of_run(job_id, own_args, overlap_policy),
+            body_digest=_digest(f"run{job_id}", own_args or b"", overlap_policy or ""),
         )
-        reply = await self.propose(command)
-        if reply.code == "unknown_job":
-            raise NotFound(f"There is no job {job_id}.")
-        if reply.code == "idempotency_conflict":
-            raise other_body()
-        if reply.code != "existing":
-            expect_ok(reply)
+        reply = await self._proposer.propose(command)
+        _check_reply(job_id, reply)
         assert isinstance(reply, RunReply) and reply.run_id is not None
-        return (await seen_afterwards("The run was made", self._reads.run(reply.run_id)))[0]
+        return (await read_after_commit("The run was created", read_run(self._reads, reply.run_id)))[0]
 
-    async def cancel_run(self, run_id: str, *, reason: str | None = None) -> RunCancelled:
-        """A run that is not over ends `cancelled`."""
-        return await self._cancelling.cancel(run_id, reason)
+    # --- Changes
+
+    async def update(self, job_id: str, request: JobRequest, *, expected_version: int | None = None) -> JobChanged:
+        def command(before: Before) -> PutJob | None:
+            if expected_version not in (None, before.job.version):
+                raise PreconditionFailed
+            now_ms = self._clock.wall_ms()
+            job = admit(
+                request, job_id=job_id, now_ms=now_ms, allow_link_local=self._deps.allow_link_local, before=before
+            )
+            if _is_same_definition(job, before.job):
+                return None
+            skip = _superseded_ticks(job, before, now_ms)
+            return PutJob(now_ms=now_ms, job=job, expected_version=before.job.version, skip=skip)
+
+        return await self._change(job_id, expected_version, command, "The job was updated")
+
+    async def pause(
+        self,
+        job_id: str,
+        *,
+        reason: str | None = None,
+        expected_version: int | None = None,
+        idempotency_key: str | None = None,
+    ) -> JobChanged:
+        def command(before: Before) -> PauseJob:
+            return PauseJob(
+                now_ms=self._clock.wall_ms(),
+                job_id=job_id,
+                reason=reason,
+                expected_version=expected_version,
+                idempotency_key=idempotency_key,
+                body_digest=_digest("pause", job_id, reason or ""),
+            )
+
+        return await self._change(job_id, expected_version, command, "The job was paused")
+
+    async def resume(
+        self,
+        job_id: str,
+        *,
+        since: ResumeFrom = "now",
+        expected_version: int | None = None,
+        idempotency_key: str | None = None,
+    ) -> JobChanged:
+        def command(before: Before) -> ResumeJob:
+            now_ms = self._clock.wall_ms()
+            point = _resume_point(before, since, now_ms)
+            return ResumeJob(
+                now_ms=now_ms,
+                job_id=job_id,
+                expected_version=before.job.version if expected_version is None else expected_version,
+                first_due_ms=point.first_due_ms,
+                skip=point.skip,
+                idempotency_key=idempotency_key,
+                body_digest=_digest("resume", job_id, since),
+            )
+
+        return await self._change(job_id, expected_version, command, "The job was resumed")
+
+    async def release(self, job_id: str) -> JobView:
+        _new_version(
+            job_id, await self._proposer.propose(ReleaseQuarantine(now_ms=self._clock.wall_ms(), job_id=job_id))
+        )
+        return await read_after_commit("The job was released", self._read_back(job_id))
+
+    async def delete(self, job_id: str, *, expected_version: int | None = None) -> bool:
+        command = DeleteJob(now_ms=self._clock.wall_ms(), job_id=job_id, expected_version=expected_version)
+        # Deleting frees disk space, so it must work while client writes are rejected for lack of it.
+        lane = Lane.WORK if self._deps.log.status.rejects_clients else Lane.CLIENT
+        _check_reply(job_id, await self._proposer.propose(command, lane=lane))
+        return (await read_after_commit("The job was deleted", self._wait_effective(job_id, EVERY_VERSION)))[0]
+
+    async def _change(
+        self, job_id: str, expected_version: int | None, build: Callable[[Before], Command | None], done: str
+    ) -> JobChanged:
+        """Read the job, propose the command that `build` returns (None for no change), and wait until it is effective.
+
+        Commands depend on what was read, so the state machine rejects them if the job has changed or fired since. They
+        are then rebuilt.
+        """
+        rejected_ms: int | None = None
+        for _ in range(TRIES_MAX):
+            before = await self._before(job_id, rejected_ms)
+            command = build(before)
+            if command is None:
+                return await read_after_commit(done, self._changed(job_id, before.job.version))
+            reply = await self._proposer.propose(command)
+            if reply.code == "version_conflict" and expected_version is not None:
+                raise PreconditionFailed
+            if reply.code not in RETRY_CODES:
+                return await read_after_commit(done, self._changed(job_id, _new_version(job_id, reply)))
+            rejected_ms = _first_due_ms(command)
+        raise Unavailable("The job was modified concurrently; no change was applied. Retry the request.")
+
+    async def _before(self, job_id: str, rejected_ms: int | None) -> Before:
+        """Read the job's current state. `rejected_ms` is the first tick of the previous, rejected command."""
+        with await self._reads.open() as (view, _):
+            job = live_job(view, job_id)
+            if job.quarantine is not None:
+                raise Quarantined
+            first_ms = view.first_unrecorded_ms(job_id)
+            return Before(
+                job=job,
+                unrecorded_ms=first_ms,
+                recorded_ms=frozenset() if first_ms is None else view.recorded_ticks(job_id, first_ms),
+                settled_ms=None if rejected_ms is None else view.skipped_until_ms(job_id, rejected_ms),
+            )
+
+    async def _changed(self, job_id: str, version: int) -> JobChanged:
+        effective, index = await self._wait_effective(job_id, version)
+        return JobChanged(view=await self._read_back(job_id, index), effective=effective)
+
+    async def _wait_effective(self, job_id: str, version: int) -> tuple[bool, int]:
+        """Wait until no run from before `version` is claimed but unstarted. Return (success, the read index used).
+
+        Such runs are no longer dispatched, so only the current claims matter. A claimed run that has just started
+        reports that within a second.
+        """
+        deadline_s = self._clock.monotonic() + EFFECTIVE_TIMEOUT_S
+        pause_s = EFFECTIVE_POLL_S
+        index = await self._reads.read_index()
+        claims = await self._old_claims(job_id, version, index)
+        while claims := self._still_unstarted(claims, index):
+            if self._clock.monotonic() > deadline_s:
+                return False, index
+            await asyncio.sleep(pause_s)
+            pause_s = min(pause_s * EFFECTIVE_POLL_GROWTH, EFFECTIVE_POLL_MAX_S)
+        return True, index
+
+    async def _old_claims(self, job_id: str, version: int, index: int) -> dict[str, int]:
+        """Return the fencing token of each unstarted claim from before `version`, by run ID."""
+        claims = {}
+        async with self._reads.scan_at(index) as (view, _):
+            for number, run_id in enumerate(view.claims_of_job(job_id), start=1):
+                run = None if run_id is None else view.run(run_id)
+                if run is not None and _is_unstarted(run) and _is_affected(run, version):
+                    claims[run.run_id] = run.token
+                if number % SLICE_MAX == 0:
+                    await asyncio.sleep(0)
+        return claims
+
+    def _still_unstarted(self, claims: dict[str, int], index: int) -> dict[str, int]:
+        """Compare tokens too, because a run that was returned and recreated has a new one."""
+        with self._reads.open_at(index) as (view, _):
+            runs = [view.run(run_id) for run_id in claims]
+        return {run.run_id: run.token for run in runs if run and _is_unstarted(run) and run.token == claims[run.run_id]}
 
 
-def digest_of(draft: JobRequest) -> bytes:
-    """A fingerprint of what a create asks for; the same for the same fields in any order and spelling of JSON."""
-    body = msgspec.structs.replace(draft, idempotency_key=None)
-    return blake2b(msgspec.json.encode(body, order="deterministic"), digest_size=16).digest()
+def digest_of(request: JobRequest) -> bytes:
+    """Return a fingerprint of a request that does not depend on JSON formatting or key order."""
+    body = msgspec.structs.replace(request, idempotency_key=None)
+    return _digest(msgspec.json.encode(body, order="deterministic"))
 
 
-def _digest_of_run(job_id: str, args: bytes | None, overlap_policy: OverlapPolicy | None) -> bytes:
-    text = b"\0".join((b"run" + job_id.encode(), args or b"", (overlap_policy or "").encode()))
-    return blake2b(text, digest_size=16).digest()
+def _digest(*parts: str | bytes) -> bytes:
+    data = b"\0".join(part.encode() if isinstance(part, str) else part for part in parts)
+    return blake2b(data, digest_size=16).digest()
 
 
-def _created(draft: JobRequest, reply: AnyReply) -> JobCreated:
+def _job_view(view: ReadView, job: Job) -> JobView:
+    try:
+        next_ms = None if job.deleted_ms is not None else view.upcoming_ms(job)
+        if next_ms is not None and job.exclude_calendars:
+            next_ms = next_allowed(make_plan(job).ticks, excluded_days_of(view, job), next_ms - 1)
+    except Exception as error:  # One broken job must not fail every list that contains it.
+        contain("schedule", f"job {job.job_id}", error)
+        next_ms = None
+    return JobView(job=job, next_run_ms=next_ms, stats=view.job_stats(job.job_id))
+
+
+def _is_unstarted(run: Run) -> bool:
+    return run.state is RunState.CLAIMED
+
+
+def _is_affected(run: Run, version: int) -> bool:
+    """Return whether a change affects a run. Retries keep their original version, unless the job is deleted."""
+    return version == EVERY_VERSION or (run.job_version < version and not run.retries)
+
+
+def _resume_point(before: Before, since: ResumeFrom, now_ms: int) -> ResumePoint:
+    if before.job.paused_ms is None:
+        return ResumePoint(first_due_ms=None, skip=None)
+    plan = make_plan(before.job)
+    if since == "now":
+        return resume_from_now(plan.ticks, before, now_ms - plan.jitter_ms)
+    return resume_from_pause(plan.ticks, before.unrecorded_ms, before.since_ms(now_ms, plan.jitter_ms))
+
+
+def _first_due_ms(command: Command) -> int | None:
+    if isinstance(command, PutJob):
+        return command.job.first_due_ms
+    return command.first_due_ms if isinstance(command, ResumeJob) else None
+
+
+def _superseded_ticks(job: Job, before: Before, now_ms: int) -> FireSkip | None:
+    """Return the old schedule's past ticks that have no run, if the schedule changes."""
+    first_ms = before.unrecorded_ms
+    if first_ms is None or has_same_ticks(spec_of(job), before.job):
+        return None
+    plan = make_plan(before.job)
+    paused_ms = before.job.paused_ms
+    until_ms = (now_ms if paused_ms is None else paused_ms) - plan.jitter_ms
+    # A one-off job can be due at one of these ticks, and then gets its own record.
+    recorded_ms = before.recorded_ms if job.run_at_ms is None else before.recorded_ms | {job.run_at_ms}
+    return skipped_range(plan.ticks, first_ms, until_ms, SkipReason.SUPERSEDED, recorded_ms)
+
+
+def _is_same_definition(job: Job, before: Job) -> bool:
+    return msgspec.structs.replace(job, **{name: getattr(before, name) for name in _SERVER_FIELDS}) == before
+
+
+def _check_reply(job_id: str, reply: AnyReply) -> None:
+    """Raise the error for a rejected job command. "existing" is an idempotent replay."""
+    if reply.code == "unknown_job":
+        raise NotFound.of("job", job_id)
     if reply.code == "name_taken":
-        raise Conflict.of_field("name", f"another job of team {draft.team} has this name")
-    if reply.code == "jobs_limit":
-        message = f"team {draft.team} has reached its job limit (max_jobs). Delete a job or raise the limit"
-        raise Conflict.of_field("team", message)
+        raise Conflict.of_field("name", "another job of the team has this name")
     if reply.code == "unknown_calendar":
-        raise unknown_calendar(reply)
-    if reply.code == "idempotency_conflict":
-        raise other_body()
+        message = f"there is no calendar {reply.detail}; create it with PUT /v1/calendars/{reply.detail}"
+        raise Invalid(errors=[FieldError(path="exclude_calendars", message=message)])
     if reply.code != "existing":
         expect_ok(reply)
+
+
+def _new_version(job_id: str, reply: AnyReply) -> int:
+    _check_reply(job_id, reply)
+    assert isinstance(reply, JobReply)
+    if reply.version is None:
+        raise NotFound.of("job", job_id)
+    return reply.version
+
+
+def _created(request: JobRequest, reply: AnyReply) -> JobCreated:
+    if reply.code == "name_taken":
+        raise Conflict.of_field("name", f"another job of team {request.team} has this name")
+    if reply.code == "jobs_limit":
+        message = f"team {request.team} has reached its job limit (max_jobs). Delete a job or raise the limit"
+        raise Conflict.of_field("team", message)
+    _check_reply(request.name, reply)
     assert isinstance(reply, JobReply) and reply.job_id is not None
     return JobCreated(
-        job_id=reply.job_id,
-        version=reply.version or 1,
-        next_run_ms=reply.next_ms,
-        created=reply.code == "ok",
+        job_id=reply.job_id, version=reply.version or 1, next_run_ms=reply.next_ms, created=reply.code == "ok"
     )

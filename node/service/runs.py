@@ -1,255 +1,266 @@
-"""Cancelling a run: the command, and the wait until the attempt under way is gone."""
+"""The run service: history, cancellation, redrive, and reports from asynchronous targets."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import closing
-from dataclasses import replace
+from collections.abc import Sequence
+from contextlib import (
+    closing,
+)
 from io import BytesIO
+from typing import Unpack
 
 import msgspec
 
 from executor.base.masking import MaskedOutput, masked_paced
 from executor.base.pacing import CURRENT_TEAM, write_paced
-from node.base.clock import Clock
 from node.interface import (
     REASON_LENGTH_MAX,
     Completion,
     Conflict,
+    Consistency,
     Fenced,
     FieldError,
     Heartbeat,
     HoraeError,
     Invalid,
     NotFound,
+    Page,
+    PageOptions,
+    Read,
     Redriven,
-    Run,
     RunCancelled,
 )
 from node.interface.runs import COMPLETION_TEXT_LENGTH_MAX
+from node.policy.pending_reasons import with_pending_reason
 from node.policy.retry import retry_at_ms
 from node.runlogs.store import RunLogs
-from node.service.core.cursors import decode_cursor, encode_cursor, redrivable_of
-from node.service.core.proposer import expect_ok, seen_afterwards
+from node.service.core.base import BaseService, Dependencies
+from node.service.core.cursors import decode_cursor, encode_cursor
+from node.service.core.proposer import expect_ok, read_after_commit
 from node.service.core.reads import Reads
+from node.service.core.scans import take_page
 from node.worker.target_secrets import TargetSecrets
+from raftlog.base.interface import Lane
 from statemachine.model.limits import INT_MAX
-from statemachine.model.records import FINAL_STATES, AttemptOutcome
+from statemachine.model.records import (
+    FINAL_STATES,
+    AttemptOutcome,
+    Run,
+    RunState,
+)
+from statemachine.protocol import commands
 from statemachine.protocol.commands import AnyReply, CancelRun, Complete, LeaseReply, Redrive
-from statemachine.protocol.commands import Heartbeat as Beat
+from statemachine.queries.read_view import RunsPage
 
 CANCELLED_WITHIN_S = 3.0
-"""How long a cancel waits for its end: a worker kills the attempt within two seconds."""
+"""Time to wait for a cancelled run to stop. A worker kills the attempt within two seconds."""
 CANCELLED_POLL_S = 0.02
 CANCELLED_POLL_GROWTH = 1.5
-
-
-class Cancelling:
-    """`propose` sends a command through the log and answers its reply; it raises HoraeErrors."""
-
-    def __init__(self, *, propose: Callable[[CancelRun], Awaitable[AnyReply]], reads: Reads, clock: Clock) -> None:
-        self._propose = propose
-        self._reads = reads
-        self._clock = clock
-
-    async def cancel(self, run_id: str, reason: str | None) -> RunCancelled:
-        """Raises NotFound, Conflict (it has ended otherwise) or Invalid."""
-        _check_reason(reason)
-        reply = await self._propose(CancelRun(now_ms=self._clock.wall_ms(), run_id=run_id, reason=reason))
-        if reply.code in ("unknown_run", "malformed"):
-            raise NotFound(f"There is no run {run_id}.")
-        if reply.code == "illegal_state":
-            raise Conflict(f"Run {run_id} has ended already: it is {reply.detail}.")
-        run = await seen_afterwards("The run is being cancelled", self._wait_ended(run_id))
-        return RunCancelled(run=run, effective=run.state in FINAL_STATES)
-
-    async def _wait_ended(self, run_id: str) -> Run:
-        """The run as it is in the end, or when the time is up."""
-        deadline_s = self._clock.monotonic() + CANCELLED_WITHIN_S
-        pause_s = CANCELLED_POLL_S
-        run = (await self._reads.run(run_id))[0]
-        while run.state not in FINAL_STATES and self._clock.monotonic() < deadline_s:
-            await asyncio.sleep(pause_s)
-            pause_s *= CANCELLED_POLL_GROWTH
-            run = (await self._reads.run(run_id, consistency="local"))[0]
-        return run
-
-
-def _check_reason(reason: str | None) -> None:
-    if reason is not None and len(reason) > REASON_LENGTH_MAX:
-        message = f"is longer than {REASON_LENGTH_MAX} characters; say it shorter"
-        raise Invalid(errors=[FieldError(path="reason", message=message)])
-
-
 REDRIVE_MAX = 1_000
-"""Runs that one request looks at; the answer says where to go on."""
+"""Dead runs handled per request."""
 SLICE = 100
 """Redrives proposed at once."""
 
 
-class Redriving:
-    """`propose` sends a command through the log and answers its reply; it raises HoraeErrors."""
+class Runs(BaseService):
+    """Implements RunService."""
 
-    def __init__(self, *, propose: Callable[[Redrive], Awaitable[AnyReply]], reads: Reads, clock: Clock) -> None:
-        self._propose = propose
-        self._reads = reads
-        self._clock = clock
+    def __init__(self, deps: Dependencies, *, logs: RunLogs, secrets: TargetSecrets) -> None:
+        super().__init__(deps)
+        self._logs = logs
+        self._secrets = secrets
 
-    async def one(self, run_id: str) -> Run:
-        """Raises NotFound, or Conflict when the run cannot be redriven."""
-        reply = await self._redrive(run_id)
-        if reply.code in ("unknown_run", "malformed"):
-            raise NotFound(f"There is no run {run_id}.")
+    async def get(self, run_id: str, *, consistency: Consistency = "linearizable") -> tuple[Run, Read]:
+        return await read_run(self._reads, run_id, consistency)
+
+    async def list(
+        self,
+        job_id: str,
+        *,
+        states: Sequence[RunState] = (),
+        from_ms: int | None = None,
+        to_ms: int | None = None,
+        **page: Unpack[PageOptions],
+    ) -> Page[Run]:
+        listing = f"runs of {job_id}"
+        index, before, limit = await self._reads.start_page(listing, page)
+        with self._reads.open_at(index) as (view, read):
+            if view.job(job_id) is None:
+                raise NotFound.of("job", job_id)
+            runs, cursor = _size_limited(listing, view.runs_of_job(job_id, states, from_ms, to_ms, before, limit))
+            return Page(items=[with_pending_reason(view, run) for run in runs], next_cursor=cursor, read=read)
+
+    async def list_dead(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[Run]:
+        listing = "dead runs" if team is None else f"dead runs of {team}"
+        index, before, limit = await self._reads.start_page(listing, page)
+        with self._reads.open_at(index) as (view, read):
+            runs, cursor = _size_limited(listing, view.dead_runs(team, before_key=before, limit=limit))
+        return Page(items=runs, next_cursor=cursor, read=read)
+
+    # --- Cancellation
+
+    async def cancel(self, run_id: str, *, reason: str | None = None) -> RunCancelled:
+        if reason is not None and len(reason) > REASON_LENGTH_MAX:
+            raise Invalid(errors=[FieldError(path="reason", message=f"must be at most {REASON_LENGTH_MAX} characters")])
+        reply = await self._proposer.propose(CancelRun(now_ms=self._clock.wall_ms(), run_id=run_id, reason=reason))
+        _check_found(reply, run_id)
+        if reply.code == "illegal_state":
+            raise Conflict(f"Run {run_id} has already finished: it is {reply.detail}.")
+        run = await read_after_commit("The run is being cancelled", self._wait_finished(run_id))
+        return RunCancelled(run=run, effective=run.state in FINAL_STATES)
+
+    async def _wait_finished(self, run_id: str) -> Run:
+        """Return the run once it has finished, or as it is after CANCELLED_WITHIN_S."""
+        deadline_s = self._clock.monotonic() + CANCELLED_WITHIN_S
+        pause_s = CANCELLED_POLL_S
+        run, _ = await self.get(run_id)
+        while run.state not in FINAL_STATES and self._clock.monotonic() < deadline_s:
+            await asyncio.sleep(pause_s)
+            pause_s *= CANCELLED_POLL_GROWTH
+            run, _ = await self.get(run_id, consistency="local")
+        return run
+
+    # --- Redrive
+
+    async def redrive(self, run_id: str) -> Run:
+        reply = await self._propose_redrive(run_id)
+        _check_found(reply, run_id)
         if reply.code == "unknown_job":
             raise Conflict(f"Run {run_id} cannot be redriven: its job is deleted.")
         if reply.code == "backlog":
-            raise Conflict(f"Run {run_id} cannot be redriven now: too many runs of its job wait already.")
+            raise Conflict(f"Run {run_id} cannot be redriven now: its job has too many waiting runs. Retry later.")
         if reply.code == "illegal_state":
-            raise Conflict(f"Run {run_id} is {reply.detail}; only dead runs are redriven.")
+            raise Conflict(f"Run {run_id} is {reply.detail}; only dead runs can be redriven.")
         expect_ok(reply)
-        return (await seen_afterwards("The run is redriven", self._reads.run(run_id)))[0]
+        return (await read_after_commit("The run was redriven", self.get(run_id)))[0]
 
-    async def many(self, *, team: str | None, job_id: str | None, cursor: str | None = None) -> Redriven:
-        """The newest dead runs of the job or the team behind the cursor. Those that cannot be redriven are counted and
-        left: they do not stand in the way of older ones."""
+    async def redrive_dead(
+        self, *, team: str | None = None, job_id: str | None = None, cursor: str | None = None
+    ) -> Redriven:
         if (team is None) == (job_id is None):
-            message = "say which dead runs: give either team or job_id"
-            raise Invalid(errors=[FieldError(path="team", message=message)])
-        run_ids, next_cursor = await self._dead(team, job_id, cursor)
-        redriven = refused = 0
+            raise Invalid(errors=[FieldError(path="team", message="set exactly one of team and job_id")])
+        with await self._reads.open() as (view, _):
+            if job_id is not None:
+                if (job := view.job(job_id)) is None:
+                    raise NotFound.of("job", job_id)
+                team = job.team
+            listing = f"dead runs of {job_id or team} to redrive"
+            dead = view.dead_runs(team, job_id, before_key=decode_cursor(listing, cursor), limit=REDRIVE_MAX)
+        run_ids, next_cursor = (
+            [run.run_id for run in dead.items],
+            dead.next_key and encode_cursor(listing, dead.next_key),
+        )
+        del dead  # the records can be large, and the proposals take a while
+        redriven = 0
         for start in range(0, len(run_ids), SLICE):
-            replies = await asyncio.gather(*map(self._redrive, run_ids[start : start + SLICE]))
+            replies = await asyncio.gather(*map(self._propose_redrive, run_ids[start : start + SLICE]))
             redriven += sum(reply.code == "ok" for reply in replies)
-            refused += sum(reply.code != "ok" for reply in replies)
-        return Redriven(redriven=redriven, refused=refused, remaining=next_cursor is not None, next_cursor=next_cursor)
+        rejected = len(run_ids) - redriven
+        return Redriven(redriven=redriven, refused=rejected, remaining=next_cursor is not None, next_cursor=next_cursor)
 
-    async def _dead(self, team: str | None, job_id: str | None, cursor: str | None) -> tuple[Sequence[str], str | None]:
-        index = await self._reads.stand_at()
-        with self._reads.open_at(index) as (snapshot, _):
-            job = None if job_id is None else snapshot.job(job_id)
-            if job_id is not None and job is None:
-                raise NotFound(f"There is no job {job_id}.")
-            owner = team if job is None else job.team
-            assert owner is not None, "one of the two is given"
-            listing = redrivable_of(owner, job_id)
-            page = snapshot.dead_runs(owner, job_id, before_key=decode_cursor(listing, cursor), limit=REDRIVE_MAX)
-        behind = None if page.next_key is None else encode_cursor(listing, page.next_key)
-        return [run.run_id for run in page.items], behind
+    async def _propose_redrive(self, run_id: str) -> AnyReply:
+        return await self._proposer.propose(Redrive(now_ms=self._clock.wall_ms(), run_id=run_id))
 
-    async def _redrive(self, run_id: str) -> AnyReply:
-        return await self._propose(Redrive(now_ms=self._clock.wall_ms(), run_id=run_id))
+    # --- Reports from targets. Secrets are masked before anything is replicated or stored.
 
-
-class Completions:
-    """`propose` sends a command through the log and answers its reply; it raises HoraeErrors, as all of this does."""
-
-    def __init__(
-        self,
-        *,
-        propose: Callable[[Complete | Beat], Awaitable[AnyReply]],
-        reads: Reads,
-        clock: Clock,
-        random: Callable[[], float],
-    ) -> None:
-        self._propose = propose
-        self._reads = reads
-        self._clock = clock
-        self._random = random
-
-    async def complete(self, run_id: str, token: int, completion: Completion, *, log_node: str) -> Run:
-        """The run, as it is after that. `log_node` will keep the output, if there is any. Raises NotFound or Fenced."""
-        now_ms = self._clock.wall_ms()
+    async def complete(self, run_id: str, *, token: int, completion: Completion) -> Run:
+        output = await self._masked_output(run_id, completion.output)
+        detail = await self._masked_text(run_id, completion.detail)
+        now_ms, node = self._clock.wall_ms(), self._deps.identity.node
         command = Complete(
             now_ms=now_ms,
             run_id=run_id,
-            token=_token(token),
+            token=_clamped(token),
             outcome=AttemptOutcome(completion.outcome),
-            detail=_cut(completion.detail),
+            detail=detail,
             retry_at_ms=await self._retry_at_ms(run_id, now_ms) if completion.outcome == "failed" else None,
-            log_node=None if completion.output is None else log_node,
-            log_bytes=None if completion.output is None else len(completion.output),
+            log_node=None if output is None else node,
+            log_bytes=None if output is None else len(output),
         )
-        _check(await self._propose(command), run_id, token)
-        return await seen_afterwards("The attempt is completed", self._run(run_id))
+        await self._report(command, token)
+        run, _ = await read_after_commit("The attempt was completed", self.get(run_id))
+        for attempt in run.attempts:
+            # If another node is the log node, this is a retry of a report that it received first.
+            if output is not None and (attempt.token, attempt.log_node) == (token, node):
+                log = self._logs.open(run_id, attempt.attempt, run.team)
+                log.write(output)
+                self._logs.close(log)
+        return run
 
-    async def heartbeat(self, run_id: str, token: int, progress: str | None) -> Heartbeat:
-        """Raises NotFound or Fenced."""
-        command = Beat(now_ms=self._clock.wall_ms(), run_id=run_id, token=_token(token), progress=_cut(progress))
-        reply = await self._propose(command)
-        _check(reply, run_id, token)
+    async def heartbeat(self, run_id: str, *, token: int, progress: str | None = None) -> Heartbeat:
+        progress = await self._masked_text(run_id, progress)
+        now_ms = self._clock.wall_ms()
+        command = commands.Heartbeat(now_ms=now_ms, run_id=run_id, token=_clamped(token), progress=progress)
+        reply = await self._report(command, token)
         assert isinstance(reply, LeaseReply)
         return Heartbeat(until_ms=reply.until_ms)
 
-    async def _run(self, run_id: str) -> Run:
-        return (await self._reads.run(run_id))[0]
+    async def _report(self, command: Complete | commands.Heartbeat, token: int) -> AnyReply:
+        reply = await self._proposer.propose(command, lane=Lane.WORK)  # as urgent as a worker's own reports
+        _check_found(reply, command.run_id)
+        if reply.code == "fenced":
+            raise Fenced(
+                f"Report rejected: fencing token {token} does not match an active attempt. The run is {reply.detail}."
+            )
+        if reply.code != "ok":
+            raise HoraeError(f"The cluster rejected the report: {reply.code}.")
+        return reply
 
     async def _retry_at_ms(self, run_id: str, now_ms: int) -> int | None:
-        """When to try again, by the rules of the definition that made the run; None (at once) if it is not kept."""
-        index = await self._reads.stand_at()
-        with self._reads.open_at(index) as (snapshot, _):
-            run = snapshot.run(run_id)
-            job = None if run is None else snapshot.job_version(run.job_id, run.job_version)
+        """Return the retry time under the run's job version, or None (retry at once) if that version is gone."""
+        with await self._reads.open() as (view, _):
+            run = view.run(run_id)
+            job = None if run is None else view.job_version(run.job_id, run.job_version)
         if run is None or job is None:
             return None
-        return retry_at_ms(job, run.retries + 1, now_ms=now_ms, retry_after_s=None, random=self._random)
+        return retry_at_ms(job, run.retries + 1, now_ms=now_ms, retry_after_s=None, random=self._deps.random)
 
+    async def _masked_text(self, run_id: str, text: str | None) -> str | None:
+        if not text:
+            return text
+        masked = await masked_paced(text[:COMPLETION_TEXT_LENGTH_MAX], await self._secret_values(run_id))
+        return masked[:COMPLETION_TEXT_LENGTH_MAX]
 
-class ReportMasking:
-    """Masks a run's secrets in what its target reports through the API, before that is replicated or stored."""
+    async def _masked_output(self, run_id: str, output: bytes | None) -> bytes | None:
+        if not output or not (values := await self._secret_values(run_id)):
+            return output
+        buffer = BytesIO()
+        with closing(MaskedOutput(buffer, values)) as sink:
+            await write_paced(output, sink.write)
+        return buffer.getvalue()
 
-    def __init__(self, reads: Reads, secrets: TargetSecrets) -> None:
-        self._reads = reads
-        self._secrets = secrets
-
-    async def text(self, run_id: str, text: str | None) -> str | None:
-        """Return a detail or progress line with the secrets masked."""
-        return text and await masked_paced(text[:COMPLETION_TEXT_LENGTH_MAX], await self._values(run_id))
-
-    async def completion(self, run_id: str, completion: Completion) -> Completion:
-        """Return the completion with the secrets masked in its detail and output."""
-        output = completion.output
-        if output and (values := await self._values(run_id)):
-            buffer = BytesIO()
-            with closing(MaskedOutput(buffer, values)) as sink:
-                await write_paced(output, sink.write)
-            output = buffer.getvalue()
-        return replace(completion, detail=await self.text(run_id, completion.detail), output=output)
-
-    async def _values(self, run_id: str) -> tuple[str, ...]:
-        with self._reads.open_at(await self._reads.stand_at()) as (snapshot, _):
-            run = snapshot.run(run_id)
-            job = None if run is None else snapshot.job_version(run.job_id, run.job_version) or snapshot.job(run.job_id)
+    async def _secret_values(self, run_id: str) -> tuple[str, ...]:
+        with await self._reads.open() as (view, _):
+            run = view.run(run_id)
+            job = None if run is None else view.job_version(run.job_id, run.job_version) or view.job(run.job_id)
         if job is None:
             return ()
         CURRENT_TEAM.set(job.team)
         return self._secrets.values(job.team, msgspec.to_builtins(job.target))
 
 
-def keep_completion(logs: RunLogs, run: Run, token: int, output: bytes, node: str) -> None:
-    """Keep what the target of an attempt put out. Not if another node does: this is a repeat then."""
-    for attempt in run.attempts:
-        if (attempt.token, attempt.log_node) == (token, node):
-            log = logs.open(run.run_id, attempt.attempt, run.team)
-            log.write(output)
-            logs.close(log)
+async def read_run(reads: Reads, run_id: str, consistency: Consistency = "linearizable") -> tuple[Run, Read]:
+    """Return a run, with the reason why it is waiting if it is. Raise NotFound."""
+    with await reads.open(consistency) as (view, read):
+        run = view.run(run_id)
+        if run is None:
+            raise NotFound.of("run", run_id)
+        return with_pending_reason(view, run), read
 
 
-def _token(token: int) -> int:
-    """As a command can carry it; what cannot be a token is nobody's."""
+def _size_limited(listing: str, page: RunsPage) -> tuple[list[Run], str | None]:
+    """Cut a page to the size limit, and return its runs and next cursor."""
+    runs, is_cut = take_page(page.items, len(page.items))
+    key = runs[-1].run_id if is_cut else page.next_key
+    return runs, None if key is None else encode_cursor(listing, key)
+
+
+def _clamped(token: int) -> int:
+    """Fit a fencing token into a command. The bounds match no attempt."""
     return min(max(token, 0), INT_MAX)
 
 
-def _cut(text: str | None) -> str | None:
-    return None if text is None else text[:COMPLETION_TEXT_LENGTH_MAX]
-
-
-def _check(reply: AnyReply, run_id: str, token: int) -> None:
+def _check_found(reply: AnyReply, run_id: str) -> None:
     if reply.code in ("unknown_run", "malformed"):
-        raise NotFound(f"There is no run {run_id}.")
-    if reply.code == "fenced":
-        raise Fenced(
-            f"Fencing token {token} is of no attempt under way: the run is {reply.detail}. Nothing was changed."
-        )
-    if reply.code != "ok":
-        raise HoraeError(f"The cluster refused the report: {reply.code}.")
+        raise NotFound.of("run", run_id)

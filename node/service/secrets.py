@@ -1,13 +1,13 @@
-"""Secrets of teams: set, listed, deleted. A value goes in, sealed before it is proposed, and never comes out here."""
+"""The secret service. Values are encrypted before they are proposed, and are never returned."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Iterator
+from typing import Unpack
 
 import msgspec
 
 from executor.base.secret_refs import NAME_WORDS, is_secret_name
-from node.base.clock import Clock
 from node.base.encryption import NoClusterSecret, SecretCipher
 from node.base.names import identifier_error
 from node.interface import (
@@ -17,130 +17,106 @@ from node.interface import (
     FieldError,
     Invalid,
     NotFound,
-    PreconditionFailed,
+    Page,
+    PageOptions,
     Read,
-    SecretPage,
     SecretRequest,
     SecretView,
     Unavailable,
 )
 from node.interface.secrets import SECRET_VALUE_BYTES_MAX, SECRET_VALUE_CHARS_MIN
-from node.service.core.cursors import SECRETS, secrets_of
-from node.service.core.pages import page_of
-from node.service.core.proposer import Proposing, expect_ok, seen_afterwards
-from node.service.core.reads import Reads
-from statemachine.model.records import Secret
+from node.service.core.base import BaseService, Dependencies
+from node.service.core.proposer import expect_ok, read_after_commit
+from statemachine.model.records import (
+    Secret,
+)
 from statemachine.protocol.commands import DeleteSecret, PutSecret
+from statemachine.queries.read_view import ReadView
 
 DEFAULT_TEAM = "default"
-"""As of jobs."""
 TRIES_MAX = 5
-"""How often a value is sealed anew because somebody else set the same secret meanwhile."""
-PLACE_SEPARATOR = "\0"
+"""Attempts to save a secret that is being modified concurrently. The version is part of the ciphertext."""
 
 
-class TeamSecrets:
-    """Reads and changes of secrets."""
+class Secrets(BaseService):
+    """Implements SecretService."""
 
-    def __init__(
-        self,
-        *,
-        reads: Reads,
-        writes: Proposing,
-        clock: Clock,
-        random_bytes: Callable[[int], bytes],
-        sealer: SecretCipher,
-    ) -> None:
-        self._reads = reads
-        self._writes = writes
-        self._clock = clock
-        self._random_bytes = random_bytes
-        self._sealer = sealer
+    def __init__(self, deps: Dependencies, *, cipher: SecretCipher) -> None:
+        super().__init__(deps)
+        self._cipher = cipher
 
-    async def put(self, name: str, draft: SecretRequest, *, expected_version: int | None) -> SecretView:
-        team = DEFAULT_TEAM if draft.team is None else draft.team
-        check_secret(name, team, draft.value)
+    async def get(
+        self, name: str, *, team: str | None = None, consistency: Consistency = "linearizable"
+    ) -> tuple[SecretView, Read]:
+        team = team or DEFAULT_TEAM
+        with await self._reads.open(consistency) as (view, read):
+            found = view.secret(team, name)
+        if found is None:
+            raise _not_found(team, name)
+        return _metadata(found), read
+
+    async def list(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[SecretView]:
+        def items_after(view: ReadView, after: str | None) -> Iterator[SecretView]:
+            after_team, _, after_name = (after or "").partition("\0")
+            return map(_metadata, view.secrets(team, None if after is None else (after_team, after_name)))
+
+        listing = "secrets" if team is None else f"secrets of {team}"
+        return await self._reads.page(listing, items_after, lambda secret: f"{secret.team}\0{secret.name}", page)
+
+    async def put(self, name: str, request: SecretRequest, *, expected_version: int | None = None) -> SecretView:
+        team = DEFAULT_TEAM if request.team is None else request.team
+        _validate(name, team, request.value)
         for _ in range(TRIES_MAX):
             version = await self._version_of(team, name) if expected_version is None else expected_version
-            reply = await self._writes.propose(self._sealed(team, name, version, draft.value))
+            reply = await self._proposer.propose(self._put_command(team, name, version, request.value))
             if reply.code == "secrets_limit":
-                raise Conflict(f"There cannot be one more: {reply.detail}; delete some first.")
-            if reply.code != "version_conflict":
+                raise Conflict(f"The limit on secrets is reached: {reply.detail}. Delete one first.")
+            if reply.code != "version_conflict" or expected_version is not None:
                 expect_ok(reply)
-                return (await seen_afterwards("The secret was set", self.one(name, team=team)))[0]
-            if expected_version is not None:
-                raise PreconditionFailed
-        raise Unavailable("Nothing was done: the secret was set by others again and again meanwhile.")
+                return (await read_after_commit("The secret was saved", self.get(name, team=team)))[0]
+        raise Unavailable("The secret was modified concurrently; no change was applied. Retry the request.")
 
-    def _sealed(self, team: str, name: str, version: int, value: str) -> PutSecret:
+    async def delete(self, name: str, *, team: str | None = None, expected_version: int | None = None) -> None:
+        team = team or DEFAULT_TEAM
+        if not is_secret_name(name) or identifier_error(team, TEAM_LENGTH_MAX) is not None:
+            raise _not_found(team, name)
+        command = DeleteSecret(now_ms=self._clock.wall_ms(), team=team, name=name, expected_version=expected_version)
+        reply = await self._proposer.propose(command)
+        if reply.code == "unknown_secret":
+            raise _not_found(team, name)
+        expect_ok(reply)
+
+    def _put_command(self, team: str, name: str, version: int, value: str) -> PutSecret:
         secret = Secret(team=team, name=name, version=version + 1, sealed=b"")
         try:
-            sealed = self._sealer.encrypt(secret, value, self._random_bytes)
+            sealed = self._cipher.encrypt(secret, value, self._deps.random_bytes)
         except NoClusterSecret:
-            raise Unavailable("Nothing was done: this node has no cluster secret to seal it with.") from None
+            raise Unavailable("The secret was not saved: this node has no cluster secret to encrypt it with.") from None
         secret = msgspec.structs.replace(secret, sealed=sealed)
         return PutSecret(now_ms=self._clock.wall_ms(), secret=secret, expected_version=version)
 
     async def _version_of(self, team: str, name: str) -> int:
-        index = await self._reads.stand_at()
-        with self._reads.open_at(index) as (snapshot, _):
-            found = snapshot.secret(team, name)
+        with await self._reads.open() as (view, _):
+            found = view.secret(team, name)
         return 0 if found is None else found.version
 
-    async def one(
-        self, name: str, *, team: str | None, consistency: Consistency = "linearizable"
-    ) -> tuple[SecretView, Read]:
-        team = team or DEFAULT_TEAM
-        index = await self._reads.stand_at(consistency)
-        with self._reads.open_at(index) as (snapshot, read):
-            found = snapshot.secret(team, name)
-        if found is None:
-            raise _no_secret(team, name)
-        return _view(found), read
 
-    async def page(self, *, team: str | None, limit: int, cursor: str | None, consistency: Consistency) -> SecretPage:
-        return await page_of(
-            self._reads,
-            SECRETS if team is None else secrets_of(team),
-            lambda snapshot, after: map(_view, snapshot.secrets(team, None if after is None else _split(after))),
-            lambda secret: f"{secret.team}{PLACE_SEPARATOR}{secret.name}",
-            limit=limit,
-            cursor=cursor,
-            consistency=consistency,
-        )
-
-    async def delete(self, name: str, *, team: str | None, expected_version: int | None) -> None:
-        team = team or DEFAULT_TEAM
-        if not is_secret_name(name) or identifier_error(team, TEAM_LENGTH_MAX) is not None:
-            raise _no_secret(team, name)
-        command = DeleteSecret(now_ms=self._clock.wall_ms(), team=team, name=name, expected_version=expected_version)
-        reply = await self._writes.propose(command)
-        if reply.code == "unknown_secret":
-            raise _no_secret(team, name)
-        if reply.code == "version_conflict":
-            raise PreconditionFailed
-        expect_ok(reply)
-
-
-def check_secret(name: str, team: str, value: str) -> None:
-    """Raises Invalid, naming all that is wrong, and nothing of the value."""
+def _validate(name: str, team: str, value: str) -> None:
+    """Raise Invalid with all errors. No message quotes the value."""
     errors = []
     if not is_secret_name(name):
         errors.append(FieldError(path="name", message=f"must be {NAME_WORDS}"))
-    team_fault = identifier_error(team, TEAM_LENGTH_MAX)
-    if team_fault is not None:
-        errors.append(FieldError(path="team", message=team_fault))
+    if (message := identifier_error(team, TEAM_LENGTH_MAX)) is not None:
+        errors.append(FieldError(path="team", message=message))
     if len(value) < SECRET_VALUE_CHARS_MIN:
-        message = f"must have at least {SECRET_VALUE_CHARS_MIN} characters; what is shorter is no secret"
-        errors.append(FieldError(path="value", message=message))
+        errors.append(FieldError(path="value", message=f"must have at least {SECRET_VALUE_CHARS_MIN} characters"))
     if len(value.encode()) > SECRET_VALUE_BYTES_MAX:
-        message = f"is longer than {SECRET_VALUE_BYTES_MAX} bytes; keep a key that leads to it instead"
-        errors.append(FieldError(path="value", message=message))
+        errors.append(FieldError(path="value", message=f"must be at most {SECRET_VALUE_BYTES_MAX} bytes"))
     if errors:
         raise Invalid(errors=errors)
 
 
-def _view(secret: Secret) -> SecretView:
+def _metadata(secret: Secret) -> SecretView:
     return SecretView(
         name=secret.name,
         team=secret.team,
@@ -150,10 +126,5 @@ def _view(secret: Secret) -> SecretView:
     )
 
 
-def _split(place: str) -> tuple[str, str]:
-    team, _, name = place.partition(PLACE_SEPARATOR)
-    return team, name
-
-
-def _no_secret(team: str, name: str) -> NotFound:
+def _not_found(team: str, name: str) -> NotFound:
     return NotFound(f"Team {team} has no secret {name}.")

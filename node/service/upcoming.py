@@ -1,4 +1,4 @@
-"""What will start: runs that were made ahead of their time or wait for a retry, and the ticks after them, computed."""
+"""Upcoming starts: runs that were created ahead or await a retry, merged with computed future ticks."""
 
 from __future__ import annotations
 
@@ -9,33 +9,34 @@ from itertools import islice
 from msgspec.structs import replace
 
 from node.cron.schedule import InvalidSchedule
-from node.interface import Invalid, Malformed, Upcoming
+from node.interface import Invalid, Upcoming
 from node.policy.misfire import next_allowed
 from node.policy.plans import Plan, excluded_days_of
 from node.policy.validation import make_plan
+from node.service.core.cursors import invalid_cursor
 from node.service.core.scans import in_turns
 from statemachine.model.records import Job, RunState
 from statemachine.model.targets import NoopTarget
 from statemachine.queries.read_view import ReadView
 
 UPCOMING = "upcoming"
-"""The name of the list that a cursor is of."""
+"""The list name that cursors are bound to."""
 JOBS_MAX = 20_000
-"""Jobs that one page may have to look into: those whose next tick comes before its last item; all of a team's."""
+"""Jobs examined per page: those with a tick before the page's last item, or all jobs of the requested team."""
 RUNS_MAX = 20_000
-"""Runs that are looked at: what nodes hold, what waits for room, and what has a timer, of each so many."""
+"""Runs examined from each source: timers, claims and the ready queue."""
 NOT_STARTED = frozenset({RunState.SCHEDULED, RunState.QUEUED, RunState.CLAIMED, RunState.RETRYING})
 
 Key = tuple[int, str]
 
 
 def key_of(place: str | None) -> Key | None:
-    """Raises Malformed."""
+    """Parse a cursor position. Raise Malformed."""
     if place is None:
         return None
     at_text, _, name = place.partition(":")
     if not at_text.isdigit():
-        raise Malformed("The cursor is not valid; begin without one.")
+        raise invalid_cursor()
     return int(at_text), name
 
 
@@ -45,15 +46,14 @@ def place_of(item: Upcoming) -> str:
 
 
 async def upcoming(
-    snapshot: ReadView, *, now_ms: int, until_ms: int, team: str | None, after: Key | None, limit: int
+    view: ReadView, *, now_ms: int, until_ms: int, team: str | None, after: Key | None, limit: int
 ) -> list[Upcoming]:
-    """What starts after `now_ms` until `until_ms`, in order, behind `after`. Raises Invalid when too many jobs have
-    ticks in that time."""
+    """Return the starts in (now_ms, until_ms] that follow `after`, in order. Raise Invalid for too many jobs."""
     since_ms = now_ms + 1 if after is None else after[0]
-    runs = sorted([item async for item in _runs(snapshot, since_ms, until_ms, team)], key=lambda item: item.key)
+    runs = sorted([item async for item in _runs(view, since_ms, until_ms, team)], key=lambda item: item.key)
     runs = [item for item in runs if after is None or item.key > after]
     found: list[Upcoming] = []
-    async for tick in _ticks(snapshot, since_ms, until_ms, team):
+    async for tick in _ticks(view, since_ms, until_ms, team):
         while runs and runs[0].key <= tick.key:
             found.append(runs.pop(0))
         if after is None or tick.key > after:
@@ -63,79 +63,78 @@ async def upcoming(
     return [*found, *runs][:limit]
 
 
-async def _runs(snapshot: ReadView, since_ms: int, until_ms: int, team: str | None) -> AsyncIterator[Upcoming]:
+async def _runs(view: ReadView, since_ms: int, until_ms: int, team: str | None) -> AsyncIterator[Upcoming]:
     names: dict[str, str] = {}
-    async for run_id in in_turns(dict.fromkeys(_made(snapshot, until_ms))):
-        run = snapshot.run(run_id)
+    async for run_id in in_turns(dict.fromkeys(_pending_run_ids(view, until_ms))):
+        run = view.run(run_id)
         if run is None or run.state not in NOT_STARTED or team not in (None, run.team):
             continue
         at_ms = run.release_ms if run.retry_at_ms is None else run.retry_at_ms
         if since_ms <= at_ms <= until_ms:
             if run.job_id not in names:
-                job = snapshot.job(run.job_id)
+                job = view.job(run.job_id)
                 names[run.job_id] = "" if job is None else job.name
             yield Upcoming(
                 at_ms=at_ms, due_ms=run.due_ms, job_id=run.job_id, name=names[run.job_id], team=run.team, run=run
             )
 
 
-def _made(snapshot: ReadView, until_ms: int) -> Iterator[str]:
-    """Runs that may not have started; each of these stands in one of three places."""
-    yield from (run_id for _, _, run_id, _ in snapshot.timers_until(until_ms, RUNS_MAX))
-    live = [session for session in snapshot.sessions() if session.live]
-    held = (run_id for one in live for run_id, _ in snapshot.claims_of(one.node, one.incarnation))
+def _pending_run_ids(view: ReadView, until_ms: int) -> Iterator[str]:
+    """Yield the IDs of runs that may not have started. Each has a timer, is claimed, or is queued."""
+    yield from (run_id for _, _, run_id, _ in view.timers_until(until_ms, RUNS_MAX))
+    live = [session for session in view.sessions() if session.live]
+    held = (run_id for one in live for run_id, _ in view.claims_of(one.node, one.incarnation))
     yield from islice(held, RUNS_MAX)
-    yield from islice(snapshot.waiting_run_ids(), RUNS_MAX)
+    yield from islice(view.waiting_run_ids(), RUNS_MAX)
 
 
-async def _ticks(snapshot: ReadView, since_ms: int, until_ms: int, team: str | None) -> AsyncIterator[Upcoming]:
-    """Ticks that have no run yet, in order of when their runs would start. A job is looked into only when its next tick
-    comes before what is shown so far."""
+async def _ticks(view: ReadView, since_ms: int, until_ms: int, team: str | None) -> AsyncIterator[Upcoming]:
+    """Yield ticks that have no run yet, by start time. A job's plan is built only once its next tick is reached."""
     heap: list[tuple[int, str, int, Plan]] = []
-    looked_into = 0
-    async for due_ms, job in _jobs(snapshot, until_ms, team):
+    examined = 0
+    async for due_ms, job in _jobs(view, until_ms, team):
         if heap and heap[0][0] < due_ms:
             async for tick in in_turns(_pop_before(heap, due_ms, until_ms)):
                 yield tick
-        looked_into += 1
-        if looked_into > JOBS_MAX:
+        examined += 1
+        if examined > JOBS_MAX:
             raise Invalid.of_field(
-                "within", f"more than {JOBS_MAX} jobs have ticks in that time; choose a shorter one, or a team"
+                "within", f"more than {JOBS_MAX} jobs have ticks in that period; shorten it or filter by team"
             )
-        plan = _plan(snapshot, job)
+        plan = _plan(view, job)
         if plan is not None:
             _push(heap, plan, max(due_ms, since_ms - plan.jitter_ms) - 1, until_ms)
     async for tick in in_turns(_pop_before(heap, until_ms + 1, until_ms)):
         yield tick
 
 
-async def _jobs(snapshot: ReadView, until_ms: int, team: str | None) -> AsyncIterator[tuple[int, Job]]:
-    """(next tick, job), in order of the tick."""
+async def _jobs(view: ReadView, until_ms: int, team: str | None) -> AsyncIterator[tuple[int, Job]]:
+    """Yield (next tick, job) in tick order."""
     if team is None:
-        async for due_ms, _, job_id, _ in in_turns(snapshot.due_until(until_ms)):
-            job = snapshot.job(job_id)
+        async for due_ms, _, job_id, _ in in_turns(view.due_until(until_ms)):
+            job = view.job(job_id)
             assert job is not None, "a job that is due must exist"
             yield due_ms, job
         return
     due: list[tuple[int, str]] = []
-    async for job in in_turns(islice(snapshot.jobs_after(team), JOBS_MAX + 1)):
-        next_ms = snapshot.next_run_ms(job.job_id)
+    async for job in in_turns(islice(view.jobs_after(team), JOBS_MAX + 1)):
+        next_ms = view.next_run_ms(job.job_id)
         if next_ms is not None and next_ms <= until_ms:
             due.append((next_ms, job.job_id))
     async for next_ms, job_id in in_turns(sorted(due)):
-        job = snapshot.job(job_id)
+        job = view.job(job_id)
         assert job is not None, "a listed job must exist"
         yield next_ms, job
 
 
-def _plan(snapshot: ReadView, job: Job) -> Plan | None:
+def _plan(view: ReadView, job: Job) -> Plan | None:
     try:
         plan = make_plan(job)
     except InvalidSchedule:
-        return None  # written by another version: what it means is not known here
+        return None  # written by another version, so it cannot be evaluated
     # Up to JOBS_MAX plans are held at once, so drop the fields that can be large.
     slim = replace(job, target=NoopTarget(), args=b"", labels={}, notify=None)
-    return Plan(job=slim, ticks=plan.ticks, jitter_ms=plan.jitter_ms, excluded=excluded_days_of(snapshot, job))
+    return Plan(job=slim, ticks=plan.ticks, jitter_ms=plan.jitter_ms, excluded=excluded_days_of(view, job))
 
 
 def _push(heap: list[tuple[int, str, int, Plan]], plan: Plan, after_ms: int, until_ms: int) -> None:

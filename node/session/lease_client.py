@@ -115,7 +115,7 @@ class SessionClient:
 
     async def _renew(self, action: Renew, notify: Notify) -> None:
         with self._source.view() as view:
-            applied_index = view.applied_index
+            applied_index = view.applied_index()
             commands_failed = view.commands_failed_at(applied_index) or 0
             if not self._tokens_logged and view.requires_tokens():
                 self._tokens_logged = True

@@ -57,7 +57,7 @@ class Reconciliation:
         if session is None:
             return
         with self._source.view() as view:
-            index = view.applied_index
+            index = view.applied_index()
             shown: set[ClaimKey] = set()
             unknown: list[RunClaimed] = []
             for number, (run_id, token) in enumerate(view.claims_of(self._config.node, session), start=1):

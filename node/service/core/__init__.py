@@ -1,0 +1,1 @@
+"""Code that the services share: reads, proposals and pagination."""

@@ -1,80 +1,62 @@
-"""A change on its way through the log: proposed once, and honest about whether it may have happened."""
+"""Writes: propose a command to the Raft log once, and report accurately whether it may have been applied."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from contextlib import nullcontext
-from dataclasses import dataclass, field
+from collections.abc import Awaitable
+from contextlib import (
+    nullcontext,
+)
 from typing import TypeVar
 
 from node.base.clock import Clock
 from node.interface import (
+    CALLER,
     AuditAction,
     Conflict,
     DiskFull,
-    FieldError,
     HoraeError,
     Invalid,
     OutcomeUnknown,
     Overloaded,
+    PreconditionFailed,
     Quarantined,
+    SharedLimit,
     TooLarge,
     Unauthorized,
     Unavailable,
 )
-from node.interface.access import CALLER
 from node.interface.errors import TargetNotGranted
-from node.interface.shared_limit import SharedLimit
-from node.service.core.audit import with_caller
-from node.service.core.reads import Reads
 from raftlog.base import errors as log_errors
 from raftlog.base.interface import Lane, Log
+from statemachine.model.limits import NAME_LENGTH_MAX, WORD_LENGTH_MAX
+from statemachine.protocol import commands
 from statemachine.protocol.codec import decode_reply, encode_command
-from statemachine.protocol.commands import AnyReply, Command, NoteAction
+from statemachine.protocol.commands import AnyReply, Audited, Command, NoteAction
+
+T = TypeVar("T")
 
 WRITE_TIMEOUT_S = 10.0
 CLIENT_BYTES_MAX = 512 * 1024
 """Client commands in the log's queue at once. That queue is FIFO, so a tenant's backlog waits outside of it."""
+NOT_AUDITED = (commands.Complete, commands.Heartbeat)
+"""Reports from targets are too frequent to audit, and the run records them anyway."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class WriteDependencies:
-    """What writes take from outside."""
+class Proposer:
+    """A proposer of commands on behalf of the current caller."""
 
-    clock: Clock
-    make_id: Callable[[], str]
-    random: Callable[[], float]
-    allow_link_local: bool = False
-    client_lane: SharedLimit = field(default_factory=lambda: SharedLimit("pending changes", CLIENT_BYTES_MAX))
-
-
-class Proposing:
-    """What every writing part of the scheduler stands on."""
-
-    def __init__(self, *, log: Log, reads: Reads, sources: WriteDependencies) -> None:
+    def __init__(self, *, log: Log, clock: Clock) -> None:
         self._log = log
-        self._reads = reads
-        self._sources = sources
-
-    def make_id(self) -> str:
-        """An identifier that no other node makes."""
-        return self._sources.make_id()
-
-    def _lane_of_what_makes_room(self) -> Lane:
-        """While clients are refused for want of room on the disks, what frees some is the node's own work."""
-        return Lane.WORK if self._log.status.rejects_clients else Lane.CLIENT
-
-    async def note(self, verb: AuditAction, about: str = "") -> None:
-        """Record what a caller asks for that is done beside the log: before it is, so that nothing is done unseen."""
-        if CALLER.get() is not None:
-            expect_ok(await self.propose(NoteAction(now_ms=self._sources.clock.wall_ms(), verb=verb, about=about)))
+        self._clock = clock
+        self._client_lane = SharedLimit("pending changes", CLIENT_BYTES_MAX)
 
     async def propose(self, command: Command, *, lane: Lane = Lane.CLIENT) -> AnyReply:
+        """Propose a command and return the state machine's reply. Raise HoraeError if there is none."""
         try:
-            data = encode_command(with_caller(command))
-            deadline_s = self._sources.clock.monotonic() + WRITE_TIMEOUT_S
-            async with self._sources.client_lane.wait_and_hold(len(data)) if lane is Lane.CLIENT else nullcontext():
-                timeout_s = deadline_s - self._sources.clock.monotonic()
+            data = encode_command(_with_caller(command))
+            deadline_s = self._clock.monotonic() + WRITE_TIMEOUT_S
+            async with self._client_lane.wait_and_hold(len(data)) if lane is Lane.CLIENT else nullcontext():
+                timeout_s = deadline_s - self._clock.monotonic()
                 reply = decode_reply(await self._log.propose(data, lane=lane, timeout_s=timeout_s))
         except log_errors.LogError as error:
             raise _translated(error) from error
@@ -84,28 +66,55 @@ class Proposing:
             raise Unauthorized
         return reply
 
-
-def other_body() -> Conflict:
-    return Conflict("The idempotency key was used before with another body; use a new key for a new request.")
-
-
-def unknown_calendar(reply: AnyReply) -> Invalid:
-    message = f"there is no calendar {reply.detail}; PUT /v1/calendars/{reply.detail} makes it"
-    return Invalid(errors=[FieldError(path="exclude_calendars", message=message)])
+    async def audit(self, verb: AuditAction, about: str = "") -> None:
+        """Audit an action that is not a command. Call this before the action, so that none goes unrecorded."""
+        if CALLER.get() is not None:
+            expect_ok(await self.propose(NoteAction(now_ms=self._clock.wall_ms(), verb=verb, about=about)))
 
 
 def expect_ok(reply: AnyReply) -> None:
-    """Admission lets nothing through that the state machine calls malformed; if it does, say what it said."""
-    if reply.code == "malformed":
+    """Raise the error for any reply other than "ok". Handle command-specific codes before calling this."""
+    if reply.code == "malformed":  # validation should have caught it
         raise Invalid(reply.detail)
     if reply.code == "target_not_granted":
         raise TargetNotGranted.of_field("target.type", str(reply.detail))
     if reply.code == "clock_off":
-        raise Unavailable("Nothing was done: the clock of this node is far from the others', which may be starting.")
+        raise Unavailable(
+            "This node's clock is too far from those of the other nodes, which may be starting. Nothing was changed."
+        )
     if reply.code == "quarantined":
         raise Quarantined
+    if reply.code == "version_conflict":
+        raise PreconditionFailed
+    if reply.code == "idempotency_conflict":
+        raise Conflict("The idempotency key was already used with another body. Use a new key for a new request.")
     if reply.code != "ok":
-        raise HoraeError(f"The cluster refused the change: {reply.code}.")
+        raise HoraeError(f"The cluster rejected the change: {reply.code}.")
+
+
+async def read_after_commit(done: str, read: Awaitable[T]) -> T:
+    """Read back the result of a committed write. Turn a failure into OutcomeUnknown, since the write did happen."""
+    try:
+        return await read
+    except HoraeError as error:
+        if not error.definite:
+            raise
+        raise OutcomeUnknown(f"{done}, but this node could not read the result: {error}") from error
+
+
+def _with_caller(command: Command) -> Command:
+    """Wrap a command with the current caller's identity, for the audit log."""
+    caller = CALLER.get()
+    if caller is None or isinstance(command, NOT_AUDITED):
+        return command
+    return Audited(
+        now_ms=command.now_ms,
+        caller_id=caller.caller_id[:WORD_LENGTH_MAX],
+        caller=caller.name[:NAME_LENGTH_MAX],
+        address=caller.address[:WORD_LENGTH_MAX],
+        command=encode_command(command),
+        caller_team=caller.team,
+    )
 
 
 def _translated(error: log_errors.LogError) -> HoraeError:
@@ -117,20 +126,6 @@ def _translated(error: log_errors.LogError) -> HoraeError:
         case log_errors.LogOverloaded():
             return Overloaded()
         case log_errors.DiskFull():
-            return DiskFull(f"Nothing was done: {error}. Deleting still works, and so does a node that has room.")
+            return DiskFull(f"Nothing was changed: {error}. Delete data, or use a node with free space.")
         case _:
             return Unavailable()
-
-
-Seen = TypeVar("Seen")
-
-
-async def seen_afterwards(done: str, look: Awaitable[Seen]) -> Seen:
-    """Look at what a change has come to. It stands in the log, so a look that fails must not say that nothing was
-    done."""
-    try:
-        return await look
-    except HoraeError as error:
-        if not error.definite:
-            raise
-        raise OutcomeUnknown(f"{done}, but this node cannot see now what came of it: {error}") from error

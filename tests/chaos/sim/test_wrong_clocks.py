@@ -132,7 +132,7 @@ def test_without_its_guards_a_wrong_clock_skips_ticks_and_starts_runs_early(
     monkeypatch.setattr("node.session.clock_skew.TRUSTED_MS", 10**15)
     for module in (state_clock, apply_context):
         monkeypatch.setattr(module, "is_clock_skewed", lambda wall_ms, clock_ms: False, raising=False)
-    monkeypatch.setattr("node.state_view.SnapshotView.clock_ms", lambda view: None)
+    monkeypatch.setattr("node.state_view.NodeReadView.clock_ms", lambda view: None)
     monkeypatch.setattr("statemachine.jobs.fire._is_ahead_of", lambda clock_ms, item: False)
     history = play(tmp_path, monkeypatch, 3600.0, leader)
     assert skipped(history) != []

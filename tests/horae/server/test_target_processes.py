@@ -56,11 +56,13 @@ def draft(*argv: str, max_retries: int = 0) -> JobRequest:
 
 
 async def test_command_output_becomes_the_run_log(node: LiveNode) -> None:
-    created = await node.service.create_job(draft("/bin/sh", "-c", "echo $HORAE_FENCE_TOKEN of $HORAE_ATTEMPT; exit 3"))
-    run = await node.wait_for_run(await node.service.run_now(created.job_id), RunState.DEAD)
+    created = await node.service.jobs.create(
+        draft("/bin/sh", "-c", "echo $HORAE_FENCE_TOKEN of $HORAE_ATTEMPT; exit 3")
+    )
+    run = await node.wait_for_run(await node.service.jobs.run_now(created.job_id), RunState.DEAD)
     (attempt,) = run.attempts
     assert (attempt.outcome, attempt.status, attempt.detail) == (AttemptOutcome.FAILED, 3, "exit code 3")
-    log = await node.service.run_log(run.run_id)
+    log = await node.service.logs.read(run.run_id)
     assert log.output == b"1 of 1\n"
 
 
@@ -69,8 +71,8 @@ async def test_expired_lease_kills_the_command(node: LiveNode, tmp_path: Path) -
     pid_pipe = tmp_path / "told"
     os.mkfifo(pid_pipe)
     line = f'[ $HORAE_FENCE_TOKEN = 2 ] && exit 0; trap "" TERM; echo $$ > {pid_pipe}; while :; do sleep 600; done'
-    created = await node.service.create_job(draft("/bin/sh", "-c", line, max_retries=1))
-    run = await node.service.run_now(created.job_id)
+    created = await node.service.jobs.create(draft("/bin/sh", "-c", line, max_retries=1))
+    run = await node.service.jobs.run_now(created.job_id)
     pid = int(await asyncio.to_thread(pid_pipe.read_text))
     await expire_session(node)
     run = await node.wait_for_run(run, RunState.SUCCEEDED)
@@ -84,10 +86,10 @@ async def test_cancel_returns_only_after_the_process_is_gone(node: LiveNode, tmp
     pid_pipe = tmp_path / "told"
     os.mkfifo(pid_pipe)
     line = f"trap '' TERM; echo $$ > {pid_pipe}; while :; do sleep 600; done"
-    created = await node.service.create_job(draft("/bin/sh", "-c", line))
-    run = await node.service.run_now(created.job_id)
+    created = await node.service.jobs.create(draft("/bin/sh", "-c", line))
+    run = await node.service.jobs.run_now(created.job_id)
     pid = int(await asyncio.to_thread(pid_pipe.read_text))
-    cancelled = await node.service.cancel_run(run.run_id)
+    cancelled = await node.service.runs.cancel(run.run_id)
     assert (cancelled.effective, cancelled.run.state) == (True, RunState.CANCELLED)
     assert [one.outcome for one in cancelled.run.attempts] == [AttemptOutcome.CANCELLED]
     with pytest.raises(ProcessLookupError):
@@ -100,7 +102,7 @@ async def test_expired_lease_kills_the_container(tmp_path: Path, docker_socket: 
         line = "[ $HORAE_FENCE_TOKEN = 2 ] && exit 0; trap '' TERM; while :; do sleep 600; done"
         target = ContainerTarget(image=IMAGE, command=("sh", "-c", line), network="none")
         job = JobRequest(name="a", schedule="@every 1h", target=target, max_retries=1, backoff_base_s=0)
-        run = await node.service.run_now((await node.service.create_job(job)).job_id)
+        run = await node.service.jobs.run_now((await node.service.jobs.create(job)).job_id)
         await until(docker_socket, f"horae-{run.run_id}-1", runs=True)
         await expire_session(node)
         run = await node.wait_for_run(run, RunState.SUCCEEDED)
@@ -133,6 +135,6 @@ def test_unsupported_target_type_names_the_required_flag(kind: str, detail: str)
 
 async def test_run_stays_queued_until_a_node_supports_its_target_type(live: LiveNode) -> None:
     await live.wait_for_session()
-    created = await live.service.create_job(draft("true"))
-    run = await live.service.run_now(created.job_id)
+    created = await live.service.jobs.create(draft("true"))
+    run = await live.service.jobs.run_now(created.job_id)
     assert (run.state, run.reason) == (RunState.QUEUED, "waiting: no live node runs targets of type command")

@@ -342,7 +342,7 @@ async def test_forwarded_request_is_authenticated_again(api: TestClient, backend
     headers = await backend.auth("admin")
     async with serve(leader, access=TOKENS_REQUIRED):
         accepted = await api.post("/v1/cluster:transfer", headers=headers)
-        leader.intercept("caller_of", AsyncMock(side_effect=Unauthorized))
+        leader.intercept("tokens.authenticate", AsyncMock(side_effect=Unauthorized))
         rejected = await api.post("/v1/cluster:transfer", headers=headers)
     assert (accepted.status, rejected.status) == (200, 401)
 

@@ -16,7 +16,7 @@ from tests.support.httpapi.backend import JOB, Backend
 async def test_unexpected_exception_returns_500_without_details(
     backend: Backend, api: TestClient, error: BaseException
 ) -> None:
-    backend.intercept("create_job", AsyncMock(side_effect=error))
+    backend.intercept("jobs.create", AsyncMock(side_effect=error))
     response = await api.post("/v1/jobs", json=JOB)
     assert response.status == 500
     body = await response.json()

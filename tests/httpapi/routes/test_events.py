@@ -28,7 +28,7 @@ class Feed:
     def __init__(self, backend: Backend) -> None:
         self.events: asyncio.Queue[RunEvent | EventGap] = asyncio.Queue()
         self.after: EventPlace | None = None
-        backend.intercept("run_events", self._follow)
+        backend.intercept("events.follow", self._follow)
 
     async def _follow(self, _: Any, *, after: EventPlace | None = None) -> AsyncIterator[RunEvent | EventGap]:
         self.after = after

@@ -238,7 +238,7 @@ async def test_too_many_concurrent_writes_return_429_but_reads_succeed(backend: 
         await proceed.wait()
         return await create_job(*args, **options)
 
-    backend.intercept("create_job", slow_create)
+    backend.intercept("jobs.create", slow_create)
     async with serve(backend, writes_max=1) as client:
         first = asyncio.create_task(client.post("/v1/jobs", json=JOB))
         await started.wait()

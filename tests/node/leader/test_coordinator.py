@@ -49,7 +49,7 @@ class Cluster:
     def sessions(self) -> list[Session]:
         return list(self.nodes.values())
 
-    def bucket_owners(self) -> list[BucketOwner]:
+    def buckets(self) -> list[BucketOwner]:
         self.bucket_reads += 1
         return self.owners
 

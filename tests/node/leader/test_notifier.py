@@ -258,8 +258,8 @@ async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
 
 async def test_url_and_signing_secret_are_resolved_from_team_secrets(node: LiveNode) -> None:
     receiver = Receiver()
-    await node.service.put_secret("path", SecretRequest(value=VALUE, team="t"))
-    await node.service.put_secret("sign", SecretRequest(value="x" * 32, team="t"))
+    await node.service.secrets.put("path", SecretRequest(value=VALUE, team="t"))
+    await node.service.secrets.put("sign", SecretRequest(value="x" * 32, team="t"))
     create_dead_runs(node, "A", url="http://alerts.example/${secret:path}", secret="${secret:sign}")
     await run_step(loop_of(node, receiver, WITH_CLUSTER_SECRET))
     [(url, _, headers)] = receiver.messages
@@ -272,7 +272,7 @@ async def test_delivery_error_is_masked(node: LiveNode, caplog: pytest.LogCaptur
     caplog.set_level(logging.DEBUG)
     receiver = Receiver()
     receiver.error = "HTTP 302 Found to http://alerts.example/hunter2/and%20more/x: not followed"
-    await node.service.put_secret("path", SecretRequest(value=VALUE, team="t"))
+    await node.service.secrets.put("path", SecretRequest(value=VALUE, team="t"))
     create_dead_runs(node, "A", url="http://alerts.example/${secret:path}")
     await run_step(loop_of(node, receiver, WITH_CLUSTER_SECRET))
     [notification] = outbox(node)
@@ -288,14 +288,14 @@ async def test_missing_or_invalid_secret_fails_the_try_and_is_retried(
 ) -> None:
     receiver = Receiver()
     if value is not None:
-        await node.service.put_secret("sign", SecretRequest(value=value, team="t"))
+        await node.service.secrets.put("sign", SecretRequest(value=value, team="t"))
     create_dead_runs(node, "A", secret="${secret:sign}")
     loop = loop_of(node, receiver, WITH_CLUSTER_SECRET)
     await run_step(loop)
     assert receiver.messages == []
     [notification] = outbox(node)
     assert error in (notification.error or "")
-    await node.service.put_secret("sign", SecretRequest(value="x" * 32, team="t"))
+    await node.service.secrets.put("sign", SecretRequest(value="x" * 32, team="t"))
     node.clock.ahead_s += 60
     await run_step(loop)
     assert len(receiver.messages) == 1 and outbox(node) == []

@@ -246,7 +246,7 @@ async def test_unreleased_retry_is_repaired_logged_and_counted(
         await lead_for(loop, idle, 30)
     assert state_of(idle, run_id) is RunState.CLAIMED
     assert [(record.levelname, vars(record).get("run_id")) for record in caplog.records] == [("WARNING", run_id)]
-    text = idle.service.metrics_text()[0].decode()
+    text = idle.service.cluster.metrics_text()[0].decode()
     assert 'horae_runs_healed_total{what="timer"} 1.0' in text and 'horae_runs_healed_total{what="claim"} 0.0' in text
 
 

@@ -18,14 +18,14 @@ from tests.support.node.jobs import draft
 
 async def test_run_with_unmatched_tags_is_explained_and_blocks_no_others(live: LiveNode) -> None:
     await live.wait_for_session()
-    mars = await live.service.create_job(draft("mars", run_on={"zone": "mars", "disk": "ssd"}, priority=9))
-    run = await live.service.run_now(mars.job_id)
+    mars = await live.service.jobs.create(draft("mars", run_on={"zone": "mars", "disk": "ssd"}, priority=9))
+    run = await live.service.jobs.run_now(mars.job_id)
     assert run.state is RunState.QUEUED and "disk=ssd, zone=mars" in (run.reason or "")
-    listed = await live.service.runs_of_job(mars.job_id)
+    listed = await live.service.runs.list(mars.job_id)
     assert [one.reason for one in listed.items] == [run.reason]
-    here = await live.service.create_job(draft("here"))
-    await live.wait_for_run(await live.service.run_now(here.job_id), RunState.SUCCEEDED)
-    assert b"horae_runs_unplaceable 1.0" in live.service.metrics_text()[0]
+    here = await live.service.jobs.create(draft("here"))
+    await live.wait_for_run(await live.service.jobs.run_now(here.job_id), RunState.SUCCEEDED)
+    assert b"horae_runs_unplaceable 1.0" in live.service.cluster.metrics_text()[0]
 
 
 async def test_node_publishes_its_tags_and_slots_by_target_type(tmp_path: Path) -> None:
@@ -33,9 +33,9 @@ async def test_node_publishes_its_tags_and_slots_by_target_type(tmp_path: Path) 
     async with made_node(tmp_path, config, executors=build_executors()) as node:
         working = asyncio.create_task(node.node.runtime.run())
         await node.wait_for_session()
-        job = await node.service.create_job(draft(run_on={"zone": "eu"}))
-        await node.wait_for_run(await node.service.run_now(job.job_id), RunState.SUCCEEDED)
-        (view,) = (await node.service.cluster()).nodes
+        job = await node.service.jobs.create(draft(run_on={"zone": "eu"}))
+        await node.wait_for_run(await node.service.jobs.run_now(job.job_id), RunState.SUCCEEDED)
+        (view,) = (await node.service.cluster.status()).nodes
         node.node.runtime.stop()
         await working
     assert view.tags == {"zone": "eu"}
@@ -44,25 +44,25 @@ async def test_node_publishes_its_tags_and_slots_by_target_type(tmp_path: Path) 
 
 async def test_exhausted_team_quota_is_explained(live: LiveNode) -> None:
     await live.wait_for_session()
-    await live.service.put_team("red", TeamRequest(max_concurrent=0))
-    job = await live.service.create_job(draft(team="red"))
-    run = await live.service.run_now(job.job_id)
+    await live.service.teams.put("red", TeamRequest(max_concurrent=0))
+    job = await live.service.jobs.create(draft(team="red"))
+    run = await live.service.jobs.run_now(job.job_id)
     assert "red" in (run.reason or "") and "max_concurrent" in (run.reason or "")
-    assert b'horae_team_claims{team="red"} 0.0' in live.service.metrics_text()[0]
-    await live.service.put_team("red", TeamRequest(max_concurrent=1))
+    assert b'horae_team_claims{team="red"} 0.0' in live.service.cluster.metrics_text()[0]
+    await live.service.teams.put("red", TeamRequest(max_concurrent=1))
     await live.wait_for_run(run, RunState.SUCCEEDED)
 
 
 async def test_cluster_without_a_live_node_is_explained(idle: LiveNode) -> None:
-    job = await idle.service.create_job(draft(target=HttpTarget(url="http://a.example/")))
-    run = await idle.service.run_now(job.job_id)
+    job = await idle.service.jobs.create(draft(target=HttpTarget(url="http://a.example/")))
+    run = await idle.service.jobs.run_now(job.job_id)
     assert run.reason == "waiting: no node is live"
 
 
 @pytest.mark.parametrize("run_on", [{"": "x"}, {"a b": "x"}, {"zone": "x" * 300}, {str(n): "" for n in range(9)}])
 async def test_invalid_run_on_tags_are_rejected(idle: LiveNode, run_on: dict[str, str]) -> None:
     with pytest.raises(Invalid) as caught:
-        await idle.service.create_job(draft(run_on=run_on))
+        await idle.service.jobs.create(draft(run_on=run_on))
     assert caught.value.errors[0].path.startswith("run_on")
 
 
@@ -72,21 +72,21 @@ async def test_throttled_slow_target_is_explained(idle: LiveNode) -> None:
     room = {"http": "", "raft": "", "version": "", "tzdata": "", "ahead": 0}
     await idle.log.propose(encode_command(OpenSession(now_ms=now_ms, node="n1", incarnation=1, slots=4, **room)))
     slow = draft(target=HttpTarget(url="http://slow.example/"), max_retries=0)
-    job = await idle.service.create_job(slow)
+    job = await idle.service.jobs.create(slow)
     for _ in range(3):
-        run = await idle.service.run_now(job.job_id)
+        run = await idle.service.jobs.run_now(job.job_id)
         times = {"now_ms": now_ms, "started_ms": now_ms, "finished_ms": now_ms}
         timed_out = Finish(run_id=run.run_id, token=1, outcome=AttemptOutcome.TIMED_OUT, **times)
         await idle.log.propose(encode_command(timed_out))
-    first, second = [await idle.service.run_now(job.job_id) for _ in range(2)]
+    first, second = [await idle.service.jobs.run_now(job.job_id) for _ in range(2)]
     assert (first.state, second.state) == (RunState.CLAIMED, RunState.QUEUED)
     assert "times out" in (second.reason or "")
-    assert b"horae_slow_targets 1.0" in idle.service.metrics_text()[0]
+    assert b"horae_slow_targets 1.0" in idle.service.cluster.metrics_text()[0]
 
 
 async def test_wait_for_reserved_slots_is_explained(idle: LiveNode) -> None:
     room = {"http": "", "raft": "", "version": "", "tzdata": "", "ahead": 0, "slots": 4}
     await idle.log.propose(encode_command(OpenSession(now_ms=idle.clock.wall_ms(), node="n1", incarnation=1, **room)))
-    job = await idle.service.create_job(draft(target=HttpTarget(url="http://a.example/")))
-    runs = [await idle.service.run_now(job.job_id) for _ in range(4)]
+    job = await idle.service.jobs.create(draft(target=HttpTarget(url="http://a.example/")))
+    runs = [await idle.service.jobs.run_now(job.job_id) for _ in range(4)]
     assert ["reserved" in (run.reason or "") for run in runs] == [False, False, False, True]

@@ -149,7 +149,7 @@ async def test_it_is_the_node_that_asked_for_the_runs_to_go(tmp_path: Path, stor
         for node, left in (("n2", [key(1)]), ("n1", [])):
             store.objects[key(1)] = packed(ONE)
             idle.node.runtime._on_events(1, [encode_event(RunsPruned(runs=((run_id(1), 1),), by=node))])
-            await idle.node.service._logs.wait_packed()
+            await idle.node.service.logs._logs.wait_packed()
             assert list(store.objects) == left
 
 

@@ -47,16 +47,18 @@ async def test_what_a_run_put_out_is_read_from_the_store_when_the_nodes_own_copy
     app.router.add_post("/", answer)
     async with TestServer(app) as target:
         draft = JobRequest(name="a", schedule="@every 1h", target=HttpTarget(url=str(target.make_url("/"))))
-        job_id = (await archiving.service.create_job(draft)).job_id
-        run = await archiving.wait_for_run(await archiving.service.run_now(job_id), RunState.SUCCEEDED)
+        job_id = (await archiving.service.jobs.create(draft)).job_id
+        run = await archiving.wait_for_run(await archiving.service.jobs.run_now(job_id), RunState.SUCCEEDED)
     assert run.log_bytes == len(OUTPUT)
-    await archiving.wait_until(lambda: b'outcome="uploaded"} 1.0' in archiving.service.metrics_text()[0] or None)
-    stored = await archiving.service.run_log(run.run_id, archived=True)
+    await archiving.wait_until(
+        lambda: b'outcome="uploaded"} 1.0' in archiving.service.cluster.metrics_text()[0] or None
+    )
+    stored = await archiving.service.logs.read(run.run_id, archived=True)
     await asyncio.to_thread(shutil.rmtree, tmp_path / "logs")
-    assert stored.output == (await archiving.service.run_log(run.run_id)).output == OUTPUT
-    pieces = [piece async for piece in archiving.service.follow_log(run.run_id, attempt=1, offset=5)]
+    assert stored.output == (await archiving.service.logs.read(run.run_id)).output == OUTPUT
+    pieces = [piece async for piece in archiving.service.logs.follow(run.run_id, attempt=1, offset=5)]
     assert b"".join(piece.data for piece in pieces) == OUTPUT[5:]
-    text = archiving.service.metrics_text()[0].decode()
+    text = archiving.service.cluster.metrics_text()[0].decode()
     assert re.search(r"^horae_run_log_uploads_waiting 0.0$", text, re.MULTILINE)
     assert _files_in(tmp_path / "s3" / BUCKET / "prod") == [f"{run.run_id[:6]}/{run.run_id}.1.log.gz"]
 

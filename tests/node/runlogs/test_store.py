@@ -211,7 +211,7 @@ async def test_no_id_leads_out_of_the_folder(logs: RunLogs, run_id: str) -> None
 
 async def test_the_logs_of_runs_that_were_pruned_go_with_them(idle: LiveNode) -> None:
     """On every node: each hears whose logs are to go (M11, M20)."""
-    logs = idle.node.service._logs
+    logs = idle.node.service.logs._logs
     live = logs.open(RUN_ID, 2)
     live.write(b"once")
     logs.close(live)

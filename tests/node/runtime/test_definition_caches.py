@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from node.policy.plans import PlanCache
 from node.policy.validation import make_plan
-from node.state_view import SnapshotView
+from node.state_view import NodeReadView
 from node.worker import assignment
 from statemachine.dispatch.dispatcher import claim_event
 from tests.support.node.fixtures import LiveNode
@@ -21,14 +21,14 @@ ARGS_BYTES = 60_000
 async def test_cache_memory_is_bounded(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(assignment, "DEFINITION_BYTES_MAX", 3 * ARGS_BYTES)
     drafts = [draft(name=f"job-{number}", schedule="@every 1h", args="x" * ARGS_BYTES) for number in range(20)]
-    job_ids = [(await idle.service.create_job(one)).job_id for one in drafts]
+    job_ids = [(await idle.service.jobs.create(one)).job_id for one in drafts]
     for job_id in job_ids:
-        await idle.service.run_now(job_id)
+        await idle.service.jobs.run_now(job_id)
     works, plans = assignment.AttemptBuilder(""), PlanCache(make_plan)
     tracemalloc.start()
     try:
         with idle.read_view() as snapshot:
-            view = SnapshotView(snapshot)
+            view = NodeReadView(snapshot)
             for job_id in job_ids:
                 run = snapshot.runs_of_job(job_id).items[0]
                 assert works.build(view, claim_event(replace(run, session=1))) is not None

@@ -37,7 +37,7 @@ def two_jobs(root: Path, **fields: object) -> Iterator[tuple[MemoryCluster, str]
     def create(name: str, takes_ms: int, **fields: object) -> str:
         target = HttpTarget(url=f"http://t.example/{takes_ms}")
         draft = JobRequest(name=name, schedule="@every 2s", target=target, backoff_base_s=0.1, **fields)
-        return cluster.call(lambda service: service.create_job(draft)).job_id
+        return cluster.call(lambda service: service.jobs.create(draft)).job_id
 
     with closing(MemoryCluster(root)) as cluster:
         cluster.run(2)
@@ -51,7 +51,7 @@ def two_jobs(root: Path, **fields: object) -> Iterator[tuple[MemoryCluster, str]
 
 def exercise(cluster: MemoryCluster, job_id: str) -> None:
     cluster.run(5)
-    cluster.call(lambda service: service.run_now(job_id))
+    cluster.call(lambda service: service.jobs.run_now(job_id))
     cluster.crash(max(cluster.attempts, key=lambda attempt: attempt.ended_s).node, away_s=0.5)
     cluster.run(5)
     cluster.apply(cluster.nodes["n1"], encode_command(PauseJob(now_ms=cluster.now_ms, job_id=job_id)))

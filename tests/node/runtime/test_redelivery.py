@@ -36,7 +36,7 @@ def draft(takes_ms: int = 10, **fields: Any) -> JobRequest:
 
 
 def create(cluster: MemoryCluster, takes_ms: int = 10, **fields: Any) -> str:
-    created = cluster.call(lambda service: service.create_job(draft(takes_ms, **fields)))
+    created = cluster.call(lambda service: service.jobs.create(draft(takes_ms, **fields)))
     assert created is not None
     return created.job_id
 
@@ -60,11 +60,11 @@ def test_max_runs_is_exact_when_reserved_ticks_do_not_execute(cluster: MemoryClu
     job_id = create(cluster, after_completion="delete", **fields)
     cluster.run(1.5)
     if event == "pause":
-        assert cluster.call(lambda service: service.pause_job(job_id))
+        assert cluster.call(lambda service: service.jobs.pause(job_id))
         cluster.run(10)
-        assert cluster.call(lambda service: service.resume_job(job_id))
+        assert cluster.call(lambda service: service.jobs.resume(job_id))
     elif event == "reschedule":
-        assert cluster.call(lambda service: service.update_job(job_id, draft(schedule="@every 3s", **fields)))
+        assert cluster.call(lambda service: service.jobs.update(job_id, draft(schedule="@every 3s", **fields)))
     else:
         cluster.crash(cluster.attempts[0].node, away_s=60)
     cluster.run(25)

@@ -14,22 +14,22 @@ GRACE_S = 366 * 24 * 3600.0
 
 async def test_job_stats_include_finished_runs(live: LiveNode) -> None:
     """The state machine rolls up finished runs within a second or two, so reads need no aggregation."""
-    job_id = (await live.service.create_job(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))).job_id
-    run = await live.service.run_now(job_id)
+    job_id = (await live.service.jobs.create(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))).job_id
+    run = await live.service.jobs.run_now(job_id)
 
     def settled() -> JobStats | None:
         with live.read_view() as snapshot:
             return stats if (stats := snapshot.job_stats(job_id)).last_run_id is not None else None
 
     await live.wait_until(settled)
-    for view in ((await live.service.job(job_id))[0], (await live.service.jobs()).items[0]):
+    for view in ((await live.service.jobs.get(job_id))[0], (await live.service.jobs.list()).items[0]):
         assert (view.stats.succeeded, view.stats.last_success_run_id) == (1, run.run_id)
 
 
 async def test_auto_deleted_one_off_keeps_its_history(live: LiveNode) -> None:
     draft = JobRequest(name="once", run_at="2026-01-01T00:00:00Z", target=NoopTarget(), after_completion="delete")
     draft = msgspec.structs.replace(draft, misfire_grace_s=GRACE_S, misfire_policy="run_once")
-    job_id = (await live.service.create_job(draft)).job_id
+    job_id = (await live.service.jobs.create(draft)).job_id
 
     def gone() -> Job | None:
         with live.read_view() as snapshot:
@@ -38,7 +38,7 @@ async def test_auto_deleted_one_off_keeps_its_history(live: LiveNode) -> None:
 
     await live.wait_until(gone)
     with pytest.raises(NotFound):
-        await live.service.job(job_id)
-    [run] = (await live.service.runs_of_job(job_id)).items
+        await live.service.jobs.get(job_id)
+    [run] = (await live.service.runs.list(job_id)).items
     assert run.state is RunState.SUCCEEDED
-    await live.service.create_job(draft)
+    await live.service.jobs.create(draft)

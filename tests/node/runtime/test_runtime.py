@@ -22,7 +22,7 @@ pytestmark = pytest.mark.slow
 
 
 async def test_every_second_job_runs_at_each_tick(live: LiveNode) -> None:
-    created = await live.service.create_job(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
+    created = await live.service.jobs.create(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
     runs = await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 3)
     assert created.next_run_ms is not None
     dues = [run.due_ms for run in reversed(runs)]
@@ -30,28 +30,28 @@ async def test_every_second_job_runs_at_each_tick(live: LiveNode) -> None:
     for run in runs:
         assert run.attempts[0].started_ms is not None
         assert 0 <= run.attempts[0].started_ms - run.release_ms < 1000
-    assert live.service.ready() is None
+    assert live.service.cluster.ready() is None
 
 
 async def test_target_receives_the_headers_for_deduplication(live: LiveNode, sink: Sink) -> None:
-    created = await live.service.create_job(sink.draft(args={"a": 1}))
-    run = await live.wait_for_run(await live.service.run_now(created.job_id, args={"a": 2}), RunState.SUCCEEDED)
+    created = await live.service.jobs.create(sink.draft(args={"a": 1}))
+    run = await live.wait_for_run(await live.service.jobs.run_now(created.job_id, args={"a": 2}), RunState.SUCCEEDED)
     (headers,) = sink.seen
     assert headers["Horae-Run-Id"] == headers["Idempotency-Key"] == run.run_id
     assert headers["Horae-Job-Id"] == run.job_id
     assert (headers["Horae-Attempt"], headers["Horae-Fence-Token"]) == ("1", "1")
     assert headers["Horae-Due-At"] == rfc3339(run.due_ms)
-    log = await live.service.run_log(run.run_id)
+    log = await live.service.logs.read(run.run_id)
     assert (log.attempt, log.output, log.cut_bytes) == (1, b"done", 0)
     assert run.log_bytes == 4
     with pytest.raises(NotFound, match="attempt 2"):
-        await live.service.run_log(run.run_id, attempt=2)
+        await live.service.logs.read(run.run_id, attempt=2)
 
 
 async def test_failed_attempt_is_retried_with_backoff_until_retries_are_exhausted(live: LiveNode, sink: Sink) -> None:
     sink.status = 500
-    created = await live.service.create_job(sink.draft(max_retries=2, backoff_base_s=0.1, backoff_multiplier=1.0))
-    run = await live.wait_for_run(await live.service.run_now(created.job_id), RunState.DEAD)
+    created = await live.service.jobs.create(sink.draft(max_retries=2, backoff_base_s=0.1, backoff_multiplier=1.0))
+    run = await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.DEAD)
     assert [(one.attempt, one.outcome, one.status) for one in run.attempts] == [
         (number, AttemptOutcome.FAILED, 500) for number in (1, 2, 3)
     ]
@@ -65,34 +65,34 @@ async def test_failed_attempt_is_retried_with_backoff_until_retries_are_exhauste
 
 async def test_dead_runs_can_be_redriven_singly_or_per_job(live: LiveNode, sink: Sink) -> None:
     sink.status = 500
-    created = await live.service.create_job(sink.draft(max_retries=0))
-    runs = [await live.wait_for_run(await live.service.run_now(created.job_id), RunState.DEAD) for _ in range(3)]
-    listed = (await live.service.dead_runs(team="default", limit=2)).items
+    created = await live.service.jobs.create(sink.draft(max_retries=0))
+    runs = [await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.DEAD) for _ in range(3)]
+    listed = (await live.service.runs.list_dead(team="default", limit=2)).items
     assert [run.run_id for run in listed] == [run.run_id for run in reversed(runs)][:2]
-    assert 'horae_dead_runs_total{team="default"} 3.0' in live.service.metrics_text()[0].decode()
+    assert 'horae_dead_runs_total{team="default"} 3.0' in live.service.cluster.metrics_text()[0].decode()
     sink.status = 200
-    again = await live.wait_for_run(await live.service.redrive_run(runs[0].run_id), RunState.SUCCEEDED)
+    again = await live.wait_for_run(await live.service.runs.redrive(runs[0].run_id), RunState.SUCCEEDED)
     assert [(one.attempt, one.outcome) for one in again.attempts] == [
         (1, AttemptOutcome.FAILED),
         (2, AttemptOutcome.SUCCEEDED),
     ]
     assert again.token == 2
-    done = await live.service.redrive_dead(job_id=created.job_id)
+    done = await live.service.runs.redrive_dead(job_id=created.job_id)
     assert (done.redriven, done.refused, done.remaining) == (2, 0, False)
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 3)
     with pytest.raises(Conflict):
-        await live.service.redrive_run(runs[0].run_id)
+        await live.service.runs.redrive(runs[0].run_id)
     with pytest.raises(NotFound):
-        await live.service.redrive_run("nonsense")
+        await live.service.runs.redrive("nonsense")
     with pytest.raises(NotFound):
-        await live.service.redrive_dead(job_id="nonsense")
-    assert (await live.service.dead_runs()).items == []
+        await live.service.runs.redrive_dead(job_id="nonsense")
+    assert (await live.service.runs.list_dead()).items == []
 
 
 async def test_retry_after_delays_the_retry(live: LiveNode, sink: Sink) -> None:
     sink.status, sink.headers = 503, {"Retry-After": "1"}
-    created = await live.service.create_job(sink.draft(backoff_base_s=0.0))
-    run = await live.wait_for_run(await live.service.run_now(created.job_id), RunState.RETRYING)
+    created = await live.service.jobs.create(sink.draft(backoff_base_s=0.0))
+    run = await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.RETRYING)
     sink.status = 200
     run = await live.wait_for_run(run, RunState.SUCCEEDED)
     first, second = run.attempts
@@ -102,19 +102,19 @@ async def test_retry_after_delays_the_retry(live: LiveNode, sink: Sink) -> None:
 async def test_run_timeout_kills_the_run_despite_remaining_retries(live: LiveNode, sink: Sink) -> None:
     """The attempt timeout is cut to the run's remaining time."""
     sink.may_answer.clear()
-    created = await live.service.create_job(sink.draft(timeout_s=60.0, run_timeout_s=0.5))
-    run = await live.wait_for_run(await live.service.run_now(created.job_id), RunState.DEAD)
+    created = await live.service.jobs.create(sink.draft(timeout_s=60.0, run_timeout_s=0.5))
+    run = await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.DEAD)
     assert (run.reason, len(run.attempts), run.attempts_max) == ("run_timeout", 1, 4)
     assert len(live.node.runtime.worker.attempts) == 0
 
 
 async def test_run_that_misses_its_start_deadline_is_skipped(live: LiveNode, sink: Sink) -> None:
     """Another run of the job blocks it until the bucket owner enforces the deadline."""
-    created = await live.service.create_job(sink.draft(overlap_policy="queue_all", start_deadline_s=0.5))
+    created = await live.service.jobs.create(sink.draft(overlap_policy="queue_all", start_deadline_s=0.5))
     sink.may_answer.clear()
-    first = await live.service.run_now(created.job_id)
+    first = await live.service.jobs.run_now(created.job_id)
     await live.wait_for_run(first, RunState.CLAIMED, RunState.RUNNING)
-    parked = await live.wait_for_run(await live.service.run_now(created.job_id), RunState.SKIPPED)
+    parked = await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.SKIPPED)
     assert (parked.reason, parked.parked) == ("deadline", False)
     sink.may_answer.set()
     await live.wait_for_run(first, RunState.SUCCEEDED)
@@ -126,52 +126,52 @@ async def test_cancelled_run_is_killed_within_two_seconds_and_not_retried(
 ) -> None:
     """If the event is lost, reconciliation finds the stop request."""
     sink.may_answer.clear()
-    created = await live.service.create_job(sink.draft())
-    run = await live.service.run_now(created.job_id)
+    created = await live.service.jobs.create(sink.draft())
+    run = await live.service.jobs.run_now(created.job_id)
     await sink.arrived.wait()
     live.log.events_lost = events_lost
     began_s = live.clock.monotonic()
-    cancelled = await live.service.cancel_run(run.run_id, reason="enough")
+    cancelled = await live.service.runs.cancel(run.run_id, reason="enough")
     assert cancelled.effective and live.clock.monotonic() - began_s < 2.0
     assert (cancelled.run.state, cancelled.run.reason) == (RunState.CANCELLED, "cancelled: enough")
     assert [one.outcome for one in cancelled.run.attempts] == [AttemptOutcome.CANCELLED]
-    assert (await live.service.cancel_run(run.run_id)).run == cancelled.run
+    assert (await live.service.runs.cancel(run.run_id)).run == cancelled.run
     assert len(live.node.runtime.worker.attempts) == 0
 
 
 async def test_run_cancelled_before_it_is_due_is_withdrawn(live: LiveNode, sink: Sink) -> None:
-    created = await live.service.create_job(sink.draft(schedule="@every 1s"))
+    created = await live.service.jobs.create(sink.draft(schedule="@every 1s"))
     run = (await live.wait_for_runs(created.job_id, (RunState.CLAIMED,), 3))[0]
-    cancelled = await live.service.cancel_run(run.run_id)
+    cancelled = await live.service.runs.cancel(run.run_id)
     assert (cancelled.run.state, cancelled.run.token, cancelled.run.attempts) == (RunState.CANCELLED, 1, ())
-    await live.service.delete_job(created.job_id)
+    await live.service.jobs.delete(created.job_id)
 
 
 async def test_long_attempt_is_shown_as_running_and_killed_on_timeout(live: LiveNode, sink: Sink) -> None:
     sink.may_answer.clear()
-    created = await live.service.create_job(sink.draft(timeout_s=1.5, max_retries=0))
-    run = await live.wait_for_run(await live.service.run_now(created.job_id), RunState.RUNNING)
+    created = await live.service.jobs.create(sink.draft(timeout_s=1.5, max_retries=0))
+    run = await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.RUNNING)
     assert run.started_ms is not None
     run = await live.wait_for_run(run, RunState.DEAD)
     assert run.attempts[0].outcome is AttemptOutcome.TIMED_OUT
 
 
 async def test_no_run_starts_after_its_job_is_deleted(live: LiveNode, sink: Sink) -> None:
-    created = await live.service.create_job(sink.draft(schedule="@every 1s"))
+    created = await live.service.jobs.create(sink.draft(schedule="@every 1s"))
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 1)
-    await live.service.delete_job(created.job_id)
+    await live.service.jobs.delete(created.job_id)
     seen = len(sink.seen)
-    other = await live.service.create_job(JobRequest(name="b", schedule="@every 1s", target=NoopTarget()))
+    other = await live.service.jobs.create(JobRequest(name="b", schedule="@every 1s", target=NoopTarget()))
     await live.wait_for_runs(other.job_id, (RunState.SUCCEEDED,), 2)
     assert len(sink.seen) == seen
-    page = await live.service.runs_of_job(created.job_id)
+    page = await live.service.runs.list(created.job_id)
     assert {run.state for run in page.items} == {RunState.SUCCEEDED, RunState.SKIPPED}
     assert {run.reason for run in page.items if run.state is RunState.SKIPPED} == {"superseded"}
 
 
 async def test_overlap_skip_records_the_overlapping_tick(live: LiveNode, sink: Sink) -> None:
     sink.may_answer.clear()
-    created = await live.service.create_job(sink.draft(schedule="@every 1s", overlap_policy="skip"))
+    created = await live.service.jobs.create(sink.draft(schedule="@every 1s", overlap_policy="skip"))
     (skipped, *_) = await live.wait_for_runs(created.job_id, (RunState.SKIPPED,), 1)
     assert skipped.reason is not None and skipped.reason.startswith("overlap: ")
     assert len(sink.seen) == 1
@@ -181,9 +181,9 @@ async def test_overlap_skip_records_the_overlapping_tick(live: LiveNode, sink: S
 
 async def test_late_one_off_within_its_grace_runs_immediately(live: LiveNode) -> None:
     run_at = rfc3339(live.clock.wall_ms() - 30_000)
-    created = await live.service.create_job(JobRequest(name="a", run_at=run_at, target=NoopTarget()))
+    created = await live.service.jobs.create(JobRequest(name="a", run_at=run_at, target=NoopTarget()))
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 1)
-    view, _ = await live.service.job(created.job_id)
+    view, _ = await live.service.jobs.get(created.job_id)
     assert view.next_run_ms is None
 
 
@@ -191,8 +191,8 @@ async def test_paused_node_opens_a_new_session_and_its_stale_result_is_fenced(li
     """The session expires and the target responds while the node is paused."""
     await live.wait_for_session()
     sink.may_answer.clear()
-    created = await live.service.create_job(sink.draft())
-    run = await live.service.run_now(created.job_id)
+    created = await live.service.jobs.create(sink.draft())
+    run = await live.service.jobs.run_now(created.job_id)
     await sink.arrived.wait()
     with live.read_view() as snapshot:
         session = snapshot.session("n1")
@@ -216,8 +216,8 @@ async def test_paused_node_opens_a_new_session_and_its_stale_result_is_fenced(li
 async def test_claims_are_reconciled_when_their_events_are_lost(live: LiveNode) -> None:
     await live.wait_for_session()
     live.log.events_lost = True
-    created = await live.service.create_job(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))
-    run = await live.service.run_now(created.job_id)
+    created = await live.service.jobs.create(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))
+    run = await live.service.jobs.run_now(created.job_id)
     assert (await live.wait_for_run(run, RunState.SUCCEEDED)).attempt == 1
 
 
@@ -243,7 +243,7 @@ async def test_leader_rebalances_on_a_buckets_moved_event(monkeypatch: pytest.Mo
 
 async def test_lost_responses_create_no_duplicate_runs(live: LiveNode) -> None:
     await live.wait_for_session()
-    created = await live.service.create_job(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
+    created = await live.service.jobs.create(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
     live.log.lose_answers = OutcomeUnknown("lost")
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 2)
     live.log.lose_answers = None
@@ -276,13 +276,13 @@ async def test_burst_of_noops_starts_within_a_second(live: LiveNode) -> None:
 async def test_shutdown_requeues_claims_and_ends_the_session(live: LiveNode, sink: Sink) -> None:
     await live.wait_for_session()
     sink.may_answer.clear()
-    ahead = await live.service.create_job(JobRequest(name="b", schedule="@every 3s", target=NoopTarget()))
-    created = await live.service.create_job(sink.draft())
-    held = await live.service.run_now(created.job_id)
+    ahead = await live.service.jobs.create(JobRequest(name="b", schedule="@every 3s", target=NoopTarget()))
+    created = await live.service.jobs.create(sink.draft())
+    held = await live.service.jobs.run_now(created.job_id)
     await sink.arrived.wait()
     await live.wait_for_runs(ahead.job_id, (RunState.CLAIMED,), 1)
     live.node.runtime.stop()
-    assert "shutting down" in (live.service.ready() or "")
+    assert "shutting down" in (live.service.cluster.ready() or "")
     asyncio.get_running_loop().call_later(0.3, sink.may_answer.set)
     run = await live.wait_for_run(held, *FINAL_STATES)
     assert run.state is RunState.SUCCEEDED, "running attempts may finish"

@@ -33,8 +33,8 @@ async def live(tmp_path: Path) -> AsyncIterator[LiveNode]:
 
 
 async def test_claims_in_a_snapshot_are_run(live: LiveNode) -> None:
-    created = await live.service.create_job(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))
-    run = await live.service.run_now(created.job_id)
+    created = await live.service.jobs.create(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))
+    run = await live.service.jobs.run_now(created.job_id)
     live.log.state_replaced()
     assert (await live.wait_for_run(run, RunState.SUCCEEDED)).attempt == 1
 
@@ -42,10 +42,10 @@ async def test_claims_in_a_snapshot_are_run(live: LiveNode) -> None:
 async def test_ticks_in_a_snapshot_are_fired(live: LiveNode) -> None:
     """Their due times may be behind the ticker's scan position."""
     live.log.events_lost = False
-    passed = await live.service.create_job(JobRequest(name="b", schedule="@every 1s", target=NoopTarget()))
+    passed = await live.service.jobs.create(JobRequest(name="b", schedule="@every 1s", target=NoopTarget()))
     await live.wait_for_runs(passed.job_id, (RunState.CLAIMED, RunState.SUCCEEDED), 3)
     live.log.events_lost = True
-    created = await live.service.create_job(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
+    created = await live.service.jobs.create(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
     live.log.state_replaced()
     await live.wait_for_runs(created.job_id, (RunState.CLAIMED, RunState.SUCCEEDED), 1)
 
@@ -76,7 +76,7 @@ async def test_session_that_is_live_in_a_snapshot_continues(live: LiveNode) -> N
 
 async def test_metrics_report_snapshots_and_the_raft_log(live: LiveNode) -> None:
     live.log.state_replaced()
-    text = live.service.metrics_text()[0].decode()
+    text = live.service.cluster.metrics_text()[0].decode()
     for line in (
         "horae_raft_snapshots_received_total 1.0",
         "horae_raft_snapshots_sent_total 0.0",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from node.base.views import DueTick
 from node.scheduling.ticker import BUCKET_AFTER_ALL
-from node.state_view import SnapshotView
+from node.state_view import NodeReadView
 from statemachine.model.records import BUCKETS, Job
 from statemachine.model.targets import NoopTarget
 from statemachine.protocol.codec import encode_command
@@ -25,7 +25,7 @@ def put(job_id: str, due_ms: int) -> bytes:
 async def test_due_ticks_are_ordered_and_resume_after_a_cursor(idle: LiveNode) -> None:
     idle.log.apply([put(f"J{number}", DUE_MS + number % 3) for number in range(30)])
     with idle.read_view() as snapshot:
-        view = SnapshotView(snapshot)
+        view = NodeReadView(snapshot)
         ticks = list(view.due_ticks(None, DUE_MS + 1))
         assert ticks == sorted(ticks) and len(ticks) == 20
         assert all(tick.bucket == bucket_of(tick.job_id) and tick.version == 1 for tick in ticks)
@@ -38,7 +38,7 @@ async def test_burst_size_is_estimated_from_a_sample_of_buckets(idle: LiveNode) 
     idle.log.apply([put(f"J{number}", DUE_MS) for number in range(6000)])
     idle.log.apply([put("later", DUE_MS + 1500), put("too-late".replace("-", ""), DUE_MS + 10_000)])
     with idle.read_view() as snapshot:
-        view = SnapshotView(snapshot)
+        view = NodeReadView(snapshot)
         counts = view.due_counts(DUE_MS, DUE_MS + 9_000, window_ms=1000, instants_max=10)
         assert set(counts) == {DUE_MS, DUE_MS + 1000}
         assert 3000 < counts[DUE_MS] < 12_000
@@ -52,5 +52,5 @@ async def test_partly_fired_burst_is_still_detected(idle: LiveNode) -> None:
     names = [f"J{number}" for number in range(6000)]
     idle.log.apply([put(name, DUE_MS) for name in names if bucket_of(name) >= BUCKETS // 2])
     with idle.read_view() as snapshot:
-        counts = SnapshotView(snapshot).due_counts(DUE_MS, DUE_MS + 9_000, window_ms=1000, instants_max=10)
+        counts = NodeReadView(snapshot).due_counts(DUE_MS, DUE_MS + 9_000, window_ms=1000, instants_max=10)
         assert counts[DUE_MS] > 3000

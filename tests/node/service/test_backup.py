@@ -1,4 +1,4 @@
-"""A backup, and the data directory that is made of it: the same state, or nothing at all."""
+"""Backup and restore."""
 
 from __future__ import annotations
 
@@ -21,9 +21,11 @@ from tests.support.node.fixtures import LiveNode
 
 async def backed_up(idle: LiveNode, file: Path, *, jobs: int = 3) -> Path:
     for number in range(jobs):
-        job = await idle.service.create_job(JobRequest(name=f"job {number}", schedule="@every 1h", target=NoopTarget()))
-        await idle.service.run_now(job.job_id)
-    return written(file, b"".join([part async for part in idle.service.backup()]))
+        job = await idle.service.jobs.create(
+            JobRequest(name=f"job {number}", schedule="@every 1h", target=NoopTarget())
+        )
+        await idle.service.jobs.run_now(job.job_id)
+    return written(file, b"".join([part async for part in idle.service.cluster.backup()]))
 
 
 def written(file: Path, data: bytes) -> Path:
@@ -35,21 +37,19 @@ def names_in(directory: Path) -> list[str]:
     return sorted(path.name for path in directory.iterdir())
 
 
-async def test_what_is_restored_is_the_same_state(
-    idle: LiveNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_restore_reproduces_the_state(idle: LiveNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node.service.backup, "CHUNK_BYTES", 500)
     file = await backed_up(idle, tmp_path / "backup")
     header = restore(file, tmp_path / "made" / "n1")
     assert header.applied_index == idle.log.index
     reader = StateReader(str(database_path(tmp_path / "made" / "n1")))
-    with reader.read_view() as restored, idle.read_view() as snapshot:
+    with reader.read_view() as restored, idle.read_view() as state:
         assert restored.applied_index() == header.applied_index
-        assert restored.digest() == snapshot.digest()
+        assert restored.digest() == state.digest()
     reader.close()
 
 
-async def test_the_log_begins_behind_the_state_under_names_that_nobody_used(idle: LiveNode, tmp_path: Path) -> None:
+async def test_restored_log_starts_after_the_state_with_unused_incarnations(idle: LiveNode, tmp_path: Path) -> None:
     file = await backed_up(idle, tmp_path / "backup")
     header = restore(file, tmp_path / "n1")
     disk = LmdbDisk(database_path(tmp_path / "n1"))
@@ -62,7 +62,7 @@ async def test_the_log_begins_behind_the_state_under_names_that_nobody_used(idle
     disk.close()
 
 
-async def test_a_directory_with_something_in_it_is_refused(idle: LiveNode, tmp_path: Path) -> None:
+async def test_restore_into_a_non_empty_directory_is_rejected(idle: LiveNode, tmp_path: Path) -> None:
     file = await backed_up(idle, tmp_path / "backup")
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1" / "db").mkdir()
@@ -75,7 +75,7 @@ async def test_a_directory_with_something_in_it_is_refused(idle: LiveNode, tmp_p
 
 
 @pytest.mark.parametrize("damage", ["cut", "changed", "longer", "other"])
-async def test_what_is_not_whole_leaves_nothing(idle: LiveNode, tmp_path: Path, damage: str) -> None:
+async def test_damaged_backup_leaves_no_data_directory(idle: LiveNode, tmp_path: Path, damage: str) -> None:
     file = await backed_up(idle, tmp_path / "backup")
     data = file.read_bytes()
     middle = len(data) // 2
@@ -92,7 +92,9 @@ async def test_what_is_not_whole_leaves_nothing(idle: LiveNode, tmp_path: Path, 
     assert not [name for name in names_in(tmp_path) if "n1" in name]
 
 
-async def test_a_later_format_is_refused(idle: LiveNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_backup_with_a_newer_format_is_rejected(
+    idle: LiveNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(node.service.backup, "FORMAT_VERSION", 99)
     file = await backed_up(idle, tmp_path / "backup")
     monkeypatch.undo()
@@ -100,29 +102,29 @@ async def test_a_later_format_is_refused(idle: LiveNode, tmp_path: Path, monkeyp
         check(file)
 
 
-async def test_a_part_without_end_is_not_read(tmp_path: Path) -> None:
+async def test_oversized_chunk_length_is_rejected(tmp_path: Path) -> None:
     file = tmp_path / "backup"
     file.write_bytes(node.service.backup.MAGIC + b"\xff\xff\xff\xff")
-    with file.open("rb") as opened, pytest.raises(BadBackup, match="longer"):
+    with file.open("rb") as opened, pytest.raises(BadBackup, match="length"):
         read_backup(opened)
 
 
-async def test_one_at_a_time(idle: LiveNode, tmp_path: Path) -> None:
-    async with aclosing(idle.service.backup()) as parts:
+async def test_node_streams_one_backup_at_a_time(idle: LiveNode, tmp_path: Path) -> None:
+    async with aclosing(idle.service.cluster.backup()) as parts:
         await anext(parts)
         with pytest.raises(Overloaded):
-            await anext(idle.service.backup())
+            await anext(idle.service.cluster.backup())
     await backed_up(idle, tmp_path / "backup")
 
 
-async def test_a_slow_reader_is_cut_off(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_slow_backup_download_times_out(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node.service.backup, "BACKUP_S_MAX", -1.0)
     with pytest.raises(TimeoutError):
-        async for _ in idle.service.backup():
+        async for _ in idle.service.cluster.backup():
             pass
 
 
-async def test_without_a_quorum_there_is_none(idle: LiveNode) -> None:
+async def test_backup_requires_a_quorum(idle: LiveNode) -> None:
     idle.log.cut = NoQuorum()
     with pytest.raises(Unavailable):
-        await anext(idle.service.backup())
+        await anext(idle.service.cluster.backup())

@@ -1,4 +1,4 @@
-"""Exclusion calendars: days as text, as instants, and what they do to a job."""
+"""Exclusion calendars: parsing, time zones and their effect on jobs."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def ms(text: str) -> int:
     return round(datetime.datetime.fromisoformat(text).timestamp() * 1000)
 
 
-def test_days_and_spans_are_put_in_order_and_joined() -> None:
+def test_days_and_ranges_are_sorted_and_merged() -> None:
     days = ["2026-12-31/2027-01-02", "2026-12-25", "2026-12-26", "2027-01-02"]
     spans = calendar_of("x", CalendarRequest(days=days, tz="Europe/Berlin")).spans
     named = [tuple(datetime.date.fromordinal(day).isoformat() for day in span) for span in spans]
@@ -37,20 +37,20 @@ def test_days_and_spans_are_put_in_order_and_joined() -> None:
     "day",
     ["", "2026-13-01", "2026-02-29", "26-12-25", "2026-1-1", "20261225", "2026-12-25/", "2027-01-01/2026-12-31", "x/y"],
 )
-def test_what_is_no_day_is_named(day: str) -> None:
-    with pytest.raises(Invalid) as refused:
+def test_invalid_day_is_reported_by_index(day: str) -> None:
+    with pytest.raises(Invalid) as rejected:
         calendar_of("x", CalendarRequest(days=["2026-12-25", day]))
-    assert [error.path for error in refused.value.errors] == ["days[1]"]
+    assert [error.path for error in rejected.value.errors] == ["days[1]"]
 
 
-def test_a_calendar_is_refused_with_all_that_is_wrong_with_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_all_calendar_errors_are_reported_together(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.service.calendars.CALENDAR_SPANS_MAX", 1)
-    with pytest.raises(Invalid) as refused:
+    with pytest.raises(Invalid) as rejected:
         calendar_of("a b", CalendarRequest(days=["2026-12-25", "2026-12-27"], tz="Mars"))
-    assert [error.path for error in refused.value.errors] == ["name", "tz", "days"]
+    assert [error.path for error in rejected.value.errors] == ["name", "tz", "days"]
 
 
-def test_a_day_is_that_of_the_calendars_zone_or_else_of_the_jobs() -> None:
+def test_days_use_the_calendar_zone_or_else_the_job_zone() -> None:
     spans = ((datetime.date(2026, 12, 25).toordinal(),) * 2,)
     tokyo = ExcludedDays([Calendar(name="x", tz="Asia/Tokyo", spans=spans)], "America/New_York")
     assert tokyo.excluded_until(ms("2026-12-25T00:00:00+09:00")) == ms("2026-12-26T00:00:00+09:00")
@@ -60,7 +60,7 @@ def test_a_day_is_that_of_the_calendars_zone_or_else_of_the_jobs() -> None:
     assert own.excluded_until(ms("2026-12-24T23:59:59-05:00")) is None
 
 
-def test_a_day_that_begins_in_a_gap_begins_with_it() -> None:
+def test_day_that_starts_in_a_dst_gap_starts_at_the_transition() -> None:
     """Cuba's clocks go forward at midnight."""
     day = datetime.date(2026, 3, 8).toordinal()
     excluded = ExcludedDays([Calendar(name="x", spans=((day, day),))], "America/Havana")
@@ -71,8 +71,8 @@ def test_a_day_that_begins_in_a_gap_begins_with_it() -> None:
 
 @pytest.mark.parametrize("tz", ["UTC", "Pacific/Kiritimati", "Pacific/Pago_Pago"])
 @pytest.mark.parametrize("days", ["2026-12-25/9999-12-31", "0001-01-01/9999-12-31", "0001-01-01/2026-12-25"])
-def test_days_may_be_closed_for_ever(days: str, tz: str) -> None:
-    """A search for the end of such days went on for ever, and a node with it."""
+def test_unbounded_exclusion_terminates(days: str, tz: str) -> None:
+    """Regression: searching for the end of such a range hung the node."""
     excluded = ExcludedDays([calendar_of("x", CalendarRequest(days=[days]))], tz)
     every_day = compile_schedule(ScheduleSpec(expressions=("0 0 * * *",), tz=tz), "job")
     christmas_ms = ms("2026-12-25T09:00:00Z")
@@ -88,8 +88,10 @@ def test_days_may_be_closed_for_ever(days: str, tz: str) -> None:
     split=st.booleans(),
     hour=st.integers(0, 24 * 45),
 )
-def test_an_instant_is_closed_if_its_day_is(spans: list[tuple[int, int]], tz: str, split: bool, hour: int) -> None:
-    """Against the days themselves, with several calendars whose spans may touch and overlap."""
+def test_instant_is_excluded_exactly_if_its_day_is(
+    spans: list[tuple[int, int]], tz: str, split: bool, hour: int
+) -> None:
+    """Compare with a plain set of days, using several calendars whose ranges may touch or overlap."""
     start = datetime.date(2026, 3, 1).toordinal()
     days = {start + first + number for first, length in spans for number in range(length + 1)}
     texts = [
@@ -113,70 +115,70 @@ def test_an_instant_is_closed_if_its_day_is(spans: list[tuple[int, int]], tz: st
         assert [day in days for day in edges] == [False, True, True, False]
 
 
-async def test_a_calendar_is_set_read_listed_and_deleted(idle: LiveNode) -> None:
+async def test_calendar_put_get_list_and_delete(idle: LiveNode) -> None:
     service = idle.service
-    made = await service.put_calendar("x", CalendarRequest(days=["2026-12-25"]))
-    assert (made.version, (await service.calendar("x"))[0]) == (1, made)
+    made = await service.calendars.put("x", CalendarRequest(days=["2026-12-25"]))
+    assert (made.version, (await service.calendars.get("x"))[0]) == (1, made)
     with pytest.raises(PreconditionFailed):
-        await service.put_calendar("x", CalendarRequest(days=[]), expected_version=0)
-    await service.put_calendar("y", CalendarRequest(days=[]), expected_version=0)
-    first = await service.calendars(limit=1)
-    rest = await service.calendars(limit=1, cursor=first.next_cursor)
+        await service.calendars.put("x", CalendarRequest(days=[]), expected_version=0)
+    await service.calendars.put("y", CalendarRequest(days=[]), expected_version=0)
+    first = await service.calendars.list(limit=1)
+    rest = await service.calendars.list(limit=1, cursor=first.next_cursor)
     assert [one.name for one in (*first.items, *rest.items)] == ["x", "y"] and rest.next_cursor is None
     with pytest.raises(PreconditionFailed):
-        await service.delete_calendar("x", expected_version=9)
-    await service.delete_calendar("x", expected_version=1)
-    for call in (service.calendar("x"), service.delete_calendar("x")):
+        await service.calendars.delete("x", expected_version=9)
+    await service.calendars.delete("x", expected_version=1)
+    for call in (service.calendars.get("x"), service.calendars.delete("x")):
         with pytest.raises(NotFound):
             await call
 
 
-async def test_a_job_names_calendars_that_exist_and_they_stay(idle: LiveNode) -> None:
+async def test_job_needs_existing_calendars_and_blocks_their_deletion(idle: LiveNode) -> None:
     body = draft(exclude_calendars=["x"])
     for names in (["x"], ["x", "x"], list("abcdefghi")):
-        with pytest.raises(Invalid) as refused:
-            await idle.service.create_job(draft(exclude_calendars=names))
-        assert [error.path for error in refused.value.errors] == ["exclude_calendars"]
-    await idle.service.put_calendar("x", CalendarRequest(days=["2020-01-01"]))
-    job_id = (await idle.service.create_job(body)).job_id
+        with pytest.raises(Invalid) as rejected:
+            await idle.service.jobs.create(draft(exclude_calendars=names))
+        assert [error.path for error in rejected.value.errors] == ["exclude_calendars"]
+    await idle.service.calendars.put("x", CalendarRequest(days=["2020-01-01"]))
+    job_id = (await idle.service.jobs.create(body)).job_id
     with pytest.raises(Conflict, match=job_id):
-        await idle.service.delete_calendar("x")
+        await idle.service.calendars.delete("x")
     with pytest.raises(Invalid):
-        await idle.service.update_job(job_id, draft(exclude_calendars=["z"]))
-    await idle.service.update_job(job_id, draft())
-    await idle.service.delete_calendar("x")
+        await idle.service.jobs.update(job_id, draft(exclude_calendars=["z"]))
+    await idle.service.jobs.update(job_id, draft())
+    await idle.service.calendars.delete("x")
 
 
-async def test_what_is_shown_as_the_next_run_is_one_that_runs(idle: LiveNode) -> None:
+async def test_next_run_time_skips_excluded_days(idle: LiveNode) -> None:
     """dkron#1031: displayed next time differs from what fires."""
     today = datetime.datetime.fromtimestamp(idle.clock.wall_ms() / 1000, datetime.UTC).date()
     week = f"{today.isoformat()}/{(today + datetime.timedelta(days=6)).isoformat()}"
-    await idle.service.put_calendar("x", CalendarRequest(days=[week]))
-    created = await idle.service.create_job(draft(exclude_calendars=["x"]))
+    await idle.service.calendars.put("x", CalendarRequest(days=[week]))
+    created = await idle.service.jobs.create(draft(exclude_calendars=["x"]))
     opens_ms = ms(f"{(today + datetime.timedelta(days=7)).isoformat()}T00:00:00+00:00")
     assert created.next_run_ms == opens_ms
-    assert (await idle.service.job(created.job_id))[0].next_run_ms == opens_ms
-    shown = await idle.service.preview(schedule=(), tz="UTC", count=3, job_id=created.job_id)
+    assert (await idle.service.jobs.get(created.job_id))[0].next_run_ms == opens_ms
+    shown = await idle.service.jobs.preview(schedule=(), tz="UTC", count=3, job_id=created.job_id)
     assert shown.ticks_ms[0] == opens_ms and len(shown.ticks_ms) == len(shown.excluded_ms) == 3
     assert idle.clock.wall_ms() < shown.excluded_ms[0] < opens_ms
-    await idle.service.put_calendar("x", CalendarRequest(days=[]))
-    again = (await idle.service.job(created.job_id))[0].next_run_ms
+    await idle.service.calendars.put("x", CalendarRequest(days=[]))
+    again = (await idle.service.jobs.get(created.job_id))[0].next_run_ms
     assert again is not None and again < idle.clock.wall_ms() + 3_600_000
 
 
-async def test_a_calendar_that_changes_counts_for_the_next_tick(live: LiveNode) -> None:
-    """Excluded days are recorded as skips; a day that is taken out runs again."""
+async def test_calendar_change_applies_to_the_next_tick(live: LiveNode) -> None:
+    """Excluded ticks are recorded as skips. Removing the day makes the job run again."""
     today = datetime.datetime.fromtimestamp(live.clock.wall_ms() / 1000, datetime.UTC).date()
     span = f"{today.isoformat()}/{(today + datetime.timedelta(days=1)).isoformat()}"
-    await live.service.put_calendar("x", CalendarRequest(days=[span]))
-    created = await live.service.create_job(draft(schedule="@every 1s", exclude_calendars=["x"]))
+    await live.service.calendars.put("x", CalendarRequest(days=[span]))
+    created = await live.service.jobs.create(draft(schedule="@every 1s", exclude_calendars=["x"]))
     skipped = await live.wait_for_runs(created.job_id, (RunState.SKIPPED,), 1)
     assert skipped[0].reason == SkipReason.CALENDAR
-    await live.service.put_calendar("x", CalendarRequest(days=[]))
+    await live.service.calendars.put("x", CalendarRequest(days=[]))
     await live.wait_for_runs(created.job_id, (RunState.SUCCEEDED,), 1)
 
 
-def test_a_plan_is_kept_until_a_calendar_changes() -> None:
+def test_plan_is_cached_until_a_calendar_changes() -> None:
     class Source:
         def __init__(self) -> None:
             self.calendars = {"x": Calendar(name="x", version=1)}

@@ -1,4 +1,4 @@
-"""A whole node, and a target that answers 202 and completes its attempts later."""
+"""Asynchronous targets, which respond with 202 and report the result later."""
 
 from __future__ import annotations
 
@@ -44,23 +44,23 @@ async def taken(live: LiveNode, sink: Sink) -> AsyncIterator[Sink]:
 
 
 async def detached(live: LiveNode, sink: Sink, **fields: object) -> str:
-    """The id of a run that its target has taken over."""
-    created = await live.service.create_job(sink.draft(**fields))
-    run = await live.wait_for_run(await live.service.run_now(created.job_id), RunState.RUNNING)
+    """Return the ID of a run that its target has accepted."""
+    created = await live.service.jobs.create(sink.draft(**fields))
+    run = await live.wait_for_run(await live.service.jobs.run_now(created.job_id), RunState.RUNNING)
     await live.wait_until(lambda: True if not live.node.runtime.worker.attempts else None)
     return run.run_id
 
 
-async def test_the_run_goes_on_until_its_target_completes_it(live: LiveNode, taken: Sink) -> None:
+async def test_run_stays_running_until_its_target_completes_it(live: LiveNode, taken: Sink) -> None:
     run_id = await detached(live, taken)
     [headers] = taken.seen
     assert headers["Horae-Callback-Url"] == f"http://127.0.0.1:8101/v1/runs/{run_id}"
     token = int(headers["Horae-Fence-Token"])
-    beat = await live.service.heartbeat_run(run_id, token=token, progress="half")
-    run = (await live.service.run(run_id))[0]
+    beat = await live.service.runs.heartbeat(run_id, token=token, progress="half")
+    run = (await live.service.runs.get(run_id))[0]
     assert run.lease is not None and (run.lease.until_ms, run.lease.progress) == (beat.until_ms, "half")
     assert run.session is None
-    run = await live.service.complete_run(
+    run = await live.service.runs.complete(
         run_id, token=token, completion=Completion(outcome="succeeded", detail="done")
     )
     assert (run.state, run.attempts[0].outcome, run.attempts[0].node) == (
@@ -68,27 +68,27 @@ async def test_the_run_goes_on_until_its_target_completes_it(live: LiveNode, tak
         AttemptOutcome.SUCCEEDED,
         "n1",
     )
-    assert run == await live.service.complete_run(run_id, token=token, completion=DONE)
-    assert (await live.service.run_log(run_id)).output == b"done"
-    with pytest.raises(Fenced, match="the run is succeeded"):
-        await live.service.complete_run(run_id, token=token, completion=Completion(outcome="failed"))
+    assert run == await live.service.runs.complete(run_id, token=token, completion=DONE)
+    assert (await live.service.logs.read(run_id)).output == b"done"
+    with pytest.raises(Fenced, match="succeeded"):
+        await live.service.runs.complete(run_id, token=token, completion=Completion(outcome="failed"))
 
 
-async def test_the_targets_output_is_the_attempts_log(live: LiveNode, taken: Sink) -> None:
+async def test_reported_output_becomes_the_attempt_log(live: LiveNode, taken: Sink) -> None:
     run_id = await detached(live, taken)
     done = Completion(outcome="succeeded", output="312 rows ä\n".encode())
-    run = await live.service.complete_run(run_id, token=1, completion=done)
+    run = await live.service.runs.complete(run_id, token=1, completion=done)
     assert (run.log_bytes, run.attempts[0].log_node) == (12, "n1")
-    assert (await live.service.run_log(run_id)).output == "312 rows ä\n".encode()
+    assert (await live.service.logs.read(run_id)).output == "312 rows ä\n".encode()
     other = Completion(outcome="succeeded", output=b"another")
     with pytest.raises(Fenced):
-        await live.service.complete_run(run_id, token=0, completion=other)
-    assert (await live.service.run_log(run_id)).output == "312 rows ä\n".encode()
+        await live.service.runs.complete(run_id, token=0, completion=other)
+    assert (await live.service.logs.read(run_id)).output == "312 rows ä\n".encode()
 
 
-async def test_a_log_that_another_node_was_handed_is_found_there(idle: LiveNode) -> None:
-    made = await idle.service.create_job(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))
-    run_id = (await idle.service.run_now(made.job_id)).run_id
+async def test_log_stays_on_the_node_that_received_the_first_report(idle: LiveNode) -> None:
+    made = await idle.service.jobs.create(JobRequest(name="a", schedule="@every 1h", target=NoopTarget()))
+    run_id = (await idle.service.jobs.run_now(made.job_id)).run_id
     session = OpenSession(
         now_ms=idle.clock.wall_ms(),
         node="n2",
@@ -111,15 +111,15 @@ async def test_a_log_that_another_node_was_handed_is_found_there(idle: LiveNode)
     )
     await idle.log.propose(encode_command(handed))
     with pytest.raises(LogElsewhere) as elsewhere:
-        await idle.service.run_log(run_id)
+        await idle.service.logs.read(run_id)
     assert elsewhere.value.node == "n3"
     repeat = Completion(outcome="succeeded", output=b"312 rows")
-    assert (await idle.service.complete_run(run_id, token=1, completion=repeat)).attempts[0].log_node == "n3"
+    assert (await idle.service.runs.complete(run_id, token=1, completion=repeat)).attempts[0].log_node == "n3"
     with pytest.raises(LogElsewhere):
-        await idle.service.run_log(run_id)
+        await idle.service.logs.read(run_id)
 
 
-async def test_a_full_disk_does_not_cost_the_run_its_result(
+async def test_completion_succeeds_when_the_log_disk_is_full(
     live: LiveNode, taken: Sink, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(*_: object, **__: object) -> int:
@@ -128,39 +128,39 @@ async def test_a_full_disk_does_not_cost_the_run_its_result(
     run_id = await detached(live, taken)
     monkeypatch.setattr(LogFolder, "keep", refuse)
     done = Completion(outcome="succeeded", output=b"312 rows")
-    assert (await live.service.complete_run(run_id, token=1, completion=done)).state is RunState.SUCCEEDED
+    assert (await live.service.runs.complete(run_id, token=1, completion=done)).state is RunState.SUCCEEDED
 
 
-async def test_a_failure_is_followed_by_the_next_attempt_by_the_jobs_rules(live: LiveNode, taken: Sink) -> None:
+async def test_reported_failure_is_retried_with_the_job_backoff(live: LiveNode, taken: Sink) -> None:
     rules = {"backoff_base_s": 7.0, "backoff_jitter": 0.0}
     run_id = await detached(live, taken, max_retries=1, **rules)
-    run = await live.service.complete_run(run_id, token=1, completion=Completion(outcome="failed", detail="no disk"))
+    run = await live.service.runs.complete(run_id, token=1, completion=Completion(outcome="failed", detail="no disk"))
     assert (run.state, run.attempts[0].detail) == (RunState.RETRYING, "no disk")
     assert run.retry_at_ms is not None and run.attempts[0].finished_ms is not None
     assert 6_900 <= run.retry_at_ms - run.attempts[0].finished_ms <= 7_100
     with pytest.raises(Fenced):
-        await live.service.heartbeat_run(run_id, token=1)
+        await live.service.runs.heartbeat(run_id, token=1)
 
 
-async def test_a_cancelled_run_is_over_at_once_and_its_target_is_told(live: LiveNode, taken: Sink) -> None:
-    """(I8) Nobody holds it who could answer, so it ends there and then; what its target says later does not count."""
+async def test_cancel_ends_a_detached_run_and_fences_its_target(live: LiveNode, taken: Sink) -> None:
+    """No node holds the run, so it is cancelled immediately. Later reports from the target are rejected."""
     run_id = await detached(live, taken)
-    cancelled = await live.service.cancel_run(run_id, reason="not needed")
+    cancelled = await live.service.runs.cancel(run_id, reason="not needed")
     assert (cancelled.effective, cancelled.run.state, cancelled.run.lease) == (True, RunState.CANCELLED, None)
     for call in (
-        live.service.heartbeat_run(run_id, token=1),
-        live.service.complete_run(run_id, token=1, completion=DONE),
+        live.service.runs.heartbeat(run_id, token=1),
+        live.service.runs.complete(run_id, token=1, completion=DONE),
     ):
-        with pytest.raises(Fenced, match="the run is cancelled"):
+        with pytest.raises(Fenced, match="cancelled"):
             await call
-    assert (await live.service.run(run_id))[0] == cancelled.run
+    assert (await live.service.runs.get(run_id))[0] == cancelled.run
 
 
-async def test_a_target_that_is_not_heard_has_timed_out(live: LiveNode, taken: Sink) -> None:
-    """The owner of the bucket notices, whoever sent the request: here the only node there is."""
+async def test_silent_target_times_out(live: LiveNode, taken: Sink) -> None:
+    """The bucket owner detects the timeout, whichever node sent the request."""
     run_id = await detached(live, taken, timeout_s=1.0, max_retries=1, backoff_base_s=0.0)
     taken.status, taken.headers = 200, {}
-    run = (await live.service.run(run_id))[0]
+    run = (await live.service.runs.get(run_id))[0]
     run = await live.wait_for_run(run, RunState.SUCCEEDED)
     assert [(one.attempt, one.outcome) for one in run.attempts] == [
         (1, AttemptOutcome.TIMED_OUT),
@@ -168,25 +168,25 @@ async def test_a_target_that_is_not_heard_has_timed_out(live: LiveNode, taken: S
     ]
     assert run.attempts[0].detail == "not completed within timeout_s"
     with pytest.raises(Fenced):
-        await live.service.complete_run(run_id, token=1, completion=DONE)
+        await live.service.runs.complete(run_id, token=1, completion=DONE)
 
 
-async def test_the_target_may_be_quicker_than_its_own_answer(live: LiveNode, sink: Sink) -> None:
-    """It completes the attempt before its 202 has left: the result stands, and the answer adds nothing."""
+async def test_completion_may_arrive_before_the_202_response(live: LiveNode, sink: Sink) -> None:
+    """The reported result is kept, and the late 202 changes nothing."""
     sink.status, sink.headers = 202, {"Horae-Completion": "async"}
     sink.may_answer.clear()
-    created = await live.service.create_job(sink.draft())
-    run = await live.service.run_now(created.job_id)
+    created = await live.service.jobs.create(sink.draft())
+    run = await live.service.jobs.run_now(created.job_id)
     await sink.arrived.wait()
-    assert (await live.service.heartbeat_run(run.run_id, token=1)).until_ms is None
-    done = await live.service.complete_run(run.run_id, token=1, completion=DONE)
+    assert (await live.service.runs.heartbeat(run.run_id, token=1)).until_ms is None
+    done = await live.service.runs.complete(run.run_id, token=1, completion=DONE)
     sink.may_answer.set()
     await live.wait_until(lambda: True if not live.node.runtime.worker.attempts else None)
     assert done.state is RunState.SUCCEEDED
-    assert (await live.service.run(run.run_id))[0].attempts == done.attempts
+    assert (await live.service.runs.get(run.run_id))[0].attempts == done.attempts
 
 
-def test_what_is_left_of_the_timeout_is_the_targets() -> None:
+def test_lease_gets_the_remaining_timeout() -> None:
     target = {"type": "http", "heartbeat_s": 30.0}
     job = Job(
         job_id="j",
@@ -209,16 +209,16 @@ def test_what_is_left_of_the_timeout_is_the_targets() -> None:
     assert isinstance(late, Detach) and late.left_ms == 0
 
 
-async def test_nobody_completes_what_is_not_there(live: LiveNode) -> None:
+async def test_report_for_an_unknown_run_is_not_found(live: LiveNode) -> None:
     for run_id in ("0193f2000000-01JD", "x" * 500):
         with pytest.raises(NotFound):
-            await live.service.complete_run(run_id, token=1, completion=Completion(outcome="failed"))
+            await live.service.runs.complete(run_id, token=1, completion=Completion(outcome="failed"))
         with pytest.raises(NotFound):
-            await live.service.heartbeat_run(run_id, token=1)
+            await live.service.runs.heartbeat(run_id, token=1)
 
 
-async def test_the_callback_url_works_as_it_stands(live: LiveNode, taken: Sink) -> None:
-    """What the header says, with ':complete' after it, is the API of a node."""
+async def test_callback_url_accepts_a_completion(live: LiveNode, taken: Sink) -> None:
+    """Appending ":complete" to the header value gives a working API URL."""
     run_id = await detached(live, taken)
     path = taken.seen[0]["Horae-Callback-Url"].removeprefix("http://127.0.0.1:8101")
     async with TestServer(build_app(live.service, node="n1")) as server, ClientSession() as session:
@@ -228,14 +228,14 @@ async def test_the_callback_url_works_as_it_stands(live: LiveNode, taken: Sink) 
 
 
 @pytest.mark.parametrize("url", ["https://horae.example", "http://10.0.0.1:8101/horae", "http://[::1]:8101"])
-def test_targets_may_be_told_another_address(url: str, tmp_path: Path) -> None:
+def test_callback_url_is_configurable(url: str, tmp_path: Path) -> None:
     config = NodeConfig(node="n1", http="0.0.0.0:8101", raft="127.0.0.1:7101", callback_url=url)
     config.validate()
     assert config.api_url == url
 
 
 @pytest.mark.parametrize("url", ["", "horae.example", "ftp://a", "http://a/", "http://a b", "http://a?b", "http://"])
-def test_an_address_that_no_path_can_follow_is_refused(url: str) -> None:
+def test_invalid_callback_url_is_rejected(url: str) -> None:
     config = NodeConfig(node="n1", http="127.0.0.1:8101", raft="127.0.0.1:7101", callback_url=url)
     with pytest.raises(ConfigError, match="callback_url"):
         config.validate()

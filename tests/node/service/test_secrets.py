@@ -1,4 +1,4 @@
-"""Secrets as the real service sets them."""
+"""The secret service."""
 
 from __future__ import annotations
 
@@ -32,87 +32,89 @@ async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
 
 
 def opened(node: LiveNode, team: str = "default") -> str:
-    with node.read_view() as snapshot:
-        secret = snapshot.secret(team, "key")
+    with node.read_view() as state:
+        secret = state.secret(team, "key")
     assert secret is not None
     return SecretCipher(CLUSTER_SECRET).decrypt(secret)
 
 
-async def test_what_is_set_opens_and_what_is_proposed_holds_nothing_of_it(node: LiveNode) -> None:
+async def test_value_is_encrypted_before_it_is_proposed(node: LiveNode) -> None:
     for value in (VALUE, f"{VALUE}!"):
-        await node.service.put_secret("key", SecretRequest(value=value))
+        await node.service.secrets.put("key", SecretRequest(value=value))
         assert opened(node) == value
     assert b"hunter2" not in b"".join(node.log.commands)
     assert "hunter2" not in repr(SecretRequest(value=VALUE, team="red"))
 
 
-async def test_it_is_sealed_anew_if_somebody_was_faster(node: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Sealed for the version that it comes to, it would not open as another one."""
-    await node.service.put_secret("key", SecretRequest(value="first"))
+async def test_value_is_encrypted_again_after_a_version_conflict(
+    node: LiveNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The ciphertext is bound to its version, so it cannot be reused for another."""
+    await node.service.secrets.put("key", SecretRequest(value="first"))
     seen = [0, 0, 1]
 
     async def version_of(team: str, name: str) -> int:
         return seen.pop(0)
 
-    monkeypatch.setattr(node.service._secrets, "_version_of", version_of)
-    view = await node.service.put_secret("key", SecretRequest(value="second"))
+    monkeypatch.setattr(node.service.secrets, "_version_of", version_of)
+    view = await node.service.secrets.put("key", SecretRequest(value="second"))
     assert (view.version, opened(node), seen) == (2, "second", [])
 
 
-async def test_it_gives_up_when_others_are_always_faster(node: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    await node.service.put_secret("key", SecretRequest(value="first"))
+async def test_put_gives_up_after_repeated_conflicts(node: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    await node.service.secrets.put("key", SecretRequest(value="first"))
 
     async def version_of(team: str, name: str) -> int:
         return 7
 
-    monkeypatch.setattr(node.service._secrets, "_version_of", version_of)
-    with pytest.raises(Unavailable, match="Nothing was done"):
-        await node.service.put_secret("key", SecretRequest(value="second"))
+    monkeypatch.setattr(node.service.secrets, "_version_of", version_of)
+    with pytest.raises(Unavailable):
+        await node.service.secrets.put("key", SecretRequest(value="second"))
     assert opened(node) == "first"
 
 
-async def test_an_expected_version_is_not_guessed_again(node: LiveNode) -> None:
-    await node.service.put_secret("key", SecretRequest(value="first"), expected_version=0)
+async def test_expected_version_is_not_retried(node: LiveNode) -> None:
+    await node.service.secrets.put("key", SecretRequest(value="first"), expected_version=0)
     for expected in (0, 2):
         with pytest.raises(PreconditionFailed):
-            await node.service.put_secret("key", SecretRequest(value="second"), expected_version=expected)
+            await node.service.secrets.put("key", SecretRequest(value="second"), expected_version=expected)
     assert opened(node) == "first"
 
 
-async def test_limits_are_named(node: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_secret_limit_is_reported(node: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.access.secrets.SECRETS_TEAM_MAX", 1)
-    await node.service.put_secret("a", SecretRequest(value=VALUE))
+    await node.service.secrets.put("a", SecretRequest(value=VALUE))
     with pytest.raises(Conflict, match="limit of 1 secrets"):
-        await node.service.put_secret("b", SecretRequest(value=VALUE))
+        await node.service.secrets.put("b", SecretRequest(value=VALUE))
 
 
-async def test_all_that_is_wrong_is_named_and_nothing_of_the_value(node: LiveNode) -> None:
-    with pytest.raises(Invalid) as refused:
-        await node.service.put_secret("Key", SecretRequest(value="x", team="a b"))
-    assert [error.path for error in refused.value.errors] == ["name", "team", "value"]
-    with pytest.raises(Invalid) as refused:
-        await node.service.put_secret("key", SecretRequest(value=VALUE * 1025))
-    [error] = refused.value.errors
-    assert "16384" in error.message and "hunter2" not in repr(refused.value)
+async def test_validation_reports_all_errors_without_the_value(node: LiveNode) -> None:
+    with pytest.raises(Invalid) as rejected:
+        await node.service.secrets.put("Key", SecretRequest(value="x", team="a b"))
+    assert [error.path for error in rejected.value.errors] == ["name", "team", "value"]
+    with pytest.raises(Invalid) as rejected:
+        await node.service.secrets.put("key", SecretRequest(value=VALUE * 1025))
+    [error] = rejected.value.errors
+    assert "16384" in error.message and "hunter2" not in repr(rejected.value)
 
 
-async def test_a_node_without_a_clusters_secret_says_so(idle: LiveNode) -> None:
+async def test_put_without_a_cluster_secret_is_unavailable(idle: LiveNode) -> None:
     with pytest.raises(Unavailable, match="no cluster secret"):
-        await idle.service.put_secret("key", SecretRequest(value=VALUE))
+        await idle.service.secrets.put("key", SecretRequest(value=VALUE))
     assert idle.log.commands == []
 
 
-async def test_whether_it_was_set_is_not_guessed(node: LiveNode) -> None:
+async def test_lost_response_is_an_unknown_outcome(node: LiveNode) -> None:
     node.log.lose_answers = log_errors.OutcomeUnknown()
     with pytest.raises(OutcomeUnknown):
-        await node.service.put_secret("key", SecretRequest(value=VALUE))
+        await node.service.secrets.put("key", SecretRequest(value=VALUE))
     assert opened(node) == VALUE
 
 
-async def test_a_sealed_value_that_was_moved_is_not_taken_for_another(node: LiveNode) -> None:
-    await node.service.put_secret("key", SecretRequest(value=VALUE, team="red"))
-    with node.read_view() as snapshot:
-        stolen = snapshot.secret("red", "key")
+async def test_ciphertext_copied_to_another_team_does_not_decrypt(node: LiveNode) -> None:
+    await node.service.secrets.put("key", SecretRequest(value=VALUE, team="red"))
+    with node.read_view() as state:
+        stolen = state.secret("red", "key")
     assert stolen is not None
     moved = Secret(team="default", name="key", sealed=stolen.sealed)
     node.log.apply([encode_command(PutSecret(now_ms=1, secret=moved, expected_version=0))])
@@ -120,11 +122,11 @@ async def test_a_sealed_value_that_was_moved_is_not_taken_for_another(node: Live
         opened(node)
 
 
-async def test_a_backup_has_it_sealed_and_a_cluster_with_another_secret_says_so(node: LiveNode, tmp_path: Path) -> None:
+async def test_restored_secret_needs_the_same_cluster_secret(node: LiveNode, tmp_path: Path) -> None:
     for name in ("other", "key"):
-        await node.service.put_secret(name, SecretRequest(value=VALUE))
+        await node.service.secrets.put(name, SecretRequest(value=VALUE))
     file = tmp_path / "backup"
-    file.write_bytes(b"".join([part async for part in node.service.backup()]))
+    file.write_bytes(b"".join([part async for part in node.service.cluster.backup()]))
     assert b"key" in file.read_bytes() and b"hunter2" not in file.read_bytes()
     restore(file, tmp_path / "n1")
     reader = StateReader(str(database_path(tmp_path / "n1")))

@@ -10,30 +10,30 @@ from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import draft
 
 
-async def test_a_team_shows_its_jobs_and_what_nodes_hold_of_it(live: LiveNode) -> None:
+async def test_team_reports_its_jobs_and_claims(live: LiveNode) -> None:
     await live.wait_for_session()
-    made = await live.service.create_job(draft(team="red"))
-    view, _ = await live.service.team("red")
+    made = await live.service.jobs.create(draft(team="red"))
+    view, _ = await live.service.teams.get("red")
     assert (view.jobs, view.held, view.team.version) == (1, 0, 0)
-    await live.service.delete_job(made.job_id)
+    await live.service.jobs.delete(made.job_id)
     with pytest.raises(NotFound):
-        await live.service.team("red")
+        await live.service.teams.get("red")
 
 
-async def test_settings_are_compared_and_set(idle: LiveNode) -> None:
-    assert (await idle.service.put_team("red", TeamRequest(weight=2), expected_version=0)).team.version == 1
+async def test_team_settings_support_expected_version(idle: LiveNode) -> None:
+    assert (await idle.service.teams.put("red", TeamRequest(weight=2), expected_version=0)).team.version == 1
     with pytest.raises(PreconditionFailed):
-        await idle.service.put_team("red", TeamRequest(), expected_version=0)
+        await idle.service.teams.put("red", TeamRequest(), expected_version=0)
     with pytest.raises(PreconditionFailed):
-        await idle.service.delete_team("red", expected_version=2)
-    await idle.service.delete_team("red", expected_version=1)
+        await idle.service.teams.delete("red", expected_version=2)
+    await idle.service.teams.delete("red", expected_version=1)
     with pytest.raises(NotFound):
-        await idle.service.delete_team("red")
+        await idle.service.teams.delete("red")
 
 
-async def test_the_limit_on_teams_is_named(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_team_limit_is_reported(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.access.teams.TEAMS_MAX", 1)
     monkeypatch.setattr(teams, "TEAMS_MAX", 1)
-    await idle.service.put_team("red", TeamRequest())
+    await idle.service.teams.put("red", TeamRequest())
     with pytest.raises(Conflict, match="1 teams with settings"):
-        await idle.service.put_team("blue", TeamRequest())
+        await idle.service.teams.put("blue", TeamRequest())

@@ -1,4 +1,4 @@
-"""Tokens as the real service makes and recognizes them."""
+"""The token service."""
 
 from __future__ import annotations
 
@@ -15,84 +15,84 @@ from tests.support.node.fixtures import LiveNode
 from tests.support.statemachine.driver import open_session
 
 
-async def test_a_token_lets_its_holder_in_as_it_says(idle: LiveNode) -> None:
-    made = await idle.service.create_token(TokenRequest(name="ci", role="operator", team="red"))
-    caller = await idle.service.caller_of(made.text)
+async def test_token_authenticates_with_its_role_and_team(idle: LiveNode) -> None:
+    made = await idle.service.tokens.create(TokenRequest(name="ci", role="operator", team="red"))
+    caller = await idle.service.tokens.authenticate(made.text)
     assert (caller.caller_id, caller.name, caller.role, caller.team) == (made.token.token_id, "ci", "operator", "red")
 
 
-async def test_only_a_digest_of_it_is_kept(idle: LiveNode) -> None:
-    made = await idle.service.create_token(TokenRequest(name="ci", role="viewer"))
-    page = await idle.service.tokens()
+async def test_only_the_token_digest_is_stored(idle: LiveNode) -> None:
+    made = await idle.service.tokens.create(TokenRequest(name="ci", role="viewer"))
+    page = await idle.service.tokens.list()
     assert page.items[0].digest == token_digest(made.text)
     assert made.text not in repr(made)
 
 
-async def test_a_token_with_another_secret_lets_nobody_in(idle: LiveNode) -> None:
-    made = await idle.service.create_token(TokenRequest(name="ci", role="viewer"))
+async def test_token_with_a_wrong_secret_is_rejected(idle: LiveNode) -> None:
+    made = await idle.service.tokens.create(TokenRequest(name="ci", role="viewer"))
     for text in (made.text[:-1], made.text + "x", f"hor_{made.token.token_id}_x", "hor_nobody_x", "", "hor__", "ä" * 9):
         with pytest.raises(Unauthorized):
-            await idle.service.caller_of(text)
+            await idle.service.tokens.authenticate(text)
 
 
-async def test_a_revoked_token_lets_nobody_in(idle: LiveNode) -> None:
-    made = await idle.service.create_token(TokenRequest(name="ci", role="viewer"))
-    await idle.service.revoke_token(made.token.token_id)
+async def test_revoked_token_is_rejected(idle: LiveNode) -> None:
+    made = await idle.service.tokens.create(TokenRequest(name="ci", role="viewer"))
+    await idle.service.tokens.revoke(made.token.token_id)
     with pytest.raises(Unauthorized, match="revoked"):
-        await idle.service.caller_of(made.text)
+        await idle.service.tokens.authenticate(made.text)
     with pytest.raises(NotFound):
-        await idle.service.revoke_token(made.token.token_id)
+        await idle.service.tokens.revoke(made.token.token_id)
 
 
-async def test_an_expired_token_lets_nobody_in(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    made = await idle.service.create_token(TokenRequest(name="ci", role="viewer", expires_at="2100-01-01T00:00:00Z"))
-    assert (await idle.service.caller_of(made.text)).name == "ci"
-    monkeypatch.setattr(idle.service._tokens._clock, "wall_ms", lambda: made.token.expires_ms)
+async def test_expired_token_is_rejected(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    made = await idle.service.tokens.create(TokenRequest(name="ci", role="viewer", expires_at="2100-01-01T00:00:00Z"))
+    assert (await idle.service.tokens.authenticate(made.text)).name == "ci"
+    monkeypatch.setattr(idle.service.tokens._clock, "wall_ms", lambda: made.token.expires_ms)
     with pytest.raises(Unauthorized, match="expired"):
-        await idle.service.caller_of(made.text)
+        await idle.service.tokens.authenticate(made.text)
 
 
-async def test_all_that_is_wrong_with_a_draft_is_named(idle: LiveNode) -> None:
-    with pytest.raises(Invalid) as refused:
-        await idle.service.create_token(
+async def test_all_token_request_errors_are_reported(idle: LiveNode) -> None:
+    with pytest.raises(Invalid) as rejected:
+        await idle.service.tokens.create(
             TokenRequest(name="", role="viewer", team="a b", expires_at="2001-01-01T00:00Z")
         )
-    assert [error.path for error in refused.value.errors] == ["name", "team", "expires_at"]
-    with pytest.raises(Invalid) as refused:
-        await idle.service.create_token(TokenRequest(name="a", role="viewer", expires_at="tomorrow"))
-    assert [error.path for error in refused.value.errors] == ["expires_at"]
-    with pytest.raises(Invalid) as refused:
-        await idle.service.create_token(TokenRequest(name="a", role="viewer", expires_at="9999-01-01T00:00:00Z"))
-    assert [error.path for error in refused.value.errors] == ["expires_at"]
+    assert [error.path for error in rejected.value.errors] == ["name", "team", "expires_at"]
+    with pytest.raises(Invalid) as rejected:
+        await idle.service.tokens.create(TokenRequest(name="a", role="viewer", expires_at="tomorrow"))
+    assert [error.path for error in rejected.value.errors] == ["expires_at"]
+    with pytest.raises(Invalid) as rejected:
+        await idle.service.tokens.create(TokenRequest(name="a", role="viewer", expires_at="9999-01-01T00:00:00Z"))
+    assert [error.path for error in rejected.value.errors] == ["expires_at"]
 
 
-async def test_limits_are_named(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_token_limit_and_duplicate_name_are_conflicts(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.access.tokens.TOKENS_MAX", 1)
     monkeypatch.setattr(tokens, "TOKENS_MAX", 1)
-    await idle.service.create_token(TokenRequest(name="a", role="viewer"))
+    await idle.service.tokens.create(TokenRequest(name="a", role="viewer"))
     with pytest.raises(Conflict, match="1 tokens"):
-        await idle.service.create_token(TokenRequest(name="b", role="viewer"))
+        await idle.service.tokens.create(TokenRequest(name="b", role="viewer"))
     with pytest.raises(Conflict, match="name"):
-        await idle.service.create_token(TokenRequest(name="a", role="viewer"))
+        await idle.service.tokens.create(TokenRequest(name="a", role="viewer"))
 
 
 async def test_an_anonymous_request_is_rejected_once_its_node_catches_up(idle: LiveNode) -> None:
-    assert not await idle.service.requires_tokens()
+    assert not await idle.service.tokens.are_required()
     admitted = CALLER.set(Caller(caller_id=ANONYMOUS, name=ANONYMOUS, role="admin"))
     session = open_session("n2", 1, now_ms=idle.clock.wall_ms(), slots=0, ahead=0)
     idle.log.apply([encode_command(msgspec.structs.replace(session, requires_tokens=True))])
     with pytest.raises(Unauthorized):
-        await idle.service.jobs()
+        await idle.service.jobs.list()
     with pytest.raises(Unauthorized):
-        await idle.service.create_token(TokenRequest(name="late", role="admin"))
+        await idle.service.tokens.create(TokenRequest(name="late", role="admin"))
     CALLER.reset(admitted)
 
 
 @pytest.mark.slow
 async def test_a_node_logs_once_that_tokens_are_required(live: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
     def renewals() -> int:
-        with live.read_view() as snapshot:
-            session = snapshot.session("n1")
+        with live.read_view() as state:
+            session = state.session("n1")
         return 0 if session is None else session.renewal
 
     caplog.set_level(logging.INFO)

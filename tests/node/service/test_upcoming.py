@@ -1,4 +1,4 @@
-"""What will start: in order, each once, on pages that fit together."""
+"""The list of upcoming runs."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ HOUR_S = 3600
 
 async def make(idle: LiveNode, name: str, schedule: str = "@every 10m", **fields: object) -> str:
     draft = JobRequest(name=name, schedule=schedule, tz="UTC", target=NoopTarget(), **fields)  # type: ignore[arg-type]
-    return (await idle.service.create_job(draft)).job_id
+    return (await idle.service.jobs.create(draft)).job_id
 
 
 async def listed(idle: LiveNode, *, within_s: int = HOUR_S, team: str | None = None, limit: int = 50) -> list[Upcoming]:
-    """All pages."""
+    """Return the items of all pages."""
     found: list[Upcoming] = []
     cursor = None
     while True:
-        page = await idle.service.upcoming(within_s=within_s, team=team, limit=limit, cursor=cursor)
+        page = await idle.service.jobs.upcoming(within_s=within_s, team=team, limit=limit, cursor=cursor)
         assert len(page.items) <= limit
         found += page.items
         cursor = page.next_cursor
@@ -31,7 +31,7 @@ async def listed(idle: LiveNode, *, within_s: int = HOUR_S, team: str | None = N
             return found
 
 
-async def test_ticks_of_all_jobs_in_one_order(idle: LiveNode) -> None:
+async def test_ticks_of_all_jobs_are_merged_in_order(idle: LiveNode) -> None:
     await make(idle, "often")
     await make(idle, "seldom", "@every 30m")
     await make(idle, "not within", "@every 300d")
@@ -43,19 +43,19 @@ async def test_ticks_of_all_jobs_in_one_order(idle: LiveNode) -> None:
 
 
 @pytest.mark.parametrize("team", [None, "red"])
-async def test_pages_fit_together(idle: LiveNode, team: str | None) -> None:
+async def test_pages_have_no_gaps_or_duplicates(idle: LiveNode, team: str | None) -> None:
     for name in "abc":
         await make(idle, name, team="red")
     await make(idle, "d", "@every 7m", team="red", jitter_s=500)
     whole = [(item.at_ms, item.job_id) for item in await listed(idle, team=team)]
     assert len(whole) > 20
     pages = [(item.at_ms, item.job_id) for item in await listed(idle, team=team, limit=3)]
-    shared = min(len(whole), len(pages))  # the hour goes on meanwhile
+    shared = min(len(whole), len(pages))  # the window moves between the two listings
     assert pages[:shared] == whole[:shared]
     assert len(set(pages)) == len(pages)
 
 
-async def test_jitter_moves_the_start_and_its_place_in_the_order(idle: LiveNode) -> None:
+async def test_jitter_shifts_the_start_time_and_order(idle: LiveNode) -> None:
     await make(idle, "exact")
     await make(idle, "moved", jitter_s=599)
     items = await listed(idle)
@@ -65,53 +65,53 @@ async def test_jitter_moves_the_start_and_its_place_in_the_order(idle: LiveNode)
     assert moved[0].at_ms > moved[0].due_ms
 
 
-async def test_only_a_teams(idle: LiveNode) -> None:
+async def test_upcoming_filters_by_team(idle: LiveNode) -> None:
     await make(idle, "a", team="red")
     await make(idle, "b", team="blue")
     assert {item.name for item in await listed(idle, team="red")} == {"a"}
 
 
-async def test_paused_jobs_and_excluded_days_are_left_out(idle: LiveNode) -> None:
-    await idle.service.put_calendar("always", CalendarRequest(days=["2000-01-01/2999-12-31"]))
+async def test_paused_jobs_and_excluded_days_are_omitted(idle: LiveNode) -> None:
+    await idle.service.calendars.put("always", CalendarRequest(days=["2000-01-01/2999-12-31"]))
     await make(idle, "closed", exclude_calendars=["always"])
-    await idle.service.pause_job(await make(idle, "paused"))
+    await idle.service.jobs.pause(await make(idle, "paused"))
     assert await listed(idle) == []
 
 
-async def test_runs_that_are_made_ahead_and_the_ticks_after_them(live: LiveNode) -> None:
+async def test_runs_created_ahead_are_followed_by_ticks(live: LiveNode) -> None:
     job_id = await make(live, "beat", "@every 2s")
     await live.wait_for_runs(job_id, (RunState.CLAIMED,), 2)
     items = await listed(live, within_s=60)
-    assert [item for item in items if item.run is not None], "runs are made five seconds ahead"
+    assert [item for item in items if item.run is not None], "runs are created five seconds ahead"
     assert [item for item in items if item.run is None]
     dues = [item.due_ms for item in items]
     assert dues == list(range(dues[0], dues[-1] + 1, 2000)), "each tick once, as a run or as a tick"
 
 
-async def test_what_is_due_already_is_not_to_come(idle: LiveNode) -> None:
+async def test_run_that_is_already_due_is_omitted(idle: LiveNode) -> None:
     job_id = await make(idle, "a", "@every 300d")
-    run = await idle.service.run_now(job_id)
+    run = await idle.service.jobs.run_now(job_id)
     assert run.state is RunState.QUEUED
     assert await listed(idle) == []
-    with idle.service.open_at(await idle.service.stand_at()) as (snapshot, _):
+    with idle.read_view() as state:
         assert (
             await node.service.upcoming.upcoming(
-                snapshot, now_ms=run.release_ms, until_ms=run.release_ms + 1000, team=None, after=None, limit=9
+                state, now_ms=run.release_ms, until_ms=run.release_ms + 1000, team=None, after=None, limit=9
             )
             == []
-        ), "not in the very millisecond either"
+        ), "a run due in this millisecond is omitted too"
 
 
-async def test_too_many_jobs_are_refused(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_too_many_jobs_are_rejected(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node.service.upcoming, "JOBS_MAX", 1)
     await make(idle, "a")
     await make(idle, "b")
     for team in (None, "default"):
-        with pytest.raises(Invalid) as refused:
+        with pytest.raises(Invalid) as rejected:
             await listed(idle, team=team)
-        assert [error.path for error in refused.value.errors] == ["within"]
+        assert [error.path for error in rejected.value.errors] == ["within"]
 
 
-async def test_a_cursor_that_is_none_is_refused(idle: LiveNode) -> None:
+async def test_cursor_with_an_invalid_position_is_rejected(idle: LiveNode) -> None:
     with pytest.raises(Malformed):
-        await idle.service.upcoming(within_s=60, cursor=encode_cursor(UPCOMING, "x:y"))
+        await idle.service.jobs.upcoming(within_s=60, cursor=encode_cursor(UPCOMING, "x:y"))

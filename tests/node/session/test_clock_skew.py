@@ -222,14 +222,14 @@ async def test_cluster_status_reports_skew_and_applied_index(live: LiveNode) -> 
         return session.applied_index if session is not None and session.applied_index > 0 else None
 
     assert await live.wait_until(renewed) > 0
-    (node,) = (await live.service.cluster()).nodes
+    (node,) = (await live.service.cluster.status()).nodes
     assert node.skew_s == 0.0
-    assert b"horae_clock_skew_seconds 0.0" in live.service.metrics_text()[0]
+    assert b"horae_clock_skew_seconds 0.0" in live.service.cluster.metrics_text()[0]
 
 
 async def test_claim_that_is_not_due_does_not_count_as_running(live: LiveNode) -> None:
     draft = JobRequest(name="later", schedule="@every 1s", target=NoopTarget())
-    job_id = (await live.service.create_job(draft)).job_id
+    job_id = (await live.service.jobs.create(draft)).job_id
     await live.wait_for_runs(job_id, (RunState.SUCCEEDED,), 1)
 
     def held_and_renewed() -> tuple[int, int] | None:

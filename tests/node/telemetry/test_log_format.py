@@ -86,8 +86,8 @@ async def test_attempt_start_and_finish_are_logged(live: LiveNode, caplog: pytes
     caplog.set_level(logging.DEBUG, logger="node.worker.worker")
     run_ids = []
     for name, target in (("a", NoopTarget()), ("b", HttpTarget(url="http://127.0.0.1:1/"))):
-        job = await live.service.create_job(JobRequest(name=name, schedule="@every 1h", target=target, max_retries=0))
-        run = await live.service.run_now(job.job_id)
+        job = await live.service.jobs.create(JobRequest(name=name, schedule="@every 1h", target=target, max_retries=0))
+        run = await live.service.jobs.run_now(job.job_id)
         run_ids.append(run.run_id)
         await live.wait_for_run(run, RunState.SUCCEEDED if name == "a" else RunState.DEAD)
     lines = [vars(one) for one in caplog.records if one.name == "node.worker.worker" and hasattr(one, "run_id")]

@@ -126,8 +126,8 @@ async def test_runs_wait_while_their_executor_is_unavailable(
         engine.away = "no engine at /x"
         await live.wait_until(lambda: down() == ("container",) or None)
         target = ContainerTarget(image="a")
-        job = await live.service.create_job(JobRequest(name="a", schedule="@every 1h", target=target))
-        run = await live.service.run_now(job.job_id)
+        job = await live.service.jobs.create(JobRequest(name="a", schedule="@every 1h", target=target))
+        run = await live.service.jobs.run_now(job.job_id)
         assert run.state is RunState.QUEUED and "container at the moment" in (run.reason or "")
         engine.away = None
         await live.wait_for_run(run, RunState.SUCCEEDED)

@@ -147,13 +147,13 @@ async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
 
 async def start_run(node: LiveNode, target: Target, **fields: Any) -> Run:
     draft = JobRequest(name="a", schedule="@every 1h", target=target, max_retries=0, **fields)
-    created = await node.service.create_job(draft)
-    return await node.service.run_now(created.job_id)
+    created = await node.service.jobs.create(draft)
+    return await node.service.jobs.run_now(created.job_id)
 
 
 async def test_http_target_gets_the_values_while_the_job_keeps_the_references(node: LiveNode, sink: Sink) -> None:
-    await node.service.put_secret("key", SecretRequest(value=VALUE))
-    await node.service.put_secret("sign", SecretRequest(value="whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"))
+    await node.service.secrets.put("key", SecretRequest(value=VALUE))
+    await node.service.secrets.put("sign", SecretRequest(value="whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"))
     target = HttpTarget(
         url=sink.url + "${secret:key}?k=${secret:key}",
         headers={"X-Key": "Bearer ${secret:key}"},
@@ -167,13 +167,13 @@ async def test_http_target_gets_the_values_while_the_job_keeps_the_references(no
     assert request.headers["X-Key"] == f"Bearer {VALUE}"
     assert body.decode() == VALUE + " and ${secret:key}"
     assert request.headers["webhook-signature"].startswith("v1,")
-    view, _ = await node.service.job(run.job_id)
+    view, _ = await node.service.jobs.get(run.job_id)
     assert view.job.target == target
     assert b"hunter2" not in b"".join(node.log.commands)
 
 
 async def test_command_gets_the_value_in_its_environment(node: LiveNode) -> None:
-    await node.service.put_secret("key", SecretRequest(value=VALUE))
+    await node.service.secrets.put("key", SecretRequest(value=VALUE))
     target = CommandTarget(argv=("/bin/sh", "-c", 'test "$KEY" = "$0"', VALUE), env={"KEY": "${secret:key}"})
     await node.wait_for_run(await start_run(node, target), RunState.SUCCEEDED)
 
@@ -184,14 +184,14 @@ async def test_missing_secret_fails_the_attempt_until_it_is_set(node: LiveNode, 
     [attempt] = run.attempts
     assert "horae secret set key --team red" in (attempt.detail or "")
     assert sink.seen == []
-    await node.service.put_secret("key", SecretRequest(value=VALUE, team="red"))
-    await node.wait_for_run(await node.service.redrive_run(run.run_id), RunState.SUCCEEDED)
+    await node.service.secrets.put("key", SecretRequest(value=VALUE, team="red"))
+    await node.wait_for_run(await node.service.runs.redrive(run.run_id), RunState.SUCCEEDED)
     assert sink.seen[0][0].headers["X-Key"] == VALUE
 
 
 async def test_each_attempt_gets_the_current_value(node: LiveNode, sink: Sink) -> None:
     for value in (VALUE, "another one"):
-        await node.service.put_secret("key", SecretRequest(value=value))
+        await node.service.secrets.put("key", SecretRequest(value=value))
         run = await start_run(node, HttpTarget(url=sink.url, body="${secret:key}"), idempotency_key="k")
         await node.wait_for_run(run, RunState.SUCCEEDED)
     assert [body.decode() for _, body in sink.seen] == [VALUE, "another one"]
@@ -207,7 +207,7 @@ async def test_each_attempt_gets_the_current_value(node: LiveNode, sink: Sink) -
     ids=["relative redirect", "redirect", "reason"],
 )
 async def test_http_failure_detail_is_masked(node: LiveNode, sink: Sink, answer: dict[str, Any]) -> None:
-    await node.service.put_secret("key", SecretRequest(value=VALUE))
+    await node.service.secrets.put("key", SecretRequest(value=VALUE))
     sink.answer = answer
     run = await node.wait_for_run(await start_run(node, HttpTarget(url=sink.url + "${secret:key}/x")), RunState.DEAD)
     detail = run.attempts[0].detail or ""
@@ -227,7 +227,7 @@ SENT_WITH_SECRETS = [
 async def test_secret_in_body_is_not_redirected_to_another_host(
     node: LiveNode, sink: Sink, other_host: Sink, sent: dict[str, Any], status: int
 ) -> None:
-    await node.service.put_secret("key", SecretRequest(value="hunter2-hunter2"))
+    await node.service.secrets.put("key", SecretRequest(value="hunter2-hunter2"))
     sink.answer = {"status": status, "headers": {"Location": other_host.url}}
     run = await node.wait_for_run(
         await start_run(node, HttpTarget(url=sink.url, follow_redirects=True, **sent)), RunState.DEAD
@@ -247,7 +247,7 @@ async def test_secret_in_body_is_not_redirected_to_another_host(
 async def test_redirect_that_carries_no_secret_is_followed(
     node: LiveNode, sink: Sink, other_host: Sink, status: int, body: str, then: bytes
 ) -> None:
-    await node.service.put_secret("key", SecretRequest(value=VALUE))
+    await node.service.secrets.put("key", SecretRequest(value=VALUE))
     sink.answer = {"status": status, "headers": {"Location": other_host.url}}
     target = HttpTarget(url=sink.url, body=body, headers={"X-Key": "${secret:key}"}, follow_redirects=True)
     await node.wait_for_run(await start_run(node, target), RunState.SUCCEEDED)
@@ -256,7 +256,7 @@ async def test_redirect_that_carries_no_secret_is_followed(
 
 
 async def test_invalid_header_value_is_not_leaked(node: LiveNode, sink: Sink) -> None:
-    await node.service.put_secret("key", SecretRequest(value="hunter2\nX-Evil: 1"))
+    await node.service.secrets.put("key", SecretRequest(value="hunter2\nX-Evil: 1"))
     run = await node.wait_for_run(
         await start_run(node, HttpTarget(url=sink.url, headers={"X-Key": "${secret:key}"})), RunState.DEAD
     )
@@ -268,7 +268,7 @@ async def test_invalid_header_value_is_not_leaked(node: LiveNode, sink: Sink) ->
 @pytest.mark.plants_bug
 async def test_internal_error_is_logged_without_the_value(node: LiveNode, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)
-    await node.service.put_secret("key", SecretRequest(value=VALUE))
+    await node.service.secrets.put("key", SecretRequest(value=VALUE))
     target = ContainerTarget(image="a", env={"KEY": "${secret:key}"})
     run = await node.wait_for_run(await start_run(node, target), RunState.DEAD)
     assert "internal error" in (run.attempts[0].detail or "")
@@ -277,13 +277,13 @@ async def test_internal_error_is_logged_without_the_value(node: LiveNode, caplog
 
 
 async def test_reports_of_an_async_target_are_masked(node: LiveNode, sink: Sink) -> None:
-    await node.service.put_secret("key", SecretRequest(value=VALUE))
+    await node.service.secrets.put("key", SecretRequest(value=VALUE))
     sink.answer = {"status": 202, "headers": {"Horae-Completion": "async"}}
     run = await node.wait_for_run(
         await start_run(node, HttpTarget(url=sink.url, body="${secret:key}")), RunState.RUNNING
     )
-    await node.service.heartbeat_run(run.run_id, token=run.token, progress=VALUE)
+    await node.service.runs.heartbeat(run.run_id, token=run.token, progress=VALUE)
     completion = Completion(outcome="failed", detail=VALUE, output=f"<{VALUE}>".encode())
-    await node.service.complete_run(run.run_id, token=run.token, completion=completion)
-    assert (await node.service.run_log(run.run_id)).output == b"<***>"
+    await node.service.runs.complete(run.run_id, token=run.token, completion=completion)
+    assert (await node.service.logs.read(run.run_id)).output == b"<***>"
     assert b"hunter2" not in b"".join(node.log.commands)

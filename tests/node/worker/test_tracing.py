@@ -76,8 +76,8 @@ async def collector() -> AsyncIterator[Collector]:
 
 
 async def ran(live: LiveNode, name: str, state: RunState, **fields: Any) -> Run:
-    job = await live.service.create_job(JobRequest(name=name, schedule="@every 1h", max_retries=0, **fields))
-    return await live.wait_for_run(await live.service.run_now(job.job_id), state)
+    job = await live.service.jobs.create(JobRequest(name=name, schedule="@every 1h", max_retries=0, **fields))
+    return await live.wait_for_run(await live.service.jobs.run_now(job.job_id), state)
 
 
 def values_of(attributes: Any) -> dict[str, Any]:

@@ -134,7 +134,7 @@ MUTANTS: dict[str, Mutant] = {
     ),
     "idempotency-key-forgotten": Mutant("statemachine.store.idempotency:entry_of", "IDEMPOTENCY_KEPT_MS", "7"),
     "read-without-barrier": Mutant(
-        "node.service.core.reads:Reads.stand_at", "await self._probe.barrier(BARRIER_TIMEOUT_S)", "1"
+        "node.service.core.reads:Reads.read_index", "await self._probe.barrier(BARRIER_TIMEOUT_S)", "1"
     ),
     "ack-before-fsync": Mutant(
         "raftlog.consensus.outbox:Outbox.put", "self.held.append", "self.immediate.append", KILL_CHAINS

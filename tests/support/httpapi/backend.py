@@ -32,7 +32,7 @@ from node.runlogs.local import LogFolder
 from node.runlogs.store import RunLogs
 from node.service import jobs as job_service
 from node.service import runs as run_service
-from node.service.service import Identity
+from node.service.core.base import Identity
 from raftlog.base.interface import LogStatus
 from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_reply, encode_command
@@ -129,7 +129,7 @@ class Backend:
         node = compose(config, dependencies, identity, version="0.1.0")
         self.service = node.service
         # Stand in for the runtime, which reports readiness and announces a drain in its next renewal.
-        self.intercept("ready", lambda _: self.not_ready)
+        self.intercept("cluster.ready", lambda _: self.not_ready)
         node.runtime.worker.on_session_event = lambda event: self._renew(draining=event.on)
         self.open_session(config.http)
 
@@ -145,16 +145,18 @@ class Backend:
     # Direct access to the service. Tests use these methods instead of `self.service`.
 
     def intercept(self, method: str, replacement: Callable[..., Any]) -> None:
-        """Replace a service method. The replacement receives the original method, then the call's arguments."""
-        setattr(self.service, method, partial(replacement, getattr(self.service, method)))
+        """Replace a method such as "jobs.create". The replacement receives the original, then the arguments."""
+        service_name, name = method.split(".")
+        service = getattr(self.service, service_name)
+        setattr(service, name, partial(replacement, getattr(service, name)))
 
     async def create_job(self, **fields: Any) -> str:
         """Create JOB with the given fields replaced, and return its ID."""
-        return (await self.service.create_job(build(JobRequest, JOB | fields))).job_id
+        return (await self.service.jobs.create(build(JobRequest, JOB | fields))).job_id
 
     async def create_token(self, role: Any = "admin", team: str | None = None) -> str:
         """Create an API token and return its text."""
-        return (await self.service.create_token(TokenRequest(name=f"{role}-{team}", role=role, team=team))).text
+        return (await self.service.tokens.create(TokenRequest(name=f"{role}-{team}", role=role, team=team))).text
 
     async def auth(self, role: Any = "admin", team: str | None = None) -> dict[str, str]:
         """Create an API token and return its Authorization header."""

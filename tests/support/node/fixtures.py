@@ -17,11 +17,11 @@ from executor.base.interface import Executor
 from node.base.clock import SystemClock
 from node.base.config import NodeConfig
 from node.composition import Node, NodeDependencies, compose
-from node.interface import Run, RunState
+from node.interface import Run, RunState, Scheduler
 from node.runlogs.local import LogFolder
 from node.runlogs.remote import LogStore
 from node.runlogs.store import RunLogs
-from node.service.service import Identity, Service
+from node.service.core.base import Identity
 from node.worker.tracing import AttemptTracer
 from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
@@ -62,7 +62,7 @@ class LiveNode:
     clock: ShiftedClock
 
     @property
-    def service(self) -> Service:
+    def service(self) -> Scheduler:
         return self.node.service
 
     def read_view(self) -> AbstractContextManager[ReadView]:

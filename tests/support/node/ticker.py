@@ -55,7 +55,7 @@ class State:
                 self.reads += 1
                 yield tick
 
-    def timers_until(self, until_ms: int, after: TimerDue | None = None) -> Iterable[TimerDue]:
+    def due_timers(self, until_ms: int, after: TimerDue | None = None) -> Iterable[TimerDue]:
         return [timer for timer in sorted(self.timers) if timer.at_ms <= until_ms and (after is None or timer > after)]
 
     def due_counts(self, from_ms: int, until_ms: int, *, window_ms: int, instants_max: int) -> dict[int, int]:

@@ -277,10 +277,10 @@ def test_version_conflict_is_retried(horae: Horae, server: Server, file: Path) -
             raise PreconditionFailed
         return await update_job(job_id, request, expected_version=expected_version)
 
-    server.backend.intercept("update_job", late)
+    server.backend.intercept("jobs.update", late)
     assert summary(horae("job", "apply", "-f", str(file))) == {"updated": 1, "unchanged": 1}
     assert tries == [1, 1]
-    server.backend.intercept("update_job", lambda *_, **__: late_always())
+    server.backend.intercept("jobs.update", lambda *_, **__: late_always())
     edit(file, "0 3 * * *", "0 4 * * *")
     assert "concurrently" in horae("job", "apply", "-f", str(file), exit_code=1).stderr
 

@@ -21,7 +21,7 @@ async def test_backup_is_streamed(backend: Backend, api: TestClient) -> None:
         yield b"one"
         yield b"two"
 
-    backend.intercept("backup", two_parts)
+    backend.intercept("cluster.backup", two_parts)
     assert await (await api.get("/v1/cluster/snapshot")).read() == b"onetwo"
     async with Client(str(api.make_url("/")).rstrip("/")) as client:
         assert b"".join([part async for part in client.backup()]) == b"onetwo"

@@ -89,7 +89,7 @@ async def test_readyz_reports_why_the_node_is_not_ready(backend: Backend, api: T
 
 async def test_metrics_are_returned_unchanged(backend: Backend, api: TestClient) -> None:
     body, content_type = b"horae_raft_term 7.0\n", "text/plain; version=0.0.4; charset=utf-8"
-    backend.intercept("metrics_text", lambda _: (body, content_type))
+    backend.intercept("cluster.metrics_text", lambda _: (body, content_type))
     response = await api.get("/metrics")
     assert (await response.read(), response.headers["Content-Type"]) == (body, content_type)
 

@@ -103,7 +103,7 @@ async def test_closing_the_result_stream_cancels_pending_lines(backend: Backend)
         yield line("a").encode()
         await asyncio.Event().wait()
 
-    backend.intercept("create_job", slow)
+    backend.intercept("jobs.create", slow)
     before = asyncio.all_tasks()
     results = Batch(backend.service, TimeSlices(), key=None).results(lines())
     assert (await anext(results))["status"] == 400
@@ -182,12 +182,12 @@ async def test_line_is_retried_while_the_log_is_overloaded(
             raise Overloaded
         return await create(*args, **options)
 
-    backend.intercept("create_job", overloaded_at_first)
+    backend.intercept("jobs.create", overloaded_at_first)
     assert [one["status"] for one in await send(api, line("a"))] == [201]
 
 
 async def test_internal_error_is_reported_in_its_lines_result(backend: Backend, api: TestClient) -> None:
-    backend.intercept("create_job", AsyncMock(side_effect=RuntimeError("secret detail")))
+    backend.intercept("jobs.create", AsyncMock(side_effect=RuntimeError("secret detail")))
     [result] = await send(api, line("a"))
     assert result["status"] == 500
     assert result["problem"]["outcome"] == "indefinite"

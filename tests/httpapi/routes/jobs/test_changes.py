@@ -102,7 +102,7 @@ async def test_patch_without_a_version_is_retried_after_a_concurrent_change(back
             raise PreconditionFailed
         return await update_job(*args, **options)
 
-    backend.intercept("update_job", conflicting)
+    backend.intercept("jobs.update", conflicting)
     path = f"/v1/jobs/{(await create_job(api))['job_id']}"
     for count, status in ((1, 200), (PATCH_TRIES_MAX, 503)):
         conflicts = count

@@ -208,7 +208,7 @@ async def test_stalled_reader_is_disconnected_without_buffering(
         finally:
             closed.set()
 
-    backend.intercept("follow_log", endless)
+    backend.intercept("logs.follow", endless)
     run_id = await queued(backend)
     backend.start(run_id)
     response = await api.get(f"/v1/runs/{run_id}/log?follow=1")

@@ -67,7 +67,7 @@ async def test_log_of_a_running_attempt_is_fetched_from_its_node(pair: Pair) -> 
 async def test_forwarding_does_not_loop(pair: Pair) -> None:
     run_id = await run_on_n2(pair)
     # Each node believes that the other has the log, as can happen after a bad restore.
-    pair.n2.intercept("run_log", AsyncMock(side_effect=LogElsewhere("The log is on n1.", node="n1")))
+    pair.n2.intercept("logs.read", AsyncMock(side_effect=LogElsewhere("The log is on n1.", node="n1")))
     response = await pair.clients["n1"].get(f"/v1/runs/{run_id}/log")
     assert response.status == 404
 
@@ -115,7 +115,7 @@ async def test_concurrent_log_reads_are_limited_to_the_tenants_share(
         await disk.wait()
         return RunLog(attempt=1, output=b"")
 
-    pair.n2.intercept("run_log", slow_log)
+    pair.n2.intercept("logs.read", slow_log)
     share = LOG_READS_MAX // 2  # without tokens, the caller is an admin
     reads = asyncio.as_completed(
         [pair.clients[node].get(f"/v1/runs/{run_id}/log") for _ in range(share + 1)], timeout=20

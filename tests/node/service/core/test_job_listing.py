@@ -1,4 +1,4 @@
-"""Lists of jobs: how much a page looks at."""
+"""Bounds on the work of listing jobs."""
 
 from __future__ import annotations
 
@@ -14,41 +14,42 @@ from node.service.core.scans import TURN, in_turns
 from tests.support.node.fixtures import LiveNode
 
 
-async def make(idle: LiveNode, *names: str) -> None:
+async def create_jobs(idle: LiveNode, *names: str) -> None:
     for name in names:
-        await idle.service.create_job(JobRequest(name=name, schedule="@every 1h", target=NoopTarget()))
+        await idle.service.jobs.create(JobRequest(name=name, schedule="@every 1h", target=NoopTarget()))
 
 
 @pytest.mark.parametrize("sort", [None, "next_run_at"])
-async def test_a_page_looks_at_so_many_jobs_and_says_where_to_go_on(
+async def test_scan_limit_ends_a_page_with_a_cursor(
     idle: LiveNode, monkeypatch: pytest.MonkeyPatch, sort: JobSort | None
 ) -> None:
     monkeypatch.setattr(node.service.core.job_listing, "JOBS_SCAN_MAX", 2)
-    await make(idle, "a", "b", "c", "d", "e")
+    await create_jobs(idle, "a", "b", "c", "d", "e")
     where, cursor, shown, pages = JobFilter(text="e"), None, [], 0
     expected = 3 if sort is None else 5  # the second pass, for jobs without a tick, is bounded too
     while pages < expected:
-        page = await idle.service.jobs(where=where, sort=sort, cursor=cursor)
+        page = await idle.service.jobs.list(where=where, sort=sort, cursor=cursor)
         shown += [view.job.name for view in page.items]
         cursor, pages = page.next_cursor, pages + 1
         assert (cursor is None) == (pages == expected)
     assert shown == ["e"]
 
 
-async def test_more_names_than_can_be_put_in_order_are_refused(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_sorting_too_many_jobs_by_name_is_rejected(idle: LiveNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node.service.core.job_listing, "NAMES_SCAN_MAX", 2)
-    await make(idle, "a", "b", "c")
-    with pytest.raises(Invalid, match="choose a team"):
-        await idle.service.jobs(sort="name")
+    await create_jobs(idle, "a", "b", "c")
+    with pytest.raises(Invalid) as rejected:
+        await idle.service.jobs.list(sort="name")
+    assert [error.path for error in rejected.value.errors] == ["sort"]
 
 
-async def test_a_place_that_is_none_is_refused(idle: LiveNode) -> None:
+async def test_cursor_with_an_invalid_position_is_rejected(idle: LiveNode) -> None:
     for place in ("7", "x:1:A"):
         with pytest.raises(Malformed):
-            await idle.service.jobs(sort="next_run_at", cursor=encode_cursor(listing_of("next_run_at"), place))
+            await idle.service.jobs.list(sort="next_run_at", cursor=encode_cursor(listing_of("next_run_at"), place))
 
 
-async def test_the_loop_has_its_turns() -> None:
+async def test_scan_yields_to_the_event_loop() -> None:
     turns = 0
 
     async def others() -> None:

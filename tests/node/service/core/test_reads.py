@@ -1,31 +1,31 @@
-"""What is read of jobs, on a node at work."""
+"""Reads from the local replica."""
 
 from __future__ import annotations
 
 import pytest
 
 from node.interface import JobRequest, NoopTarget, OutcomeUnknown, RunState, Unavailable
-from node.service.core.proposer import seen_afterwards
+from node.service.core.proposer import read_after_commit
 from tests.support.node.fixtures import LiveNode
 
 
-async def test_the_next_run_shown_is_one_that_was_made_ahead(live: LiveNode) -> None:
-    """A job of every second stands several seconds ahead; what comes next is the run of the coming second."""
-    created = await live.service.create_job(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
+async def test_next_run_time_includes_runs_created_ahead(live: LiveNode) -> None:
+    """A job that fires every second is fired several seconds ahead, but its next run is in the coming second."""
+    created = await live.service.jobs.create(JobRequest(name="a", schedule="@every 1s", target=NoopTarget()))
     await live.wait_for_runs(created.job_id, (RunState.CLAIMED,), 3)
-    (view, _), page = await live.service.job(created.job_id), await live.service.jobs()
-    with live.read_view() as snapshot:
-        stands_at_ms, clock_ms = snapshot.next_run_ms(created.job_id), snapshot.clock_ms()
+    (view, _), page = await live.service.jobs.get(created.job_id), await live.service.jobs.list()
+    with live.read_view() as state:
+        stands_at_ms, clock_ms = state.next_run_ms(created.job_id), state.clock_ms()
     assert clock_ms is not None and stands_at_ms is not None and view.next_run_ms is not None
     assert view.next_run_ms < stands_at_ms
     assert page.items[0].next_run_ms == view.next_run_ms
 
 
-async def test_a_call_that_outlives_the_node_is_told_so(idle: LiveNode) -> None:
-    job_id = (await idle.service.create_job(JobRequest(name="beat", schedule="@every 1d", target=NoopTarget()))).job_id
+async def test_read_on_a_stopped_node_is_unavailable(idle: LiveNode) -> None:
+    job_id = (await idle.service.jobs.create(JobRequest(name="beat", schedule="@every 1d", target=NoopTarget()))).job_id
     idle.reader.close()
     for consistency in ("linearizable", "local"):
         with pytest.raises(Unavailable, match="stopping"):
-            await idle.service.job(job_id, consistency=consistency)
+            await idle.service.jobs.get(job_id, consistency=consistency)
     with pytest.raises(OutcomeUnknown, match=r"The job is paused, but .*stopping"):
-        await seen_afterwards("The job is paused", idle.service.job(job_id))
+        await read_after_commit("The job is paused", idle.service.jobs.get(job_id))

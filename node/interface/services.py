@@ -1,0 +1,346 @@
+"""The services that a node offers, as protocols. node/service implements them.
+
+Every method can raise HoraeError. Reads are linearizable unless `consistency` is "local". `expected_version` makes a
+write conditional: it raises PreconditionFailed on a mismatch, and 0 means that the resource must not exist yet. The
+services do not check roles or teams; the HTTP routes do.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Protocol, Unpack
+
+from node.interface.access import ANY_CHANGE, AuditFilter, Caller, TokenCreated, TokenRequest
+from node.interface.backfills import BackfillPlan, BackfillView
+from node.interface.calendars import CalendarRequest
+from node.interface.cluster import ClusterView, NodeView
+from node.interface.jobs import (
+    ANY_JOB,
+    JobChanged,
+    JobCreated,
+    JobFilter,
+    JobPage,
+    JobSort,
+    JobView,
+    Preview,
+    ResumeFrom,
+    Upcoming,
+)
+from node.interface.paging import Consistency, Page, PageOptions, Read
+from node.interface.runs import (
+    Completion,
+    EventGap,
+    EventPlace,
+    Heartbeat,
+    LogPiece,
+    Redriven,
+    RunCancelled,
+    RunEvent,
+    RunLog,
+)
+from node.interface.secrets import SecretRequest, SecretView
+from node.interface.teams import TeamRequest, TeamView
+from statemachine.model.job_spec import JobRequest, OverlapPolicy
+from statemachine.model.records import AuditEntry, Calendar, Run, RunState, Token
+
+
+class JobService(Protocol):
+    """Job definitions and their schedules."""
+
+    async def create(self, request: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
+        """Create a job. Repeating the request with the same key returns the first job."""
+
+    async def get(self, job_id: str, *, consistency: Consistency = "linearizable") -> tuple[JobView, Read]:
+        """Return a job. Raise NotFound if it does not exist or was deleted."""
+
+    async def list(
+        self, *, where: JobFilter = ANY_JOB, sort: JobSort | None = None, **page: Unpack[PageOptions]
+    ) -> JobPage:
+        """List jobs, by default in creation order. A short or empty page can still have a next cursor.
+
+        `next_run_at` sorts by the next unfired tick, which can be a few seconds after a run that was created ahead.
+        """
+
+    async def update(self, job_id: str, request: JobRequest, *, expected_version: int | None = None) -> JobChanged:
+        """Replace a job's definition. A paused job stays paused, and an identical definition changes nothing."""
+
+    async def delete(self, job_id: str, *, expected_version: int | None = None) -> bool:
+        """Delete a job. Return True if the deletion is effective, so that none of its runs can still start."""
+
+    async def pause(
+        self,
+        job_id: str,
+        *,
+        reason: str | None = None,
+        expected_version: int | None = None,
+        idempotency_key: str | None = None,
+    ) -> JobChanged:
+        """Pause a job's schedule and skip its runs that have not been attempted. Idempotent."""
+
+    async def resume(
+        self,
+        job_id: str,
+        *,
+        since: ResumeFrom = "now",
+        expected_version: int | None = None,
+        idempotency_key: str | None = None,
+    ) -> JobChanged:
+        """Resume a job. `now` skips the ticks missed while paused; `paused_at` applies the misfire policy to them."""
+
+    async def release(self, job_id: str) -> JobView:
+        """Release a job from quarantine. Idempotent."""
+
+    async def run_now(
+        self,
+        job_id: str,
+        *,
+        args: Any = None,
+        overlap_policy: OverlapPolicy | None = None,
+        idempotency_key: str | None = None,
+    ) -> Run:
+        """Create a manual run that is due now. `args` and `overlap_policy` override the job's."""
+
+    async def upcoming(
+        self, *, within_s: float, team: str | None = None, **page: Unpack[PageOptions]
+    ) -> Page[Upcoming]:
+        """List the runs and ticks that start within `within_s`, in order. Raise Invalid if too many jobs have any."""
+
+    async def preview(
+        self,
+        *,
+        schedule: Sequence[str],
+        tz: str,
+        from_ms: int | None = None,
+        count: int = 10,
+        job_id: str | None = None,
+    ) -> Preview:
+        """Describe a schedule and its next ticks. With `job_id`, apply that job's H values, jitter and calendars."""
+
+
+class RunService(Protocol):
+    """Runs, and the reports of asynchronous targets."""
+
+    async def get(self, run_id: str, *, consistency: Consistency = "linearizable") -> tuple[Run, Read]:
+        """Return a run, or raise NotFound."""
+
+    async def list(
+        self,
+        job_id: str,
+        *,
+        states: Sequence[RunState] = (),
+        from_ms: int | None = None,
+        to_ms: int | None = None,
+        **page: Unpack[PageOptions],
+    ) -> Page[Run]:
+        """List a job's runs that are due in [from_ms, to_ms), newest first. The job may have been deleted."""
+
+    async def list_dead(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[Run]:
+        """List the dead runs of one team or all teams, newest first."""
+
+    async def cancel(self, run_id: str, *, reason: str | None = None) -> RunCancelled:
+        """Cancel a run and wait briefly for it to stop. Idempotent. Raise Conflict if it has finished otherwise."""
+
+    async def redrive(self, run_id: str) -> Run:
+        """Retry a dead run with the job's current definition. Raise Conflict if that is not possible."""
+
+    async def redrive_dead(
+        self, *, team: str | None = None, job_id: str | None = None, cursor: str | None = None
+    ) -> Redriven:
+        """Redrive up to 1,000 dead runs of a job or a team, newest first. Runs that are rejected are only counted."""
+
+    async def complete(self, run_id: str, *, token: int, completion: Completion) -> Run:
+        """Record an attempt's result. Idempotent. Raise Fenced if `token` is not the active attempt's."""
+
+    async def heartbeat(self, run_id: str, *, token: int, progress: str | None = None) -> Heartbeat:
+        """Renew an attempt's lease. Raise Fenced if the attempt has ended."""
+
+
+class LogService(Protocol):
+    """The run logs on this node or, with `archived`, in the log store.
+
+    Both methods raise LogElsewhere if another node has the log, and NotFound for an unknown attempt or an expired log.
+    """
+
+    async def read(self, run_id: str, *, attempt: int | None = None, archived: bool = False) -> RunLog:
+        """Return an attempt's output. The default is the running attempt, or else the latest."""
+
+    def follow(self, run_id: str, *, attempt: int, offset: int = 0, archived: bool = False) -> AsyncIterator[LogPiece]:
+        """Yield an attempt's output from byte `offset` until it ends. Errors are raised before the first piece."""
+
+
+class EventService(Protocol):
+    """State changes of all runs in the cluster."""
+
+    def follow(self, *, after: EventPlace | None = None) -> AsyncIterator[RunEvent | EventGap]:
+        """Yield changes endlessly, from `after` or from now. Raise Unavailable if the stream cannot start.
+
+        An EventGap comes first if there is no `after`, and wherever events have expired before they were read.
+        """
+
+
+class BackfillService(Protocol):
+    """Backfills, which run a job for its ticks in the past range [from_ms, to_ms)."""
+
+    async def plan(self, job_id: str, *, from_ms: int, to_ms: int) -> BackfillPlan:
+        """Count the ticks that `start` would run, without changing anything."""
+
+    async def start(
+        self,
+        job_id: str,
+        *,
+        from_ms: int,
+        to_ms: int,
+        args: Any = None,
+        overlap_policy: OverlapPolicy | None = None,
+        idempotency_key: str | None = None,
+    ) -> BackfillView:
+        """Start a backfill. `overlap_policy` defaults to `allow` if that is the job's, otherwise to `queue_all`."""
+
+    async def get(self, backfill_id: str) -> BackfillView:
+        """Return a backfill, or raise NotFound."""
+
+    async def list(self, job_id: str, **page: Unpack[PageOptions]) -> Page[BackfillView]:
+        """List a job's backfills, oldest first."""
+
+    async def cancel(self, backfill_id: str, *, reason: str | None = None) -> BackfillView:
+        """Stop a backfill and cancel its unfinished runs. Raise Conflict if it has completed."""
+
+
+class CalendarService(Protocol):
+    """Calendars: named sets of days on which jobs do not run."""
+
+    async def get(self, name: str, *, consistency: Consistency = "linearizable") -> tuple[Calendar, Read]:
+        """Return a calendar, or raise NotFound."""
+
+    async def list(self, **page: Unpack[PageOptions]) -> Page[Calendar]:
+        """List calendars by name."""
+
+    async def put(self, name: str, request: CalendarRequest, *, expected_version: int | None = None) -> Calendar:
+        """Create or replace a calendar. The change applies to every tick that has not fired yet."""
+
+    async def delete(self, name: str, *, expected_version: int | None = None) -> None:
+        """Delete a calendar. Raise Conflict if a job uses it."""
+
+
+class TeamService(Protocol):
+    """Team settings and usage."""
+
+    async def get(self, team: str, *, consistency: Consistency = "linearizable") -> tuple[TeamView, Read]:
+        """Return a team. Raise NotFound if it has no settings, jobs or claims."""
+
+    async def list(self, **page: Unpack[PageOptions]) -> Page[TeamView]:
+        """List teams by name."""
+
+    async def put(self, team: str, request: TeamRequest, *, expected_version: int | None = None) -> TeamView:
+        """Replace a team's settings."""
+
+    async def delete(self, team: str, *, expected_version: int | None = None) -> None:
+        """Reset a team's settings to the defaults. Raise NotFound if it has none."""
+
+
+class SecretService(Protocol):
+    """Team secrets. Values are write-only. A `team` of None means 'default', or all teams in `list`."""
+
+    async def get(
+        self, name: str, *, team: str | None = None, consistency: Consistency = "linearizable"
+    ) -> tuple[SecretView, Read]:
+        """Return a secret's metadata, or raise NotFound."""
+
+    async def list(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[SecretView]:
+        """List secrets by team and name."""
+
+    async def put(self, name: str, request: SecretRequest, *, expected_version: int | None = None) -> SecretView:
+        """Create or replace a secret. Attempts that start later use the new value."""
+
+    async def delete(self, name: str, *, team: str | None = None, expected_version: int | None = None) -> None:
+        """Delete a secret, or raise NotFound. Later attempts that refer to it fail."""
+
+
+class TokenService(Protocol):
+    """API tokens and authentication."""
+
+    async def create(self, request: TokenRequest) -> TokenCreated:
+        """Create a token. Raise Conflict if the name is taken."""
+
+    async def list(self, *, team: str | None = None, **page: Unpack[PageOptions]) -> Page[Token]:
+        """List tokens, including expired ones, oldest first."""
+
+    async def revoke(self, token_id: str, *, team: str | None = None) -> None:
+        """Revoke a token. Raise NotFound if it does not exist, or if `team` is given and does not own it.
+
+        Each node rejects the token as soon as it applies the change, normally within milliseconds.
+        """
+
+    async def are_required(self) -> bool:
+        """Return whether the cluster requires tokens. Raise Unavailable if this node has never caught up."""
+
+    async def authenticate(self, text: str) -> Caller:
+        """Return a token's caller. Raise Unauthorized, or Unavailable for an unknown token when there is no quorum."""
+
+    def verify_completion_token(self, run_id: str, text: str) -> int | None:
+        """Return the fencing token of the attempt that a completion token was issued for, or None if it is invalid."""
+
+
+class AuditService(Protocol):
+    """The audit log."""
+
+    async def list(self, *, where: AuditFilter = ANY_CHANGE, **page: Unpack[PageOptions]) -> Page[AuditEntry]:
+        """List entries, newest first. A short or empty page can still have a next cursor."""
+
+
+class ClusterService(Protocol):
+    """Cluster status and administration, and this node's health."""
+
+    async def status(self, *, consistency: Consistency = "linearizable") -> ClusterView:
+        """Return the cluster and its nodes."""
+
+    async def drain(self, *, undo: bool = False) -> NodeView:
+        """Drain this node, or with `undo` return it to service. Wait a few seconds for its buckets to move.
+
+        Raise Conflict if no other node can take the buckets. A restart ends the drain.
+        """
+
+    async def transfer_leadership(self, *, to: str | None = None) -> str:
+        """Transfer leadership to `to`, or to the most up-to-date member, and return the new leader.
+
+        Raise Unavailable if this node is not the leader, or if no member takes over in time.
+        """
+
+    async def add_member(self, node: str, *, raft: str) -> Sequence[str]:
+        """Promote the learner that listens on `raft` to a voter, and return the members.
+
+        Raise Conflict if the node is not ready, and Unavailable on a follower or during another membership change.
+        """
+
+    async def remove_member(self, node: str) -> Sequence[str]:
+        """Remove another voter and return the members. Raise NotFound for an unknown node, or as `add_member` does."""
+
+    def backup(self) -> AsyncGenerator[bytes]:
+        """Stream a backup with every write acknowledged so far. Raise Overloaded if this node is streaming another."""
+
+    def ready(self) -> str | None:
+        """Return None if this node reaches a quorum and is scheduling, otherwise the reason why not."""
+
+    def metrics_text(self) -> tuple[bytes, str]:
+        """Return the Prometheus exposition and its content type."""
+
+    def node_addresses(self) -> Mapping[str, str]:
+        """Return the HTTP address of each node with a live session."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Scheduler:
+    """All services of one node."""
+
+    jobs: JobService
+    runs: RunService
+    logs: LogService
+    events: EventService
+    backfills: BackfillService
+    calendars: CalendarService
+    teams: TeamService
+    secrets: SecretService
+    tokens: TokenService
+    audit: AuditService
+    cluster: ClusterService

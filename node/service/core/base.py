@@ -1,0 +1,50 @@
+"""The dependencies that all services share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+
+from node.base.clock import Clock
+from node.service.core.proposer import Proposer
+from node.service.core.reads import Reads
+from raftlog.base.interface import Log
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Identity:
+    """A node's identity and its configured peers."""
+
+    node: str
+    cluster_id: str
+    raft_addresses: Mapping[str, str]
+    """Raft addresses by node ID, including this node's."""
+    tzdata: str
+    cluster_secret: bytes = field(default=b"", repr=False)
+    """Grants admin access and encrypts secrets. If empty, both are disabled."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Dependencies:
+    """Everything that a typical service needs from the rest of the node."""
+
+    identity: Identity
+    log: Log
+    reads: Reads
+    proposer: Proposer
+    clock: Clock
+    make_id: Callable[[], str]
+    random: Callable[[], float]
+    random_bytes: Callable[[int], bytes]
+    allow_link_local: bool
+    """True if jobs may call link-local addresses."""
+
+
+class BaseService:
+    """A service with shortcuts to the most used dependencies. Its protocol documents the public methods."""
+
+    def __init__(self, deps: Dependencies) -> None:
+        self._deps = deps
+        self._reads = deps.reads
+        self._proposer = deps.proposer
+        self._clock = deps.clock

@@ -1,0 +1,81 @@
+"""The run log service."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+
+from node.interface import (
+    LogElsewhere,
+    LogPiece,
+    NotFound,
+    RunLog,
+    Unavailable,
+)
+from node.runlogs.store import RunLogs, pieces_of
+from node.runlogs.truncated import KeptLog
+from node.service.core.base import BaseService, Dependencies
+from node.service.runs import read_run
+from statemachine.model.records import (
+    Run,
+    RunState,
+)
+
+
+class Logs(BaseService):
+    """Implements LogService."""
+
+    def __init__(self, deps: Dependencies, *, logs: RunLogs) -> None:
+        super().__init__(deps)
+        self._logs = logs
+
+    async def read(self, run_id: str, *, attempt: int | None = None, archived: bool = False) -> RunLog:
+        run = await self._run(run_id)
+        latest = run.attempts[-1].attempt if run.attempts and run.state is not RunState.RUNNING else run.attempt
+        attempt = attempt or latest
+        log = await self._stored_log(run, attempt, archived=archived)
+        if log is None:
+            return RunLog(attempt=attempt, output=b"")
+        return RunLog(attempt=attempt, output=log.text(), cut_bytes=log.cut_bytes)
+
+    async def follow(
+        self, run_id: str, *, attempt: int, offset: int = 0, archived: bool = False
+    ) -> AsyncIterator[LogPiece]:
+        run = await self._run(run_id)
+        is_live = False
+        if not archived:
+            async for piece in self._logs.follow(run_id, attempt, offset):
+                is_live = True
+                yield piece
+        log = None if is_live else await self._stored_log(run, attempt, archived=archived)
+        for piece in pieces_of(log, offset) if log is not None else ():
+            yield piece
+
+    async def _run(self, run_id: str) -> Run:
+        """Prefer a linearizable read, which sees the latest attempt, but keep logs readable during an outage."""
+        try:
+            return (await read_run(self._reads, run_id))[0]
+        except Unavailable:
+            return (await read_run(self._reads, run_id, "local"))[0]
+
+    async def _stored_log(self, run: Run, attempt: int, *, archived: bool) -> KeptLog | None:
+        """Return the log from the local disk or else the log store, or None if there was no output."""
+        if not archived:
+            log = await self._logs.read(run.run_id, attempt)
+            if log is not None:
+                return log
+            self._check_is_local(run, attempt)
+        log = await self._logs.read_archived(run.run_id, attempt)
+        if log is None and archived:
+            raise NotFound(f"The log store has no log of attempt {attempt} of run {run.run_id}.")
+        if log is None:
+            self._logs.check_kept(run.run_id, run.finished_ms)
+        return log
+
+    def _check_is_local(self, run: Run, attempt: int) -> None:
+        """Raise unless this node ran the attempt or received its output in a completion."""
+        finished_on = next((one.log_node or one.node for one in run.attempts if one.attempt == attempt), None)
+        node = finished_on or (run.node if attempt == run.attempt else None)
+        if node is None:
+            raise NotFound(f"Run {run.run_id} has no attempt {attempt}.")
+        if node != self._deps.identity.node:
+            raise LogElsewhere(f"The log of attempt {attempt} of run {run.run_id} is on node {node}.", node=node)

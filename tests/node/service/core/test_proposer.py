@@ -1,0 +1,51 @@
+"""The errors of failed writes."""
+
+from __future__ import annotations
+
+import pytest
+
+from node.interface import (
+    DiskFull,
+    OutcomeUnknown,
+    Overloaded,
+    TooLarge,
+    Unavailable,
+)
+from raftlog.base import errors as log_errors
+from tests.support.node.fixtures import LiveNode
+from tests.support.node.jobs import draft
+
+
+@pytest.mark.parametrize(
+    ("raised", "expected", "definite"),
+    [
+        (log_errors.OutcomeUnknown(), OutcomeUnknown, False),
+        (log_errors.CommandTooLarge(), TooLarge, True),
+        (log_errors.LogOverloaded(), Overloaded, True),
+        (log_errors.DiskFull("the disks of n1 are nearly full"), DiskFull, True),
+        (log_errors.LogClosed(), Unavailable, True),
+    ],
+)
+async def test_failed_write_reports_whether_it_is_definite(
+    idle: LiveNode, raised: log_errors.LogError, expected: type[Exception], definite: bool
+) -> None:
+    idle.log.cut = raised
+    with pytest.raises(expected) as caught:
+        await idle.service.jobs.create(draft())
+    assert getattr(caught.value, "definite", None) is definite
+
+
+@pytest.mark.parametrize("change", ["delete", "run now"])
+async def test_failed_read_after_commit_is_an_unknown_outcome(
+    idle: LiveNode, monkeypatch: pytest.MonkeyPatch, change: str
+) -> None:
+    """The quorum is lost between the commit and the read of its result."""
+    job_id = (await idle.service.jobs.create(draft())).job_id
+
+    async def no_majority(*, timeout_s: float = 5.0) -> int:
+        raise log_errors.NoQuorum
+
+    monkeypatch.setattr(idle.log, "read_index", no_majority)
+    with pytest.raises(OutcomeUnknown) as raised:
+        await (idle.service.jobs.delete(job_id) if change == "delete" else idle.service.jobs.run_now(job_id))
+    assert not raised.value.definite
