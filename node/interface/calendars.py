@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from typing import Annotated
+
 import msgspec
 
 from statemachine.model.fields import doc
+
 
 class CalendarRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A request to create or replace a calendar."""

@@ -9,6 +9,7 @@ import msgspec
 
 from statemachine.model.fields import doc
 from statemachine.model.limits import TEAM_LENGTH_MAX
+
 SECRET_VALUE_CHARS_MIN = 4
 """Shorter values cannot be masked reliably in attempt output."""
 SECRET_VALUE_BYTES_MAX = 16 * 1024
