@@ -90,7 +90,6 @@ from statemachine.model.job_spec import (
     MisfirePolicy,
     Notify,
     OverlapPolicy,
-,
 )
 from statemachine.model.limits import SCHEDULES_MAX, TEAM_LENGTH_MAX
 from statemachine.model.records import (
