@@ -1,6 +1,6 @@
 // Confirmation dialogs and toast messages.
 
-import { element, freshId } from "./dom.js";
+import { element, uniqueId } from "./dom.js";
 import { errorNotice } from "./problems.js";
 
 const TOAST_MS = 7000;
@@ -9,7 +9,7 @@ const TOAST_MS = 7000;
  * `reason` labels an optional text input whose value is passed to `act`.
  * Resolves to the result of `act`, or undefined if the user declines. */
 export function confirmAction({ title, message, verb, danger = false, reason = null, act }) {
-  const id = freshId("dialog");
+  const id = uniqueId("dialog");
   const input = reason ? element("input", { id: `${id}-reason`, type: "text", maxlength: 500, autocomplete: "off" }) : null;
   const problem = element("div", { role: "alert" });
   const submit = element("button", { type: "submit", class: danger ? "danger" : "primary" }, verb);

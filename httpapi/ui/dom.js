@@ -37,7 +37,7 @@ export function keepFocus(container, draw) {
 let counter = 0;
 
 /** Return a unique element ID. */
-export function freshId(prefix) {
+export function uniqueId(prefix) {
   counter += 1;
   return `${prefix}-${counter}`;
 }

@@ -1,6 +1,6 @@
 // A form field: its label, control, hint and error, and the conversion between its text and JSON.
 
-import { element, freshId } from "./dom.js";
+import { element, uniqueId } from "./dom.js";
 
 /** An invalid field value. The message is shown next to the field. */
 export class FieldError extends Error {}
@@ -8,19 +8,19 @@ export class FieldError extends Error {}
 const AS_JSON = { kind: "json", rows: 6, hint: "Shown as JSON because a value is empty, or has line breaks or surrounding spaces." };
 
 export class FormField {
-  constructor(wanted, value) {
-    const spec = isLostInLines(wanted, value) ? { ...wanted, ...AS_JSON } : wanted;
+  constructor(baseSpec, value) {
+    const spec = isLostInLines(baseSpec, value) ? { ...baseSpec, ...AS_JSON } : baseSpec;
     this.spec = spec;
-    const id = freshId(spec.path.replaceAll(".", "-"));
+    const id = uniqueId(spec.path.replaceAll(".", "-"));
     this.control = controlOf(spec, id, value ?? spec.fallback ?? null);
     this.control.name = spec.path;
-    this.fault = element("p", { class: "field-error", id: `${id}-fault`, hidden: true });
+    this.error = element("p", { class: "field-error", id: `${id}-error`, hidden: true });
     const hint = spec.hint ? element("p", { class: "hint", id: `${id}-hint` }, spec.hint) : null;
-    this.control.setAttribute("aria-describedby", [`${id}-fault`, hint?.id].filter(Boolean).join(" "));
+    this.control.setAttribute("aria-describedby", [`${id}-error`, hint?.id].filter(Boolean).join(" "));
     const mark = spec.required ? element("span", { class: "soft" }, " required") : null;
     const label = element("label", { for: id }, spec.kind === "flag" ? [this.control, spec.label] : [spec.label, mark]);
     const classes = `field${spec.wide ? " wide" : ""}${spec.kind === "flag" ? " check" : ""}`;
-    this.whole = element("div", { class: classes }, label, spec.kind === "flag" ? null : this.control, hint, this.fault);
+    this.root = element("div", { class: classes }, label, spec.kind === "flag" ? null : this.control, hint, this.error);
     this.control.addEventListener("input", () => this.showError(null));
   }
 
@@ -35,10 +35,10 @@ export class FormField {
   }
 
   /** Show an error message, or clear it if the argument is null. */
-  showError(words) {
-    this.fault.hidden = words === null;
-    this.fault.textContent = words ?? "";
-    if (words === null) this.control.removeAttribute("aria-invalid");
+  showError(message) {
+    this.error.hidden = message === null;
+    this.error.textContent = message ?? "";
+    if (message === null) this.control.removeAttribute("aria-invalid");
     else this.control.setAttribute("aria-invalid", "true");
   }
 }
@@ -54,7 +54,7 @@ function isLostInLines(spec, value) {
 function controlOf(spec, id, value) {
   const attributes = { id, required: spec.required === true, autocomplete: "off", "aria-required": spec.required ? "true" : null };
   if (spec.kind === "flag") return element("input", { id, type: "checkbox", checked: value === true });
-  if (spec.kind === "choice") return element("select", { id }, spec.options.map(([one, words]) => element("option", { value: one, selected: one === (value ?? "") }, words)));
+  if (spec.kind === "choice") return element("select", { id }, spec.options.map(([one, label]) => element("option", { value: one, selected: one === (value ?? "") }, label)));
   const text = WRITERS[spec.kind](value);
   if (["lines", "pairs", "json", "long"].includes(spec.kind)) return element("textarea", { ...attributes, rows: spec.rows ?? 2, spellcheck: "false" }, text);
   const mode = spec.kind === "number" ? "decimal" : (spec.mode ?? null);
@@ -99,8 +99,8 @@ const READERS = {
     if (!text.trim()) return null;
     try {
       return JSON.parse(text);
-    } catch (fault) {
-      throw new FieldError(`is not valid JSON: ${fault.message}`);
+    } catch (error) {
+      throw new FieldError(`is not valid JSON: ${error.message}`);
     }
   },
 };

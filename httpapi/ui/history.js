@@ -22,7 +22,7 @@ export class History {
     this.plots = element("div", { class: "cards" });
     this.list = element("div", { class: "place" });
     this.table = runTable("Runs, newest first");
-    this.whole = element(
+    this.root = element(
       "section",
       { "aria-label": "History" },
       element("div", { class: "head" }, element("h2", {}, "History"), element("div", { class: "filter" }, element("label", { for: "history-state", class: "sr-only" }, "Run state"), this.state)),
@@ -77,6 +77,6 @@ export class History {
       element("div", { class: "card" }, barPlot({ title: "Duration", runs: ended, valueOf: durationOf })),
     );
     keepFocus(this.table.body, () => this.table.body.replaceChildren(...runs.map(runRow)));
-    if (this.list.childElementCount !== 1 || !this.table.whole.isConnected) this.list.replaceChildren(this.table.whole);
+    if (this.list.childElementCount !== 1 || !this.table.root.isConnected) this.list.replaceChildren(this.table.root);
   }
 }

@@ -1,6 +1,6 @@
 // The form for creating or editing a job, with a live preview of its schedule.
 
-import { element, freshId } from "./dom.js";
+import { element, uniqueId } from "./dom.js";
 import { at, bodyOf, fieldFor } from "./job_body.js";
 import { busy } from "./dialogs.js";
 import { FormField } from "./form_field.js";
@@ -8,7 +8,7 @@ import { livePreview } from "./live_preview.js";
 
 export class JobForm {
   /** `specs` comes from jobFields, and `job` has the initial values. `save(body)` throws a Problem if the API rejects it. */
-  constructor({ specs, job, verb, jobId = null, save, cancelAddress, signal }) {
+  constructor({ specs, job, verb, jobId = null, save, cancelUrl, signal }) {
     this.save = save;
     const field = (spec) => new FormField(spec, at(job, spec.path));
     this.general = specs.general.map(field);
@@ -22,11 +22,11 @@ export class JobForm {
     this.isOnce = Boolean(job.run_at);
     this.type = field(specs.type);
     this.summary = element("div", { role: "alert" });
-    this.go = element("button", { type: "submit", class: "primary" }, verb);
-    this.whole = this.#layout({ jobId, cancelAddress, signal });
-    this.whole.addEventListener("submit", (event) => {
+    this.submitButton = element("button", { type: "submit", class: "primary" }, verb);
+    this.root = this.#layout({ jobId, cancelUrl, signal });
+    this.root.addEventListener("submit", (event) => {
       event.preventDefault();
-      busy(this.go, () => this.#submit());
+      busy(this.submitButton, () => this.#submit());
     });
   }
 
@@ -42,7 +42,7 @@ export class JobForm {
     return body === null ? null : { ...body, target: { type: this.type.value, ...body.target } };
   }
 
-  #layout({ jobId, cancelAddress, signal }) {
+  #layout({ jobId, cancelUrl, signal }) {
     const more = element("details", { class: "card" }, element("summary", {}, "More settings"), grid(this.more));
     this.moreBox = more;
     this.preview = livePreview({ form: this, jobId, signal });
@@ -50,30 +50,30 @@ export class JobForm {
       "form",
       { class: "job", novalidate: true },
       card("General", grid(this.general)),
-      card("Timing", this.#modes(), this.schedule.whole, this.runAt.whole, grid([this.zone]), zones()),
-      this.preview.whole,
+      card("Timing", this.#modes(), this.schedule.root, this.runAt.root, grid([this.zone]), zones()),
+      this.preview.root,
       card("Target", this.#targets()),
       card("Execution", grid(this.execution)),
       more,
       this.summary,
-      element("div", { class: "actions" }, this.go, element("a", { class: "button", href: cancelAddress }, "Cancel")),
+      element("div", { class: "actions" }, this.submitButton, element("a", { class: "button", href: cancelUrl }, "Cancel")),
     );
   }
 
   #modes() {
-    const name = freshId("when");
-    const mode = (words, isOnce) => {
+    const name = uniqueId("when");
+    const mode = (label, isOnce) => {
       const input = element("input", { type: "radio", name, checked: this.isOnce === isOnce });
       input.addEventListener("change", () => {
         this.isOnce = isOnce;
         adjust();
         this.preview.refresh();
       });
-      return element("label", {}, input, words);
+      return element("label", {}, input, label);
     };
     const adjust = () => {
-      this.schedule.whole.hidden = this.isOnce;
-      this.runAt.whole.hidden = !this.isOnce;
+      this.schedule.root.hidden = this.isOnce;
+      this.runAt.root.hidden = !this.isOnce;
     };
     adjust();
     return element("fieldset", {}, element("legend", {}, "Frequency"), element("div", { class: "radios" }, mode("On a schedule", false), mode("Once", true)));
@@ -84,7 +84,7 @@ export class JobForm {
     const adjust = () => groups.forEach(([type, group]) => (group.hidden = type !== this.type.value || !group.childElementCount));
     this.type.control.addEventListener("change", adjust);
     adjust();
-    return [grid([this.type]), groups.map(([, group]) => group), this.args.whole];
+    return [grid([this.type]), groups.map(([, group]) => group), this.args.root];
   }
 
   async #submit() {
@@ -125,23 +125,23 @@ export class JobForm {
         element(
           "ul",
           {},
-          invalid.map((field) => element("li", {}, element("a", { href: `#${field.control.id}` }, field.spec.label), `: ${field.fault.textContent}`)),
+          invalid.map((field) => element("li", {}, element("a", { href: `#${field.control.id}` }, field.spec.label), `: ${field.error.textContent}`)),
           others.map(({ path, message }) => element("li", {}, `${path} ${message}`)),
         ),
         mayBeSaved ? element("p", {}, "The job may have been saved. It is safe to try again.") : null,
       ),
     );
-    (invalid[0]?.control ?? this.go).focus();
+    (invalid[0]?.control ?? this.submitButton).focus();
   }
 }
 
 function card(title, ...content) {
-  const id = freshId("part");
+  const id = uniqueId("part");
   return element("section", { class: "card", "aria-labelledby": id }, element("h2", { id }, title), content);
 }
 
 function grid(fields) {
-  return element("div", { class: "fields" }, fields.map((field) => field.whole));
+  return element("div", { class: "fields" }, fields.map((field) => field.root));
 }
 
 function zones() {

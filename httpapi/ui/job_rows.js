@@ -28,7 +28,7 @@ export class JobRows {
     this.pending = new Set();
     this.loading = 0;
     const created = table("Jobs", COLUMNS);
-    this.whole = created.whole;
+    this.root = created.root;
     this.body = created.body;
     this.observer = new IntersectionObserver((entries) => entries.forEach((entry) => this.#onVisibilityChange(entry)), { rootMargin: "100px" });
     signal.addEventListener("abort", () => this.observer.disconnect());

@@ -9,7 +9,7 @@ import { refreshCountdowns } from "./format.js";
 const DEBOUNCE_MS = 250;
 const TICKS = 10;
 
-/** Create the preview for a JobForm. Returns {whole, refresh}. */
+/** Create the preview for a JobForm. Returns {root, refresh}. */
 export function livePreview({ form, jobId, signal }) {
   const box = element("div", { class: "place", "aria-live": "polite", id: "preview" });
   let latestRequest = 0;
@@ -53,5 +53,5 @@ export function livePreview({ form, jobId, signal }) {
   form.zone.control.addEventListener("input", refresh);
   everySecond(() => refreshCountdowns(box), signal);
   load();
-  return { refresh: load, whole: element("section", { class: "card aside", "aria-label": "Schedule preview" }, element("h2", {}, "Preview"), box) };
+  return { refresh: load, root: element("section", { class: "card aside", "aria-label": "Schedule preview" }, element("h2", {}, "Preview"), box) };
 }

@@ -41,7 +41,7 @@ function render(cluster) {
   return [
     cluster.quorum ? null : element("p", { class: "notice failure", role: "alert" }, "This node cannot reach a quorum. Writes will fail, and the data may be stale. Start the missing nodes."),
     element("section", { class: "card", "aria-label": "Cluster details" }, element("dl", { class: "facts" }, facts.map(([term, value]) => element("div", {}, element("dt", {}, term), element("dd", {}, value))))),
-    nodes.whole,
+    nodes.root,
   ].filter(Boolean);
 }
 
@@ -63,6 +63,6 @@ function nodeRow(node, cluster, maxIndex) {
   ]);
 }
 
-function meter(value, whole) {
-  return svg("svg", { class: "meter-figure", viewBox: "0 0 80 6", "aria-hidden": "true" }, svg("rect", { width: whole ? (value / whole) * 80 : 0, height: 6, class: "fill-busy" }));
+function meter(value, total) {
+  return svg("svg", { class: "meter-figure", viewBox: "0 0 80 6", "aria-hidden": "true" }, svg("rect", { width: total ? (value / total) * 80 : 0, height: 6, class: "fill-busy" }));
 }

@@ -91,7 +91,7 @@ class DeadRuns {
     } else {
       keepFocus(this.list, () => {
         this.table.body.replaceChildren(...all.map((run) => this.#row(run)));
-        this.list.replaceChildren(...[staleNotice(staleSeconds), this.table.whole].filter(Boolean));
+        this.list.replaceChildren(...[staleNotice(staleSeconds), this.table.root].filter(Boolean));
       });
     }
     this.#buttons();

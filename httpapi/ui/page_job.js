@@ -57,7 +57,7 @@ export function showJob(page) {
     ].filter(Boolean);
   }
 
-  page.show(top, history.whole);
+  page.show(top, history.root);
   const refresh = () => {
     load();
     history.refresh();

@@ -34,7 +34,7 @@ export function showJobs(page) {
       if (requestId !== latestRequest || page.signal.aborted) return;
       rows.show(body.items, { append });
       cursor = body.next_cursor;
-      list.replaceChildren(...[staleNotice(staleSeconds), rows.size ? rows.whole : emptyList(filtered())].filter(Boolean));
+      list.replaceChildren(...[staleNotice(staleSeconds), rows.size ? rows.root : emptyList(filtered())].filter(Boolean));
       more.hidden = cursor === null;
       total.textContent = `${count(rows.size, "job")}${cursor === null ? "" : ", and more"}`;
     } catch (problem) {

@@ -126,7 +126,7 @@ function attemptsOf(run) {
       ]),
     ),
   );
-  return element("section", { "aria-label": "Attempts" }, element("h2", {}, "Attempts"), attempts.whole);
+  return element("section", { "aria-label": "Attempts" }, element("h2", {}, "Attempts"), attempts.root);
 }
 
 function actions(run, changed) {

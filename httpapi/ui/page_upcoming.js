@@ -95,5 +95,5 @@ function list(starts) {
       return row(COLUMNS, [countdown(start.at), due, [name, retry]]);
     }),
   );
-  return element("section", { "aria-label": "Next starts" }, element("h2", {}, `Next ${count(shown.length, "start")}`), startsTable.whole);
+  return element("section", { "aria-label": "Next starts" }, element("h2", {}, `Next ${count(shown.length, "start")}`), startsTable.root);
 }

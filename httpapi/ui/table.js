@@ -10,13 +10,13 @@ export function table(label, columns, shape = null) {
     element("th", { scope: "col", role: "columnheader", class: column.class }, column.hidden ? element("span", { class: "sr-only" }, column.title) : column.title),
   );
   const body = element("tbody", { role: "rowgroup" });
-  const whole = element(
+  const root = element(
     "table",
     { role: "table", "aria-label": label, class: shape },
     element("thead", { role: "rowgroup" }, element("tr", { role: "row" }, heads)),
     body,
   );
-  return { whole, body };
+  return { root, body };
 }
 
 /** Create a row. Each cell is a string, an element or a list of them. The first cell is the row header. */
