@@ -56,18 +56,18 @@ def test_follower_behind_the_compacted_log_receives_a_snapshot(bench: Bench) -> 
 def test_snapshot_installation_is_reported_immediately(bench: Bench) -> None:
     """The entries that it covers produce no events on this node."""
     left_behind(bench)
-    told = []
+    reported = []
     for _ in range(200):
         bench.now += 0.05
         for source in bench.members:
             bench.deliver(source, "n3")
         ready = bench.step("n3")
-        told += [ready.status.snapshots_received] if ready.status_changed else []
+        reported += [ready.status.snapshots_received] if ready.status_changed else []
         for name in ("n1", "n2"):
             for source in bench.members:
                 bench.deliver(source, name)
             bench.step(name)
-    assert told[-1] == 1
+    assert reported[-1] == 1
 
 
 def test_heartbeats_continue_during_a_transfer(bench: Bench) -> None:

@@ -44,7 +44,7 @@ class FakeNode:
     def request_read_index(self, read_id: int) -> None:
         if self.rejection:
             raise self.rejection
-        self.calls.append(("barrier", read_id))
+        self.calls.append(("read", read_id))
 
     def transfer(self, peer: str | None = None) -> None:
         self.calls.append(("transfer", peer))
@@ -164,7 +164,7 @@ def test_rejected_proposal_reports_the_error_name(setup: Setup, rejection: Excep
 def test_read_index_request_is_completed_or_rejected(setup: Setup) -> None:
     sock = setup.greeted()
     setup.send(sock, local.READ_INDEX, 1)
-    assert setup.node.calls == [("barrier", 1)]
+    assert setup.node.calls == [("read", 1)]
     setup.server.deliver(ready(read_states=[ReadState(1, 42)]))
     assert setup.receive(sock) == [local.READ_INDEX, 1, 42]
     setup.node.rejection = LogOverloaded("full")
@@ -254,10 +254,10 @@ class TestSilentClient:
         setup.server.deliver(ready())
         setup.now_s += CLIENT_SILENCE_S - 0.01
         setup.server.deliver(ready())
-        assert setup.node.calls == [("barrier", 1)]
+        assert setup.node.calls == [("read", 1)]
         setup.now_s += 0.01
         setup.server.deliver(ready())
-        assert setup.node.calls == [("barrier", 1), ("transfer", None)]
+        assert setup.node.calls == [("read", 1), ("transfer", None)]
 
     def test_follower_with_a_hung_client_does_nothing(self, setup: Setup) -> None:
         setup.greeted()

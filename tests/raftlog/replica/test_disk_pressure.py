@@ -137,8 +137,8 @@ class TestLow:
         )
         assert not node.watch.completed(ready).status_changed
         node.turn(99)
-        told = node.watch.completed(ready)
-        assert (told.status_changed, told.status.rejects_clients) == (True, True)
+        reported = node.watch.completed(ready)
+        assert (reported.status_changed, reported.status.rejects_clients) == (True, True)
         assert not node.watch.completed(ready).status_changed
 
     def test_leader_transfers_to_a_member_with_space(self) -> None:

@@ -88,10 +88,10 @@ def test_leader_confirms_echoed_requests_in_order() -> None:
     leader.add("n2", 8)
     leader.number(read_index=12, append_seq=6)
     assert leader.wanted_seq() == 6
-    answered = leader.take_confirmed(lambda seq: seq <= 5)
-    assert [(request.origin, request.round_number, request.read_index) for request in answered] == [("n1", 1, 10)]
-    answered = leader.take_confirmed(lambda seq: True)
-    assert [(request.origin, request.round_number, request.read_index) for request in answered] == [("n2", 8, 12)]
+    confirmed = leader.take_confirmed(lambda seq: seq <= 5)
+    assert [(request.origin, request.round_number, request.read_index) for request in confirmed] == [("n1", 1, 10)]
+    confirmed = leader.take_confirmed(lambda seq: True)
+    assert [(request.origin, request.round_number, request.read_index) for request in confirmed] == [("n2", 8, 12)]
     assert leader.wanted_seq() == 0
 
 

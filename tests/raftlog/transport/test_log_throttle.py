@@ -20,14 +20,14 @@ def test_flood_logs_a_burst_then_one_line_per_period(caplog: pytest.LogCaptureFi
     clock = Clock()
     warnings = ThrottledLog(logging.getLogger("test"), clock)
     for _ in range(1000):
-        warnings.warning("refused")
-    assert caplog.messages == ["refused"] * LINES_BURST_MAX
+        warnings.warning("rejected")
+    assert caplog.messages == ["rejected"] * LINES_BURST_MAX
 
     caplog.clear()
     clock.now_s += LINE_PERIOD_S
     for _ in range(1000):
-        warnings.warning("refused")
-    assert caplog.messages == [f"refused ({1000 - LINES_BURST_MAX} similar messages suppressed)"]
+        warnings.warning("rejected")
+    assert caplog.messages == [f"rejected ({1000 - LINES_BURST_MAX} similar messages suppressed)"]
 
 
 def test_idle_time_refills_at_most_one_burst(caplog: pytest.LogCaptureFixture) -> None:
@@ -35,5 +35,5 @@ def test_idle_time_refills_at_most_one_burst(caplog: pytest.LogCaptureFixture) -
     warnings = ThrottledLog(logging.getLogger("test"), clock)
     clock.now_s += 1000 * LINE_PERIOD_S
     for _ in range(1000):
-        warnings.warning("refused")
+        warnings.warning("rejected")
     assert len(caplog.messages) == LINES_BURST_MAX

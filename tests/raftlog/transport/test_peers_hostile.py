@@ -74,7 +74,7 @@ class TestHostile:
             ["no", "map"],
             "text",
             None,
-            {"type": "a message that the node refuses"},
+            {"type": "a message that the node rejects"},
         ],
     )
     def test_malformed_message_from_an_authenticated_peer_is_rejected(

@@ -108,10 +108,10 @@ def test_certificate_from_another_ca_is_rejected(
 ) -> None:
     """The other side trusts our CA, so the rejection must come from us."""
     foreign = files_of(Authority(tmp_path, "another"), "foreign")
-    stranger = RaftTls(RaftTlsFiles(certificate=foreign.certificate, key=foreign.key, ca=authority.file), net.clock)
+    outsider = RaftTls(RaftTlsFiles(certificate=foreign.certificate, key=foreign.key, ca=authority.file), net.clock)
     ours = tls_of(net, authority, "ours")
-    address = accepting(net, stranger if side == "n2" else ours)
-    net.start("n1", {"n2": address}, tls=stranger if side == "n1" else ours)
+    address = accepting(net, outsider if side == "n2" else ours)
+    net.start("n1", {"n2": address}, tls=outsider if side == "n1" else ours)
     net.run_until(lambda: any("rejected: peer certificate" in line for line in lines(caplog)))
     assert net.nodes["n1"].events == net.nodes["n2"].events == []
 
@@ -244,10 +244,10 @@ class TestReload:
 
     def test_new_ca_is_trusted_in_both_directions(self, net: Net, authority: Authority, tmp_path: Path) -> None:
         files = files_of(authority, "n2")
-        tls, stranger = RaftTls(files, net.clock), Authority(tmp_path, "another")
+        tls, outsider = RaftTls(files, net.clock), Authority(tmp_path, "another")
         both = tmp_path / "both.pem"
-        both.write_bytes(authority.file.read_bytes() + stranger.file.read_bytes())
-        certificate, key = stranger.issue("n1")
+        both.write_bytes(authority.file.read_bytes() + outsider.file.read_bytes())
+        certificate, key = outsider.issue("n1")
         other = RaftTls(RaftTlsFiles(certificate=certificate, key=key, ca=both), net.clock)
         for shown in (self.shown_by_acceptor, self.shown_by_dialer):
             with pytest.raises(ssl.SSLCertVerificationError):

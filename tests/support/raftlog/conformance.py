@@ -144,9 +144,9 @@ class LogConformance:
         assert int(await harness.log.propose(b"goes on")) > 0
 
     async def test_transfer_target_must_be_another_member(self, harness: Harness) -> None:
-        for stranger in ("", "stranger", harness.log.status.node):
+        for outsider in ("", "stranger", harness.log.status.node):
             with pytest.raises(ValueError, match="is not another member"):
-                await harness.log.transfer_leadership(stranger)
+                await harness.log.transfer_leadership(outsider)
 
     async def test_closed_log_rejects_calls(self, harness: Harness) -> None:
         await harness.log.propose(b"before")
