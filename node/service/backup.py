@@ -75,33 +75,33 @@ class Backups:
         if self._in_progress:
             raise Overloaded("Another backup is in progress on this node. Retry later, or use another node.")
         self._in_progress = True
-        copy = reader.open_snapshot()
+        snapshot = reader.open_snapshot()
         try:
             header = BackupHeader(
                 format=FORMAT_VERSION,
                 cluster_id=self._cluster_id,
-                applied_index=copy.index,
+                applied_index=snapshot.index,
                 term=term,
                 created_at=rfc3339(self._clock.wall_ms()),
             )
             check = blake2b(digest_size=DIGEST_BYTES)
-            for data in self._parts(copy, header):
+            for data in self._parts(snapshot, header):
                 check.update(data)
                 yield data
                 await asyncio.sleep(0)
             yield check.digest()
         finally:
-            copy.close()
+            snapshot.close()
             self._in_progress = False
 
-    def _parts(self, copy: StateCopy, header: BackupHeader) -> Iterator[bytes]:
+    def _parts(self, snapshot: StateCopy, header: BackupHeader) -> Iterator[bytes]:
         until_s = self._clock.monotonic() + BACKUP_S_MAX
         yield MAGIC + _framed(msgspec.json.encode(header))
         position: bytes | None = b""
         while position is not None:
             if self._clock.monotonic() > until_s:
                 raise TimeoutError(f"the backup took longer than {BACKUP_S_MAX:g} s")
-            chunk, position = copy.read(position, CHUNK_BYTES)
+            chunk, position = snapshot.read(position, CHUNK_BYTES)
             yield _framed(chunk)
         yield _framed(b"")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from httpapi.web.routing import endpoint_of
 from tests.support.httpapi.backend import Backend
 from tests.support.httpapi.route_roles import ROUTE_ROLES
 
@@ -9,11 +10,11 @@ from tests.support.httpapi.route_roles import ROUTE_ROLES
 def test_role_table_lists_exactly_the_routes(backend: Backend) -> None:
     """A new route must be added to ROUTE_ROLES, so that the authorization tests cover it."""
     routes = {
-        f"{route.method} {route.resource.canonical}"
+        f"{route.method} {route.resource.canonical}": endpoint_of(route.handler).role
         for route in backend.app().router.routes()
         if route.resource is not None and route.method != "HEAD"
     }
-    assert routes == set(ROUTE_ROLES)
+    assert routes == ROUTE_ROLES
 
 
 def test_viewers_cannot_write() -> None:
