@@ -1,4 +1,4 @@
-"""What a job's target is refused for when the job is created."""
+"""Validation of targets when a job is created."""
 
 import math
 from typing import Any
@@ -54,7 +54,7 @@ def command(*argv: str, **fields: Any) -> dict[str, Any]:
         http(heartbeat_s=None),
     ],
 )
-def test_a_valid_target_has_no_faults(target: dict[str, Any]) -> None:
+def test_valid_target_has_no_errors(target: dict[str, Any]) -> None:
     assert check_target(target) == []
 
 
@@ -145,37 +145,37 @@ def test_a_valid_target_has_no_faults(target: dict[str, Any]) -> None:
         (http(headers={f"X-{i}": "1" for i in range(HEADERS_MAX + 1)}), "target.headers", f"more than {HEADERS_MAX}"),
     ],
 )
-def test_a_fault_names_its_field_and_the_remedy(target: dict[str, Any], path: str, says: str) -> None:
+def test_target_error_names_the_field_and_the_fix(target: dict[str, Any], path: str, says: str) -> None:
     [(found_path, message)] = check_target(target)
     assert found_path == path
     assert says in message
 
 
-def test_every_fault_is_told_at_once() -> None:
-    faults = check_target(http(url="x", method="x", success_codes="x", headers={"Te": "x"}))
-    assert [path for path, _ in faults] == ["target.url", "target.method", "target.headers.Te", "target.success_codes"]
+def test_all_target_errors_are_reported_at_once() -> None:
+    errors = check_target(http(url="x", method="x", success_codes="x", headers={"Te": "x"}))
+    assert [path for path, _ in errors] == ["target.url", "target.method", "target.headers.Te", "target.success_codes"]
 
 
 @pytest.mark.parametrize(
     "host",
     ["169.254.169.254", "2852039166", "0xA9FEA9FE", "0251.0376.0251.0376", "[::ffff:169.254.169.254]", "[fe80::1]"],
 )
-def test_a_metadata_address_in_the_url_is_refused_at_once(host: str) -> None:
+def test_metadata_address_is_rejected(host: str) -> None:
     [(path, message)] = check_target(http(url=f"http://{host}/latest/meta-data"))
     assert path == "target.url"
     assert "link-local" in message
 
 
-def test_a_node_may_allow_link_local() -> None:
+def test_link_local_address_can_be_allowed() -> None:
     assert check_target(http(url="http://169.254.1.1/"), allow_link_local=True) == []
 
 
 @pytest.mark.parametrize(
     "host", ["example.com.", "a_b.local:8080", "localhost", "1.2.3.4.example", "ü.example", "[::1]:80", "a" * 63 + ".b"]
 )
-def test_a_host_that_may_exist_is_accepted(host: str) -> None:
+def test_valid_host_name_is_accepted(host: str) -> None:
     assert check_target(http(url=f"http://{host}/hook")) == []
 
 
-def test_an_image_name_cannot_traverse_the_engine_api() -> None:
+def test_image_name_cannot_traverse_the_docker_api() -> None:
     assert [path for path, _ in check_target({"type": "container", "image": "../containers/other"})] == ["target.image"]

@@ -1,4 +1,4 @@
-"""From a draft to a job: what is refused, where, and what to write instead."""
+"""Validation of job requests and their conversion to stored jobs."""
 
 from __future__ import annotations
 
@@ -16,21 +16,20 @@ NOW_MS = 1_796_004_000_000  # 2026-11-30T02:00:00Z
 JOB_ID = "01JDAAAAAAAAAAAAAAAAAAAAAA"
 
 
-def draft(**fields: Any) -> JobRequest:
+def request(**fields: Any) -> JobRequest:
     body = {"name": "nightly", "schedule": "0 2 * * *", "tz": "Europe/Berlin", "target": NoopTarget()} | fields
     return JobRequest(**body)
 
 
-def refused(**fields: Any) -> dict[str, str]:
-    """The fields that are refused, and why."""
+def rejected(**fields: Any) -> dict[str, str]:
+    """Return the error message for each rejected field."""
     with pytest.raises(Invalid) as caught:
-        admit(draft(**fields), job_id=JOB_ID, now_ms=NOW_MS)
+        admit(request(**fields), job_id=JOB_ID, now_ms=NOW_MS)
     return {error.path: error.message for error in caught.value.errors}
 
 
-def test_a_draft_becomes_a_job_that_the_state_machine_accepts() -> None:
-    """(M1)"""
-    job = admit(draft(args={"b": [1, "ü"]}, labels={"app": "x"}), job_id=JOB_ID, now_ms=NOW_MS)
+def test_request_becomes_a_job_that_the_state_machine_accepts() -> None:
+    job = admit(request(args={"b": [1, "ü"]}, labels={"app": "x"}), job_id=JOB_ID, now_ms=NOW_MS)
     assert job_error(job) is None
     assert (job.job_id, job.expressions, job.tz, job.version) == (JOB_ID, ("0 2 * * *",), "Europe/Berlin", 1)
     assert (job.created_ms, job.updated_ms) == (NOW_MS, NOW_MS)
@@ -39,14 +38,14 @@ def test_a_draft_becomes_a_job_that_the_state_machine_accepts() -> None:
     assert job.misfire_policy == "skip"
 
 
-def test_the_first_tick_is_the_one_that_the_ticker_computes() -> None:
-    """(dkron#1031)"""
-    job = admit(draft(schedule="H * * * *"), job_id=JOB_ID, now_ms=NOW_MS)
+def test_first_tick_matches_the_ticker() -> None:
+    """See dkron#1031."""
+    job = admit(request(schedule="H * * * *"), job_id=JOB_ID, now_ms=NOW_MS)
     assert job.first_due_ms == make_plan(job).ticks.next(NOW_MS)
 
 
-def test_a_list_of_expressions_is_their_union() -> None:
-    job = admit(draft(schedule=["0 2 * * *", "@every 90s"]), job_id=JOB_ID, now_ms=NOW_MS)
+def test_schedule_list_is_stored_in_order() -> None:
+    job = admit(request(schedule=["0 2 * * *", "@every 90s"]), job_id=JOB_ID, now_ms=NOW_MS)
     assert job.expressions == ("0 2 * * *", "@every 90s")
 
 
@@ -60,8 +59,8 @@ def test_a_list_of_expressions_is_their_union() -> None:
         {"schedule": "@every 5s", "ends_at": "2026-12-24T18:00:00"},
     ],
 )
-def test_a_wall_clock_needs_a_zone(fields: dict[str, Any]) -> None:
-    assert refused(tz=None, **fields) == {"tz": 'a time zone is needed; write "UTC" instead'}
+def test_wall_clock_time_requires_a_time_zone(fields: dict[str, Any]) -> None:
+    assert rejected(tz=None, **fields) == {"tz": 'a time zone is needed; write "UTC" instead'}
 
 
 @pytest.mark.parametrize(
@@ -74,8 +73,8 @@ def test_a_wall_clock_needs_a_zone(fields: dict[str, Any]) -> None:
     ],
 )
 @pytest.mark.parametrize("tz", [None, "Mars/Olympus"])
-def test_a_missing_or_wrong_zone_hides_no_other_fault(fields: dict[str, Any], path: str, tz: str | None) -> None:
-    assert path in refused(tz=tz, **fields)
+def test_time_zone_error_does_not_hide_other_errors(fields: dict[str, Any], path: str, tz: str | None) -> None:
+    assert path in rejected(tz=tz, **fields)
 
 
 @pytest.mark.parametrize(
@@ -86,33 +85,33 @@ def test_a_missing_or_wrong_zone_hides_no_other_fault(fields: dict[str, Any], pa
         {"schedule": "@EVERY 5s", "ends_at": "2026-12-24T18:00:00Z"},
     ],
 )
-def test_instants_need_no_zone(fields: dict[str, Any]) -> None:
-    assert admit(draft(tz=None, **fields), job_id=JOB_ID, now_ms=NOW_MS).tz == "UTC"
+def test_absolute_times_need_no_time_zone(fields: dict[str, Any]) -> None:
+    assert admit(request(tz=None, **fields), job_id=JOB_ID, now_ms=NOW_MS).tz == "UTC"
 
 
 @pytest.mark.parametrize(("given", "number"), [("low", 2), ("normal", 5), ("high", 8), (0, 0), (9, 9)])
-def test_priorities_have_names(given: Any, number: int) -> None:
-    assert admit(draft(priority=given), job_id=JOB_ID, now_ms=NOW_MS).priority == number
+def test_priority_names_map_to_numbers(given: Any, number: int) -> None:
+    assert admit(request(priority=given), job_id=JOB_ID, now_ms=NOW_MS).priority == number
 
 
 def once(run_at: str, **fields: Any) -> dict[str, Any]:
     return {"schedule": None, "run_at": run_at} | fields
 
 
-def test_a_one_off_runs_late_rather_than_never_unless_told_otherwise() -> None:
-    job = admit(draft(**once("2026-12-24T18:00:00")), job_id=JOB_ID, now_ms=NOW_MS)
+def test_one_off_job_defaults_to_run_once() -> None:
+    job = admit(request(**once("2026-12-24T18:00:00")), job_id=JOB_ID, now_ms=NOW_MS)
     assert job.misfire_policy == "run_once"
     assert job.first_due_ms == job.run_at_ms == 1_798_131_600_000, "a naive run_at is read in the job's zone"
-    skip = admit(draft(**once("2026-12-24T18:00:00", misfire_policy="skip")), job_id=JOB_ID, now_ms=NOW_MS)
+    skip = admit(request(**once("2026-12-24T18:00:00", misfire_policy="skip")), job_id=JOB_ID, now_ms=NOW_MS)
     assert skip.misfire_policy == "skip"
 
 
-def test_a_run_at_in_the_past_is_accepted_within_the_grace_only() -> None:
-    job = admit(draft(**once("2026-11-30T01:59:01Z")), job_id=JOB_ID, now_ms=NOW_MS)
+def test_past_run_at_is_accepted_only_within_the_misfire_grace() -> None:
+    job = admit(request(**once("2026-11-30T01:59:01Z")), job_id=JOB_ID, now_ms=NOW_MS)
     assert job.first_due_ms == NOW_MS - 59_000
-    message = refused(**once("2026-11-30T01:58:59Z"))["run_at"]
+    message = rejected(**once("2026-11-30T01:58:59Z"))["run_at"]
     assert "61 s ago" in message and "misfire_grace_s (60)" in message
-    admit(draft(**once("2026-11-30T01:58:59Z", misfire_grace_s=120)), job_id=JOB_ID, now_ms=NOW_MS)
+    admit(request(**once("2026-11-30T01:58:59Z", misfire_grace_s=120)), job_id=JOB_ID, now_ms=NOW_MS)
 
 
 @pytest.mark.parametrize(
@@ -168,30 +167,30 @@ def test_a_run_at_in_the_past_is_accepted_within_the_grace_only() -> None:
         ({"target": HttpTarget(url="http://169.254.169.254/")}, "target.url", ""),
     ],
 )
-def test_what_cannot_be_accepted_is_named(fields: dict[str, Any], path: str, part: str) -> None:
-    errors = refused(**fields)
+def test_invalid_field_is_named(fields: dict[str, Any], path: str, part: str) -> None:
+    errors = rejected(**fields)
     assert list(errors) == [path]
     assert part in errors[path]
 
 
-def test_everything_that_is_wrong_is_said_at_once() -> None:
-    assert set(refused(name="", timeout_s=0, schedule="nonsense")) == {"name", "timeout_s", "schedule"}
+def test_limit_and_schedule_errors_are_reported_together() -> None:
+    assert set(rejected(name="", timeout_s=0, schedule="nonsense")) == {"name", "timeout_s", "schedule"}
 
 
 def test_link_local_targets_can_be_allowed() -> None:
     target = HttpTarget(url="http://169.254.169.254/")
-    assert admit(draft(target=target), job_id=JOB_ID, now_ms=NOW_MS, allow_link_local=True).target == target
+    assert admit(request(target=target), job_id=JOB_ID, now_ms=NOW_MS, allow_link_local=True).target == target
 
 
-def test_own_args_of_a_run_have_the_same_limit() -> None:
+def test_manual_run_args_have_the_same_size_limit() -> None:
     assert parse_args({"a": 1}) == b'{"a":1}'
     with pytest.raises(Invalid):
         parse_args("x" * ARGS_BYTES_MAX)
 
 
-def test_a_stored_job_means_what_its_draft_meant() -> None:
+def test_stored_job_keeps_its_schedule_bounds() -> None:
     fields = {"starts_at": "2027-01-01T00:00:00Z", "ends_at": "2027-01-03T12:00:00Z", "dst_gap": "skip"}
-    job = admit(draft(**fields), job_id=JOB_ID, now_ms=NOW_MS)
+    job = admit(request(**fields), job_id=JOB_ID, now_ms=NOW_MS)
     stored = msgspec.msgpack.decode(msgspec.msgpack.encode(job), type=type(job))
     plan = make_plan(stored)
     ticks = []
@@ -216,11 +215,11 @@ def test_a_stored_job_means_what_its_draft_meant() -> None:
         ({"url": "http://a", "on": ("dead", "dead")}, "notify.on", "twice"),
     ],
 )
-def test_what_cannot_be_told_is_refused(notify: dict[str, Any], path: str, message: str) -> None:
-    assert message in refused(notify=Notify(**notify))[path]
+def test_invalid_notification_settings_are_rejected(notify: dict[str, Any], path: str, message: str) -> None:
+    assert message in rejected(notify=Notify(**notify))[path]
 
 
-def test_a_job_may_say_that_nobody_is_told() -> None:
-    """So its team's default does not count for it."""
-    job = admit(draft(notify=Notify(on=())), job_id=JOB_ID, now_ms=NOW_MS)
+def test_job_can_disable_notifications() -> None:
+    """An empty event list overrides the team's default."""
+    job = admit(request(notify=Notify(on=())), job_id=JOB_ID, now_ms=NOW_MS)
     assert job.notify == Notify(on=()) and job_error(job) is None
