@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Iterable
+from functools import cache
 from typing import Any
 
 import msgspec
@@ -12,6 +13,7 @@ from httpapi.wire import responses
 from node.base.clock import rfc3339
 from node.interface import (
     DEFINITION_FIELDS,
+    Attempt,
     AuditEntry,
     BackfillPlan,
     BackfillView,
@@ -46,17 +48,22 @@ def instant_or_null(unix_ms: int | None) -> str | None:
 def _fill(kind: type[msgspec.Struct], source: object, /, **given: Any) -> Json:
     """Return the fields of a response type, taken from `given` or else from the attributes of `source`.
 
-    A time field `x_at` comes from the attribute `x_ms`. Nothing that `kind` does not declare is exposed.
+    A time field `x_at` comes from the attribute `x_ms`. Optional (UNSET) fields are left to the caller.
     """
-    body = {}
-    for name, key in zip(kind.__struct_fields__, kind.__struct_encode_fields__, strict=True):
-        if name in given:
-            body[key] = given[name]
-        elif name.endswith("_at"):
-            body[key] = instant_or_null(getattr(source, name[:-2] + "ms"))
-        else:
-            body[key] = getattr(source, name)
-    return body
+    return {
+        key: given[key] if key in given else instant_or_null(getattr(source, ms)) if ms else getattr(source, key)
+        for key, ms in _fields(kind)
+    }
+
+
+@cache
+def _fields(kind: type[msgspec.Struct]) -> list[tuple[str, str | None]]:
+    """Return the JSON name of each field that is always present, with its `_ms` attribute if it is a time."""
+    return [
+        (field.encode_name, f"{field.name[:-3]}_ms" if field.name.endswith("_at") else None)
+        for field in msgspec.structs.fields(kind)
+        if field.default is not msgspec.UNSET
+    ]
 
 
 def _masked(part: Target | Notify | None) -> Json | None:
@@ -124,29 +131,29 @@ def _ended_run(run_id: str | None, at_ms: int | None) -> Json | None:
 
 
 def run(record: Run) -> Json:
-    lease = record.lease
     body = _fill(
         responses.RunResponse,
         record,
         fence_token=record.token,
-        attempts=[_without_empty(_fill(responses.AttemptResponse, one), "detail") for one in record.attempts],
+        attempts=[_attempt(one) for one in record.attempts],
         log_url=f"/v1/runs/{record.run_id}/log",
-        retry_at=instant_or_null(record.retry_at_ms),
-        lease_until=lease and rfc3339(lease.until_ms),
-        progress=lease and lease.progress,
-        count=None if record.until_ms is None else record.count,
     )
-    if lease is None:
-        del body["lease_until"], body["progress"]
-    optional = ("log_bytes", "retry_at", "parked", "catch_up", "overlap_policy", "stop", "until_at", "count")
-    return _without_empty(body, *optional)
-
-
-def _without_empty(body: Json, *names: str) -> Json:
-    for name in names:
-        if body[name] is None or body[name] is False:
-            del body[name]
+    if record.log_bytes is not None:
+        body["log_bytes"] = record.log_bytes
+    if record.retry_at_ms is not None:
+        body["retry_at"] = rfc3339(record.retry_at_ms)
+    for name in ("parked", "catch_up", "overlap_policy", "stop"):
+        if (value := getattr(record, name)) not in (None, False):
+            body[name] = value
+    if record.lease is not None:
+        body |= {"lease_until": rfc3339(record.lease.until_ms), "progress": record.lease.progress}
+    if record.until_ms is not None:
+        body |= {"until_at": rfc3339(record.until_ms), "count": record.count}
     return body
+
+
+def _attempt(record: Attempt) -> Json:
+    return _fill(responses.AttemptResponse, record) | ({} if record.detail is None else {"detail": record.detail})
 
 
 def run_cancelled(cancelled: RunCancelled) -> Json:

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import math
+from collections.abc import Callable, Mapping
 from functools import cache
-from typing import Any
+from typing import Annotated, Any, get_args, get_origin
 
 import msgspec
 
 ErrorAt = tuple[str, str]
 """A field path such as `target.url`, and an error message."""
+
+_Check = Callable[[str, Any, list[ErrorAt]], None]
+"""A function that appends the errors in the value at a path."""
 
 _SCHEMA_KEYWORDS = {
     "ge": "minimum",
@@ -43,53 +47,66 @@ def field_doc(struct: type[msgspec.Struct], name: str) -> Any:
     return next(field.type.__metadata__[0] for field in msgspec.structs.fields(struct) if field.name == name)
 
 
-def limit_errors(struct: msgspec.Struct, prefix: str = "") -> Iterator[ErrorAt]:
-    """Yield an error for each value outside its declared limits, including values in nested structs."""
-    for name, default, limits in _documented_fields(type(struct)):
+def limit_errors(struct: msgspec.Struct, prefix: str = "") -> list[ErrorAt]:
+    """Return an error for each value outside its declared limits, including values in nested structs."""
+    errors: list[ErrorAt] = []
+    for name, default, check in _checks(type(struct)):
         value = getattr(struct, name)
-        if value is default or value is None:
-            continue
-        if isinstance(value, msgspec.Struct):
-            yield from limit_errors(value, f"{prefix}{name}.")
-        elif limits:
-            yield from _value_errors(prefix + name, value, limits)
+        if value is not default and value is not None:
+            check(prefix + name, value, errors)
+    return errors
 
 
 @cache
-def _documented_fields(kind: type[msgspec.Struct]) -> list[tuple[str, Any, Mapping[str, float]]]:
-    return [
-        (field.name, field.default, meta.extra)
-        for field in msgspec.structs.fields(kind)
-        for meta in getattr(field.type, "__metadata__", ())
-        if meta.extra is not None
-    ]
+def _checks(kind: type[msgspec.Struct]) -> list[tuple[str, Any, _Check]]:
+    """Return the name, default and check of each documented field that has limits or holds a struct."""
+    checks = []
+    for field in msgspec.structs.fields(kind):
+        if get_origin(field.type) is Annotated:
+            inner, meta = get_args(field.type)
+            if meta.extra:
+                check = _range_check(**meta.extra) if "le" in meta.extra else _size_check(meta.extra)
+                checks.append((field.name, field.default, check))
+            elif any(hasattr(member, "__struct_fields__") for member in get_args(inner) or (inner,)):
+                checks.append((field.name, field.default, _check_struct))
+    return checks
 
 
-def _value_errors(path: str, value: Any, limits: Mapping[str, float]) -> Iterator[ErrorAt]:
-    if isinstance(value, int | float):
-        # NaN fails every comparison, so it is outside every range.
-        if "gt" in limits:
-            if not limits["gt"] < value <= limits["le"]:
-                yield path, f"must be above {limits['gt']:.16g} and at most {limits['le']:.16g}"
-        elif not limits["ge"] <= value <= limits["le"]:
-            yield path, f"must be from {limits['ge']:.16g} to {limits['le']:.16g}"
-        return
-    if isinstance(value, str):
-        least, most, message = limits.get("min_length", 0), limits.get("max_length"), "is longer than {} characters"
-    else:
-        least, most = limits.get("min_items", 0), limits.get("max_items", limits.get("max_entries"))
-        message = "has more than {} entries"
-    if len(value) < least:
-        yield path, f"is shorter than {least}" if value else "must not be empty"
-    elif most is not None and len(value) > most:
-        yield path, message.format(most)
-    elif "item_length" in limits:
-        yield from _item_errors(path, value, limits["item_length"])
+def _check_struct(path: str, value: msgspec.Struct, errors: list[ErrorAt]) -> None:
+    errors += limit_errors(value, f"{path}.")
 
 
-def _item_errors(path: str, items: Any, most: float) -> Iterator[ErrorAt]:
-    if isinstance(items, dict):
-        too_long = [f"{path}.{key}" for key, text in items.items() if max(len(key), len(text)) > most]
-    else:
-        too_long = [f"{path}[{index}]" for index, text in enumerate(items) if len(text) > most]
-    return ((item, f"is longer than {most} characters") for item in too_long)
+def _range_check(le: float, ge: float = 0, gt: float | None = None) -> _Check:
+    least = ge if gt is None else math.nextafter(gt, math.inf)
+    message = f"must be from {ge:.16g} to {le:.16g}" if gt is None else f"must be above {gt:g} and at most {le:g}"
+
+    def check(path: str, value: float | str, errors: list[ErrorAt]) -> None:
+        # A string is a named value, such as priority "high". NaN fails every comparison, so it is rejected.
+        if not isinstance(value, str) and not least <= value <= le:
+            errors.append((path, message))
+
+    return check
+
+
+def _size_check(limits: Mapping[str, int]) -> _Check:
+    least = limits.get("min_length") or limits.get("min_items", 0)
+    most = limits.get("max_length") or limits.get("max_items") or limits["max_entries"]
+    item_length = limits.get("item_length")
+
+    def check(path: str, value: Any, errors: list[ErrorAt]) -> None:
+        size = len(value)
+        if size < least:
+            errors.append((path, f"is shorter than {least}" if size else "must not be empty"))
+        elif isinstance(value, str):
+            if size > most and "max_length" in limits:  # `max_items` does not limit a string given instead of a list
+                errors.append((path, f"is longer than {most} characters"))
+        elif size > most:
+            errors.append((path, f"has more than {most} entries"))
+        elif item_length and size:
+            is_map = isinstance(value, dict)
+            for key, text in value.items() if is_map else enumerate(value):
+                if len(text) > item_length or (is_map and len(key) > item_length):
+                    item = f"{path}.{key}" if is_map else f"{path}[{key}]"
+                    errors.append((item, f"is longer than {item_length} characters"))
+
+    return check

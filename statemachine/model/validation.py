@@ -6,9 +6,8 @@ The API rejects more, with better messages. This module checks the declared limi
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 
-from statemachine.model.fields import ErrorAt, limit_errors
+from statemachine.model.fields import limit_errors
 from statemachine.model.limits import (
     ARGS_BYTES_MAX,
     EXPRESSION_LENGTH_MAX,
@@ -21,38 +20,40 @@ from statemachine.model.limits import (
 from statemachine.model.records import Job
 
 _JOB_ID = re.compile(JOB_ID_PATTERN, re.ASCII)
-_TIMES = ("created_ms", "updated_ms", "starts_at_ms", "ends_at_ms", "first_due_ms", "run_at_ms")
-_SET_BY_COMMANDS = ("quarantine", "deleted_ms", "paused_ms", "pause_reason")
 
 
 def job_error(job: Job) -> str | None:
     """Return a message about the first invalid field, or None if the job is valid."""
-    error = next(_errors(job), None)
-    # The path may contain a map key of any length.
-    return None if error is None else f"job.{error[0][:NAME_LENGTH_MAX]} {error[1]}"
+    if errors := limit_errors(job):
+        path, message = errors[0]
+        return f"job.{path[:NAME_LENGTH_MAX]} {message}"  # the path may end in a map key of any length
+    field = _invalid_field(job)
+    return None if field is None else f"job.{field} is invalid"
 
 
-def _errors(job: Job) -> Iterator[ErrorAt]:
-    yield from limit_errors(job)
-    if _JOB_ID.fullmatch(job.job_id) is None:
-        yield "job_id", f"must match {JOB_ID_PATTERN}"
-    # NUL separates the parts of a key.
-    if "\0" in job.name:
-        yield "name", "contains a NUL byte"
-    if "\0" in job.team:
-        yield "team", "contains a NUL byte"
-    calendars = job.exclude_calendars
-    if calendars and len({name for name in calendars if name and "\0" not in name}) < len(calendars):
-        yield "exclude_calendars", "contains an invalid or duplicate name"
-    if len(job.expressions) > SCHEDULES_MAX or max(map(len, job.expressions), default=0) > EXPRESSION_LENGTH_MAX:
-        yield "expressions", "is too long"
-    if len(job.tz) > WORD_LENGTH_MAX:
-        yield "tz", "is too long"
-    if len(job.args) > ARGS_BYTES_MAX:
-        yield "args", "is too long"
-    for name in _TIMES:
-        if not 0 <= (getattr(job, name) or 0) <= TIME_MS_MAX:
-            yield name, "is out of range"
-    for name in _SET_BY_COMMANDS:
-        if getattr(job, name) is not None:
-            yield name, "cannot be set in a definition"
+def _invalid_field(job: Job) -> str | None:
+    calendars, expressions = job.exclude_calendars, job.expressions
+    validity = (
+        ("job_id", _JOB_ID.fullmatch(job.job_id)),
+        # NUL separates the parts of a key.
+        ("name", "\0" not in job.name),
+        ("team", "\0" not in job.team),
+        ("exclude_calendars", not calendars or len({c for c in calendars if c and "\0" not in c}) == len(calendars)),
+        (
+            "expressions",
+            len(expressions) <= SCHEDULES_MAX and max(map(len, ("", *expressions))) <= EXPRESSION_LENGTH_MAX,
+        ),
+        ("tz", len(job.tz) <= WORD_LENGTH_MAX),
+        ("args", len(job.args) <= ARGS_BYTES_MAX),
+        # Only their own commands set these.
+        ("quarantine", job.quarantine is None),
+        ("deleted_ms", job.deleted_ms is None),
+        ("paused_ms", job.paused_ms is None and job.pause_reason is None),
+    )
+    for field, is_valid in validity:
+        if not is_valid:
+            return field
+    for field in ("created_ms", "updated_ms", "starts_at_ms", "ends_at_ms", "first_due_ms", "run_at_ms"):
+        if not 0 <= (getattr(job, field) or 0) <= TIME_MS_MAX:
+            return field
+    return None
