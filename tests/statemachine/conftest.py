@@ -10,7 +10,7 @@ from tests.support.statemachine.driver import Driver
 
 @pytest.fixture
 def driver(tmp_path: Path) -> Iterator[Driver]:
-    """A machine with nothing in it."""
+    """An empty state machine."""
     driver = Driver(tmp_path)
     yield driver
     driver.environment.close()
@@ -18,7 +18,7 @@ def driver(tmp_path: Path) -> Iterator[Driver]:
 
 @pytest.fixture
 def owned(driver: Driver) -> Driver:
-    """A machine where node n1 has a session (10 slots, 10 ahead) and owns every bucket at epoch 1."""
+    """A state machine in which n1 has a session (10 slots, 10 ahead) and owns every bucket at epoch 1."""
     driver.open()
     driver.own_all()
     return driver

@@ -1,4 +1,4 @@
-"""Who changed what: commands that somebody asked for, and the records of them."""
+"""The audit log."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from statemachine.protocol.codec import encode_command
 from tests.support.statemachine.driver import NOW_MS, VERSION, Driver, a_job, fire, put_job, tick
 
 
-def asked(driver: Driver, command: c.Command, *, now_ms: int = NOW_MS) -> Any:
+def audited(driver: Driver, command: c.Command, *, now_ms: int = NOW_MS) -> Any:
     outer = c.Audited(now_ms=now_ms, caller_id="T1", caller="ci", address="10.0.0.9", command=encode_command(command))
     return driver.apply(outer).reply
 
@@ -28,48 +28,48 @@ def last(driver: Driver) -> AuditEntry:
     return entries(driver)[0]
 
 
-def told(entry: AuditEntry) -> tuple[Any, ...]:
+def summary(entry: AuditEntry) -> tuple[Any, ...]:
     return entry.verb, entry.about, entry.name, entry.team, entry.version_before, entry.version_after, entry.code
 
 
-def test_a_change_and_its_record_are_one(driver: Driver) -> None:
-    assert asked(driver, put_job("A", name="report", team="red")).code == "ok"
+def test_a_change_is_applied_and_recorded_together(driver: Driver) -> None:
+    assert audited(driver, put_job("A", name="report", team="red")).code == "ok"
     entry = last(driver)
-    assert told(entry) == ("put_job", "A", "report", "red", None, 1, "ok")
+    assert summary(entry) == ("put_job", "A", "report", "red", None, 1, "ok")
     assert (entry.caller_id, entry.caller, entry.address, entry.at_ms) == ("T1", "ci", "10.0.0.9", NOW_MS)
     with driver.read_view() as view:
         assert view.job("A") is not None
 
 
-def test_what_the_node_does_by_itself_is_not_recorded(driver: Driver) -> None:
+def test_unwrapped_commands_are_not_recorded(driver: Driver) -> None:
     driver.put("A")
     assert entries(driver) == []
 
 
-def test_a_refusal_is_recorded_too(driver: Driver) -> None:
+def test_a_rejected_command_is_recorded(driver: Driver) -> None:
     driver.put("A")
-    assert asked(driver, c.DeleteJob(now_ms=NOW_MS, job_id="A", expected_version=7)).code == "version_conflict"
-    assert told(last(driver)) == ("delete_job", "A", "job A", "t", 1, 1, "version_conflict")
+    assert audited(driver, c.DeleteJob(now_ms=NOW_MS, job_id="A", expected_version=7)).code == "version_conflict"
+    assert summary(last(driver)) == ("delete_job", "A", "job A", "t", 1, 1, "version_conflict")
 
 
-def test_a_deleted_jobs_record_says_what_it_was(driver: Driver) -> None:
+def test_a_delete_records_the_previous_job(driver: Driver) -> None:
     driver.put("A")
-    asked(driver, c.DeleteJob(now_ms=NOW_MS, job_id="A"))
-    assert told(last(driver)) == ("delete_job", "A", "job A", "t", 1, None, "ok")
+    audited(driver, c.DeleteJob(now_ms=NOW_MS, job_id="A"))
+    assert summary(last(driver)) == ("delete_job", "A", "job A", "t", 1, None, "ok")
 
 
-def test_a_repeat_is_recorded_under_what_it_had_made(driver: Driver) -> None:
+def test_an_idempotent_repeat_records_the_original_job(driver: Driver) -> None:
     driver.put("A", key="k")
-    assert asked(driver, put_job("B", key="k", name="job A")).code == "existing"
+    assert audited(driver, put_job("B", key="k", name="job A")).code == "existing"
     assert last(driver).about == "A"
 
 
-def test_each_kind_of_change_says_what_it_was_about(driver: Driver) -> None:
+def test_each_command_records_its_subject(driver: Driver) -> None:
     driver.put("A", max_retries=0)
     driver.put("B")
     run = c.RunNow(now_ms=NOW_MS, job_id="A", nonce="n")
-    run_id = str(asked(driver, run).run_id)
-    assert told(last(driver)) == ("run_now", run_id, "job A", "t", 1, 1, "ok")
+    run_id = str(audited(driver, run).run_id)
+    assert summary(last(driver)) == ("run_now", run_id, "job A", "t", 1, 1, "ok")
     now = {"now_ms": NOW_MS}
     token = Token(token_id="T", name="ci", role="viewer", team="t", digest=b"d" * 32)
     begin = c.StartBackfill(**now, backfill_id="b", job_id="B", from_ms=1, to_ms=9)
@@ -101,11 +101,11 @@ def test_each_kind_of_change_says_what_it_was_about(driver: Driver) -> None:
         (fire(tick(5000)), ("fire", "", None, None, None, None, "ok")),
     ]
     for command, expected in cases:
-        asked(driver, command)
-        assert told(last(driver)) == expected
+        audited(driver, command)
+        assert summary(last(driver)) == expected
 
 
-def test_what_is_refused_as_malformed_is_recorded_cut(driver: Driver) -> None:
+def test_oversized_names_are_truncated(driver: Driver) -> None:
     for command in (
         c.PutJob(now_ms=NOW_MS, job=a_job("A" * 600, name="n" * 600, team="t" * 600)),
         c.PutTeam(now_ms=NOW_MS, team=Team(team="t" * 600)),
@@ -113,47 +113,46 @@ def test_what_is_refused_as_malformed_is_recorded_cut(driver: Driver) -> None:
         c.PutCalendar(now_ms=NOW_MS, calendar=Calendar(name="")),
         c.PutSecret(now_ms=NOW_MS, secret=Secret(team="t", name="s" * 600, sealed=b"s"), expected_version=0),
     ):
-        assert asked(driver, command).code == "malformed"
+        assert audited(driver, command).code == "malformed"
         entry = last(driver)
         assert len(entry.about) <= limits.NAME_LENGTH_MAX
         assert len(entry.name or "") <= limits.NAME_LENGTH_MAX
     assert len(entries(driver)) == 5
 
 
-def test_what_is_no_command_is_refused_and_not_recorded(driver: Driver) -> None:
+def test_a_nested_or_undecodable_command_is_rejected_and_not_recorded(driver: Driver) -> None:
     inner = c.Audited(now_ms=1, caller_id="T1", caller="ci", address="", command=encode_command(put_job()))
-    assert asked(driver, inner).code == "malformed"
+    assert audited(driver, inner).code == "malformed"
     outer = c.Audited(now_ms=1, caller_id="T1", caller="ci", address="", command=VERSION + b"nonsense")
     assert driver.apply(outer).reply.code == "malformed"
     assert entries(driver) == []
 
 
-def test_the_oldest_go_when_there_are_too_many(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_oldest_entries_are_pruned_at_the_size_limit(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "AUDIT_ENTRIES_MAX", 2)
     for number in range(5):
-        asked(driver, c.NoteAction(now_ms=NOW_MS, verb=f"v{number}"))
+        audited(driver, c.NoteAction(now_ms=NOW_MS, verb=f"v{number}"))
     assert [(entry.number, entry.verb) for entry in entries(driver)] == [(5, "v4"), (4, "v3")]
 
 
-def test_the_oldest_go_when_they_are_too_old(driver: Driver) -> None:
-    """Two for each that comes, so the table shrinks, and no change pays for many."""
+def test_expired_entries_are_pruned_two_at_a_time(driver: Driver) -> None:
     for _ in range(3):
-        asked(driver, c.NoteAction(now_ms=NOW_MS, verb="old"))
+        audited(driver, c.NoteAction(now_ms=NOW_MS, verb="old"))
     later_ms = NOW_MS + limits.AUDIT_KEPT_MS
-    asked(driver, c.NoteAction(now_ms=later_ms, verb="new"), now_ms=later_ms)
+    audited(driver, c.NoteAction(now_ms=later_ms, verb="new"), now_ms=later_ms)
     assert [entry.verb for entry in entries(driver)] == ["new", "old"]
 
 
-def test_entries_are_read_newest_first_from_a_place(driver: Driver) -> None:
+def test_entries_are_listed_newest_first(driver: Driver) -> None:
     for number in range(4):
-        asked(driver, c.NoteAction(now_ms=NOW_MS, verb=f"v{number}"))
+        audited(driver, c.NoteAction(now_ms=NOW_MS, verb=f"v{number}"))
     with driver.read_view() as view:
         assert [entry.number for entry in view.audit_entries(before=3)] == [2, 1]
         assert list(view.audit_entries(before=1)) == []
 
 
-def test_no_secret_of_a_change_is_in_its_record(driver: Driver) -> None:
-    asked(driver, put_job("A", args=b'"hunter2"'))
+def test_entries_do_not_contain_job_args(driver: Driver) -> None:
+    audited(driver, put_job("A", args=b'"hunter2"'))
     assert b"hunter2" not in b"".join(driver.table("audit").values())
 
 

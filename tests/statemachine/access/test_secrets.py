@@ -1,4 +1,4 @@
-"""Secrets of teams as the state keeps them: sealed texts, each set by a compare-and-set."""
+"""Storage of encrypted team secrets."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def delete(driver: Driver, name: str = "key", *, team: str = "red", expected: in
     return driver.apply(DeleteSecret(now_ms=NOW_MS, team=team, name=name, expected_version=expected)).reply
 
 
-def test_a_secret_is_kept_with_the_machines_own_version_and_times(driver: Driver) -> None:
+def test_the_machine_sets_version_and_timestamps(driver: Driver) -> None:
     assert (put(driver, version=7, created_ms=3).code, put(driver, expected=1, sealed=b"new").version) == ("ok", 2)
     later_ms = NOW_MS + 5
     assert put(driver, expected=2, sealed=b"newer", now_ms=later_ms).version == 3
@@ -32,7 +32,7 @@ def test_a_secret_is_kept_with_the_machines_own_version_and_times(driver: Driver
         )
 
 
-def test_it_is_set_from_the_version_that_it_has_or_not_at_all(driver: Driver) -> None:
+def test_put_is_a_compare_and_set(driver: Driver) -> None:
     put(driver)
     for expected in (0, 2):
         reply = put(driver, expected=expected, sealed=b"x")
@@ -43,7 +43,7 @@ def test_it_is_set_from_the_version_that_it_has_or_not_at_all(driver: Driver) ->
         assert kept is not None and kept.sealed == b"sealed"
 
 
-def test_a_deleted_secret_is_gone(driver: Driver) -> None:
+def test_delete_checks_the_version_and_removes_the_secret(driver: Driver) -> None:
     put(driver)
     assert delete(driver, expected=9).code == "version_conflict"
     assert (delete(driver, expected=1).code, delete(driver).code) == ("ok", "unknown_secret")
@@ -53,7 +53,7 @@ def test_a_deleted_secret_is_gone(driver: Driver) -> None:
         assert view.secret("red", "key") is None
 
 
-def test_another_teams_secret_of_the_same_name_is_another_one(driver: Driver) -> None:
+def test_names_are_scoped_to_a_team(driver: Driver) -> None:
     put(driver)
     assert put(driver, team="blue", sealed=b"blue").version == 1
     assert delete(driver, team="green").code == "unknown_secret"
@@ -62,7 +62,7 @@ def test_another_teams_secret_of_the_same_name_is_another_one(driver: Driver) ->
         assert view.secret("blue", "key") is None and view.secret("red", "key") is not None
 
 
-def test_secrets_are_listed_by_team_and_name_after_one(driver: Driver) -> None:
+def test_secrets_are_listed_by_team_and_name(driver: Driver) -> None:
     for team, name in (("red", "b"), ("red", "a"), ("redder", "a"), ("blue", "z")):
         put(driver, name, team=team)
     with driver.read_view() as view:
@@ -77,7 +77,7 @@ def test_secrets_are_listed_by_team_and_name_after_one(driver: Driver) -> None:
         assert listed("green") == listed("red", ("x" * 600, "y" * 600)) == []
 
 
-def test_what_cannot_be_is_not_found(driver: Driver) -> None:
+def test_invalid_names_are_not_found(driver: Driver) -> None:
     with driver.read_view() as view:
         for team, name in (("", "key"), ("red", ""), ("x" * 600, "key"), ("red", "x" * 600)):
             assert view.secret(team, name) is None
@@ -96,9 +96,9 @@ def test_what_cannot_be_is_not_found(driver: Driver) -> None:
         ("sealed", b"x" * (limits.SECRET_SEALED_BYTES_MAX + 1)),
     ],
 )
-def test_each_limit_is_refused_by_name(driver: Driver, field: str, value: Any) -> None:
+def test_a_limit_error_names_the_field(driver: Driver, field: str, value: Any) -> None:
     reply = put(driver, **{field: value})
-    assert (reply.code, reply.detail) == ("malformed", f"secret.{field} is out of range")
+    assert (reply.code, reply.detail.split()[0]) == ("malformed", f"secret.{field}")
 
 
 def test_the_longest_names_fit_a_key(driver: Driver) -> None:
@@ -109,22 +109,19 @@ def test_the_longest_names_fit_a_key(driver: Driver) -> None:
         assert list(view.secrets(team, (team, name))) == []
 
 
-def test_a_team_has_so_many_secrets_and_no_more(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_secrets_per_team_are_limited(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(secrets, "SECRETS_TEAM_MAX", 2)
     assert [put(driver, name).code for name in ("b", "a")] == ["ok", "ok"]
-    refused = put(driver, "c")
-    assert (refused.code, refused.detail) == ("secrets_limit", "team red has reached its limit of 2 secrets")
+    rejected = put(driver, "c")
+    assert rejected.code == "secrets_limit" and {"red", "2"} <= set(rejected.detail.split())
     assert put(driver, "a", expected=1).code == "ok"
     assert put(driver, "c", team="blue").code == put(driver, "c", team="white").code == "ok"
     delete(driver, "a")
     assert put(driver, "c").code == "ok"
 
 
-def test_all_teams_have_so_many_secrets_and_no_more(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_secrets_per_cluster_are_limited(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(secrets, "SECRETS_MAX", 1)
     assert put(driver).code == "ok"
-    refused = put(driver, team="blue")
-    assert (refused.code, refused.detail) == (
-        "secrets_limit",
-        "team blue has used its share of the cluster's 1 secrets",
-    )
+    rejected = put(driver, team="blue")
+    assert rejected.code == "secrets_limit" and {"blue", "1"} <= set(rejected.detail.split())

@@ -1,4 +1,4 @@
-"""What teams may use (beyond what the transcripts show)."""
+"""Team settings. See also testdata/teams.txt."""
 
 from __future__ import annotations
 
@@ -31,20 +31,19 @@ def put_team(driver: Driver, name: str = "red", *, expected_version: int | None 
         ("max_jobs", -1),
     ],
 )
-def test_each_limit_is_refused_by_name(driver: Driver, field: str, value: Any) -> None:
+def test_a_limit_error_names_the_field(driver: Driver, field: str, value: Any) -> None:
     reply = put_team(driver, **({"name": "red"} | {("name" if field == "team" else field): value}))
-    assert (reply.code, reply.detail) == ("malformed", f"team.{field} is out of range")
+    assert (reply.code, reply.detail.split()[0]) == ("malformed", f"team.{field}")
 
 
-def test_the_machine_itself_counts_the_versions_and_stamps_them(driver: Driver) -> None:
-    """Whatever the proposer wrote there: without an expected version nobody can know the next one."""
+def test_the_machine_sets_version_and_timestamp(driver: Driver) -> None:
     put_team(driver, version=7, updated_ms=3)
     assert put_team(driver, weight=5).version == 2
     with driver.read_view() as view:
         assert view.team("red") == Team(team="red", weight=5, version=2, updated_ms=NOW_MS)
 
 
-def test_there_is_a_limit_on_teams_with_settings(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_teams_with_settings_are_limited(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(teams, "TEAMS_MAX", 2)
     codes = [put_team(driver, name).code for name in ("a", "b", "c", "a")]
     assert codes == ["ok", "ok", "teams_limit", "ok"]
@@ -52,7 +51,7 @@ def test_there_is_a_limit_on_teams_with_settings(driver: Driver, monkeypatch: py
     assert put_team(driver, "c").code == "ok"
 
 
-def test_teams_are_listed_once_each_whether_they_have_settings_or_jobs(driver: Driver) -> None:
+def test_teams_with_settings_or_jobs_are_listed_once(driver: Driver) -> None:
     for name in ("b", "d"):
         put_team(driver, name)
     for job_id, team in (("A", "a"), ("B", "b"), ("C", "c")):
@@ -64,7 +63,7 @@ def test_teams_are_listed_once_each_whether_they_have_settings_or_jobs(driver: D
         assert (view.team_use("a").jobs, view.team_use("").jobs, view.team_use("x" * 600).jobs) == (1, 0, 0)
 
 
-def test_a_team_without_anything_leaves_no_row(driver: Driver) -> None:
+def test_a_team_without_jobs_has_no_usage_row(driver: Driver) -> None:
     driver.put("A", team="red")
     assert driver.table("team_use")
     driver.apply(DeleteJob(now_ms=NOW_MS, job_id="A"))

@@ -1,5 +1,4 @@
-"""Healing: of what a machine can come to by itself, nothing is touched but what is truly past its deadline. What damage
-does, and how it is mended, is in testdata/healing_*.txt."""
+"""Repair changes only overdue or inconsistent rows. See also testdata/repair_*.txt."""
 
 from __future__ import annotations
 
@@ -16,41 +15,44 @@ from statemachine.protocol.codec import decode_run, encode, encode_command
 from statemachine.protocol.commands import HEALTHY, RepairItem
 from statemachine.store.keys import U64, session_prefix, split_session_key
 from statemachine.store.tables import TABLE_NAMES
-from tests.statemachine.machine.test_model import SLOW, random_history, scratch_driver
-from tests.support.statemachine.damage import PLACES, drop, find_stuck, heal_everything, put
-from tests.support.statemachine.driver import NOW_MS, Driver, Proposal, fire, tick
+from tests.support.statemachine.damage import REPAIR_TABLES, drop, find_stuck, put, repair_everything
+from tests.support.statemachine.driver import NOW_MS, Driver, Proposal, fire, scratch_driver, tick
+from tests.support.statemachine.reference.histories import PROPOSALS, SLOW, commands, initial_commands, random_history
 from tests.support.statemachine.reference.model import Model
-from tests.support.statemachine.reference.moves import PROPOSALS, beginning, commands
 
 HOUR_MS = 3_600_000
-BOOKS = ("results", "proposers")
-"""What is kept of a proposal itself."""
+PROPOSAL_TABLES = ("results", "proposers")
+"""The tables that record the proposal itself."""
 
 
 def tables_after(driver: Driver, sent: list[c.Command]) -> dict[str, dict[bytes, bytes]]:
-    """All tables, as this proposal would leave them; it is not committed."""
+    """Return all tables as these commands would leave them, without committing."""
     proposal = Proposal(seq=driver.seq + 1, acknowledged=driver.seq, commands=[encode_command(one) for one in sent])
     with driver.environment.begin(write=True) as transaction:
         driver.machine.apply(transaction, index=driver.index + 1, proposal=proposal)
         tables = driver.machine.tables(transaction)
-        found = {name: dict(transaction.cursor(db=getattr(tables, name))) for name in TABLE_NAMES if name not in BOOKS}
+        found = {
+            name: dict(transaction.cursor(db=getattr(tables, name)))
+            for name in TABLE_NAMES
+            if name not in PROPOSAL_TABLES
+        }
         transaction.abort()
     return found
 
 
-def verdicts(driver: Driver, now_ms: int) -> list[tuple[RepairItem, str]]:
-    """Let everything be healed; what was said of each place."""
-    sent = heal_everything(driver, now_ms)
+def repair_codes(driver: Driver, now_ms: int) -> list[tuple[RepairItem, str]]:
+    """Propose a repair of every row, and return each item with its code."""
+    sent = repair_everything(driver, now_ms)
     outcome = driver.apply(*sent)
     return [
         pair
-        for heal, reply in zip(sent, outcome.replies, strict=True)
-        for pair in zip(heal.items, reply.codes, strict=True)
+        for repair, reply in zip(sent, outcome.replies, strict=True)
+        for pair in zip(repair.items, reply.codes, strict=True)
     ]
 
 
 def is_overdue(driver: Driver, item: RepairItem, clock_ms: int) -> bool:
-    """Whether ten minutes have passed since the time that the key says; told from the keys and sessions alone."""
+    """Return whether the row is past REPAIR_AFTER_MS, using only keys and sessions."""
     if item.table in ("timers", "deadlines", "due"):
         return U64.unpack_from(item.key)[0] + REPAIR_AFTER_MS < clock_ms
     if item.table == "ended_sessions":
@@ -64,36 +66,36 @@ def is_overdue(driver: Driver, item: RepairItem, clock_ms: int) -> bool:
 
 
 def play(history: list[list[int]]) -> None:
-    """A history on the machine; every now and then everything is said to rest. In the end hours pass."""
+    """Apply a history, proposing a repair of every row periodically and again hours after its end."""
     model, now_ms = Model(), 10_000_000
     with scratch_driver() as driver:
-        model.apply(beginning(now_ms), "n1")
-        driver.apply(*beginning(now_ms))
+        model.apply(initial_commands(now_ms), "n1")
+        driver.apply(*initial_commands(now_ms))
         for number, values in enumerate(history):
             sent, node, now_ms = commands(model, values, now_ms)
             model.apply(sent, node)
             driver.apply(*sent, node=node)
             if number % 10 == 0:
-                touches_nothing_in_order(driver, now_ms)
-        heals_what_hours_have_left(driver, now_ms)
+                check_healthy_rows_unchanged(driver, now_ms)
+        check_repair_hours_later(driver, now_ms)
 
 
-def touches_nothing_in_order(driver: Driver, now_ms: int) -> None:
-    sent = heal_everything(driver, now_ms)
-    before = tables_after(driver, [replace(heal, items=()) for heal in sent])
+def check_healthy_rows_unchanged(driver: Driver, now_ms: int) -> None:
+    sent = repair_everything(driver, now_ms)
+    before = tables_after(driver, [replace(repair, items=()) for repair in sent])
     after = tables_after(driver, sent)
     with driver.read_view() as view:
         clock_ms = view.clock_ms() or 0
-    if not any(is_overdue(driver, item, max(clock_ms, now_ms)) for heal in sent for item in heal.items):
+    if not any(is_overdue(driver, item, max(clock_ms, now_ms)) for repair in sent for item in repair.items):
         assert before == after
 
 
-def heals_what_hours_have_left(driver: Driver, now_ms: int) -> None:
+def check_repair_hours_later(driver: Driver, now_ms: int) -> None:
     with driver.read_view() as view:
         live = [session for session in view.sessions() if session.live]
     for hours in range(1, 4):
         at_ms = now_ms + hours * HOUR_MS
-        for number in range(25):  # one that is alone is not believed at once
+        for number in range(25):  # a sole session needs many renewals to move the clock
             renewals = [
                 c.RenewSession(
                     now_ms=at_ms, node=one.node, incarnation=one.incarnation, renewal=one.renewal + 25 * hours + number
@@ -104,16 +106,16 @@ def heals_what_hours_have_left(driver: Driver, now_ms: int) -> None:
         with driver.read_view() as view:
             clock_ms = view.clock_ms() or 0
         due = {(item.table, item.key): is_overdue(driver, item, clock_ms) for item in items_of(driver, at_ms)}
-        for item, code in verdicts(driver, at_ms):
+        for item, code in repair_codes(driver, at_ms):
             assert code == HEALTHY or due[item.table, item.key], (code, item)
             assert code not in (Defect.STRAY, Defect.MISSING, Defect.PARKED)
         invariants.check(driver)
-    rests = {place for place in PLACES if any(place == other for other, _ in found(driver))}
-    assert rests <= {"due"}, "a tick whose bucket nobody takes is all that can rest on"
+    stuck = {table for table in REPAIR_TABLES if any(table == other for other, _ in found(driver))}
+    assert stuck <= {"due"}, "only a tick without an eligible owner may stay stuck"
 
 
 def items_of(driver: Driver, now_ms: int) -> list[RepairItem]:
-    return [item for heal in heal_everything(driver, now_ms) for item in heal.items]
+    return [item for repair in repair_everything(driver, now_ms) for item in repair.items]
 
 
 def found(driver: Driver) -> list[tuple[str, str]]:
@@ -124,35 +126,35 @@ def found(driver: Driver) -> list[tuple[str, str]]:
 @pytest.mark.slow
 @settings(SLOW, max_examples=40)
 @given(PROPOSALS)
-def test_only_what_is_past_its_deadline_is_touched(history: list[list[int]]) -> None:
+def test_only_overdue_rows_are_repaired(history: list[list[int]]) -> None:
     play(history)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", (*range(3), 40, 41, 42))
-def test_so_it_is_in_a_long_history(seed: int) -> None:
+def test_only_overdue_rows_are_repaired_in_a_long_history(seed: int) -> None:
     play(random_history(seed))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(100, 300))
-def test_so_it_is_in_hundreds_of_them(seed: int) -> None:
+def test_only_overdue_rows_are_repaired_in_many_histories(seed: int) -> None:
     play(random_history(seed))
 
 
-def test_before_the_first_session_nothing_is_late(driver: Driver) -> None:
+def test_nothing_is_overdue_before_the_first_session(driver: Driver) -> None:
     driver.put()
-    assert [code for _, code in verdicts(driver, NOW_MS + HOUR_MS)] == [HEALTHY, HEALTHY]
+    assert [code for _, code in repair_codes(driver, NOW_MS + HOUR_MS)] == [HEALTHY, HEALTHY]
     assert found(driver) == []
 
 
-def test_a_row_that_is_not_there_is_healthy_and_too_many_are_malformed(owned: Driver) -> None:
+def test_a_missing_row_is_healthy_and_too_many_items_are_malformed(owned: Driver) -> None:
     item = RepairItem(table="claims", key=b"n9\0")
     assert owned.apply(c.Repair(now_ms=NOW_MS, items=(item,))).reply.codes == (HEALTHY,)
     assert owned.apply(c.Repair(now_ms=NOW_MS, items=(item,) * (REPAIR_ITEMS_MAX + 1))).reply.code == "malformed"
 
 
-def test_a_look_goes_on_from_where_the_last_one_ended(owned: Driver) -> None:
+def test_a_scan_resumes_after_its_last_key(owned: Driver) -> None:
     for number in range(7):
         put(owned, "active_by_job", b"A\0%d" % number, b"")
     with owned.read_view() as view:
@@ -163,15 +165,15 @@ def test_a_look_goes_on_from_where_the_last_one_ended(owned: Driver) -> None:
     assert third.last_key is None
 
 
-def test_of_a_table_in_order_of_time_only_the_oldest_may_be_looked_at(owned: Driver) -> None:
+def test_a_scan_stops_at_until_ms(owned: Driver) -> None:
     for at_ms in (5, 6, 7):
         put(owned, "timers", U64.pack(at_ms) + b"\0\0r", b"")
     with owned.read_view() as view:
-        looked = view.find_stuck("timers", None, rows_max=10, keys_max=10, until_ms=6)
-    assert (len(looked.keys), looked.last_key) == (2, None)
+        scan = view.find_stuck("timers", None, rows_max=10, keys_max=10, until_ms=6)
+    assert (len(scan.keys), scan.last_key) == (2, None)
 
 
-# --- counts beside the rows: damage that took them along
+# Corruption that also affects the counts
 
 
 def run_of(driver: Driver, state: RunState) -> Run:
@@ -179,12 +181,11 @@ def run_of(driver: Driver, state: RunState) -> Run:
     return run
 
 
-def heal_all(driver: Driver) -> set[str]:
-    return {code for _, code in verdicts(driver, NOW_MS)}
+def repair_all(driver: Driver) -> set[str]:
+    return {code for _, code in repair_codes(driver, NOW_MS)}
 
 
-def test_a_claim_that_was_never_counted_is_counted_when_it_is_put_back(owned: Driver) -> None:
-    """As if it had never entered its place: the row is missing, and the counts know nothing of it."""
+def test_a_restored_claim_is_counted_again(owned: Driver) -> None:
     owned.put(first_due_ms=NOW_MS)
     owned.apply(fire(tick(NOW_MS)))
     run = run_of(owned, RunState.CLAIMED)
@@ -194,7 +195,7 @@ def test_a_claim_that_was_never_counted_is_counted_when_it_is_put_back(owned: Dr
     assert session is not None
     put(owned, "sessions", b"n1", encode(replace(session, held_due=0)))
     drop(owned, "team_use", "t")
-    assert heal_all(owned) == {HEALTHY, Defect.MISSING}
+    assert repair_all(owned) == {HEALTHY, Defect.MISSING}
     owned.apply(
         c.Finish(
             now_ms=NOW_MS, run_id=run.run_id, token=1, outcome=c.AttemptOutcome.SUCCEEDED, started_ms=1, finished_ms=1
@@ -204,7 +205,7 @@ def test_a_claim_that_was_never_counted_is_counted_when_it_is_put_back(owned: Dr
 
 
 @pytest.mark.parametrize("is_counted", [True, False])
-def test_so_is_one_whose_session_is_gone(owned: Driver, is_counted: bool) -> None:
+def test_a_restored_claim_without_a_session_is_revoked(owned: Driver, is_counted: bool) -> None:
     owned.put(first_due_ms=NOW_MS)
     owned.apply(fire(tick(NOW_MS)))
     run = run_of(owned, RunState.CLAIMED)
@@ -213,14 +214,14 @@ def test_so_is_one_whose_session_is_gone(owned: Driver, is_counted: bool) -> Non
     if not is_counted:
         drop(owned, "team_use", "t")
     owned.open("n2", slots=0)
-    assert heal_all(owned) == {HEALTHY, Defect.MISSING}
-    assert heal_all(owned) == {HEALTHY, Defect.CLAIM}
+    assert repair_all(owned) == {HEALTHY, Defect.MISSING}
+    assert repair_all(owned) == {HEALTHY, Defect.CLAIM}
     assert owned.run(run.run_id).state is RunState.QUEUED
     with owned.read_view() as view:
         assert view.team_use("t").held == 0
 
 
-def test_a_waiting_run_that_was_never_counted_is_counted_when_it_is_put_back(driver: Driver) -> None:
+def test_a_restored_waiting_run_is_counted_again(driver: Driver) -> None:
     driver.open(slots=0, ahead=0)
     driver.own_all()
     driver.put(first_due_ms=NOW_MS)
@@ -228,13 +229,13 @@ def test_a_waiting_run_that_was_never_counted_is_counted_when_it_is_put_back(dri
     run = run_of(driver, RunState.QUEUED)
     drop(driver, "waiting", run.run_id)
     put(driver, "meta", b"queue_depth", encode([0] * 10))
-    assert heal_all(driver) == {HEALTHY, Defect.MISSING}
+    assert repair_all(driver) == {HEALTHY, Defect.MISSING}
     invariants.check(driver)
     driver.open("n2")
     assert driver.run(run.run_id).state is RunState.CLAIMED
 
 
-def test_a_detached_run_is_counted_again_if_nothing_of_its_team_is(owned: Driver) -> None:
+def test_a_restored_detached_run_is_counted_again(owned: Driver) -> None:
     owned.put(first_due_ms=NOW_MS)
     owned.apply(fire(tick(NOW_MS)))
     run = run_of(owned, RunState.CLAIMED)
@@ -242,13 +243,13 @@ def test_a_detached_run_is_counted_again_if_nothing_of_its_team_is(owned: Driver
     owned.apply(c.Detach(now_ms=NOW_MS, run_id=run.run_id, token=1, **detach))
     drop(owned, "timers", run.run_id)
     drop(owned, "team_use", "t")
-    assert heal_all(owned) == {HEALTHY, Defect.MISSING}
+    assert repair_all(owned) == {HEALTHY, Defect.MISSING}
     owned.apply(c.CancelRun(now_ms=NOW_MS, run_id=run.run_id))
     assert owned.run(run.run_id).state is RunState.CANCELLED
 
 
-def test_a_claim_of_a_definition_that_is_forgotten_has_no_timeout(owned: Driver) -> None:
-    """Its job is gone with all its versions, which takes damage: a run keeps its definition."""
+def test_a_claim_without_its_job_version_has_no_timeout(owned: Driver) -> None:
+    """Only corruption can remove the version that a run refers to."""
     owned.put(first_due_ms=NOW_MS, timeout_s=86_400)
     owned.apply(fire(tick(NOW_MS)))
     run = run_of(owned, RunState.CLAIMED)
@@ -261,15 +262,14 @@ def test_a_claim_of_a_definition_that_is_forgotten_has_no_timeout(owned: Driver)
     assert ("claims", run.run_id) in found(owned)
 
 
-def test_a_session_that_lives_does_not_stand_among_the_ended(owned: Driver) -> None:
-    """Damage, again. Its claims are its own."""
+def test_a_live_session_is_removed_from_ended_sessions(owned: Driver) -> None:
     put(owned, "ended_sessions", session_prefix("n1", 1), b"")
-    assert heal_all(owned) == {Defect.STRAY}
+    assert repair_all(owned) == {Defect.STRAY}
     assert owned.table("ended_sessions") == {}
 
 
-def test_what_is_held_back_by_a_run_that_is_healed_is_let_go_by_that(owned: Driver) -> None:
-    """In one command, and named by it: it is no fault of its own."""
+def test_repairing_a_run_promotes_the_run_that_it_blocked(owned: Driver) -> None:
+    """The parked run is in the same command, and must not be counted as a defect."""
     owned.put(first_due_ms=NOW_MS, overlap_policy="queue_all", max_retries=0)
     owned.apply(fire(tick(NOW_MS, NOW_MS + 1)), fire(tick(NOW_MS + 1, None)))
     first, second = f"{NOW_MS:012x}-A", f"{NOW_MS + 1:012x}-A"
@@ -279,6 +279,6 @@ def test_what_is_held_back_by_a_run_that_is_healed_is_let_go_by_that(owned: Driv
     assert owned.run(second).parked
     for renewal in range(1, 25):
         owned.renew(renewal=renewal, now_ms=NOW_MS + HOUR_MS)
-    found_at = {item.table: code for item, code in verdicts(owned, NOW_MS + HOUR_MS)}
+    found_at = {item.table: code for item, code in repair_codes(owned, NOW_MS + HOUR_MS)}
     assert (found_at["timers"], found_at["parked"]) == (Defect.TIMER, HEALTHY)
     assert owned.run(second).state is RunState.CLAIMED

@@ -1,4 +1,4 @@
-"""Sessions that end with more claims than one slice gives back, and what happens in between."""
+"""Session expiry and the revocation of claims in batches."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def expire(node: str = "n1", incarnation: int = 1, renewal: int = 0, now_ms: int
 
 
 def holding(driver: Driver, count: int) -> None:
-    """n1 holds that many claims of due runs, each with attempts left."""
+    """Give n1 `count` claims of due runs."""
     driver.open("n1", slots=2 * count, ahead=0)
     driver.put("A")
     for first in range(0, count, 500):
@@ -47,12 +47,12 @@ def held(driver: Driver, incarnation: int = 1) -> int:
 
 
 def counted(view: ReadView) -> dict[str, int]:
-    """How many claims each node's last session has, by its own counts."""
+    """Return each node's number of claims according to its session record."""
     return {session.node: session.held_due + session.held_ahead for session in view.sessions()}
 
 
 @pytest.mark.slow
-def test_claims_come_back_in_slices_until_none_remain(driver: Driver) -> None:
+def test_claims_are_revoked_in_batches(driver: Driver) -> None:
     holding(driver, 2 * REAP_SLICE_MAX + 1)
     first = driver.apply(expire())
     assert first.reply.remaining
@@ -74,14 +74,14 @@ def test_claims_come_back_in_slices_until_none_remain(driver: Driver) -> None:
 
 
 @pytest.mark.slow
-def test_a_slice_that_is_exactly_full_leaves_none(driver: Driver) -> None:
+def test_an_exactly_full_batch_leaves_no_claims(driver: Driver) -> None:
     holding(driver, REAP_SLICE_MAX)
     assert not driver.apply(expire()).reply.remaining
     assert held(driver) == 0
 
 
-def test_neighbours_keep_their_claims(driver: Driver) -> None:
-    """The claims of n1 lie between those of n and n10."""
+def test_expiry_leaves_the_claims_of_other_nodes(driver: Driver) -> None:
+    """The keys of n1 sort between those of n and n10."""
     driver.put("A")
     for node in ("n", "n1", "n10"):
         driver.open(node, slots=1)
@@ -91,15 +91,15 @@ def test_neighbours_keep_their_claims(driver: Driver) -> None:
         assert counted(view) == {"n": 1, "n1": 0, "n10": 1}
 
 
-def test_a_session_without_claims_leaves_nothing_to_do(driver: Driver) -> None:
+def test_a_session_without_claims_is_not_listed_as_ended(driver: Driver) -> None:
     driver.open("n1")
     assert not driver.apply(expire()).reply.remaining
     with driver.read_view() as view:
         assert view.ended_sessions() == []
 
 
-def test_the_claims_of_an_older_incarnation_come_back_too(driver: Driver) -> None:
-    """The node restarted before anybody noticed: it opens anew, and the leader goes on with the ended one."""
+def test_claims_of_an_older_incarnation_are_revoked(driver: Driver) -> None:
+    """The node restarted before its session expired."""
     holding(driver, 3)
     outcome = driver.apply(
         OpenSession(
@@ -117,8 +117,8 @@ def test_the_claims_of_an_older_incarnation_come_back_too(driver: Driver) -> Non
     assert held(driver, 2) == 3
 
 
-def test_a_result_that_comes_before_its_claim_is_taken_back_counts(driver: Driver) -> None:
-    """The token is still the current one: the work was done, and nobody else has been given it."""
+def test_a_result_before_revocation_is_accepted(driver: Driver) -> None:
+    """The token is still current, because the run has not been claimed again."""
     holding(driver, 1)
     run_id = run_id_of("A", NOW_MS, RunKind.MANUAL, "x00000")
     driver.open("n1", 2, slots=0)
@@ -137,7 +137,7 @@ def test_a_result_that_comes_before_its_claim_is_taken_back_counts(driver: Drive
         assert view.ended_sessions() == []
 
 
-def test_a_claim_that_is_a_moment_ahead_of_its_time_uses_no_attempt(owned: Driver) -> None:
+def test_a_claim_lost_before_its_release_uses_no_attempt(owned: Driver) -> None:
     owned.put("A", max_retries=0)
     owned.apply(fire(tick(NOW_MS + SECOND)))
     owned.apply(expire(now_ms=NOW_MS + SECOND - 1))
@@ -145,7 +145,7 @@ def test_a_claim_that_is_a_moment_ahead_of_its_time_uses_no_attempt(owned: Drive
     assert (run.state, run.attempt, run.attempts) == (RunState.QUEUED, 1, ())
 
 
-def test_renewals_keep_the_wall_clock_of_the_node(driver: Driver) -> None:
+def test_a_renewal_records_the_wall_clock(driver: Driver) -> None:
     driver.open("n1")
     driver.apply(RenewSession(now_ms=NOW_MS + 77, node="n1", incarnation=1, renewal=3))
     with driver.read_view() as view:
@@ -155,8 +155,7 @@ def test_renewals_keep_the_wall_clock_of_the_node(driver: Driver) -> None:
     assert (session.http, session.raft, session.tzdata) == ("n1:8101", "n1:7101", "2026a")
 
 
-def test_a_node_that_takes_no_buckets_is_assigned_none(driver: Driver) -> None:
-    """A worker-only node (M25) has claims handed out to it all the same."""
+def test_a_worker_gets_claims_but_no_buckets(driver: Driver) -> None:
     driver.open("n1", slots=0)
     driver.apply(msgspec.structs.replace(open_session("w1", 1, slots=5, ahead=0), takes_buckets=False))
     moves = tuple(BucketMove(bucket=bucket, expected_epoch=0, node="w1") for bucket in range(2))

@@ -1,17 +1,17 @@
-"""Ageing: what has waited long enough counts one class higher."""
+"""Priority aging: a run that has waited long enough gains one priority level."""
 
 from __future__ import annotations
 
 from statemachine.model.limits import AGED_AFTER_MS
 from statemachine.protocol.commands import RenewSession
-from tests.statemachine.dispatch.test_dispatcher import claims, finish, manual, run_now
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome
+from tests.support.statemachine.runs import claims, finish, manual, run_now
 
 LATER_MS = NOW_MS + AGED_AFTER_MS
 
 
-def begun(driver: Driver) -> Driver:
-    """One slot, which a run of the highest priority has; the clock goes on with renewals."""
+def set_up(driver: Driver) -> Driver:
+    """Open a session with one slot, and fill it."""
     driver.open("n1", slots=1, ahead=0)
     driver.put("Z", priority=9, name="z")
     driver.apply(run_now("Z", "z"))
@@ -23,7 +23,7 @@ def renew(driver: Driver, now_ms: int, renewal: int) -> Outcome:
 
 
 def order(driver: Driver, first: str) -> list[str]:
-    """The runs in the order in which one slot gets them."""
+    """Return the run ids in the order in which a single slot serves them."""
     served, run_id = [], first
     while found := claims(driver.apply(finish(run_id))):
         [(_, run_id)] = found
@@ -31,9 +31,8 @@ def order(driver: Driver, first: str) -> list[str]:
     return served
 
 
-def test_a_run_that_waited_five_minutes_counts_one_class_higher(driver: Driver) -> None:
-    """(M9) There it takes its turn by time; and not two classes, however long it waits."""
-    begun(driver)
+def test_a_run_gains_one_priority_level_after_five_minutes(driver: Driver) -> None:
+    set_up(driver)
     driver.put("A", priority=4)
     driver.put("B", priority=5)
     driver.put("C", priority=6)
@@ -46,8 +45,8 @@ def test_a_run_that_waited_five_minutes_counts_one_class_higher(driver: Driver) 
     assert order(driver, manual("Z", "z")) == [manual(*one) for one in expected]
 
 
-def test_not_a_moment_earlier_and_not_beyond_the_highest(driver: Driver) -> None:
-    begun(driver)
+def test_a_run_does_not_age_before_five_minutes(driver: Driver) -> None:
+    set_up(driver)
     driver.put("A", priority=4)
     driver.put("B", priority=5)
     driver.put("C", priority=9)

@@ -1,4 +1,4 @@
-"""What a run needs of a session: slots of its kind, and tags."""
+"""Dispatch constraints: slots per target kind, and node tags."""
 
 from __future__ import annotations
 
@@ -12,18 +12,13 @@ from statemachine.protocol.commands import DeleteJob, Release, RenewSession, Wit
 from statemachine.runs.lifecycle import create
 from statemachine.store.apply_context import ApplyContext
 from statemachine.store.keys import kind_of_lane, run_id_of
-from tests.statemachine.dispatch.test_dispatcher import SECOND, claims, finish, manual, run_now
-from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, open_session, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
+from tests.support.statemachine.runs import SECOND, claims, finish, manual, open_node, run_now
 
 HTTP = HttpTarget(url="http://a/")
 
 
-def open_node(driver: Driver, node: str = "n1", *, incarnation: int = 1, slots: int = 10, **offer: Any) -> Outcome:
-    session = open_session(node, incarnation, slots=slots, ahead=slots)
-    return driver.apply(replace(session, **offer))
-
-
-def test_a_kind_without_slots_waits_and_keeps_no_other_waiting(driver: Driver) -> None:
+def test_a_full_kind_does_not_block_other_kinds(driver: Driver) -> None:
     open_node(driver, kind_slots={"http": 1})
     driver.put("A", target=HTTP, priority=9)
     driver.put("B", priority=1)
@@ -33,8 +28,8 @@ def test_a_kind_without_slots_waits_and_keeps_no_other_waiting(driver: Driver) -
     assert claims(driver.apply(finish(manual("A", "a")))) == [("n1", manual("A", "b"))]
 
 
-def test_a_node_that_cannot_run_a_kind_offers_none(driver: Driver) -> None:
-    """The owner's own session, even: the run goes elsewhere."""
+def test_a_node_without_slots_for_a_kind_gets_no_such_runs(driver: Driver) -> None:
+    """This holds even for the bucket owner."""
     open_node(driver, kind_slots={"http": 0})
     driver.own_all()
     driver.put("A", target=HTTP)
@@ -42,7 +37,7 @@ def test_a_node_that_cannot_run_a_kind_offers_none(driver: Driver) -> None:
     assert claims(open_node(driver, "n2")) == [("n2", manual("A", "a"))]
 
 
-def test_a_kind_that_is_down_goes_elsewhere_until_it_is_up_again(driver: Driver) -> None:
+def test_a_kind_that_is_down_is_dispatched_elsewhere(driver: Driver) -> None:
     open_node(driver, down=("http",))
     driver.own_all()
     driver.put("A", target=HTTP)
@@ -55,7 +50,7 @@ def test_a_kind_that_is_down_goes_elsewhere_until_it_is_up_again(driver: Driver)
     assert claims(open_node(driver, "n2")) == [("n2", manual("A", "b"))]
 
 
-def test_a_kind_that_is_short_of_slots_gets_none_ahead_of_time_but_others_do(driver: Driver) -> None:
+def test_a_kind_with_a_backlog_gets_no_claims_ahead_of_time(driver: Driver) -> None:
     open_node(driver, kind_slots={"http": 1})
     driver.own_all()
     for job_id, target in (("A", HTTP), ("B", HTTP)):
@@ -72,15 +67,15 @@ def test_a_kind_is_counted_until_the_claim_ends(driver: Driver) -> None:
     open_node(driver, kind_slots={"http": 1, "noop": 5})
     driver.put("A", target=HTTP)
     driver.apply(run_now("A", "a"), run_now("A", "b"))
-    given_back = Withdraw(now_ms=NOW_MS, run_id=manual("A", "a"), token=1)
-    assert claims(driver.apply(given_back)) == [("n1", manual("A", "a"))]
+    withdrawal = Withdraw(now_ms=NOW_MS, run_id=manual("A", "a"), token=1)
+    assert claims(driver.apply(withdrawal)) == [("n1", manual("A", "a"))]
     with driver.read_view() as view:
         session = view.session("n1")
         assert session is not None
         assert (session.kinds_due, session.kinds_ahead, session.held_due) == ({"http": 1}, {}, 1)
 
 
-def test_run_on_goes_to_nodes_with_the_tags_only(driver: Driver) -> None:
+def test_run_on_selects_only_matching_nodes(driver: Driver) -> None:
     open_node(driver, "n1", tags={"zone": "us"})
     open_node(driver, "n2", tags={"zone": "eu", "disk": "ssd"}, slots=2)
     driver.put("A", run_on={"zone": "eu"})
@@ -88,8 +83,7 @@ def test_run_on_goes_to_nodes_with_the_tags_only(driver: Driver) -> None:
     assert claims(outcome) == [("n2", manual("A", "a")), ("n2", manual("A", "b"))]
 
 
-def test_a_run_that_no_node_has_the_tags_for_waits_and_blocks_nobody(driver: Driver) -> None:
-    """Not its own team, not its class, not what is ahead of its time; and it starts when such a node comes."""
+def test_an_unmatched_run_waits_for_a_node_and_blocks_no_other(driver: Driver) -> None:
     open_node(driver, "n1")
     driver.own_all()
     driver.put("A", run_on={"zone": "mars"}, priority=9)
@@ -101,7 +95,7 @@ def test_a_run_that_no_node_has_the_tags_for_waits_and_blocks_nobody(driver: Dri
     assert claims(open_node(driver, "n2", tags={"zone": "mars"})) == [("n2", manual("A", "a"))]
 
 
-def test_a_retry_of_a_job_that_was_changed_needs_what_its_own_version_needed(driver: Driver) -> None:
+def test_a_retry_keeps_the_requirements_of_its_job_version(driver: Driver) -> None:
     open_node(driver, "n1", tags={"zone": "eu"})
     driver.own_all()
     driver.put("A", run_on={"zone": "eu"}, target=HTTP)
@@ -117,11 +111,10 @@ def test_a_retry_of_a_job_that_was_changed_needs_what_its_own_version_needed(dri
 
 
 def release_of(job_id: str, nonce: str, token: int = 1) -> Any:
-
     return Release(now_ms=NOW_MS, run_id=manual(job_id, nonce), token=token)
 
 
-def test_a_class_with_several_needs_serves_each_team_by_who_waited_longest(driver: Driver) -> None:
+def test_a_team_is_served_oldest_first_across_needs(driver: Driver) -> None:
     for job_id, target, team in (("A", HTTP, "t"), ("B", NoopTarget(), "t"), ("C", NoopTarget(), "u")):
         driver.put(job_id, team=team, target=target)
     at = {"A": (1, 4), "B": (2, 5), "C": (3, 6)}
@@ -131,7 +124,7 @@ def test_a_class_with_several_needs_serves_each_team_by_who_waited_longest(drive
     assert [run_id for _, run_id in claims(outcome)] == [manual(job_id, "x", NOW_MS + ms) for job_id, ms in expected]
 
 
-def test_whoever_makes_a_run_that_waits_need_not_know_of_lanes(driver: Driver) -> None:
+def test_creating_a_queued_run_assigns_its_lane(driver: Driver) -> None:
     driver.put("A", target=HTTP, run_on={"zone": "eu"}, priority=3)
     run = Run(
         run_id=manual("A", "x"),
@@ -150,8 +143,7 @@ def test_whoever_makes_a_run_that_waits_need_not_know_of_lanes(driver: Driver) -
     assert (kind_of_lane(made.lane), made.run_on) == ("http", {"zone": "eu"})
 
 
-def test_what_waits_is_seen_lane_by_lane(driver: Driver) -> None:
-    """For a scrape: a seek a lane, however many runs wait in it."""
+def test_waiting_runs_are_counted_per_need(driver: Driver) -> None:
     driver.put("A")
     driver.put("B", team="u")
     driver.put("C", target=HTTP, run_on={"zone": "eu"}, priority=9)

@@ -1,53 +1,26 @@
-"""Who is handed which run (beyond what the transcripts show)."""
+"""The order of dispatch and the choice of node."""
 
 from __future__ import annotations
 
 import pytest
 
 from statemachine.model.limits import DISPATCH_MAX
-from statemachine.model.records import AttemptOutcome, RunKind, RunState
+from statemachine.model.records import AttemptOutcome, RunState
 from statemachine.protocol.commands import (
     AssignBuckets,
     BucketMove,
     DeleteJob,
-    Finish,
     Release,
     RenewSession,
-    RunNow,
     Withdraw,
 )
 from statemachine.protocol.events import RunClaimed
 from statemachine.store.keys import bucket_of, run_id_of
-from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, Proposal, fire, open_session, tick
-
-SECOND = 1000
-
-
-def run_now(job_id: str, nonce: str, now_ms: int = NOW_MS) -> RunNow:
-    return RunNow(now_ms=now_ms, job_id=job_id, nonce=nonce)
+from tests.support.statemachine.driver import NOW_MS, Driver, Proposal, fire, open_session, tick
+from tests.support.statemachine.runs import SECOND, claims, finish, manual, run_now
 
 
-def manual(job_id: str, nonce: str, due_ms: int = NOW_MS) -> str:
-    return run_id_of(job_id, due_ms, RunKind.MANUAL, nonce)
-
-
-def claims(outcome: Outcome) -> list[tuple[str, str]]:
-    return [(node, event.run_id) for node, event in outcome.sent(RunClaimed)]
-
-
-def finish(run_id: str, outcome: AttemptOutcome = AttemptOutcome.SUCCEEDED, token: int = 1) -> Finish:
-    return Finish(
-        now_ms=NOW_MS,
-        run_id=run_id,
-        token=token,
-        outcome=outcome,
-        started_ms=NOW_MS,
-        finished_ms=NOW_MS,
-        retry_at_ms=NOW_MS,
-    )
-
-
-def test_the_claim_says_what_the_node_needs_to_start_it(owned: Driver) -> None:
+def test_the_claim_event_describes_the_run(owned: Driver) -> None:
     owned.put("A", priority=7, max_retries=2)
     item = tick(NOW_MS + SECOND, release_ms=NOW_MS + SECOND + 5)
     [(node, claim)] = owned.apply(fire(item)).sent(RunClaimed)
@@ -67,7 +40,7 @@ def test_the_claim_says_what_the_node_needs_to_start_it(owned: Driver) -> None:
     )
 
 
-def test_the_owners_own_session_comes_first_then_the_one_with_most_room(driver: Driver) -> None:
+def test_the_bucket_owner_is_preferred_then_the_least_busy_node(driver: Driver) -> None:
     driver.open("n1", slots=1)
     driver.open("n2", slots=3)
     driver.open("n3", slots=9)
@@ -78,14 +51,14 @@ def test_the_owners_own_session_comes_first_then_the_one_with_most_room(driver: 
     assert nodes == ["n2"] * 2 + ["n3"] * 6 + ["n1"]
 
 
-def test_equal_room_goes_by_name(driver: Driver) -> None:
+def test_equally_busy_nodes_are_chosen_by_name(driver: Driver) -> None:
     for node in ("n2", "n1"):
         driver.open(node, slots=2)
     driver.put("A")
     assert [claims(driver.apply(run_now("A", nonce)))[0][0] for nonce in "abcd"] == ["n1", "n2", "n1", "n2"]
 
 
-def test_a_retry_prefers_another_node_but_takes_the_same_rather_than_wait(owned: Driver) -> None:
+def test_a_retry_prefers_another_node_but_does_not_wait_for_one(owned: Driver) -> None:
     owned.put("A")
     owned.apply(run_now("A", "x"))
     run_id = manual("A", "x")
@@ -96,8 +69,7 @@ def test_a_retry_prefers_another_node_but_takes_the_same_rather_than_wait(owned:
     assert claims(owned.apply(Release(now_ms=NOW_MS, run_id=run_id, token=2))) == [("n2", run_id)]
 
 
-def test_runs_left_over_and_new_ones_are_one_queue(driver: Driver) -> None:
-    """Some wait in the table, some were queued by this very command: the older first, whichever they are."""
+def test_stored_and_newly_queued_runs_are_dispatched_oldest_first(driver: Driver) -> None:
     driver.put("A")
     driver.put("B")
     driver.apply(run_now("A", "a", NOW_MS + 2), run_now("B", "b", NOW_MS + 1))
@@ -114,8 +86,7 @@ def test_runs_left_over_and_new_ones_are_one_queue(driver: Driver) -> None:
     assert [run_id for _, run_id in claims(driver.open_more("n2", now_ms=NOW_MS + 3))] == [manual("B", "d", NOW_MS + 3)]
 
 
-def test_the_turn_is_remembered(driver: Driver) -> None:
-    """One run at a time, teams still alternate, over applies and over a restart (the turn is part of the state)."""
+def test_teams_alternate_across_applies(driver: Driver) -> None:
     for job_id, team in (("A", "red"), ("B", "blue"), ("C", "green")):
         driver.put(job_id, team=team)
         driver.apply(*(run_now(job_id, nonce) for nonce in "xyz"))
@@ -127,7 +98,7 @@ def test_the_turn_is_remembered(driver: Driver) -> None:
     assert served == ["blue", "green", "red"] * 3
 
 
-def test_ten_thousand_of_one_team_do_not_keep_another_waiting(driver: Driver) -> None:
+def test_a_backlog_of_one_team_does_not_delay_another(driver: Driver) -> None:
     driver.put("A", team="crowd")
     driver.put("B", team="single")
     for first in range(0, 400, 100):
@@ -137,7 +108,7 @@ def test_ten_thousand_of_one_team_do_not_keep_another_waiting(driver: Driver) ->
     assert [driver.run(run_id).team for _, run_id in claims(outcome)] == ["crowd", "single"]
 
 
-def test_priority_goes_before_time_within_a_team(driver: Driver) -> None:
+def test_priority_precedes_release_time_within_a_team(driver: Driver) -> None:
     driver.put("A", priority=2)
     driver.put("B", priority=8)
     driver.apply(run_now("A", "x", NOW_MS), run_now("B", "x", NOW_MS + 1), run_now("B", "y", NOW_MS + 2))
@@ -145,7 +116,7 @@ def test_priority_goes_before_time_within_a_team(driver: Driver) -> None:
     assert [driver.run(run_id).priority for _, run_id in claims(outcome)] == [8, 8, 2]
 
 
-def test_nothing_is_handed_out_ahead_while_something_due_waits(driver: Driver) -> None:
+def test_due_runs_are_dispatched_before_future_runs(driver: Driver) -> None:
     driver.open("n1", slots=1, ahead=5)
     driver.own_all()
     driver.put("A", priority=0)
@@ -157,7 +128,7 @@ def test_nothing_is_handed_out_ahead_while_something_due_waits(driver: Driver) -
     assert claims(outcome) == [("n1", manual("A", "y")), ("n1", run_id_of("B", NOW_MS + SECOND))]
 
 
-def test_a_claim_handed_out_ahead_counts_as_ahead_until_it_ends(owned: Driver) -> None:
+def test_a_claim_made_ahead_of_time_counts_as_ahead_until_it_ends(owned: Driver) -> None:
     owned.put("A")
     owned.apply(fire(tick(NOW_MS + SECOND)))
     late = finish(run_id_of("A", NOW_MS + SECOND))
@@ -174,8 +145,7 @@ def test_a_claim_handed_out_ahead_counts_as_ahead_until_it_ends(owned: Driver) -
     assert held() == (0, 0)
 
 
-def test_time_alone_makes_a_waiting_run_due(driver: Driver) -> None:
-    """Its owner had no room for it ahead of its time; the next command of anybody hands it out."""
+def test_any_command_dispatches_a_run_that_became_due(driver: Driver) -> None:
     driver.open("n1", slots=1, ahead=0)
     driver.own_all()
     driver.put("A")
@@ -185,8 +155,8 @@ def test_time_alone_makes_a_waiting_run_due(driver: Driver) -> None:
     assert not driver.run(run_id_of("A", NOW_MS + SECOND)).ahead
 
 
-def test_a_proposal_that_nobody_understands_hands_out_nothing(driver: Driver) -> None:
-    """It has no clock, and without one nothing is due."""
+def test_a_malformed_proposal_dispatches_nothing(driver: Driver) -> None:
+    """It carries no time, so no run can be due."""
     driver.put("A")
     driver.apply(run_now("A", "x"))
     driver.open("n1", slots=0, ahead=5)
@@ -194,12 +164,12 @@ def test_a_proposal_that_nobody_understands_hands_out_nothing(driver: Driver) ->
     assert driver.run(manual("A", "x")).state is RunState.QUEUED
 
 
-def test_a_draining_session_gets_nothing_back(owned: Driver) -> None:
+def test_a_run_withdrawn_by_a_draining_node_goes_to_another(owned: Driver) -> None:
     owned.put("A")
     owned.apply(run_now("A", "x"))
     owned.apply(RenewSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=1, draining=True))
-    given_back = Withdraw(now_ms=NOW_MS, run_id=manual("A", "x"), token=1)
-    assert claims(owned.apply(given_back)) == []
+    withdrawal = Withdraw(now_ms=NOW_MS, run_id=manual("A", "x"), token=1)
+    assert claims(owned.apply(withdrawal)) == []
     run = owned.run(manual("A", "x"))
     assert (run.state, run.attempt, run.token, run.node) == (RunState.QUEUED, 1, 1, None)
     assert claims(owned.open_more("n2")) == [("n2", manual("A", "x"))]
@@ -207,8 +177,8 @@ def test_a_draining_session_gets_nothing_back(owned: Driver) -> None:
 
 
 @pytest.mark.slow
-def test_one_apply_hands_out_a_bounded_number(driver: Driver) -> None:
-    """Heartbeats wait for an apply: what is left goes out with the next ones."""
+def test_claims_per_apply_are_bounded(driver: Driver) -> None:
+    """A long apply would delay heartbeats."""
     driver.put("A")
     total = DISPATCH_MAX + 10
     for first in range(0, total, 500):
@@ -220,7 +190,7 @@ def test_one_apply_hands_out_a_bounded_number(driver: Driver) -> None:
 
 
 @pytest.mark.slow
-def test_so_it_is_with_runs_of_a_deleted_job(driver: Driver) -> None:
+def test_skips_of_a_deleted_job_per_apply_are_bounded(driver: Driver) -> None:
     driver.put("A")
     total = DISPATCH_MAX + 10
     for first in range(0, total, 500):

@@ -1,4 +1,4 @@
-"""Slot fairness between teams, and bounded dispatch work, for the inputs of issue 12 and their variants."""
+"""Fair sharing of slots between teams, and bounds on the cost of dispatch."""
 
 from __future__ import annotations
 
@@ -16,13 +16,12 @@ from statemachine.model.records import AttemptOutcome, RunState, Team
 from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, NoopTarget
 from statemachine.protocol.commands import Command, DeleteJob, PutTeam, RenewSession
 from statemachine.store.ready_queue import WaitingQueue
-from tests.statemachine.dispatch.test_capacity import HTTP, open_node
-from tests.statemachine.dispatch.test_dispatcher import claims, finish, manual, run_now
-from tests.statemachine.dispatch.test_quotas import set_team, teams_of
 from tests.support.planted_bugs import plant_bug
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, put_job, tick
+from tests.support.statemachine.runs import claims, finish, manual, open_node, run_now, set_team, teams_of
 
 RENEWAL = RenewSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=1)
+HTTP = HttpTarget(url="http://a/")
 CONTAINER = ContainerTarget(image="busybox")
 Seeks = Callable[[], int]
 

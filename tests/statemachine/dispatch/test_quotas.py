@@ -1,30 +1,20 @@
-"""Quotas and turns of teams: what random histories (test_model.py) check for every index, by example."""
+"""Team quotas and weights."""
 
 from __future__ import annotations
 
 from collections import Counter
-from typing import Any
 
 import pytest
 
 from statemachine.dispatch import queue_scan
-from statemachine.model.records import AttemptOutcome, Team
-from statemachine.protocol.commands import DeleteTeam, ExpireSession, Fire, PutTeam, RenewSession, Withdraw
+from statemachine.model.records import AttemptOutcome
+from statemachine.protocol.commands import DeleteTeam, ExpireSession, Fire, RenewSession, Withdraw
 from statemachine.store.keys import run_id_of
-from tests.statemachine.dispatch.test_dispatcher import SECOND, claims, finish, manual, run_now
-from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, tick
+from tests.support.statemachine.driver import NOW_MS, Driver, fire, tick
+from tests.support.statemachine.runs import SECOND, claims, finish, manual, run_now, set_team, teams_of
 
 
-def set_team(driver: Driver, name: str = "t", **fields: Any) -> Outcome:
-    return driver.apply(PutTeam(now_ms=NOW_MS, team=Team(team=name, **fields)))
-
-
-def teams_of(driver: Driver, outcome: Outcome) -> list[str]:
-    return [driver.run(run_id).team for _, run_id in claims(outcome)]
-
-
-def test_a_team_holds_no_more_than_its_quota(owned: Driver) -> None:
-    """(M9, I7) Whatever room there is; others are not kept waiting."""
+def test_a_quota_limits_only_its_own_team(owned: Driver) -> None:
     set_team(owned, max_concurrent=2)
     owned.put("A")
     owned.put("B", team="other")
@@ -50,7 +40,7 @@ def test_a_claim_frees_the_quota_once_however_it_ends(owned: Driver, ending: str
         assert view.team_use("t").held == 1
 
 
-def test_a_quota_that_is_lowered_drains_and_one_that_is_raised_hands_out_at_once(owned: Driver) -> None:
+def test_a_lowered_quota_drains_and_a_raised_one_dispatches_immediately(owned: Driver) -> None:
     set_team(owned, max_concurrent=3)
     owned.put("A")
     owned.apply(*(run_now("A", nonce) for nonce in "abcde"))
@@ -63,8 +53,8 @@ def test_a_quota_that_is_lowered_drains_and_one_that_is_raised_hands_out_at_once
     assert len(claims(owned.apply(DeleteTeam(now_ms=NOW_MS, team="t")))) == 1
 
 
-def test_ahead_of_their_time_runs_get_half_of_the_quota(owned: Driver) -> None:
-    """A run that is due must not wait for one that only will be."""
+def test_future_runs_get_half_of_the_quota(owned: Driver) -> None:
+    """A due run must not wait for a future one."""
     set_team(owned, max_concurrent=3)
     for job_id in "ABC":
         owned.put(job_id, first_due_ms=NOW_MS + SECOND)
@@ -78,8 +68,7 @@ def test_ahead_of_their_time_runs_get_half_of_the_quota(owned: Driver) -> None:
     assert len(claims(outcome)) == 2
 
 
-def test_teams_take_turns_by_weight(driver: Driver) -> None:
-    """(M9) Where a turn stands is remembered, one run at a time."""
+def test_teams_alternate_by_weight_across_applies(driver: Driver) -> None:
     set_team(driver, "heavy", weight=3)
     driver.put("A", team="heavy")
     driver.put("B", team="light")
@@ -93,7 +82,7 @@ def test_teams_take_turns_by_weight(driver: Driver) -> None:
     assert served == ["heavy", "heavy", "heavy", "light"] * 3
 
 
-def test_so_they_do_within_one_apply(driver: Driver) -> None:
+def test_teams_alternate_by_weight_within_one_apply(driver: Driver) -> None:
     set_team(driver, "heavy", weight=3)
     driver.put("A", team="heavy")
     driver.put("B", team="light")
@@ -113,7 +102,7 @@ def test_a_team_alone_gets_every_slot_but_the_headroom(driver: Driver) -> None:
 def test_a_team_behind_many_full_ones_is_found_within_a_few_applies(
     driver: Driver, limit: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An apply passes over so many of them and no more: a thousand would cost it milliseconds."""
+    """One apply scans a bounded number of teams."""
     monkeypatch.setattr(queue_scan, "SCAN_SEEKS_MAX", limit)
     monkeypatch.setattr(queue_scan, "SCAN_TEAMS_MAX", limit)
     driver.open("n1", slots=5, ahead=0)

@@ -1,4 +1,4 @@
-"""Late runs that wait: told once, while they wait, a bounded number at a time."""
+"""Notifications about runs that are late while they wait."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ MINUTE_LATER_MS = NOW_MS + 60_000
 
 @pytest.fixture
 def full(driver: Driver) -> Driver:
-    """A machine whose only session has no room."""
+    """A state machine whose only session has no capacity."""
     driver.open(slots=0, ahead=0)
     driver.own_all()
     return driver
 
 
 def waiting(driver: Driver, job_id: str = "A", **fields: Any) -> str:
-    """A run of a new job that waits since NOW_MS."""
+    """Create a job with a run that has been waiting since NOW_MS."""
     driver.put(job_id, first_due_ms=NOW_MS, **({"notify": NOTIFY} | fields))
     driver.apply(fire(tick(NOW_MS, job_id=job_id)))
     return f"{NOW_MS:012x}-{job_id}"
@@ -39,19 +39,19 @@ def renew(driver: Driver, renewal: int, now_ms: int = MINUTE_LATER_MS) -> None:
     invariants.check(driver)
 
 
-def told(driver: Driver) -> list[Notification]:
+def notifications(driver: Driver) -> list[Notification]:
     with driver.read_view() as view:
         return list(view.notifications_until(2**47 - 1))
 
 
-def test_it_is_told_while_the_run_waits_and_not_again_when_it_starts(full: Driver) -> None:
+def test_a_late_run_is_reported_once_while_it_waits(full: Driver) -> None:
     run_id = waiting(full)
     renew(full, 1, MINUTE_LATER_MS - 1)
     renew(full, 2, MINUTE_LATER_MS - 1)
-    assert told(full) == []
+    assert notifications(full) == []
     renew(full, 3)
     renew(full, 4)
-    [late] = told(full)
+    [late] = notifications(full)
     assert (late.event, late.run_id, late.late_ms, late.reason) == ("late", run_id, 60_000, "waiting")
     full.open_more("n2", slots=1, now_ms=MINUTE_LATER_MS)
     assert full.run(run_id).state is RunState.CLAIMED
@@ -59,10 +59,10 @@ def test_it_is_told_while_the_run_waits_and_not_again_when_it_starts(full: Drive
     full.apply(c.Finish(now_ms=MINUTE_LATER_MS, run_id=run_id, started_ms=MINUTE_LATER_MS, **fields))
     for renewal in range(5, 8):
         renew(full, renewal)
-    assert len(told(full)) == 1
+    assert len(notifications(full)) == 1
 
 
-def test_who_did_not_ask_is_not_told_and_neither_is_it_of_a_job_that_is_gone(full: Driver) -> None:
+def test_unsubscribed_deleted_and_superseded_runs_are_not_reported(full: Driver) -> None:
     waiting(full, "A", notify=Notify(on=("dead",), url="http://u", late_s=0))
     waiting(full, "B", notify=None)
     waiting(full, "C")
@@ -71,15 +71,15 @@ def test_who_did_not_ask_is_not_told_and_neither_is_it_of_a_job_that_is_gone(ful
     full.apply(put_job("D", version=2, notify=NOTIFY, first_due_ms=None))
     for renewal in range(1, 4):
         renew(full, renewal)
-    assert told(full) == []
+    assert notifications(full) == []
 
 
-def test_the_word_of_the_team_counts_if_the_job_has_none(full: Driver) -> None:
+def test_team_settings_apply_if_the_job_has_none(full: Driver) -> None:
     full.apply(c.PutTeam(now_ms=NOW_MS, team=Team(team="t", notify=NOTIFY)))
     run_id = waiting(full, notify=None)
     renew(full, 1)
     renew(full, 2)
-    assert [one.run_id for one in told(full)] == [run_id]
+    assert [one.run_id for one in notifications(full)] == [run_id]
 
 
 @pytest.mark.parametrize("started", [True, False])
@@ -92,12 +92,10 @@ def test_a_waiting_redelivery_is_late_only_if_it_never_started(full: Driver, sta
     assert (full.run(run_id).state, full.run(run_id).attempt) == (RunState.QUEUED, 2)
     for renewal in range(1, 4):
         renew(full, renewal)
-    assert [one.event for one in told(full)] == ([] if started else ["late"])
+    assert [one.event for one in notifications(full)] == ([] if started else ["late"])
 
 
-def test_so_many_are_looked_at_in_a_renewal_and_the_next_one_goes_on(
-    full: Driver, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_scan_is_bounded_and_resumes_at_the_next_renewal(full: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lateness, "LATE_ROWS_MAX", 2)
     run_ids = [waiting(full, job_id) for job_id in "ABCDE"]
     noted = []
@@ -105,12 +103,10 @@ def test_so_many_are_looked_at_in_a_renewal_and_the_next_one_goes_on(
         renew(full, renewal)
         noted.append([full.run(run_id).late_noted for run_id in run_ids].count(True))
     assert noted == [2, 4, 5]
-    assert LATE_KEY not in full.table("meta"), "the next look begins at the first row"
+    assert LATE_KEY not in full.table("meta"), "the next scan starts at the first row"
 
 
-def test_of_a_team_whose_first_run_is_young_no_further_ones_are_looked_at(
-    full: Driver, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_scan_skips_a_lane_whose_oldest_run_is_not_late(full: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lateness, "LATE_ROWS_MAX", 3)
     for job_id in "ABCD":
         full.put(job_id, first_due_ms=MINUTE_LATER_MS, notify=NOTIFY)

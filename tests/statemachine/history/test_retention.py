@@ -1,4 +1,4 @@
-"""Retention: what is over goes after a while, and nothing that a job or a run still needs (M11)."""
+"""Retention deletes expired records, and none that a job or a run still needs."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from statemachine.history.retention import RetentionRule
 from statemachine.model.records import AttemptOutcome
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
-from tests.statemachine.history.test_outbox import die
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome, fire, skipped, tick
+from tests.support.statemachine.runs import die
 
 SECOND = 1000
 HOUR = 3_600_000
@@ -25,8 +25,8 @@ def run_id(due_ms: int, job_id: str = "A") -> str:
     return f"{due_ms:012x}-{job_id}"
 
 
-def grow(driver: Driver, job_id: str = "A", dues: list[int] = DUES, **fields: Any) -> None:
-    """A job with a run at each of the ticks, all of which succeeded; it stands at the tick after them."""
+def create_history(driver: Driver, job_id: str = "A", dues: list[int] = DUES, **fields: Any) -> None:
+    """Create a job with a succeeded run at each of the ticks."""
     driver.put(job_id, first_due_ms=dues[0], **fields)
     version = fields.get("version", 1)
     for due_ms in dues:
@@ -40,12 +40,12 @@ def finish(ended_id: str) -> c.Finish:
 
 
 def wait(driver: Driver, now_ms: int = LATER_MS) -> None:
-    """Let the cluster's clock move on, and settle."""
+    """Advance the cluster clock and run the rollup."""
     for renewal in (1, 2):
         driver.apply(c.RenewSession(now_ms=now_ms, node="n1", incarnation=1, renewal=renewal))
 
 
-def found(driver: Driver, keep: RetentionRule, job_id: str = "A", now_ms: int = LATER_MS) -> c.PruneItem | None:
+def expired(driver: Driver, keep: RetentionRule, job_id: str = "A", now_ms: int = LATER_MS) -> c.PruneItem | None:
     with driver.read_view() as view:
         job = view.job(job_id)
         assert job is not None
@@ -66,58 +66,58 @@ def kept(driver: Driver, job_id: str = "A") -> list[int]:
 EVERYTHING = RetentionRule(after_ms=LATER_MS, runs=None)
 
 
-def test_by_age_go_the_runs_that_ended_before(owned: Driver) -> None:
-    grow(owned)
+def test_runs_expire_by_age(owned: Driver) -> None:
+    create_history(owned)
     wait(owned)
-    prune(owned, found(owned, RetentionRule(after_ms=DUES[2], runs=None)))
+    prune(owned, expired(owned, RetentionRule(after_ms=DUES[2], runs=None)))
     assert kept(owned) == DUES[2:]
 
 
-def test_by_count_go_the_oldest_whatever_their_kind(owned: Driver) -> None:
+def test_the_oldest_runs_of_any_kind_expire_by_count(owned: Driver) -> None:
     owned.put()
     made = owned.apply(c.RunNow(now_ms=NOW_MS, job_id="A", nonce="x")).reply.run_id
     owned.apply(finish(made))
-    grow(owned, version=2)
+    create_history(owned, version=2)
     wait(owned)
-    prune(owned, found(owned, RetentionRule(after_ms=0, runs=4)))
+    prune(owned, expired(owned, RetentionRule(after_ms=0, runs=4)))
     assert kept(owned) == DUES[2:]
 
 
-def test_the_row_that_says_where_a_job_stands_stays(owned: Driver) -> None:
-    """dkron#605: a job must not fall off its schedule; here, because its history was cleaned up."""
-    grow(owned)
+def test_the_last_fired_tick_is_kept(owned: Driver) -> None:
+    """Pruning history must not unschedule a job (dkron#605)."""
+    create_history(owned)
     wait(owned)
-    item = found(owned, EVERYTHING)
+    item = expired(owned, EVERYTHING)
     assert item is not None and len(item.run_ids) == 5
     every = c.PruneItem(job_id="A", version=1, run_ids=tuple(map(run_id, DUES)))
     prune(owned, every)
     assert kept(owned) == DUES[-1:]
     with owned.read_view() as view:
         assert view.next_run_ms("A") == DUES[-1] + SECOND
-    assert found(owned, EVERYTHING) is None
+    assert expired(owned, EVERYTHING) is None
 
 
-def test_so_does_that_of_a_job_whose_schedule_has_ended(owned: Driver) -> None:
-    grow(owned, dues=DUES[:1])
+def test_the_last_tick_of_an_ended_schedule_is_kept(owned: Driver) -> None:
+    create_history(owned, dues=DUES[:1])
     owned.apply(fire(tick(DUES[1], None)))
     owned.apply(finish(run_id(DUES[1])))
     wait(owned)
-    prune(owned, found(owned, EVERYTHING))
+    prune(owned, expired(owned, EVERYTHING))
     assert kept(owned) == [DUES[1]]
     with owned.read_view() as view:
         assert view.next_run_ms("A") is None
 
 
-def test_runs_of_ticks_that_a_changed_job_may_come_to_again_stay(owned: Driver) -> None:
-    """I1, I3: made anew they would have their first token again."""
-    grow(owned)
+def test_ticks_that_an_updated_job_may_fire_again_are_kept(owned: Driver) -> None:
+    """A recreated run would reuse fencing tokens."""
+    create_history(owned)
     owned.put(version=2, first_due_ms=DUES[3])
     wait(owned)
     prune(owned, c.PruneItem(job_id="A", version=2, run_ids=tuple(map(run_id, DUES))))
     assert kept(owned) == DUES[3:]
 
 
-def test_what_is_not_over_or_has_just_ended_stays(owned: Driver) -> None:
+def test_unfinished_and_just_finished_runs_are_kept(owned: Driver) -> None:
     owned.put()
     owned.apply(fire(tick(DUES[0], DUES[1])))
     owned.apply(fire(tick(DUES[1], DUES[2])), finish(run_id(DUES[1])))
@@ -127,45 +127,45 @@ def test_what_is_not_over_or_has_just_ended_stays(owned: Driver) -> None:
     assert kept(owned) == DUES[:2]
 
 
-def test_an_item_of_another_version_of_the_job_does_nothing(owned: Driver) -> None:
-    """How much is kept may have been changed with it."""
-    grow(owned)
-    item = found(owned, EVERYTHING)
+def test_an_item_for_another_job_version_is_ignored(owned: Driver) -> None:
+    """The update may have changed the retention settings."""
+    create_history(owned)
+    item = expired(owned, EVERYTHING)
     owned.put(version=2, first_due_ms=DUES[-1] + SECOND)
     wait(owned)
     prune(owned, item, c.PruneItem(job_id="Z", version=1, run_ids=("x",)))
     assert kept(owned) == DUES
 
 
-def test_one_clock_that_is_wrong_prunes_nothing(owned: Driver) -> None:
+def test_a_skewed_proposer_prunes_nothing(owned: Driver) -> None:
     for node in ("n2", "n3"):
         owned.open_more(node)
-    grow(owned)
-    item = found(owned, EVERYTHING)
+    create_history(owned)
+    item = expired(owned, EVERYTHING)
     prune(owned, item, now_ms=NOW_MS + 1000 * HOUR)
     assert kept(owned) == DUES
 
 
-def test_every_node_hears_whose_logs_are_to_go(owned: Driver) -> None:
-    grow(owned, dues=DUES[:2])
+def test_pruned_runs_are_announced_to_every_node(owned: Driver) -> None:
+    create_history(owned, dues=DUES[:2])
     wait(owned)
-    outcome = prune(owned, found(owned, EVERYTHING))
+    outcome = prune(owned, expired(owned, EVERYTHING))
     assert outcome.events == [("*", ev.RunsPruned(runs=((run_id(DUES[0]), 1),), by="n1"))]
 
 
-def test_the_history_of_a_deleted_job_goes_and_then_the_job(owned: Driver) -> None:
-    """And of no other: deleting `foo` keeps the history of `foo_bar`."""
+def test_a_deleted_job_expires_after_its_history(owned: Driver) -> None:
+    """The history of `foo_bar` must survive the deletion of `foo`."""
     for job_id in ("foo", "foo_bar"):
-        grow(owned, job_id)
+        create_history(owned, job_id)
         owned.put(job_id, version=2)
     owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="foo"))
     wait(owned)
     with owned.read_view() as view:
         assert [job.job_id for job in view.deleted_jobs()] == ["foo"]
         assert view.deleted_jobs(after_id="foo") == []
-    prune(owned, found(owned, EVERYTHING, "foo"))
+    prune(owned, expired(owned, EVERYTHING, "foo"))
     assert kept(owned, "foo") == []
-    item = found(owned, EVERYTHING, "foo")
+    item = expired(owned, EVERYTHING, "foo")
     assert item == c.PruneItem(job_id="foo", version=2, versions=True, job=True)
     prune(owned, item)
     with owned.read_view() as view:
@@ -176,18 +176,18 @@ def test_the_history_of_a_deleted_job_goes_and_then_the_job(owned: Driver) -> No
     assert b"foo" not in owned.table("job_stats")
 
 
-def test_a_job_that_was_just_deleted_is_not_forgotten(owned: Driver) -> None:
+def test_a_recently_deleted_job_is_kept(owned: Driver) -> None:
     owned.put()
     wait(owned)
     owned.apply(c.DeleteJob(now_ms=LATER_MS, job_id="A"))
-    assert found(owned, EVERYTHING, now_ms=LATER_MS) is None
+    assert expired(owned, EVERYTHING, now_ms=LATER_MS) is None
     prune(owned, c.PruneItem(job_id="A", version=1, job=True))
     with owned.read_view() as view:
         assert view.job("A") is not None
 
 
-def test_an_old_definition_stays_while_a_run_of_it_may(owned: Driver) -> None:
-    grow(owned)
+def test_an_old_version_is_kept_while_it_may_have_runs(owned: Driver) -> None:
+    create_history(owned)
     stands_ms, then_ms = DUES[-1] + SECOND, NOW_MS + 200 * SECOND
     owned.put(version=2, first_due_ms=stands_ms, updated_ms=stands_ms)
     wait(owned, then_ms)
@@ -196,26 +196,26 @@ def test_an_old_definition_stays_while_a_run_of_it_may(owned: Driver) -> None:
     owned.apply(fire(item, now_ms=then_ms))
     owned.apply(finish(run_id(then_ms)))
     wait(owned)
-    assert found(owned, RetentionRule(after_ms=0, runs=None)) is None
+    assert expired(owned, RetentionRule(after_ms=0, runs=None)) is None
     prune(owned, c.PruneItem(job_id="A", version=2, versions=True))
     assert len(owned.table("job_archive")) == 1
-    prune(owned, found(owned, EVERYTHING))
+    prune(owned, expired(owned, EVERYTHING))
     assert kept(owned) == [then_ms]
-    last = found(owned, EVERYTHING)
+    last = expired(owned, EVERYTHING)
     assert last == c.PruneItem(job_id="A", version=2, versions=True)
     prune(owned, last)
     assert owned.table("job_archive") == {}
 
 
-def test_an_old_definition_of_a_job_without_runs_goes(owned: Driver) -> None:
+def test_an_old_version_without_runs_expires(owned: Driver) -> None:
     owned.put()
     owned.put(version=2)
-    prune(owned, found(owned, EVERYTHING))
+    prune(owned, expired(owned, EVERYTHING))
     assert owned.table("job_archive") == {}
 
 
-def test_a_command_and_a_look_are_bounded(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
-    grow(owned)
+def test_the_scan_and_the_command_are_bounded(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    create_history(owned)
     wait(owned)
     with owned.read_view() as view:
         job = view.job("A")
@@ -226,12 +226,11 @@ def test_a_command_and_a_look_are_bounded(owned: Driver, monkeypatch: pytest.Mon
     assert prune(owned, item, item).reply.code == "malformed"
     monkeypatch.setattr(retention, "PRUNED_RUNS_MAX", 100)
     monkeypatch.setattr(retention, "PRUNE_SCAN_MAX", 1)
-    item = found(owned, EVERYTHING)
+    item = expired(owned, EVERYTHING)
     assert item is not None and len(item.run_ids) == 1
 
 
-def test_what_ended_long_ago_in_a_job_that_is_forgotten_settles_nothing(owned: Driver) -> None:
-    """A backlog of ends may be older than what is kept of their job."""
+def test_the_rollup_ignores_a_job_that_retention_removed(owned: Driver) -> None:
     die(owned, "A", due_ms=DUES[0])
     owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="A"))
     later = c.OpenSession(
@@ -244,14 +243,14 @@ def test_what_ended_long_ago_in_a_job_that_is_forgotten_settles_nothing(owned: D
     assert owned.table("job_stats") == owned.table("ended") == owned.table("outbox") == {}
 
 
-# --- backfills
+# Backfills
 
 DAY = 24 * HOUR
 MONTH_LATER_MS = NOW_MS + 30 * DAY + 1
 
 
 def backfilled(driver: Driver, *backfill_ids: str, job_id: str = "A") -> None:
-    """Backfills of the job that are over: they had nothing to run."""
+    """Start and cancel backfills of the job."""
     for backfill_id in backfill_ids:
         driver.apply(
             c.StartBackfill(now_ms=NOW_MS, backfill_id=backfill_id, job_id=job_id, from_ms=1, to_ms=2),
@@ -265,25 +264,25 @@ def backfills(driver: Driver, job_id: str = "A") -> list[str]:
 
 
 def wait_long(driver: Driver) -> None:
-    """A session that is alone is believed after a while."""
+    """Advance the clock by a month. A sole session needs many renewals for that."""
     for renewal in range(1, 25):
         driver.apply(c.RenewSession(now_ms=MONTH_LATER_MS, node="n1", incarnation=1, renewal=renewal))
 
 
-def found_later(driver: Driver, now_ms: int = MONTH_LATER_MS) -> c.PruneItem | None:
-    return found(driver, RetentionRule(after_ms=0, runs=None), now_ms=now_ms)
+def expired_later(driver: Driver, now_ms: int = MONTH_LATER_MS) -> c.PruneItem | None:
+    return expired(driver, RetentionRule(after_ms=0, runs=None), now_ms=now_ms)
 
 
-def test_a_backfill_goes_a_month_after_its_end(owned: Driver) -> None:
+def test_a_backfill_expires_a_month_after_it_ends(owned: Driver) -> None:
     owned.put()
     backfilled(owned, "p", "q")
-    assert found_later(owned, MONTH_LATER_MS - 1) is None
+    assert expired_later(owned, MONTH_LATER_MS - 1) is None
     wait_long(owned)
-    item = found_later(owned)
+    item = expired_later(owned)
     assert item is not None and item.backfills == ("p", "q")
     prune(owned, item, now_ms=MONTH_LATER_MS)
     assert backfills(owned) == []
-    assert found_later(owned) is None
+    assert expired_later(owned) is None
 
 
 def test_a_backfill_with_args_is_kept_until_its_runs_are_pruned(owned: Driver) -> None:
@@ -296,12 +295,12 @@ def test_a_backfill_with_args_is_kept_until_its_runs_are_pruned(owned: Driver) -
     wait_long(owned)
     prune(owned, c.PruneItem(job_id="A", version=1, backfills=("p",)), now_ms=MONTH_LATER_MS)
     assert backfills(owned) == ["p"]
-    prune(owned, found(owned, EVERYTHING, now_ms=MONTH_LATER_MS), now_ms=MONTH_LATER_MS)
-    prune(owned, found_later(owned), now_ms=MONTH_LATER_MS)
+    prune(owned, expired(owned, EVERYTHING, now_ms=MONTH_LATER_MS), now_ms=MONTH_LATER_MS)
+    prune(owned, expired_later(owned), now_ms=MONTH_LATER_MS)
     assert backfills(owned) == []
 
 
-def test_one_that_runs_stays_however_old_it_is_and_so_does_what_is_named_too_early(owned: Driver) -> None:
+def test_running_and_recent_backfills_are_kept(owned: Driver) -> None:
     owned.put()
     owned.apply(c.StartBackfill(now_ms=NOW_MS, backfill_id="p", job_id="A", from_ms=1, to_ms=2))
     backfilled(owned, "q")
@@ -312,7 +311,7 @@ def test_one_that_runs_stays_however_old_it_is_and_so_does_what_is_named_too_ear
     assert backfills(owned) == ["p"]
 
 
-def test_those_of_another_job_are_not_touched(owned: Driver) -> None:
+def test_backfills_of_another_job_are_kept(owned: Driver) -> None:
     owned.put("A")
     owned.put("B")
     backfilled(owned, "q", job_id="B")
@@ -321,27 +320,27 @@ def test_those_of_another_job_are_not_touched(owned: Driver) -> None:
     assert backfills(owned, "B") == ["q"]
 
 
-def test_so_many_go_at_once_and_the_next_follow(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_backfills_are_pruned_in_batches(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(retention, "PRUNED_BACKFILLS_MAX", 2)
     owned.put()
     backfilled(owned, "p", "q", "r")
     wait_long(owned)
     rounds = 0
-    while (item := found_later(owned)) is not None:
+    while (item := expired_later(owned)) is not None:
         prune(owned, item, now_ms=MONTH_LATER_MS)
         rounds += 1
     assert (rounds, backfills(owned)) == (2, [])
 
 
-def test_a_deleted_job_is_forgotten_after_its_backfills_which_go_with_its_last_run(owned: Driver) -> None:
+def test_a_deleted_job_expires_after_its_backfills(owned: Driver) -> None:
     owned.put()
     backfilled(owned, "p")
     owned.apply(c.DeleteJob(now_ms=NOW_MS, job_id="A"))
     wait(owned)
-    first = found(owned, EVERYTHING)
+    first = expired(owned, EVERYTHING)
     assert first is not None and (first.backfills, first.job) == (("p",), False)
     prune(owned, first)
-    last = found(owned, EVERYTHING)
+    last = expired(owned, EVERYTHING)
     assert last is not None and (last.backfills, last.job) == ((), True)
     prune(owned, last)
     assert owned.table("job_backfills") == owned.table("backfills") == owned.table("job_archive") == {}

@@ -1,4 +1,4 @@
-"""Settling: bounded, behind the tick's path, and right in sum."""
+"""The rollup of run results into job statistics."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def finish(run_id: str = RUN_ID, *, started_ms: int = DUE_MS, **fields: AttemptO
     return c.Finish(now_ms=now_ms, run_id=run_id, token=1, outcome=outcome, started_ms=started_ms, finished_ms=now_ms)
 
 
-def noted(driver: Driver) -> list[RollupEntry]:
+def queued_entries(driver: Driver) -> list[RollupEntry]:
     return [decode_rollup_entry(value) for value in driver.table("ended").values()]
 
 
@@ -34,7 +34,7 @@ def stats(driver: Driver, job_id: str = "A") -> JobStats:
         return view.job_stats(job_id)
 
 
-def test_a_renewal_settles_a_bounded_number_oldest_first(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_renewal_rolls_up_a_bounded_batch_oldest_first(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sessions, "ROLLUP_MAX", 3)
     for job_id in "CAB":
         owned.put(job_id)
@@ -45,13 +45,13 @@ def test_a_renewal_settles_a_bounded_number_oldest_first(owned: Driver, monkeypa
     owned.apply(finish(f"{DUE_MS:012x}-D"))
     renew(owned, 1)
     assert [stats(owned, job_id).succeeded for job_id in "ABCD"] == [1, 1, 1, 0]
-    assert len(noted(owned)) == 1
+    assert len(queued_entries(owned)) == 1
     renew(owned, 2)
     assert stats(owned, "D").succeeded == 1
-    assert noted(owned) == []
+    assert queued_entries(owned) == []
 
 
-def test_what_is_refused_settles_nothing(owned: Driver) -> None:
+def test_a_rejected_renewal_rolls_up_nothing(owned: Driver) -> None:
     owned.put()
     owned.apply(fire(tick(DUE_MS)), finish())
     owned.apply(finish())
@@ -59,36 +59,36 @@ def test_what_is_refused_settles_nothing(owned: Driver) -> None:
     assert stats(owned) == JobStats()
 
 
-def test_a_late_start_is_noted_once_at_its_start_if_the_run_lasts(owned: Driver) -> None:
+def test_a_late_start_is_recorded_once(owned: Driver) -> None:
     owned.put()
     owned.apply(fire(tick(DUE_MS)))
     owned.apply(c.Start(now_ms=DUE_MS, run_id=RUN_ID, token=1, started_ms=DUE_MS + 5000))
     owned.apply(c.Start(now_ms=DUE_MS, run_id=RUN_ID, token=1, started_ms=DUE_MS + 6000))
     owned.apply(finish(started_ms=DUE_MS + 5000))
-    assert [(ending.kind, ending.late_ms) for ending in noted(owned)] == [("started", 5000), ("ended", None)]
+    assert [(entry.kind, entry.late_ms) for entry in queued_entries(owned)] == [("started", 5000), ("ended", None)]
     renew(owned, 1)
     assert (stats(owned).succeeded, stats(owned).last_outcome) == (1, RunState.SUCCEEDED)
 
 
-def test_a_start_in_time_is_not_noted_and_a_short_run_says_at_its_end_how_late_it_was(owned: Driver) -> None:
+def test_a_small_start_delay_is_recorded_at_the_end_of_the_run(owned: Driver) -> None:
     owned.put()
     owned.apply(fire(tick(DUE_MS, DUE_MS + 1000)))
     owned.apply(c.Start(now_ms=DUE_MS, run_id=RUN_ID, token=1, started_ms=DUE_MS + 999))
-    assert noted(owned) == []
+    assert queued_entries(owned) == []
     owned.apply(fire(tick(DUE_MS + 1000)))
     owned.apply(finish(f"{DUE_MS + 1000:012x}-A", started_ms=DUE_MS + 1999))
-    assert [(ending.kind, ending.late_ms) for ending in noted(owned)] == [("ended", 999)]
+    assert [(entry.kind, entry.late_ms) for entry in queued_entries(owned)] == [("ended", 999)]
 
 
-def test_a_late_start_that_failed_is_not_late_again_when_the_run_ends_between_two_attempts(owned: Driver) -> None:
+def test_a_late_start_is_not_recorded_again_when_the_retry_is_cancelled(owned: Driver) -> None:
     owned.put(max_retries=1)
     owned.apply(fire(tick(DUE_MS)))
     owned.apply(finish(started_ms=DUE_MS + 5000, outcome=AttemptOutcome.FAILED))
     owned.apply(c.CancelRun(now_ms=DUE_MS, run_id=RUN_ID))
-    assert [(ending.kind, ending.late_ms) for ending in noted(owned)] == [("retried", 5000), ("ended", None)]
+    assert [(entry.kind, entry.late_ms) for entry in queued_entries(owned)] == [("retried", 5000), ("ended", None)]
 
 
-def test_the_history_of_a_job_without_any_is_empty(driver: Driver) -> None:
+def test_statistics_start_empty_and_a_cancellation_is_not_a_failure(driver: Driver) -> None:
     assert stats(driver) == JobStats()
     cancelled = RollupEntry(run_id=RUN_ID, kind="ended", state=RunState.CANCELLED, at_ms=1)
     after = with_rollup_entry(with_rollup_entry(JobStats(), cancelled), cancelled)

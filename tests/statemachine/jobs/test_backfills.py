@@ -1,4 +1,4 @@
-"""Backfills: what the transcript does not show."""
+"""Backfill limits. See also testdata/backfill.txt."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ def start(driver: Driver, backfill_id: str = "b") -> str:
 
 
 def step(driver: Driver, first: int, count: int) -> str:
-    """Runs of so many seconds, from this one on."""
+    """Create `count` runs, one per second, starting at second `first`."""
     due_ms = tuple(SECOND * (first + number) for number in range(count))
     places = {"expected_ms": SECOND * first, "due_ms": due_ms, "next_ms": SECOND * (first + max(count, 1))}
     command = StepBackfill(now_ms=NOW_MS, node="n1", epoch=1, backfill_id="b", job_version=1, **places)
     return str(driver.apply(command).reply.code)
 
 
-def test_so_many_runs_of_a_backfill_are_not_over_at_once(owned: Driver) -> None:
+def test_unfinished_runs_per_backfill_are_limited(owned: Driver) -> None:
     owned.put("A")
     assert start(owned) == "ok"
     assert step(owned, 0, BACKFILL_OUTSTANDING_MAX - 1) == "ok"
@@ -37,7 +37,7 @@ def test_so_many_runs_of_a_backfill_are_not_over_at_once(owned: Driver) -> None:
         assert (active.made, active.next_ms) == (BACKFILL_OUTSTANDING_MAX, BACKFILL_OUTSTANDING_MAX * SECOND)
 
 
-def test_so_many_backfills_run_at_once(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_running_backfills_are_limited(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.jobs.backfills.BACKFILLS_ACTIVE_MAX", 4)
     owned.put("A")
     assert [start(owned, backfill_id) for backfill_id in ("b", "c", "d", "b")] == ["ok", "ok", "backfills_limit", "ok"]

@@ -1,4 +1,4 @@
-"""Calendars: what the transcript does not show."""
+"""Calendar limits and queries. See also testdata/calendars.txt."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def put(driver: Driver, name: str = "x", **fields: object) -> object:
     return driver.apply(PutCalendar(now_ms=NOW_MS, calendar=Calendar(name=name, **fields))).reply  # type: ignore[arg-type]
 
 
-def test_there_are_so_many_calendars_and_no_more(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_calendars_is_limited(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.jobs.calendars.CALENDARS_MAX", 2)
     assert [put(driver, name).code for name in "abc"] == ["ok", "ok", "calendars_limit"]  # type: ignore[attr-defined]
     assert put(driver, "a", spans=((1, 1),)).version == 2  # type: ignore[attr-defined]
@@ -31,7 +31,7 @@ def test_there_are_so_many_calendars_and_no_more(driver: Driver, monkeypatch: py
         {"spans": tuple((day, day) for day in range(1, limits.CALENDAR_SPANS_MAX + 2))},
     ],
 )
-def test_each_limit_is_refused(driver: Driver, fields: dict[str, object]) -> None:
+def test_a_calendar_out_of_range_is_rejected(driver: Driver, fields: dict[str, object]) -> None:
     assert put(driver, **fields).code == "malformed"  # type: ignore[arg-type, attr-defined]
 
 

@@ -1,4 +1,4 @@
-"""Definitions: limits, idempotency keys, and what a change does to runs that exist."""
+"""Creating, updating and deleting jobs: limits, idempotency keys and the effect on existing runs."""
 
 from __future__ import annotations
 
@@ -139,27 +139,27 @@ def test_a_target_may_use_all_of_its_limits() -> None:
         assert job_error(a_job("A", target=target)) is None
 
 
-# --- idempotency keys
+# Idempotency keys
 
 
 def keyed(job_id: str, key: str, now_ms: int = NOW_MS) -> PutJob:
     return put_job(job_id, key=key, now_ms=now_ms)
 
 
-def test_a_refused_create_does_not_use_up_its_key(driver: Driver) -> None:
+def test_a_rejected_create_does_not_consume_its_key(driver: Driver) -> None:
     driver.put("A", name="taken")
     assert driver.apply(put_job("B", name="taken", key="k")).reply.code == "name_taken"
     assert driver.apply(keyed("C", "k")).reply.code == "ok"
 
 
-def test_the_repeat_of_a_create_answers_where_the_job_stands_now(owned: Driver) -> None:
+def test_a_repeated_create_returns_the_current_next_tick(owned: Driver) -> None:
     owned.apply(keyed("A", "k"))
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 9 * SECOND)))
     reply = owned.apply(keyed("B", "k")).reply
     assert (reply.code, reply.job_id, reply.version, reply.next_ms) == ("existing", "A", 1, NOW_MS + 9 * SECOND)
 
 
-def test_outdated_keys_go_two_at_a_time(driver: Driver) -> None:
+def test_expired_keys_are_pruned_two_at_a_time(driver: Driver) -> None:
     for job_id in "ABCDE":
         driver.apply(keyed(job_id, f"key {job_id}"))
     later = NOW_MS + IDEMPOTENCY_KEPT_MS
@@ -176,8 +176,8 @@ def test_keys_are_kept_for_seven_days(driver: Driver) -> None:
     assert driver.apply(keyed("B", "k", now_ms=NOW_MS + IDEMPOTENCY_KEPT_MS)).reply.code == "ok"
 
 
-def test_a_key_used_again_after_its_time_is_kept_from_then_on(driver: Driver) -> None:
-    """Pruning the row of its first use must not take the second along."""
+def test_an_expired_key_can_be_reused(driver: Driver) -> None:
+    """Pruning the first use must not delete the second."""
     for job_id in "XYZ":
         driver.apply(keyed(job_id, f"key {job_id}"))
     driver.apply(keyed("A", "k"))
@@ -190,27 +190,27 @@ def test_a_key_used_again_after_its_time_is_kept_from_then_on(driver: Driver) ->
     assert len(driver.table("idempotency")) == len(driver.table("idempotency_times")) == 3
 
 
-def test_the_clock_of_one_create_does_not_bring_a_key_back(driver: Driver) -> None:
+def test_a_create_with_an_old_timestamp_expires_no_key(driver: Driver) -> None:
     driver.apply(keyed("A", "k"))
     driver.apply(keyed("B", "l", now_ms=0))
     assert driver.apply(keyed("C", "k")).reply.code == "existing"
 
 
-# --- changes
+# Changes
 
 
-def test_the_owner_hears_of_a_new_tick_and_everybody_of_a_new_version(owned: Driver) -> None:
+def test_a_new_tick_notifies_the_owner_and_a_new_version_every_node(owned: Driver) -> None:
     first = owned.apply(put_job("A"))
     assert first.events == [("n1", DueChanged(at_ms=NOW_MS + SECOND))]
     second = owned.apply(put_job("A", version=2, first_due_ms=None))
     assert second.events == [("*", JobUpdated(job_id="A", version=2))]
 
 
-def test_without_an_owner_nobody_is_told(driver: Driver) -> None:
+def test_an_unowned_bucket_gets_no_event(driver: Driver) -> None:
     assert driver.apply(put_job("A")).events == []
 
 
-def test_an_update_moves_the_one_entry_of_the_due_index(owned: Driver) -> None:
+def test_an_update_moves_the_row_in_the_due_index(owned: Driver) -> None:
     owned.put("A")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
     owned.put("A", version=2, first_due_ms=NOW_MS + 7 * SECOND)
@@ -222,7 +222,7 @@ def test_an_update_moves_the_one_entry_of_the_due_index(owned: Driver) -> None:
 
 
 def test_a_tick_that_an_earlier_version_fired_ahead_keeps_its_run(owned: Driver) -> None:
-    """I1: the new version comes to the same tick; its run exists, and stays the only one."""
+    """The new version fires the same tick, which must not get a second run."""
     owned.put("A")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
     owned.put("A", version=2, first_due_ms=NOW_MS + SECOND)
@@ -234,7 +234,7 @@ def test_a_tick_that_an_earlier_version_fired_ahead_keeps_its_run(owned: Driver)
         assert view.next_run_ms("A") == NOW_MS + 3 * SECOND
 
 
-def test_an_overlap_policy_sees_the_runs_from_before_it(owned: Driver) -> None:
+def test_a_new_overlap_policy_counts_existing_runs(owned: Driver) -> None:
     of_the_tick = {"run_id": run_id_of("A", NOW_MS + SECOND), "token": 1, "outcome": AttemptOutcome.SUCCEEDED}
     owned.put("A")
     owned.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="x"))
@@ -250,7 +250,7 @@ def test_an_overlap_policy_sees_the_runs_from_before_it(owned: Driver) -> None:
     assert run.reason == f"overlap: {run_id_of('A', NOW_MS, RunKind.MANUAL, 'x')}"
 
 
-def test_so_many_earlier_runs_are_looked_at_and_no_more(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_scan_for_existing_runs_is_bounded(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.runs.overlap.OVERLAP_SCAN_MAX", 1)
     owned.put("A")
     owned.apply(*(RunNow(now_ms=NOW_MS, job_id="A", nonce=nonce) for nonce in "xyz"))
@@ -258,7 +258,7 @@ def test_so_many_earlier_runs_are_looked_at_and_no_more(owned: Driver, monkeypat
     assert len(owned.table("active_by_job")) == 1
 
 
-def test_a_tick_of_an_older_version_that_had_no_attempt_is_superseded(owned: Driver) -> None:
+def test_an_unstarted_tick_of_an_older_version_is_superseded(owned: Driver) -> None:
     owned.put("A")
     owned.apply(*(RunNow(now_ms=NOW_MS, job_id="A", nonce=f"n{number}") for number in range(20)))
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
@@ -268,8 +268,7 @@ def test_a_tick_of_an_older_version_that_had_no_attempt_is_superseded(owned: Dri
     assert (run.state, run.reason) == (RunState.SKIPPED, "superseded")
 
 
-def test_what_was_asked_for_by_hand_runs_under_the_new_version(driver: Driver) -> None:
-    """A tick belongs to a definition, a manual run to the job."""
+def test_a_manual_run_moves_to_the_new_version(driver: Driver) -> None:
     driver.put("A")
     driver.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="x", args=b"7"))
     driver.put("A", version=2, priority=7, max_retries=0)
@@ -282,8 +281,7 @@ def test_what_was_asked_for_by_hand_runs_under_the_new_version(driver: Driver) -
     assert (run.job_version, run.priority, run.attempts_max) == (2, 7, 1)
 
 
-def test_an_update_passes_over_no_tick_without_a_word(owned: Driver) -> None:
-    """I2: a tick that was due and that nobody had fired yet would never have a record."""
+def test_an_update_must_record_overdue_ticks(owned: Driver) -> None:
     owned.put("A", first_due_ms=NOW_MS - 10 * SECOND)
     later = {"version": 2, "first_due_ms": NOW_MS + SECOND}
     assert owned.put("A", **later).code == "not_due"
@@ -300,19 +298,19 @@ def test_an_update_passes_over_no_tick_without_a_word(owned: Driver) -> None:
     assert owned.apply(fire(tick(NOW_MS + SECOND, version=2))).reply.codes == ("ok",)
 
 
-def test_a_tick_whose_release_is_still_to_come_may_be_taken_over_by_the_new_definition(owned: Driver) -> None:
+def test_an_update_may_take_over_a_tick_within_its_jitter(owned: Driver) -> None:
     owned.put("A", first_due_ms=NOW_MS - 10 * SECOND, jitter_s=10.0)
     assert owned.put("A", version=2, first_due_ms=NOW_MS - 10 * SECOND).code == "ok"
 
 
-def test_an_update_may_stand_at_the_tick_that_was_not_fired_yet(owned: Driver) -> None:
-    """A change of its labels must not cost a late job its tick."""
+def test_an_update_may_keep_the_overdue_tick(owned: Driver) -> None:
+    """Changing the labels of a late job must not drop its tick."""
     owned.put("A", first_due_ms=NOW_MS - 10 * SECOND)
     assert owned.put("A", version=2, first_due_ms=NOW_MS - 10 * SECOND, labels={"a": "b"}).code == "ok"
     assert owned.put("A", version=3, first_due_ms=None).code == "not_due"
 
 
-def test_a_range_leaves_alone_what_somebody_holds(owned: Driver) -> None:
+def test_a_skipped_range_leaves_a_claimed_run_unchanged(owned: Driver) -> None:
     owned.put("A")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
     owned.put("A", version=2, first_due_ms=NOW_MS + SECOND)
@@ -326,9 +324,8 @@ def test_a_range_leaves_alone_what_somebody_holds(owned: Driver) -> None:
         assert view.recorded_ticks("A", NOW_MS) == {NOW_MS + SECOND}
 
 
-def test_a_range_begins_behind_what_has_a_record_already(owned: Driver) -> None:
-    """I2, I1: an earlier definition made a run of the range's first tick. It stays that tick's one record, and the
-    others have theirs, too."""
+def test_a_skipped_range_starts_after_existing_records(owned: Driver) -> None:
+    """An earlier version created a run for the range's first tick, which must keep exactly one record."""
     owned.put("A", overlap_policy="skip")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
     owned.put("A", version=2, first_due_ms=NOW_MS + SECOND)
@@ -345,7 +342,7 @@ def test_a_range_begins_behind_what_has_a_record_already(owned: Driver) -> None:
         assert [run.run_id for run in view.runs_of_job("A").items] == [rest.run_id, first.run_id]
 
 
-def test_a_scheduled_run_of_an_older_version_is_superseded_at_its_time(owned: Driver) -> None:
+def test_a_scheduled_run_of_an_older_version_is_superseded_at_release(owned: Driver) -> None:
     owned.put("A", overlap_policy="skip")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
     owned.put("A", version=2, overlap_policy="skip", first_due_ms=NOW_MS + SECOND)
@@ -357,7 +354,7 @@ def test_a_scheduled_run_of_an_older_version_is_superseded_at_its_time(owned: Dr
     assert (run.state, run.job_version, run.reason, run.finished_ms) == (RunState.SCHEDULED, 2, None, None)
 
 
-def test_a_deleted_jobs_id_and_history_stay(owned: Driver) -> None:
+def test_a_deleted_job_keeps_its_id_and_history(owned: Driver) -> None:
     owned.put("A")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
     owned.apply(DeleteJob(now_ms=NOW_MS + 5, job_id="A"))
@@ -369,8 +366,8 @@ def test_a_deleted_jobs_id_and_history_stay(owned: Driver) -> None:
     assert owned.put("A").code == "version_conflict"
 
 
-def test_what_is_printed_of_a_job_has_no_secret() -> None:
-    """In a log line, a traceback or a failed assertion."""
+def test_reprs_contain_no_secrets() -> None:
+    """They appear in logs, tracebacks and failed assertions."""
     told = Notify(url="https://me:s3cret@a/hook?token=s3cret", signing_secret="s3cret")
     assert repr(told) == "Notify(dead, recovered to a/hook)"
     owed = Notification(

@@ -1,4 +1,4 @@
-"""The limits of a Fire item, and the rows that say where a job stands."""
+"""Validation of Fire items, and tracking of the next tick."""
 
 from __future__ import annotations
 
@@ -60,17 +60,17 @@ def test_limits_of_an_item(owned: Driver, fields: dict[str, Any], verdict: str) 
 
 
 @pytest.mark.parametrize("expected_ms", [-1, TIME_MS_MAX + 1])
-def test_a_tick_outside_of_time_is_malformed(owned: Driver, expected_ms: int) -> None:
+def test_a_tick_time_out_of_range_is_malformed(owned: Driver, expected_ms: int) -> None:
     assert owned.apply(fire(tick(expected_ms))).reply.codes == ("malformed",)
 
 
-def test_a_fire_by_another_node_than_the_owner_is_stale(owned: Driver) -> None:
+def test_a_fire_by_a_non_owner_is_stale(owned: Driver) -> None:
     owned.put("A")
     assert owned.apply(fire(item(), node="n2")).reply.codes == ("stale_epoch",)
 
 
-def test_the_next_tick_is_that_of_the_last_step_in_time(owned: Driver) -> None:
-    """Runs are written before skips; a skip in the middle must not be taken for the end."""
+def test_runs_around_a_skipped_range_yield_the_right_next_tick(owned: Driver) -> None:
+    """Runs are written before skips, so the last row written is not the latest."""
     owned.put("A")
     last = FireRun(due_ms=DUE_MS + 9, release_ms=DUE_MS + 9)
     steps = item(runs=(*runs(1), last), skips=(skipped(DUE_MS + 3, DUE_MS + 5, 2),))
@@ -80,14 +80,14 @@ def test_the_next_tick_is_that_of_the_last_step_in_time(owned: Driver) -> None:
         assert [run.due_ms - DUE_MS for run in view.runs_of_job("A").items] == [9, 3, 0]
 
 
-def test_a_job_without_a_first_tick_never_stands_anywhere(owned: Driver) -> None:
+def test_a_job_without_a_first_tick_is_not_scheduled(owned: Driver) -> None:
     owned.put("A", first_due_ms=None)
     with owned.read_view() as view:
         assert view.next_run_ms("A") is None
     assert owned.table("due") == {}
 
 
-def test_rows_of_an_older_version_beyond_the_new_first_tick_are_stepped_over(owned: Driver) -> None:
+def test_the_next_tick_ignores_rows_that_an_older_version_fired_ahead(owned: Driver) -> None:
     owned.put("A")
     owned.apply(fire(item(runs=runs(5))))
     owned.put("A", version=2, first_due_ms=DUE_MS + 2)
@@ -99,8 +99,7 @@ def test_rows_of_an_older_version_beyond_the_new_first_tick_are_stepped_over(own
         assert view.next_run_ms("A") == DUE_MS + 3
 
 
-def test_missed_ticks_are_made_good_slice_by_slice(owned: Driver) -> None:
-    """While so many runs of a job wait for one another, it comes no further; afterwards it does (M19)."""
+def test_catch_up_waits_while_too_many_runs_are_parked(owned: Driver) -> None:
     owned.put("A", misfire_policy="catch_up", first_due_ms=0)
     most = CATCH_UP_PARKED_MAX + 2
     missed = tuple(FireRun(due_ms=number, release_ms=number, catch_up=True) for number in range(most))

@@ -1,4 +1,4 @@
-"""Pause and resume: what they promise (M4: pause, resume; I8), beside the transcript."""
+"""Pause and resume. See also testdata/pause.txt."""
 
 from __future__ import annotations
 
@@ -27,8 +27,7 @@ def pause(driver: Driver, **fields: object) -> object:
     return driver.apply(PauseJob(**({"now_ms": NOW_MS, "job_id": "A"} | fields))).reply
 
 
-def test_nothing_that_was_made_before_a_pause_starts_after_it(owned: Driver) -> None:
-    """I8 (M4): whatever waits is skipped when it would be handed out, whatever is held is withdrawn; neither starts."""
+def test_a_claim_withdrawn_after_a_pause_is_skipped(owned: Driver) -> None:
     owned.put("A")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
     held = owned.run(run_id_of("A", NOW_MS + SECOND))
@@ -39,7 +38,7 @@ def test_nothing_that_was_made_before_a_pause_starts_after_it(owned: Driver) -> 
     assert owned.table("due") == {} and owned.table("waiting") == {} and owned.table("claims") == {}
 
 
-def test_a_run_that_waits_for_its_time_is_recorded_as_paused_then(owned: Driver) -> None:
+def test_a_scheduled_run_is_skipped_as_paused_at_release(owned: Driver) -> None:
     owned.put("A", overlap_policy="skip")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
     pause(owned)
@@ -48,7 +47,7 @@ def test_a_run_that_waits_for_its_time_is_recorded_as_paused_then(owned: Driver)
     assert owned.run(run_id).reason == "paused"
 
 
-def test_what_a_pause_ended_is_called_paused_after_a_resume_too_while_that_is_known(owned: Driver) -> None:
+def test_the_skip_reason_stays_paused_while_the_paused_version_is_kept(owned: Driver) -> None:
     owned.put("A", overlap_policy="skip")
     owned.apply(fire(tick(NOW_MS + SECOND, None, runs=(*tick(NOW_MS + SECOND).runs, *tick(NOW_MS + 2 * SECOND).runs))))
     pause(owned)
@@ -83,8 +82,7 @@ def test_a_tick_that_a_resume_may_return_to_is_not_pruned(owned: Driver) -> None
         assert view.find_expired(view.job("A"), RetentionRule(NOW_MS + YEAR_MS, 0), NOW_MS + YEAR_MS).item is None
 
 
-def test_a_year_of_seconds_is_one_record_however_it_is_resumed(owned: Driver) -> None:
-    """A per-second job paused for a year resumes with one decision and O(1) records."""
+def test_a_year_of_paused_ticks_is_one_record(owned: Driver) -> None:
     owned.put("A")
     pause(owned)
     before = len(owned.table("runs"))
@@ -98,7 +96,7 @@ def test_a_year_of_seconds_is_one_record_however_it_is_resumed(owned: Driver) ->
     assert owned.run(run_id_of("A", NOW_MS + SECOND)).count == YEAR_MS // SECOND
 
 
-def test_a_job_without_ticks_to_come_is_paused_and_resumed_all_the_same(owned: Driver) -> None:
+def test_a_job_without_future_ticks_can_be_paused_and_resumed(owned: Driver) -> None:
     owned.put("A", first_due_ms=None)
     pause(owned)
     reply = owned.apply(ResumeJob(now_ms=NOW_MS, job_id="A", expected_version=2, first_due_ms=None)).reply
@@ -114,7 +112,7 @@ def test_the_last_ticks_of_a_schedule_may_all_fall_into_a_pause(owned: Driver) -
     assert owned.table("due") == {}
 
 
-def test_where_a_jobs_records_end_is_known_while_it_is_paused_too(owned: Driver) -> None:
+def test_the_first_unrecorded_tick_survives_a_pause(owned: Driver) -> None:
     owned.put("A")
     for version in (1, 2):
         with owned.read_view() as view:
@@ -127,8 +125,8 @@ def test_where_a_jobs_records_end_is_known_while_it_is_paused_too(owned: Driver)
         assert view.first_unrecorded_ms("B") is None
 
 
-def test_the_claims_of_a_job_are_told_from_those_of_its_likes(owned: Driver) -> None:
-    """`foo` is not `foo_bar`, nor the `o` in it; another job's nonce may look like this one's id."""
+def test_claims_of_job_ignores_similar_ids(owned: Driver) -> None:
+    """A job id may be a prefix or suffix of another, or equal another job's nonce."""
     for job_id in ("o", "foo", "foo_bar"):
         owned.put(job_id)
     owned.apply(*(RunNow(now_ms=NOW_MS, job_id=job_id, nonce="foo") for job_id in ("o", "foo", "foo_bar")))
@@ -140,8 +138,8 @@ def test_the_claims_of_a_job_are_told_from_those_of_its_likes(owned: Driver) -> 
     assert {run_id for run_id in found if run_id is not None} == mine
 
 
-def test_a_run_of_this_very_definition_that_is_called_superseded_ends(owned: Driver) -> None:
-    """A holder that could not find the definition says so; nobody else counts on that run."""
+def test_a_current_run_withdrawn_as_superseded_is_skipped(owned: Driver) -> None:
+    """A holder reports this when it cannot find the job version."""
     owned.put("A")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 2 * SECOND)))
     run_id = run_id_of("A", NOW_MS + SECOND)
@@ -150,8 +148,7 @@ def test_a_run_of_this_very_definition_that_is_called_superseded_ends(owned: Dri
 
 
 def test_a_pause_and_a_resume_drop_a_backlog(owned: Driver) -> None:
-    """cronicle#263: no way to drop a backlog. What waited for room when the job was paused does not run when it is
-    resumed from now, however much it was; only the newest runs are skipped at once."""
+    """Runs that waited at the pause do not run after a resume from now (cronicle#263)."""
     owned.open("n1", 2, slots=0, ahead=0)
     owned.put("A")
     due = [NOW_MS + (1 + number) * SECOND for number in range(60)]

@@ -1,3 +1,5 @@
+"""The applied index, atomicity, the digest and the state format."""
+
 from __future__ import annotations
 
 import subprocess
@@ -9,17 +11,17 @@ import pytest
 from statemachine.machine import Machine
 from statemachine.protocol.codec import encode, encode_command
 from statemachine.store.tables import TABLE_NAMES, open_environment
-from tests.statemachine.machine.test_model import random_history
 from tests.support.paths import ROOT
 from tests.support.statemachine.driver import NOW_MS, Driver, Proposal, a_job, fire, put_job, tick
+from tests.support.statemachine.reference.histories import random_history
 
 
-def test_an_empty_store_stands_at_index_0(driver: Driver) -> None:
+def test_an_empty_store_is_at_index_0(driver: Driver) -> None:
     with driver.environment.begin() as transaction:
         assert driver.machine.applied_index(transaction) == 0
 
 
-def test_entries_move_the_index_whether_they_hold_commands_or_not(driver: Driver) -> None:
+def test_an_empty_entry_advances_the_index(driver: Driver) -> None:
     driver.put()
     outcome = driver.propose(None)
     assert (outcome.replies, outcome.events) == ([], [])
@@ -34,10 +36,8 @@ def test_only_the_next_entry_can_be_applied(driver: Driver, index: int) -> None:
         driver.machine.apply(transaction, index=index, proposal=None)
 
 
-def test_a_tick_that_was_aborted_is_applied_again_to_the_same_state(
-    owned: Driver, tmp_path_factory: pytest.TempPathFactory
-) -> None:
-    """The log process dies before its commit, or the tick is rolled back: nothing of it is left, in memory either."""
+def test_an_aborted_transaction_can_be_applied_again(owned: Driver, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """An abort or a crash before the commit must leave nothing behind, in memory either."""
     owned.put("A")
     proposals = [
         Proposal(seq=100, commands=[encode_command(fire(tick(NOW_MS + 1000, NOW_MS + 2000)))]),
@@ -51,16 +51,16 @@ def test_a_tick_that_was_aborted_is_applied_again_to_the_same_state(
     assert owned.digest() == before
     outcomes = [owned.propose(proposal) for proposal in proposals]
     assert [outcome.reply.code for outcome in outcomes] == ["ok", "ok"]
-    twin = Driver(tmp_path_factory.mktemp("twin"))
-    twin.open()
-    twin.own_all()
-    twin.put("A")
+    replica = Driver(tmp_path_factory.mktemp("replica"))
+    replica.open()
+    replica.own_all()
+    replica.put("A")
     for proposal in proposals:
-        twin.propose(proposal)
-    assert twin.digest() == owned.digest()
+        replica.propose(proposal)
+    assert replica.digest() == owned.digest()
 
 
-def test_a_restarted_machine_goes_on_where_the_state_stands(driver: Driver) -> None:
+def test_a_restarted_machine_continues_from_the_stored_state(driver: Driver) -> None:
     driver.put("A")
     driver.machine = Machine(driver.environment)
     assert driver.put("B").code == "ok"
@@ -68,8 +68,7 @@ def test_a_restarted_machine_goes_on_where_the_state_stands(driver: Driver) -> N
         assert [job.job_id for job in view.jobs()] == ["A", "B"]
 
 
-def test_the_digest_sees_every_table(driver: Driver) -> None:
-    """I6 is only as good as what the digest looks at."""
+def test_the_digest_covers_every_table(driver: Driver) -> None:
     digests = {driver.digest()}
     for name in TABLE_NAMES:
         with driver.environment.begin(write=True) as transaction:
@@ -89,7 +88,7 @@ def test_the_digest_keeps_keys_and_values_apart(driver: Driver) -> None:
     assert len(digests) == 2
 
 
-def test_the_digest_holds_the_applied_index(driver: Driver) -> None:
+def test_the_digest_covers_the_applied_index(driver: Driver) -> None:
     before = driver.digest()
     driver.propose(None)
     assert driver.digest() != before
@@ -103,13 +102,13 @@ print(replayed_digest(sys.argv[1]))
 
 
 def replayed_digest(path: str) -> str:
-    """The digest after a random history, made from the same numbers in every process."""
+    """Return the digest after a random history that is the same in every process."""
+    from tests.support.statemachine.reference.histories import commands, initial_commands
     from tests.support.statemachine.reference.model import Model
-    from tests.support.statemachine.reference.moves import beginning, commands
 
     driver, model, now_ms = Driver(path), Model(), 10 * NOW_MS
     for values in [[], *random_history(7)]:
-        sent, node, now_ms = commands(model, values, now_ms) if values else (beginning(now_ms), "n1", now_ms)
+        sent, node, now_ms = commands(model, values, now_ms) if values else (initial_commands(now_ms), "n1", now_ms)
         model.apply(sent, node)
         driver.apply(*sent, node=node)
     return driver.digest()
@@ -117,7 +116,7 @@ def replayed_digest(path: str) -> str:
 
 @pytest.mark.slow
 def test_the_same_log_in_two_processes_gives_the_same_digest(tmp_path: Path) -> None:
-    """I6, with what differs between processes: the salt of hashes."""
+    """The processes have different hash seeds."""
     digests = []
     for seed in ("1", "2"):
         (tmp_path / seed).mkdir()
@@ -135,7 +134,7 @@ def test_the_same_log_in_two_processes_gives_the_same_digest(tmp_path: Path) -> 
     assert len(digests[0].strip()) == 32
 
 
-def test_another_format_of_the_state_is_not_touched(tmp_path: Path) -> None:
+def test_an_unknown_state_format_is_rejected(tmp_path: Path) -> None:
     environment = open_environment(str(tmp_path))
     Machine(environment)
     with environment.begin(write=True) as transaction:
@@ -152,7 +151,7 @@ def test_an_undecodable_record_stops_the_node(owned: Driver) -> None:
         owned.apply(fire(tick(NOW_MS + 1000)))
 
 
-def test_what_does_not_stand_at_the_index_of_a_copy_does_not_become_the_state(owned: Driver) -> None:
+def test_a_snapshot_at_another_index_is_not_installed(owned: Driver) -> None:
     before = owned.digest()
     with owned.environment.begin(write=True) as transaction:
         assert not owned.machine.install(transaction, index=5)

@@ -1,16 +1,12 @@
-"""The LMDB machine against a naive model in dicts, over random histories; and what must hold whatever happens."""
+"""Compare the state machine with the reference model on random histories, and check invariants after each apply."""
 
 from __future__ import annotations
 
-import tempfile
 from collections import Counter, defaultdict
-from collections.abc import Iterator
-from contextlib import contextmanager
-from random import Random
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from msgspec.structs import replace
 
 from chaos.fuzz import invariants
@@ -19,30 +15,27 @@ from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_backfill, decode_run, decode_stats
 from statemachine.store.keys import U64
-from tests.support.statemachine.driver import Driver, Outcome
+from tests.support.statemachine.driver import Driver, Outcome, scratch_driver
+from tests.support.statemachine.reference.histories import (
+    NODES,
+    PROPOSALS,
+    SLOW,
+    commands,
+    initial_commands,
+    random_history,
+)
 from tests.support.statemachine.reference.model import Model
-from tests.support.statemachine.reference.moves import NODES, PROPOSALS, beginning, commands
-
-SLOW = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
 
 
-@contextmanager
-def scratch_driver() -> Iterator[Driver]:
-    with tempfile.TemporaryDirectory() as path:
-        driver = Driver(path)
-        yield driver
-        driver.environment.close()
-
-
-class Promises:
-    """What a history must keep, watched from outside: tokens rise, and every tick is accounted for."""
+class Guarantees:
+    """Black-box checks: tokens increase, quotas hold and every tick has a record."""
 
     def __init__(self) -> None:
         self.tokens: dict[str, int] = defaultdict(int)
 
     def watch(self, driver: Driver, sent: list[c.Command], outcome: Outcome) -> None:
         for _, claim in outcome.sent(ev.RunClaimed):
-            assert claim.token > self.tokens[claim.run_id], "I3: the token rises with every claim"
+            assert claim.token > self.tokens[claim.run_id], "the token increases with every claim"
             self.tokens[claim.run_id] = claim.token
         for team in {driver.run(claim.run_id).team for _, claim in outcome.sent(ev.RunClaimed)}:
             self.within_quota(driver, team)
@@ -53,8 +46,7 @@ class Promises:
                     self.accounted(driver, item)
 
     def within_quota(self, driver: Driver, team: str) -> None:
-        """I7: where a claim was accepted, the team is within its quota; counted from the claims, and from the runs that
-        nobody holds because their targets complete them."""
+        """Recount the team's claims and detached runs, and compare them with its quota."""
         with driver.read_view() as view:
             settings = view.team(team)
             held = [run_id for node in NODES for number in range(40) for run_id, _ in view.claims_of(node, number)]
@@ -64,7 +56,7 @@ class Promises:
             assert len(ours) <= settings.max_concurrent
 
     def accounted(self, driver: Driver, item: c.FireItem) -> None:
-        """I2: whatever the job moved past has a record, and exactly one (its key is the tick)."""
+        """Check that each fired tick has a record."""
         for tick in item.runs:
             assert (
                 self.is_over(driver, item, tick.due_ms)
@@ -77,7 +69,7 @@ class Promises:
             )
 
     def is_over(self, driver: Driver, item: c.FireItem, due_ms: int) -> bool:
-        """Whether `max_runs` stopped the job before this tick. After a refund, the job continues where it stopped."""
+        """Return whether `max_runs` stopped the job before this tick. A refund continues from where it stopped."""
         with driver.read_view() as view:
             job = view.job_version(item.job_id, item.version)
             next_ms = view.next_run_ms(item.job_id)
@@ -88,23 +80,23 @@ class Promises:
 
 
 def play(history: list[list[int]]) -> None:
-    model, promises, now_ms = Model(), Promises(), 10_000_000
+    model, guarantees, now_ms = Model(), Guarantees(), 10_000_000
     with scratch_driver() as driver:
-        compare(driver, model, promises, beginning(now_ms), "n1")
+        compare(driver, model, guarantees, initial_commands(now_ms), "n1")
         for values in history:
             sent, node, now_ms = commands(model, values, now_ms)
-            compare(driver, model, promises, sent, node)
+            compare(driver, model, guarantees, sent, node)
 
 
-def compare(driver: Driver, model: Model, promises: Promises, sent: list[c.Command], node: str) -> None:
-    """Let both apply one proposal, and look at everything."""
+def compare(driver: Driver, model: Model, guarantees: Guarantees, sent: list[c.Command], node: str) -> None:
+    """Apply one proposal to both, and compare replies, events and state."""
     replies, events = model.apply(sent, node)
     outcome = driver.apply(*sent, node=node)
     assert outcome.replies == replies
     assert outcome.events == events
     assert state_of(driver) == state_of_model(model)
     invariants.check(driver)
-    promises.watch(driver, sent, outcome)
+    guarantees.watch(driver, sent, outcome)
 
 
 def state_of(driver: Driver) -> dict[str, Any]:
@@ -131,8 +123,8 @@ def state_of(driver: Driver) -> dict[str, Any]:
             "made": {key.decode(): U64.unpack_from(value)[0] for key, value in driver.table("run_counts").items()},
             "clock": view.clock_ms(),
             "outbox": [
-                (told.number, told.next_ms, told.tries, told.event, told.run_id, told.job_id)
-                for told in view.notifications_until(2**47 - 1)
+                (notice.number, notice.next_ms, notice.tries, notice.event, notice.run_id, notice.job_id)
+                for notice in view.notifications_until(2**47 - 1)
             ],
             "stats": {
                 key.decode(): stats
@@ -143,7 +135,7 @@ def state_of(driver: Driver) -> dict[str, Any]:
 
 
 def without_lane(run: Run) -> Run:
-    """The model knows what a run needs, but not how that is written; the invariants compare it with the job."""
+    """Drop the fields that the model does not encode. The invariants check them against the job."""
     attempts = tuple(
         replace(one, detail=str(one.detail).partition(":")[0]) if one.outcome == "lost" else one for one in run.attempts
     )
@@ -174,9 +166,9 @@ def state_of_model(model: Model) -> dict[str, Any]:
         "calendars": model.calendars,
         "clock": model.clock_ms,
         "outbox": [
-            (number, next_ms, tries, told.event, told.run_id, told.job_id)
+            (number, next_ms, tries, notice.event, notice.run_id, notice.job_id)
             for number, (next_ms, tries) in sorted(model.outbox.items(), key=lambda owed: (owed[1][0], owed[0]))
-            if (told := model.history.told[number])
+            if (notice := model.history.notified[number])
         ],
         "stats": {
             job_id: stats
@@ -189,23 +181,17 @@ def state_of_model(model: Model) -> dict[str, Any]:
 @pytest.mark.slow
 @settings(SLOW, max_examples=100)
 @given(PROPOSALS)
-def test_the_machine_does_what_the_model_does(history: list[list[int]]) -> None:
+def test_the_machine_matches_the_model(history: list[list[int]]) -> None:
     play(history)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-def test_so_it_does_in_a_long_history(seed: int) -> None:
+def test_the_machine_matches_the_model_in_a_long_history(seed: int) -> None:
     play(random_history(seed))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(100, 400))
-def test_so_it_does_in_hundreds_of_them(seed: int) -> None:
+def test_the_machine_matches_the_model_in_many_histories(seed: int) -> None:
     play(random_history(seed))
-
-
-def random_history(seed: int) -> list[list[int]]:
-    """Deeper than hypothesis goes by itself: states pile up, and old ones are met again."""
-    numbers = Random(seed)
-    return [[numbers.randrange(256) for _ in range(60)] for _ in range(150)]

@@ -1,3 +1,5 @@
+"""Read views and snapshots through `StateReader`."""
+
 from __future__ import annotations
 
 import subprocess
@@ -25,7 +27,6 @@ reader.close()
 
 @pytest.mark.slow
 def test_another_process_reads_what_was_committed(driver: Driver, tmp_path: Path) -> None:
-    """The node process beside the log process: many readers, one writer, the same map size."""
     command = [sys.executable, "-c", READ, str(tmp_path)]
     with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdin is not None and process.stdout is not None
@@ -38,7 +39,7 @@ def test_another_process_reads_what_was_committed(driver: Driver, tmp_path: Path
         assert process.wait(10) == 0
 
 
-def test_a_snapshot_stands_still(driver: Driver) -> None:
+def test_a_read_view_does_not_see_later_commits(driver: Driver) -> None:
     driver.put("A")
     with driver.read_view() as view:
         driver.put("B")
@@ -48,7 +49,7 @@ def test_a_snapshot_stands_still(driver: Driver) -> None:
         assert view.applied_index() == 2
 
 
-def test_what_is_not_committed_is_not_seen(driver: Driver) -> None:
+def test_a_read_view_does_not_see_uncommitted_writes(driver: Driver) -> None:
     with driver.environment.begin(write=True) as transaction:
         driver.machine.apply(transaction, index=1, proposal=None)
         with driver.read_view() as view:
@@ -71,7 +72,7 @@ def test_a_borrowed_environment_stays_open(driver: Driver) -> None:
     assert driver.put().code == "ok"
 
 
-def test_a_directory_without_a_state_is_said_to_be_one(tmp_path: Path) -> None:
+def test_a_directory_without_state_raises_state_missing(tmp_path: Path) -> None:
     with pytest.raises(StateMissing):
         StateReader(str(tmp_path / "missing"))
     environment = open_environment(str(tmp_path))
@@ -82,11 +83,11 @@ def test_a_directory_without_a_state_is_said_to_be_one(tmp_path: Path) -> None:
         StateReader(str(tmp_path))
 
 
-def test_a_reader_that_began_before_a_copy_was_installed_sees_the_old_state(driver: Driver) -> None:
+def test_a_read_view_opened_before_a_snapshot_install_sees_the_old_state(driver: Driver) -> None:
     driver.put("A")
     with driver.read_view() as before:
         with driver.environment.begin(write=True) as transaction:
-            assert driver.machine.install(transaction, index=0), "nothing was received, so it stands at 0"
+            assert driver.machine.install(transaction, index=0), "nothing was received, so the standby index is 0"
         assert before.applied_index() == 1
         assert [job.job_id for job in before.jobs()] == ["A"]
     with driver.read_view() as view:
@@ -94,7 +95,7 @@ def test_a_reader_that_began_before_a_copy_was_installed_sees_the_old_state(driv
         assert view.jobs() == []
 
 
-def test_a_reader_says_how_full_the_environment_is(driver: Driver) -> None:
+def test_disk_usage_grows_within_the_map_size(driver: Driver) -> None:
     before = driver.reader.space()
     for number in range(50):
         driver.put(f"J{number}", args=b"x" * 4000)
@@ -102,15 +103,7 @@ def test_a_reader_says_how_full_the_environment_is(driver: Driver) -> None:
     assert before.used_bytes + 50 * 4000 < after.used_bytes < after.map_bytes == before.map_bytes
 
 
-def test_the_space_in_use_grows_within_the_map(driver: Driver) -> None:
-    before = driver.reader.space()
-    for number in range(50):
-        driver.put(f"J{number}", args=b"x" * 4000)
-    after = driver.reader.space()
-    assert before.used_bytes + 50 * 4000 < after.used_bytes < after.map_bytes == before.map_bytes
-
-
-def test_a_reader_copies_the_whole_state(driver: Driver, tmp_path: Path) -> None:
+def test_a_reader_opens_a_snapshot_of_the_whole_state(driver: Driver, tmp_path: Path) -> None:
     driver.put("A")
     reader = StateReader(driver.environment)
     copy = reader.open_snapshot()

@@ -1,9 +1,16 @@
-"""Transcripts: commands, the replies and events expected of them, and what the state then shows, with prose between.
+"""Replay the transcripts in testdata/ and compare their output.
 
-HORAE_REWRITE_TRANSCRIPTS=1 in the environment writes what the machine does now into the files; a person reads the
-diff. Lines: `#` prose, `at MS` sets the clock, `by NODE` the proposer, `> ` commands (consecutive ones are one
-proposal), `? ` a question on the state, everything indented is what came of it. `! drop TABLE RUN` and `! add TABLE RUN
-AT` write a table directly, as no command can; `> heal` is a Heal of every row there is.
+Set HORAE_REWRITE_TRANSCRIPTS=1 to write the current output into the files, then review the diff. Line syntax:
+
+    # TEXT                  a comment
+    at MS                   set the clock
+    by NODE                 set the proposer
+    > COMMAND               consecutive commands form one proposal; `> repair` covers every row
+    ? QUERY                 show part of the state
+    ! drop TABLE RUN        corrupt a table by removing a row
+    ! add TABLE RUN AT      corrupt a table by adding a row
+
+Indented lines are the expected output.
 """
 
 from __future__ import annotations
@@ -17,7 +24,7 @@ import pytest
 from statemachine.model.records import RunState
 from statemachine.queries.read_view import ReadView
 from tests.support.paths import ROOT
-from tests.support.statemachine.damage import add, drop, find_stuck, heal_everything
+from tests.support.statemachine.damage import add, drop, find_stuck, repair_everything
 from tests.support.statemachine.driver import Driver
 from tests.support.statemachine.notation import (
     format_event,
@@ -46,12 +53,12 @@ def test_transcript(path: Path, driver: Driver) -> None:
         assert played == text
 
 
-def test_there_are_transcripts() -> None:
+def test_transcripts_are_found() -> None:
     assert len(FILES) >= 8
 
 
 def play(lines: list[str], driver: Driver) -> Iterator[str]:
-    """The transcript as the machine has it: the questions as they stand, the answers anew."""
+    """Yield the transcript with its output lines regenerated."""
     now_ms, node, pending = 0, "n1", []
     for line, after in zip(lines, [*lines[1:], ""], strict=True):
         if line.startswith("at "):
@@ -60,8 +67,8 @@ def play(lines: list[str], driver: Driver) -> Iterator[str]:
             node = line.removeprefix("by ")
         elif line.startswith("! "):
             damage(driver, *line.removeprefix("! ").split())
-        elif line == "> heal":
-            pending += heal_everything(driver, now_ms)
+        elif line == "> repair":
+            pending += repair_everything(driver, now_ms)
         elif line.startswith("> "):
             pending.append(parse_command(line.removeprefix("> "), now_ms))
         if not line.startswith("  "):
@@ -70,7 +77,7 @@ def play(lines: list[str], driver: Driver) -> Iterator[str]:
             yield from proposed(driver, pending, node)
             pending = []
         if line.startswith("? "):
-            yield from asked(driver, line.removeprefix("? "))
+            yield from run_query(driver, line.removeprefix("? "))
 
 
 def damage(driver: Driver, how: str, table: str, short: str, *at: str) -> None:
@@ -83,10 +90,10 @@ def proposed(driver: Driver, commands: list, node: str) -> Iterator[str]:
     yield from (f"  {format_event(topic, event)}" for topic, event in outcome.events)
 
 
-def asked(driver: Driver, question: str) -> Iterator[str]:
-    name, *words = question.split()
+def run_query(driver: Driver, query: str) -> Iterator[str]:
+    name, *words = query.split()
     with driver.read_view() as view:
-        yield from (f"  {line}" for line in QUESTIONS[name](view, *words))
+        yield from (f"  {line}" for line in QUERIES[name](view, *words))
 
 
 def show_run(view: ReadView, short: str) -> Iterator[str]:
@@ -104,7 +111,7 @@ def show_sessions(view: ReadView) -> Iterator[str]:
         fields = ("node", "incarnation", "live", "held_due", "held_ahead", "renewal", "draining", "suspect")
         yield format_record(session, *fields)
     for node, incarnation in view.ended_sessions():
-        yield f"to be given back: {node} {incarnation}"
+        yield f"claims to revoke: {node} {incarnation}"
 
 
 def show_queue(view: ReadView) -> Iterator[str]:
@@ -117,9 +124,9 @@ def show_claims(view: ReadView, node: str, incarnation: str) -> Iterator[str]:
 
 
 def show_outbox(view: ReadView) -> Iterator[str]:
-    owed = list(view.notifications_until(2**47 - 1))
-    assert len(owed) == view.notifications_pending()
-    yield from (format_record(one) for one in owed) if owed else ["empty"]
+    notifications = list(view.notifications_until(2**47 - 1))
+    assert len(notifications) == view.notifications_pending()
+    yield from (format_record(one) for one in notifications) if notifications else ["empty"]
 
 
 def show_timers(view: ReadView) -> Iterator[str]:
@@ -144,18 +151,18 @@ def show_dead(view: ReadView) -> Iterator[str]:
     yield " ".join(format_value(run.run_id) for run in view.dead_runs().items) or "none"
 
 
-def show_resting(view: ReadView) -> Iterator[str]:
+def show_stuck(view: ReadView) -> Iterator[str]:
     found = list(find_stuck(view))
-    yield from (f"{place}: {format_value(name)}" for place, name in found) if found else ["nothing"]
+    yield from (f"{table}: {format_value(name)}" for table, name in found) if found else ["nothing"]
 
 
 def show_parked(view: ReadView, job_id: str) -> Iterator[str]:
-    """The one that goes next first."""
+    """Show the job's parked runs in release order."""
     parked = sorted((run for run in view.runs_of_job(job_id).items if run.parked), key=lambda run: run.release_ms)
     yield " ".join(format_value(run.run_id) for run in parked) or "none"
 
 
-QUESTIONS: dict[str, Callable[..., Iterator[str]]] = {
+QUERIES: dict[str, Callable[..., Iterator[str]]] = {
     "run": show_run,
     "runs": show_runs,
     "sessions": show_sessions,
@@ -163,7 +170,7 @@ QUESTIONS: dict[str, Callable[..., Iterator[str]]] = {
     "claims": show_claims,
     "timers": show_timers,
     "parked": show_parked,
-    "resting": show_resting,
+    "stuck": show_stuck,
     "dead": show_dead,
     "deadlines": show_deadlines,
     "teams": show_teams,

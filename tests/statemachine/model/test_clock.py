@@ -1,5 +1,4 @@
-"""One wrong clock of three, and what it would do if the cluster's clock did not stand in its way: each guard's scenario
-is played again with the guard off, and then fails."""
+"""The cluster clock protects against one wrong clock in three. Several tests disable a guard to show its effect."""
 
 from __future__ import annotations
 
@@ -21,7 +20,7 @@ WRONG_MS = NOW_MS + YEAR_MS
 
 @pytest.fixture
 def three(driver: Driver) -> Driver:
-    """Three nodes, of which n3 owns the buckets, and job A, which is due in a second."""
+    """Three nodes, with n3 owning all buckets, and job A due in one second."""
     for node in ("n1", "n2", "n3"):
         driver.apply(open_session(node, 1, slots=3, ahead=3), node=node)
     driver.own_all("n3")
@@ -57,7 +56,7 @@ def gets_a_run(driver: Driver) -> bool:
 
 
 @pytest.mark.parametrize(
-    ("does_harm", "guard"),
+    ("has_effect", "guard"),
     [
         (skips_ticks_to_come, "statemachine.jobs.fire._is_ahead_of"),
         (fires_far_ahead, "statemachine.jobs.fire._is_ahead_of"),
@@ -65,15 +64,15 @@ def gets_a_run(driver: Driver) -> bool:
         (gets_a_run, "statemachine.store.apply_context.is_clock_skewed"),
     ],
 )
-def test_one_wrong_clock_does_no_harm_and_would_without_the_guard(
-    three: Driver, monkeypatch: pytest.MonkeyPatch, does_harm: Callable[[Driver], bool], guard: str
+def test_each_guard_stops_a_skewed_node(
+    three: Driver, monkeypatch: pytest.MonkeyPatch, has_effect: Callable[[Driver], bool], guard: str
 ) -> None:
-    assert not does_harm(three)
+    assert not has_effect(three)
     monkeypatch.setattr(guard, lambda *args: False)
-    assert does_harm(three)
+    assert has_effect(three)
 
 
-def test_a_suspect_gets_nothing_and_would_without_the_guard(three: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_suspect_session_gets_no_claims(three: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     three.apply(SuspectSession(now_ms=NOW_MS, node="n3", incarnation=1, renewal=0))
 
     def holders(letter: str) -> set[str]:
@@ -81,11 +80,11 @@ def test_a_suspect_gets_nothing_and_would_without_the_guard(three: Driver, monke
         return {topic for topic, _ in three.apply(*asked).sent(RunClaimed)}
 
     assert holders("x") == {"n1", "n2"}
-    monkeypatch.setattr(apply_context.NodeState, "takes_claims", property(lambda seat: seat.session.live))
+    monkeypatch.setattr(apply_context.NodeState, "takes_claims", property(lambda node: node.session.live))
     assert "n3" in holders("y")
 
 
-def test_the_median_of_an_even_number_is_the_one_nearer_to_what_was_agreed() -> None:
+def test_an_even_median_is_the_reading_nearer_to_the_previous_clock() -> None:
     for wrong_ms in (NOW_MS + YEAR_MS, 0):
         assert clock.median_ms([NOW_MS, wrong_ms], NOW_MS - 1500) == NOW_MS
         assert clock.median_ms([wrong_ms, NOW_MS, NOW_MS + 1000, NOW_MS + 2000], NOW_MS) in (NOW_MS, NOW_MS + 1000)
@@ -94,9 +93,8 @@ def test_the_median_of_an_even_number_is_the_one_nearer_to_what_was_agreed() -> 
     assert clock.median_ms([], 5) == 5
 
 
-def test_if_no_majority_agrees_what_was_agreed_decides() -> None:
-    """One clock came right and was not heard since, and another has gone wrong: the median of the three is wrong, as it
-    is when any distance counts as near."""
+def test_without_a_majority_the_reading_nearest_to_the_previous_clock_wins() -> None:
+    """One clock was corrected but has not reported since, and another went wrong, so the plain median is wrong."""
     minute_ms = 60_000
     readings_ms = [NOW_MS + minute_ms, NOW_MS + YEAR_MS, NOW_MS]
     assert clock.median_ms(readings_ms, NOW_MS - 1500) == NOW_MS
@@ -104,9 +102,8 @@ def test_if_no_majority_agrees_what_was_agreed_decides() -> None:
     assert clock.median_ms([NOW_MS + YEAR_MS, NOW_MS + YEAR_MS, NOW_MS], NOW_MS) == NOW_MS + YEAR_MS
 
 
-def test_whoever_stands_apart_does_not_make_another_the_median(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A clock that is an hour off was set right, and not heard since; the other that goes wrong then is only so far off
-    that it still agrees. Counted with the first, it is the median."""
+def test_an_outlier_does_not_shift_the_median(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With a stale reading that is an hour off, a plain median would pick the clock that is 10 s off."""
     readings_ms = [NOW_MS + 3_600_000, NOW_MS + 10_000, NOW_MS]
     assert clock.median_ms(readings_ms, NOW_MS - 1500) == NOW_MS
     assert clock.median_ms([*readings_ms, NOW_MS, NOW_MS + 10_000], NOW_MS - 1500) == NOW_MS
@@ -142,7 +139,7 @@ def test_a_reading_goes_stale_without_suspicion(three: Driver) -> None:
     assert skips_ticks_to_come(three)
 
 
-def test_what_a_wrong_clock_reports_counts(three: Driver) -> None:
+def test_a_result_from_a_skewed_node_is_accepted(three: Driver) -> None:
     claims = three.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="x")).sent(RunClaimed)
     [(node, claim)] = claims
     result = Finish(
@@ -156,7 +153,7 @@ def test_what_a_wrong_clock_reports_counts(three: Driver) -> None:
     assert three.apply(result, node=node).reply.code == "ok"
 
 
-def test_after_an_outage_a_right_clock_is_believed_when_a_majority_has_renewed(three: Driver) -> None:
+def test_the_clock_jumps_after_an_outage_once_a_majority_has_renewed(three: Driver) -> None:
     """All three were paused for a year; each renews before it fires."""
     missed = tick(DUE_MS, WRONG_MS, runs=(), skips=(skipped(DUE_MS, WRONG_MS - 60_000, 31_536_000),))
     verdicts = []
@@ -166,21 +163,21 @@ def test_after_an_outage_a_right_clock_is_believed_when_a_majority_has_renewed(t
     assert verdicts == ["clock_off", "ok"]
 
 
-def test_a_session_that_is_alone_and_always_was_is_believed_at_once(driver: Driver) -> None:
+def test_a_single_node_cluster_follows_its_clock_immediately(driver: Driver) -> None:
     driver.open("n1")
     driver.apply(RenewSession(now_ms=WRONG_MS, node="n1", incarnation=1, renewal=1))
     assert driver.apply(put_job("A", now_ms=WRONG_MS, first_due_ms=WRONG_MS)).reply.code == "ok"
 
 
 def left_alone(driver: Driver) -> None:
-    """One after another the two nodes whose clocks are right go away; the wrong one was heard all the while."""
+    """Expire the two correct nodes while the skewed one keeps renewing."""
     for renewal in range(1, 4):
         driver.apply(RenewSession(now_ms=WRONG_MS, node="n3", incarnation=1, renewal=renewal), node="n3")
     for node in ("n1", "n2"):
         driver.apply(ExpireSession(now_ms=WRONG_MS, node=node, incarnation=1, renewal=0), node="n3")
 
 
-def test_a_wrong_clock_that_the_others_leave_alone_for_a_moment_does_no_harm_and_would_without_the_guard(
+def test_a_skewed_node_that_is_briefly_alone_cannot_move_the_clock(
     three: Driver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     left_alone(three)
@@ -192,7 +189,7 @@ def test_a_wrong_clock_that_the_others_leave_alone_for_a_moment_does_no_harm_and
     assert skips_ticks_to_come(three)
 
 
-def test_a_clock_that_was_left_alone_for_good_is_believed(three: Driver) -> None:
+def test_a_node_that_stays_alone_eventually_sets_the_clock(three: Driver) -> None:
     left_alone(three)
     last = 3 + clock.LEFT_ALONE_RENEWALS
     verdicts = []
@@ -202,21 +199,20 @@ def test_a_clock_that_was_left_alone_for_good_is_believed(three: Driver) -> None
     assert verdicts == [False, True]
 
 
-def test_whoever_comes_back_is_believed_rather_than_the_wrong_clock_that_was_alone(three: Driver) -> None:
+def test_a_returning_node_overrides_a_skewed_sole_node(three: Driver) -> None:
     left_alone(three)
     three.apply(open_session("n1", 2, slots=3, ahead=3), node="n1")
     assert not skips_ticks_to_come(three)
     three.apply(RenewSession(now_ms=WRONG_MS, node="n3", incarnation=1, renewal=99), node="n3")
     three.apply(ExpireSession(now_ms=WRONG_MS, node="n1", incarnation=2, renewal=0), node="n3")
-    assert not skips_ticks_to_come(three), "it counts from the moment when it was left alone again"
+    assert not skips_ticks_to_come(three), "the count of renewals restarts"
 
 
 @pytest.mark.parametrize("by_ms", [10_000, -10_000])
-def test_a_clock_that_is_a_little_wrong_is_not_believed_while_the_others_restart_either(
+def test_a_slightly_skewed_node_cannot_move_the_clock_during_a_rolling_restart(
     three: Driver, monkeypatch: pytest.MonkeyPatch, by_ms: int
 ) -> None:
-    """Found by a simulated seed: n1 had just left, n2 was not back yet, and what n2 started first was 10 s early. Once
-    such a clock was followed, it was nearer to what was agreed than a right one."""
+    """Found by the simulator: once followed, such a clock stays nearer to the previous value than a correct one."""
     three.apply(RenewSession(now_ms=NOW_MS + by_ms, node="n3", incarnation=1, renewal=1), node="n3")
     for node in ("n2", "n1"):
         three.apply(ExpireSession(now_ms=NOW_MS, node=node, incarnation=1, renewal=0), node=node)

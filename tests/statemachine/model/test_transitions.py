@@ -1,4 +1,4 @@
-"""The table of moves, its diagram and its prose say the same."""
+"""Properties of the transition table, and its diagram."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_the_design_page_shows_the_table() -> None:
     assert f"```mermaid\n{diagram()}\n```" in DESIGN.read_text(), "paste transitions.diagram() into DESIGN.md"
 
 
-def test_every_state_can_be_reached_and_every_state_that_is_not_final_can_end() -> None:
+def test_every_state_is_reachable_and_can_reach_a_terminal_state() -> None:
     reached = set(INITIAL_STATES)
     while grown := {end for (state, _), end in TRANSITIONS.items() if state in reached} - reached:
         reached |= grown
@@ -50,13 +50,13 @@ def test_every_state_can_be_reached_and_every_state_that_is_not_final_can_end() 
     assert ending == set(RunState)
 
 
-def test_a_final_state_is_left_only_by_a_new_definition_or_by_somebodys_wish() -> None:
+def test_only_rearm_and_redrive_leave_a_terminal_state() -> None:
     left = {(state, move) for state, move in TRANSITIONS if state in FINAL_STATES}
     assert left == {(RunState.SKIPPED, Transition.REARM), (RunState.DEAD, Transition.REDRIVE)}
 
 
-def test_what_running_can_end_in_claimed_can_too() -> None:
-    """`running` is a report, not a gate: short runs never make it."""
+def test_a_claimed_run_can_end_like_a_running_one() -> None:
+    """Short runs never report `running`."""
     ends = {state: {} for state in (RunState.CLAIMED, RunState.RUNNING)}
     for (state, move), end in TRANSITIONS.items():
         if state in ends and end is not RunState.RUNNING:
@@ -71,7 +71,7 @@ def test_what_running_can_end_in_claimed_can_too() -> None:
 
 @pytest.mark.parametrize("state", RunState)
 @pytest.mark.parametrize("move", Transition)
-def test_a_missing_key_is_the_refusal(driver: Driver, state: RunState, move: Transition) -> None:
+def test_a_transition_missing_from_the_table_is_illegal(driver: Driver, state: RunState, move: Transition) -> None:
     run = a_run(state)
     assert allows(run, move) == ((state, move) in TRANSITIONS)
     if not allows(run, move):
@@ -80,13 +80,13 @@ def test_a_missing_key_is_the_refusal(driver: Driver, state: RunState, move: Tra
 
 
 @pytest.mark.parametrize("state", sorted(set(RunState) - set(INITIAL_STATES)))
-def test_a_run_begins_in_few_states(driver: Driver, state: RunState) -> None:
+def test_a_run_can_be_created_only_in_an_initial_state(driver: Driver, state: RunState) -> None:
     with driver.environment.begin() as transaction, pytest.raises(AssertionError):
         create(ApplyContext(transaction, driver.machine.tables(transaction), "n1"), a_run(state))
 
 
 @pytest.mark.parametrize("state", [RunState.QUEUED, RunState.CLAIMED, RunState.SCHEDULED, RunState.RETRYING])
-def test_a_run_that_is_not_where_it_should_be_stops_the_machine(driver: Driver, state: RunState) -> None:
+def test_a_transition_fails_if_the_index_row_is_missing(driver: Driver, state: RunState) -> None:
     move = next(move for (start, move), end in TRANSITIONS.items() if start is state and end is not RunState.RUNNING)
     transaction = driver.environment.begin(write=True)
     with pytest.raises(AssertionError, match="must"):

@@ -1,3 +1,5 @@
+"""Job listings."""
+
 from __future__ import annotations
 
 from statemachine.model.limits import TEAM_LENGTH_MAX
@@ -16,7 +18,7 @@ def test_jobs_are_listed_by_id_by_team_and_by_name(driver: Driver) -> None:
         assert [job.job_id for job in view.jobs(limit=None)] == ["A", "B", "C"]
 
 
-def test_names_are_read_without_the_rest(driver: Driver) -> None:
+def test_named_jobs_returns_ids_names_and_teams(driver: Driver) -> None:
     for job_id, team in (("A", "red"), ("B", "blue")):
         driver.put(job_id, team=team, name=f"name {job_id}")
     with driver.read_view() as view:
@@ -27,14 +29,14 @@ def test_names_are_read_without_the_rest(driver: Driver) -> None:
         assert [one.job_id for one in view.named_jobs("blue")] == ["B"]
 
 
-def test_a_team_that_cannot_be_has_no_jobs(driver: Driver) -> None:
+def test_an_invalid_team_has_no_jobs(driver: Driver) -> None:
     driver.put("A")
     with driver.read_view() as view:
         assert list(view.named_jobs("x" * (TEAM_LENGTH_MAX + 1))) == []
         assert list(view.jobs_after("x" * (TEAM_LENGTH_MAX + 1))) == []
 
 
-def test_runs_that_wait_for_room_are_listed(driver: Driver) -> None:
+def test_waiting_runs_are_listed(driver: Driver) -> None:
     driver.put("A")
     [change] = driver.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="N")).changes
     with driver.read_view() as view:

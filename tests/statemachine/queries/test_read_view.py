@@ -1,4 +1,4 @@
-"""The read-only queries, on a state that was made by commands."""
+"""Queries of `ReadView`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def ids(view: ReadView, **query: object) -> list[str]:
     return [job.job_id for job in view.jobs(**query)]  # type: ignore[arg-type]
 
 
-# --- jobs
+# Jobs
 
 
 @pytest.fixture
@@ -51,7 +51,7 @@ def test_jobs_are_listed_in_order_of_id_page_by_page(five_jobs: Driver) -> None:
         assert ids(view, after_id="Bx") == ["C", "D"]
 
 
-def test_jobs_of_a_team_and_of_a_name(five_jobs: Driver) -> None:
+def test_jobs_are_filtered_by_team_and_name(five_jobs: Driver) -> None:
     with five_jobs.read_view() as view:
         assert ids(view, team="red") == ["A", "C"]
         assert ids(view, team="red", after_id="A") == ["C"]
@@ -88,7 +88,7 @@ def test_earlier_versions_are_kept_for_runs_that_are_retried(driver: Driver) -> 
     }
 
 
-def test_texts_that_cannot_be_ids_are_not_found(five_jobs: Driver) -> None:
+def test_invalid_ids_are_not_found(five_jobs: Driver) -> None:
     with five_jobs.read_view() as view:
         for text in ("", "x" * 1000, "ä" * 600):
             assert view.job(text) is None
@@ -101,7 +101,7 @@ def test_texts_that_cannot_be_ids_are_not_found(five_jobs: Driver) -> None:
             assert len(ids(view, after_id=text)) in (0, 4)
 
 
-# --- runs
+# Runs
 
 
 @pytest.fixture
@@ -149,7 +149,7 @@ def test_pages_neither_repeat_nor_lose_a_run(many_runs: Driver, limit: int) -> N
     assert seen == NEWEST_FIRST
 
 
-def test_a_page_goes_on_before_a_run_that_is_gone(many_runs: Driver) -> None:
+def test_a_page_continues_before_a_missing_run(many_runs: Driver) -> None:
     """Cursors stay valid while rows change: the key need not exist."""
     with many_runs.read_view() as view:
         for key, expected in (
@@ -160,7 +160,7 @@ def test_a_page_goes_on_before_a_run_that_is_gone(many_runs: Driver) -> None:
             assert [short(run.run_id) for run in view.runs_of_job("A", before_key=key).items] == expected
 
 
-def test_runs_by_time_and_state(many_runs: Driver) -> None:
+def test_runs_are_filtered_by_time_and_state(many_runs: Driver) -> None:
     with many_runs.read_view() as view:
 
         def found(**query: object) -> list[str]:
@@ -177,7 +177,7 @@ def test_runs_by_time_and_state(many_runs: Driver) -> None:
         assert found(to_ms=NOW_MS + 2 * SECOND, before_key=before) == ["1", "0-mx"]
 
 
-def test_a_page_looks_at_a_bounded_number_of_rows(many_runs: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_page_scans_a_bounded_number_of_rows(many_runs: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     assert RUNS_SCAN_MAX == 10_000
     monkeypatch.setattr("statemachine.queries.read_view.RUNS_SCAN_MAX", 3)
     with many_runs.read_view() as view:
@@ -186,7 +186,7 @@ def test_a_page_looks_at_a_bounded_number_of_rows(many_runs: Driver, monkeypatch
         assert page.next_key == run_id_of("A", NOW_MS + 2 * SECOND, RunKind.MANUAL, "z")
 
 
-def test_a_run_by_its_id(many_runs: Driver) -> None:
+def test_a_run_is_found_by_id(many_runs: Driver) -> None:
     with many_runs.read_view() as view:
         run = view.run(run_id_of("A", NOW_MS + SECOND))
         assert run is not None and (run.job_id, run.due_ms, run.kind) == ("A", NOW_MS + SECOND, RunKind.SCHEDULED)
@@ -194,10 +194,10 @@ def test_a_run_by_its_id(many_runs: Driver) -> None:
         assert view.run("no such id") is None
 
 
-# --- what is to come
+# Ticks and timers
 
 
-def test_due_ticks_in_order_and_onwards(driver: Driver) -> None:
+def test_due_ticks_are_paged_in_time_order(driver: Driver) -> None:
     for job_id, due_ms in (("A", 3000), ("B", 1000), ("C", 2000), ("D", 1000)):
         driver.put(job_id, first_due_ms=due_ms)
     with driver.read_view() as view:
@@ -213,7 +213,7 @@ def test_due_ticks_in_order_and_onwards(driver: Driver) -> None:
         assert len(list(view.due_until(2**47))) == 4
 
 
-def test_timers_in_order_and_onwards(owned: Driver) -> None:
+def test_timers_are_paged_in_time_order(owned: Driver) -> None:
     owned.put("A", overlap_policy="skip")
     ticks = tuple(tick(NOW_MS + place * SECOND).runs[0] for place in (1, 2, 3))
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 4 * SECOND, runs=ticks)))
@@ -227,10 +227,10 @@ def test_timers_in_order_and_onwards(owned: Driver) -> None:
         assert list(view.timers_until(NOW_MS + 2 * SECOND, limit=1)) == found[:1]
 
 
-# --- sessions, buckets, counts
+# Sessions, buckets and counters
 
 
-def test_an_empty_state_answers_everything(driver: Driver) -> None:
+def test_an_empty_state_returns_defaults(driver: Driver) -> None:
     with driver.read_view() as view:
         assert view.applied_index() == 0
         assert view.jobs() == []
@@ -242,7 +242,7 @@ def test_an_empty_state_answers_everything(driver: Driver) -> None:
         assert view.counters().jobs == 0
 
 
-def test_sessions_and_what_they_hold(many_runs: Driver) -> None:
+def test_sessions_and_their_claims_are_listed(many_runs: Driver) -> None:
     many_runs.open("n2", 5, slots=1)
     with many_runs.read_view() as view:
         assert [(session.node, session.incarnation) for session in view.sessions()] == [("n1", 1), ("n2", 5)]
@@ -258,7 +258,7 @@ def test_sessions_and_what_they_hold(many_runs: Driver) -> None:
         assert len(list(view.claims_of("n1", 1))) == 7
 
 
-def test_buckets_by_number(owned: Driver) -> None:
+def test_bucket_owners_are_indexed_by_bucket(owned: Driver) -> None:
     owned.apply(AssignBuckets(now_ms=NOW_MS, moves=(BucketMove(bucket=1023, expected_epoch=1, node=None),)))
     with owned.read_view() as view:
         buckets = view.buckets()
@@ -275,7 +275,7 @@ def test_queue_depth_by_priority(driver: Driver) -> None:
         assert view.queue_depth() == [2, 0, 0, 0, 0, 0, 0, 0, 0, 1]
 
 
-def test_counters_follow_what_happens(many_runs: Driver) -> None:
+def test_counters_reflect_results_and_session_expiry(many_runs: Driver) -> None:
     outcomes = (AttemptOutcome.SUCCEEDED, AttemptOutcome.CANCELLED, AttemptOutcome.FAILED)
     for place, outcome in enumerate(outcomes, 1):
         many_runs.apply(
@@ -294,11 +294,11 @@ def test_counters_follow_what_happens(many_runs: Driver) -> None:
     assert (counters.runs_succeeded, counters.runs_cancelled, counters.runs_dead) == (1, 1, 0)
     assert (counters.runs_skipped, counters.ticks_skipped) == (1, {"calendar": 3})
     assert (counters.jobs, counters.sessions_expired) == (2, 1)
-    # The failed one, and the four that were due when the session was lost: the clock stood at the last manual run's.
+    # The failed attempt, plus the four claims that were due when the session expired.
     assert counters.attempts_retried == 5
 
 
-def test_a_snapshot_may_look_into_an_open_transaction(driver: Driver) -> None:
+def test_a_read_view_can_use_a_write_transaction(driver: Driver) -> None:
     with driver.environment.begin(write=True) as transaction:
         driver.machine.apply(transaction, index=1, proposal=None)
         assert ReadView(transaction, driver.machine.tables(transaction)).applied_index() == 1
@@ -312,7 +312,7 @@ def test_names_longer_than_an_lmdb_key_are_listed(driver: Driver) -> None:
         assert view.job("A") == a_job("A", name=long_name, team="\U0001f426" * 64)
 
 
-def test_what_an_idempotency_key_made_can_be_asked(driver: Driver) -> None:
+def test_an_idempotency_entry_is_found_by_team_and_key(driver: Driver) -> None:
     driver.apply(put_job("A", key="k"))
     with driver.read_view() as view:
         entry = view.idempotency_entry("t", "k")

@@ -1,4 +1,4 @@
-"""When a job runs next, as it is shown: near ticks are runs already, and the job stands beyond them."""
+"""The next run time shown to users, including runs created ahead of time."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ def second(number: int) -> int:
 
 
 def fired(driver: Driver, seconds: range, *, version: int = 1) -> None:
-    """A job of every second whose ticks of these seconds are runs."""
+    """Fire one tick at each of these seconds."""
     for number in seconds:
         driver.apply(fire(tick(second(number), second(number + 1), version=version)))
 
 
-def test_before_anything_is_fired_it_is_the_tick_that_the_job_stands_at(owned: Driver) -> None:
+def test_the_first_tick_is_shown_before_any_is_fired(owned: Driver) -> None:
     owned.put(first_due_ms=second(1))
     assert shown(owned) == second(1)
 
 
-def test_of_runs_made_ahead_it_is_the_first_that_is_to_come(owned: Driver) -> None:
+def test_the_first_future_run_is_shown(owned: Driver) -> None:
     owned.put(first_due_ms=second(1))
     fired(owned, range(1, 9))
     assert shown(owned) == second(1)
@@ -46,7 +46,7 @@ def test_of_runs_made_ahead_it_is_the_first_that_is_to_come(owned: Driver) -> No
     assert shown(owned) == second(9)
 
 
-def test_a_run_that_has_ended_or_was_skipped_is_none_to_come(owned: Driver) -> None:
+def test_a_finished_run_is_not_shown(owned: Driver) -> None:
     owned.put(first_due_ms=second(1), overlap_policy="skip")
     fired(owned, range(1, 4))
     owned.apply(c.CancelRun(now_ms=NOW_MS, run_id=f"{second(1):012x}-A"))
@@ -61,30 +61,30 @@ def test_the_last_tick_is_shown_until_it_is_past(owned: Driver) -> None:
     assert shown(owned) is None
 
 
-def test_runs_of_an_older_definition_are_not_counted_on(owned: Driver) -> None:
+def test_runs_of_an_older_version_are_not_shown(owned: Driver) -> None:
     owned.put(first_due_ms=second(1))
     fired(owned, range(1, 4))
     owned.apply(put_job(version=2, first_due_ms=second(60)))
     assert shown(owned) == second(60)
 
 
-def test_a_paused_job_and_one_that_is_gone_have_none(owned: Driver) -> None:
+def test_a_paused_job_has_no_next_run(owned: Driver) -> None:
     owned.put(first_due_ms=second(1))
     fired(owned, range(1, 4))
     owned.apply(c.PauseJob(now_ms=NOW_MS, job_id="A"))
     assert shown(owned) is None
 
 
-def test_so_many_runs_are_looked_at_and_no_more(owned: Driver) -> None:
+def test_the_scan_for_a_future_run_is_bounded(owned: Driver) -> None:
     owned.put(first_due_ms=NOW_MS + 1)
     for number in range(1, RUNS_AHEAD_MAX + 3):
         owned.apply(fire(tick(NOW_MS + number, NOW_MS + number + 1)))
     for number in range(1, RUNS_AHEAD_MAX + 1):
         owned.apply(c.CancelRun(now_ms=NOW_MS, run_id=f"{NOW_MS + number:012x}-A"))
         owned.apply(c.Withdraw(now_ms=NOW_MS, run_id=f"{NOW_MS + number:012x}-A", token=1))
-    assert shown(owned) == NOW_MS + RUNS_AHEAD_MAX + 3, "the tick that it stands at"
+    assert shown(owned) == NOW_MS + RUNS_AHEAD_MAX + 3, "the next unfired tick"
 
 
-def test_it_is_asked_before_there_is_a_clock(driver: Driver) -> None:
+def test_the_next_run_is_known_before_the_first_session(driver: Driver) -> None:
     driver.put(first_due_ms=second(1))
     assert shown(driver) == second(1)

@@ -135,7 +135,9 @@ def test_a_claim_without_a_run_is_dropped(machine: Driver) -> None:
     assert (quarantined(machine), machine.table("claims")) == (["BAD"], {})
 
 
-@pytest.mark.parametrize(("function", "counted"), [("aftermath.follow", 1), ("model.stats.with_rollup_entry", 0)])
+@pytest.mark.parametrize(
+    ("function", "counted"), [("jobs.post_run.run_post_run_actions", 1), ("model.stats.with_rollup_entry", 0)]
+)
 def test_failed_maintenance_does_not_fail_the_renewal(
     machine: Driver, plant: Plant, function: str, counted: int
 ) -> None:
@@ -196,7 +198,7 @@ def test_a_failed_create_leaves_only_an_audit_entry(owned: Driver, plant: Plant)
     assert [decode_audit_entry(value).code for value in owned.table("audit").values()] == ["internal_error"]
 
 
-def test_the_healer_quarantines_a_job_that_it_cannot_check(machine: Driver, plant: Plant) -> None:
+def test_repair_quarantines_a_job_that_it_cannot_check(machine: Driver, plant: Plant) -> None:
     def suspects() -> list[bytes]:
         with machine.read_view() as view:
             return view.find_stuck("jobs", None, rows_max=10, keys_max=10).keys
@@ -221,7 +223,7 @@ def test_recovery_work_per_entry_is_bounded_and_makes_progress(owned: Driver, pl
 
 
 @pytest.mark.parametrize("error", [MemoryError, OSError, lmdb.CorruptedError, lmdb.MapFullError])
-def test_a_local_fault_propagates_and_changes_nothing(machine: Driver, plant: Plant, error: Any) -> None:
+def test_a_local_error_propagates_and_changes_nothing(machine: Driver, plant: Plant, error: Any) -> None:
     plant("runs.lifecycle.create", error=error)
     before = machine.digest()
     with pytest.raises(error):
@@ -229,9 +231,9 @@ def test_a_local_fault_propagates_and_changes_nothing(machine: Driver, plant: Pl
     assert machine.digest() == before
 
 
-def test_a_local_fault_propagates_for_a_quarantined_job(machine: Driver, plant: Plant) -> None:
+def test_a_local_error_propagates_for_a_quarantined_job(machine: Driver, plant: Plant) -> None:
     machine.apply(FIRE_ALL)
-    plant("runs.attempts.end_attempt", error=lmdb.BadValsizeError)  # a bad key is a bug, not a local fault
+    plant("runs.attempts.end_attempt", error=lmdb.BadValsizeError)  # a bad key is a bug, not a local error
     machine.apply(finish("BAD"))
     plant("model.stats.with_rollup_entry", error=MemoryError)
     with pytest.raises(MemoryError):

@@ -1,4 +1,4 @@
-"""Attempts that their targets complete, beyond what the transcript shows."""
+"""Asynchronous completion. See also testdata/completion.txt."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ def complete(token: int = 1, outcome: AttemptOutcome = AttemptOutcome.SUCCEEDED,
     return c.Complete(run_id=RUN_ID, token=token, outcome=outcome, **({"now_ms": NOW_MS} | fields))
 
 
-def lapse(driver: Driver, now_ms: int, renewal: int) -> Any:
-    """The owner finds the timer at this time, which is the cluster's, too."""
+def try_expire(driver: Driver, now_ms: int, renewal: int) -> Any:
+    """Advance the cluster clock and propose Release."""
     driver.apply(c.RenewSession(now_ms=now_ms, node="n1", incarnation=1, renewal=renewal))
     return driver.apply(c.Release(now_ms=now_ms, run_id=RUN_ID, token=1)).reply
 
@@ -46,14 +46,13 @@ def held_due(driver: Driver) -> int:
     return session.held_due
 
 
-def test_the_slot_is_free_while_the_target_works(detached: Driver) -> None:
-    """(N18) The node that sent the request holds nothing of it any more."""
+def test_detaching_frees_the_slot(detached: Driver) -> None:
     assert (detached.run(RUN_ID).state, held_due(detached)) == (RunState.RUNNING, 0)
     assert detached.table("claims") == {}
 
 
 def test_a_wrong_clock_cannot_end_a_lease_early(detached: Driver) -> None:
-    """The owner's clock says that the lease has lapsed; the cluster's does not."""
+    """The lease has expired by the owner's clock, but not by the cluster clock."""
     detached.open("n2", slots=0)
     detached.open("n3", slots=0)
     early = c.Release(now_ms=NOW_MS + 14 * SECOND, run_id=RUN_ID, token=1)
@@ -61,16 +60,16 @@ def test_a_wrong_clock_cannot_end_a_lease_early(detached: Driver) -> None:
     assert detached.run(RUN_ID).lease is not None
 
 
-def test_a_target_that_reports_in_time_is_never_cut_off(detached: Driver) -> None:
+def test_heartbeats_extend_the_lease_up_to_the_timeout(detached: Driver) -> None:
     for step in range(1, 7):
-        assert lapse(detached, NOW_MS + 9 * step * SECOND, step).code == "leased"
+        assert try_expire(detached, NOW_MS + 9 * step * SECOND, step).code == "leased"
         beat = c.Heartbeat(now_ms=NOW_MS + 9 * step * SECOND, run_id=RUN_ID, token=1)
         assert detached.apply(beat).reply.until_ms == NOW_MS + min(9 * step + 10, 60) * SECOND
-    assert lapse(detached, NOW_MS + 60 * SECOND, 7).code == "ok"
+    assert try_expire(detached, NOW_MS + 60 * SECOND, 7).code == "ok"
     assert detached.run(RUN_ID).attempts[0].detail == "not completed within timeout_s"
 
 
-def test_a_repeated_completion_is_known_when_the_next_attempt_is_under_way(detached: Driver) -> None:
+def test_a_repeated_completion_is_recognized_during_the_next_attempt(detached: Driver) -> None:
     failed = complete(outcome=AttemptOutcome.FAILED, retry_at_ms=NOW_MS)
     assert detached.apply(failed).reply.code == "ok"
     detached.apply(c.Release(now_ms=NOW_MS, run_id=RUN_ID, token=1))
@@ -90,7 +89,7 @@ def test_a_completion_of_a_held_run_frees_its_slot(owned: Driver) -> None:
     assert owned.apply(detach()).reply.code == "illegal_state"
 
 
-def test_what_the_target_says_is_cut_to_its_limit(detached: Driver) -> None:
+def test_progress_and_detail_are_truncated(detached: Driver) -> None:
     long = "x" * 5000
     detached.apply(c.Heartbeat(now_ms=NOW_MS, run_id=RUN_ID, token=1, progress=long))
     lease = detached.run(RUN_ID).lease
@@ -106,7 +105,7 @@ def test_a_heartbeat_without_progress_keeps_the_last(detached: Driver) -> None:
     assert lease is not None and lease.progress == "half"
 
 
-def test_durations_at_their_edge_stay_times(owned: Driver) -> None:
+def test_maximum_durations_do_not_overflow_the_lease(owned: Driver) -> None:
     owned.put("A")
     owned.apply(c.RunNow(now_ms=NOW_MS, job_id="A", nonce="x"))
     edges = {"left_ms": TIME_MS_MAX, "heartbeat_ms": TIME_MS_MAX, "backoff_ms": TIME_MS_MAX}
@@ -115,26 +114,26 @@ def test_durations_at_their_edge_stay_times(owned: Driver) -> None:
     assert lease is not None and lease.until_ms == lease.ends_ms == TIME_MS_MAX
 
 
-def cut(driver: Driver) -> tuple[Any, ...]:
+def summary(driver: Driver) -> tuple[Any, ...]:
     run = driver.run(RUN_ID)
     return run.state, run.attempt, [(one.attempt, one.outcome, one.detail) for one in run.attempts]
 
 
-def test_what_is_stopped_while_its_target_works_keeps_that_attempt(detached: Driver) -> None:
-    """(simulator, seed 121) Else the run is shown, told and redriven as if the target had never been called."""
+def test_cancelling_a_detached_run_records_its_attempt(detached: Driver) -> None:
+    """Simulator seed 121: without the record, the target would appear never to have been called."""
     failed = complete(outcome=AttemptOutcome.FAILED, retry_at_ms=NOW_MS)
     assert detached.apply(failed).reply.code == "ok"
     detached.apply(c.Release(now_ms=NOW_MS, run_id=RUN_ID, token=1))
     assert detached.apply(detach(token=2)).reply.code == "ok"
     detached.apply(c.CancelRun(now_ms=NOW_MS, run_id=RUN_ID, reason="wrong input"))
     tried = [(1, AttemptOutcome.FAILED, None), (2, AttemptOutcome.CANCELLED, "cancelled: wrong input")]
-    assert cut(detached) == (RunState.CANCELLED, 2, tried)
+    assert summary(detached) == (RunState.CANCELLED, 2, tried)
 
 
-def test_so_does_what_was_to_stop_when_its_target_took_it_over(owned: Driver) -> None:
+def test_detaching_a_cancelled_run_records_its_attempt(owned: Driver) -> None:
     owned.put("A", max_retries=3)
     owned.apply(c.RunNow(now_ms=NOW_MS, job_id="A", nonce="x"))
     owned.apply(c.CancelRun(now_ms=NOW_MS, run_id=RUN_ID))
     assert owned.apply(detach()).reply.code == "ok"
-    assert cut(owned) == (RunState.CANCELLED, 1, [(1, AttemptOutcome.CANCELLED, "cancelled")])
+    assert summary(owned) == (RunState.CANCELLED, 1, [(1, AttemptOutcome.CANCELLED, "cancelled")])
     assert owned.run(RUN_ID).attempts[0].started_ms == NOW_MS

@@ -1,4 +1,4 @@
-"""Reports of attempts, beyond what the transcripts show."""
+"""Attempt reports: Start, Finish and Withdraw."""
 
 from __future__ import annotations
 
@@ -39,14 +39,14 @@ def test_the_result_is_kept_with_its_attempt(claimed: Driver) -> None:
     assert run.log_bytes == 12
 
 
-def test_a_detail_too_long_is_cut(claimed: Driver) -> None:
-    """A refusal would leave the run without an end."""
+def test_a_long_detail_is_truncated(claimed: Driver) -> None:
+    """Rejecting it would leave the run unfinished."""
     assert claimed.apply(finish(detail="x" * 5000)).reply.code == "ok"
     detail = claimed.run(RUN_ID).attempts[0].detail
     assert detail == "x" * DETAIL_LENGTH_MAX
 
 
-def test_a_run_remembers_its_last_attempts(claimed: Driver) -> None:
+def test_a_run_keeps_only_its_latest_attempts(claimed: Driver) -> None:
     for token in range(1, ATTEMPTS_KEPT_MAX + 6):
         claimed.apply(finish(token))
         claimed.apply(Release(now_ms=NOW_MS, run_id=RUN_ID, token=token))
@@ -62,7 +62,7 @@ def test_a_running_attempt_that_is_lost_keeps_its_start(claimed: Driver) -> None
     assert (run.attempts[0].started_ms, run.attempts[0].finished_ms) == (NOW_MS + 3, NOW_MS + 9)
 
 
-def test_a_repeated_result_is_told_from_a_fenced_one(claimed: Driver) -> None:
+def test_a_repeated_result_is_not_counted_as_fenced(claimed: Driver) -> None:
     claimed.apply(finish(outcome=AttemptOutcome.SUCCEEDED))
     assert claimed.apply(finish(outcome=AttemptOutcome.SUCCEEDED)).reply.code == "illegal_state"
     assert claimed.apply(finish(2, AttemptOutcome.SUCCEEDED)).reply.code == "fenced"
@@ -77,7 +77,7 @@ def test_reports_of_unknown_runs_are_not_counted_as_fenced(driver: Driver, repor
         assert view.counters().fenced_writes == 0
 
 
-def test_a_claim_given_back_is_no_longer_the_holders(claimed: Driver) -> None:
+def test_reports_for_a_withdrawn_claim_are_fenced(claimed: Driver) -> None:
     claimed.open("n1", 2, slots=0)
     claimed.apply(Withdraw(now_ms=NOW_MS, run_id=RUN_ID, token=1))
     assert claimed.run(RUN_ID).state is RunState.QUEUED
@@ -97,13 +97,13 @@ def test_a_withdrawn_run_keeps_its_reason(claimed: Driver) -> None:
         assert view.counters().ticks_skipped == {"paused": 1}
 
 
-def test_a_retry_without_a_proposed_time_is_due_at_once(claimed: Driver) -> None:
+def test_a_retry_without_a_proposed_time_is_due_immediately(claimed: Driver) -> None:
     claimed.apply(finish(retry_at_ms=None, now_ms=NOW_MS + 50))
     assert claimed.run(RUN_ID).retry_at_ms == NOW_MS + 50
 
 
 def test_a_retry_outlives_the_node_that_failed_and_goes_to_another(claimed: Driver) -> None:
-    """(M3, M17) It waits in the state, so no leader or worker takes it along, and it is pinned to none (dkron#1585)."""
+    """A pending retry is replicated state, and is not tied to a node (dkron#1585)."""
     claimed.open_more("n2")
     claimed.apply(finish(retry_at_ms=NOW_MS + 1000))
     claimed.apply(ExpireSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=0))
@@ -114,8 +114,8 @@ def test_a_retry_outlives_the_node_that_failed_and_goes_to_another(claimed: Driv
 
 
 @pytest.mark.parametrize("off_ms", [365 * 86_400_000, -900_000])
-def test_a_wrong_clock_puts_no_attempt_before_its_claim_or_after_now(claimed: Driver, off_ms: int) -> None:
-    """(simulator, seed 61105) The attempt is measured by it while it is wrong, and reported when it is right again."""
+def test_implausible_attempt_times_are_clamped(claimed: Driver, off_ms: int) -> None:
+    """Simulator seed 61105: the attempt was timed with a wrong clock, and reported after the clock was corrected."""
     wrong_ms = NOW_MS + off_ms
     claimed.apply(Start(now_ms=NOW_MS, run_id=RUN_ID, token=1, started_ms=wrong_ms))
     assert claimed.run(RUN_ID).started_ms == NOW_MS
@@ -125,6 +125,6 @@ def test_a_wrong_clock_puts_no_attempt_before_its_claim_or_after_now(claimed: Dr
     assert (attempt.started_ms, attempt.finished_ms, run.finished_ms) == (NOW_MS, NOW_MS, NOW_MS)
 
 
-def test_a_clock_that_is_nearly_right_is_believed(claimed: Driver) -> None:
+def test_attempt_times_within_the_skew_limit_are_kept(claimed: Driver) -> None:
     claimed.apply(finish(started_ms=NOW_MS - 400, finished_ms=NOW_MS + 14_000))
     assert (claimed.run(RUN_ID).started_ms, claimed.run(RUN_ID).finished_ms) == (NOW_MS - 400, NOW_MS + 14_000)

@@ -106,14 +106,14 @@ def test_at_most_once_survives_its_node_after_a_202(owned: Driver) -> None:
 @pytest.mark.parametrize(
     ("command", "code"), [(PAUSE, "stale_version"), (DELETE, "stale_version"), (CANCEL, "illegal_state")]
 )
-def test_a_start_is_refused_after_a_change(owned: Driver, command: c.Command, code: str) -> None:
+def test_a_start_is_rejected_after_a_change(owned: Driver, command: c.Command, code: str) -> None:
     claim(owned, delivery="at_most_once")
     owned.apply(command)
     assert start(owned, intent=True) == code
     assert lose(owned).attempts == ()
 
 
-def test_a_start_is_refused_once_the_session_has_ended(owned: Driver) -> None:
+def test_a_start_is_rejected_once_the_session_has_ended(owned: Driver) -> None:
     claim(owned, delivery="at_most_once")
     owned.open(incarnation=2)
     assert start(owned, intent=True) == "unknown_session"

@@ -1,4 +1,4 @@
-"""Overlap: limits hold at every index whatever happens, places are freed by every end, and nothing waits for ever."""
+"""Overlap policies: limits always hold, and every way of ending a run frees its slot."""
 
 from __future__ import annotations
 
@@ -11,10 +11,9 @@ from statemachine.model.concurrency import concurrency_limit
 from statemachine.model.records import FINAL_STATES, AttemptOutcome, Run, RunKind, RunState
 from statemachine.protocol import commands as c
 from statemachine.store.keys import run_id_of
-from tests.statemachine.machine.test_model import SLOW
 from tests.support.statemachine.driver import NOW_MS, Driver, fire, put_job, tick
+from tests.support.statemachine.reference.histories import PROPOSALS, SLOW, commands, initial_commands
 from tests.support.statemachine.reference.model import Model
-from tests.support.statemachine.reference.moves import PROPOSALS, beginning, commands
 
 SECOND = 1000
 
@@ -56,9 +55,8 @@ ENDS: dict[str, list[c.Command]] = {
 
 
 @pytest.mark.parametrize("end", ENDS)
-def test_whatever_ends_the_active_run_lets_the_parked_one_go(owned: Driver, end: str) -> None:
-    """No orphan run and no dead worker can block a job for ever (dkron#349, dkron#316), nor does a run rest in an
-    intermediate state (quartz#145)."""
+def test_any_end_of_the_active_run_promotes_the_parked_one(owned: Driver, end: str) -> None:
+    """An orphaned run or a dead worker must not block a job (dkron#349, dkron#316, quartz#145)."""
     owned.put("A", overlap_policy="queue_all", max_retries=0, delivery="at_most_once")
     owned.apply(run_now("a"))
     owned.apply(run_now("b"))
@@ -71,9 +69,8 @@ def test_whatever_ends_the_active_run_lets_the_parked_one_go(owned: Driver, end:
 
 
 @pytest.mark.parametrize("policy", ["skip", "queue_one", "queue_all", "replace"])
-def test_a_policy_holds_through_the_loss_of_a_session_and_against_run_now(owned: Driver, policy: Any) -> None:
-    """A lost run that is tried again stands in the way as before (nomad#11052), and so does one that was asked for by
-    hand (nomad#5487)."""
+def test_a_redelivered_manual_run_counts_for_overlap(owned: Driver, policy: Any) -> None:
+    """Regressions in Nomad: nomad#11052 (lost runs) and nomad#5487 (manual runs)."""
     owned.put("A", overlap_policy=policy, max_retries=3)
     owned.apply(run_now("a"))
     owned.apply(c.ExpireSession(now_ms=NOW_MS, node="n1", incarnation=1, renewal=0))
@@ -84,13 +81,13 @@ def test_a_policy_holds_through_the_loss_of_a_session_and_against_run_now(owned:
     owned.apply(c.Release(now_ms=NOW_MS + SECOND, run_id=run_id_of("A", NOW_MS + SECOND), token=0))
     run = owned.run(run_id_of("A", NOW_MS + SECOND))
     if policy == "skip":
-        assert (run.state, run.reason) == (RunState.SKIPPED, f"overlap: {manual('a')}"), "it names the run in its way"
+        assert (run.state, run.reason) == (RunState.SKIPPED, f"overlap: {manual('a')}"), "the reason names the blocker"
     else:
         assert (run.state, run.parked) == (RunState.QUEUED, True)
     assert owned.run(manual("a")).stop == (f"replaced: {run.run_id}" if policy == "replace" else None)
 
 
-def test_a_lost_session_of_a_replaced_run_frees_its_place(owned: Driver) -> None:
+def test_losing_a_replaced_run_promotes_its_replacement(owned: Driver) -> None:
     owned.put("A", overlap_policy="replace", max_retries=3)
     owned.apply(run_now("a"))
     owned.apply(run_now("b"))
@@ -102,8 +99,7 @@ def test_a_lost_session_of_a_replaced_run_frees_its_place(owned: Driver) -> None
     assert states(owned, manual("b")) == [("queued", False)]
 
 
-def test_a_cancel_outranks_a_replacement(owned: Driver) -> None:
-    """(I8) It was promised to somebody."""
+def test_a_cancel_overrides_a_replacement(owned: Driver) -> None:
     owned.put("A", overlap_policy="replace")
     owned.apply(run_now("a"))
     owned.apply(run_now("b"))
@@ -113,8 +109,7 @@ def test_a_cancel_outranks_a_replacement(owned: Driver) -> None:
     assert owned.run(manual("a")).reason == "cancelled: mine"
 
 
-def test_missed_ticks_are_made_good_one_after_another_and_newer_ones_wait_for_them(owned: Driver) -> None:
-    """(M19) In order of their due times, whatever the policy."""
+def test_catch_up_runs_execute_in_order_before_newer_ticks(owned: Driver) -> None:
     owned.put("A", overlap_policy="skip", first_due_ms=NOW_MS)
     dues = [NOW_MS + number * SECOND for number in range(4)]
     runs = tuple(c.FireRun(due_ms=due_ms, release_ms=due_ms, catch_up=number < 3) for number, due_ms in enumerate(dues))
@@ -129,7 +124,7 @@ def test_missed_ticks_are_made_good_one_after_another_and_newer_ones_wait_for_th
         owned.apply(finish(run_id))
 
 
-def test_somebody_who_asks_for_it_is_not_kept_waiting_by_missed_ticks(owned: Driver) -> None:
+def test_a_manual_run_with_allow_does_not_wait_for_catch_up(owned: Driver) -> None:
     owned.put("A", overlap_policy="skip", first_due_ms=NOW_MS)
     runs = (c.FireRun(due_ms=NOW_MS, release_ms=NOW_MS, catch_up=True),)
     owned.apply(fire(tick(NOW_MS, NOW_MS + SECOND, runs=runs)))
@@ -139,8 +134,8 @@ def test_somebody_who_asks_for_it_is_not_kept_waiting_by_missed_ticks(owned: Dri
     assert states(owned, manual("a"), manual("b")) == [("claimed", False), ("queued", True)]
 
 
-def test_newer_ticks_wait_for_missed_ones_wherever_those_stand(owned: Driver) -> None:
-    """(simulator, seed 60156) What is parked first waits by a policy of its own, and makes nothing good."""
+def test_newer_ticks_wait_for_a_catch_up_run_parked_behind_another_run(owned: Driver) -> None:
+    """Found by simulator seed 60156."""
     owned.put("A", misfire_policy="catch_up", first_due_ms=NOW_MS + SECOND)
     owned.apply(run_now("x"))
     owned.apply(run_now("y", overlap_policy="queue_all"))
@@ -160,7 +155,7 @@ def test_newer_ticks_wait_for_missed_ones_wherever_those_stand(owned: Driver) ->
     assert states(owned, newer) == [("claimed", False)]
 
 
-def test_so_many_are_parked_and_no_more(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_parked_runs_per_job_are_limited(owned: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("statemachine.runs.overlap.PARKED_MAX", 2)
     owned.put("A", overlap_policy="queue_all")
     for nonce in "abcd":
@@ -168,8 +163,7 @@ def test_so_many_are_parked_and_no_more(owned: Driver, monkeypatch: pytest.Monke
     assert owned.run(manual("d")).reason == f"overlap: {manual('a')}"
 
 
-def test_a_change_or_a_delete_ends_what_is_parked(owned: Driver) -> None:
-    """(I8) Nothing of it waits for the active run to end."""
+def test_an_update_or_delete_removes_parked_runs(owned: Driver) -> None:
     for change in (put_job("A", version=2), c.DeleteJob(now_ms=NOW_MS, job_id="A")):
         owned.put("A", overlap_policy="queue_all") if isinstance(change, c.PutJob) else None
         owned.apply(run_now(f"x{change.__struct_config__.tag}", overlap_policy="queue_all"))
@@ -178,7 +172,7 @@ def test_a_change_or_a_delete_ends_what_is_parked(owned: Driver) -> None:
         assert owned.table("parked") == {}
 
 
-def test_a_raised_limit_lets_parked_runs_go(owned: Driver) -> None:
+def test_a_raised_limit_promotes_parked_runs(owned: Driver) -> None:
     owned.put("A", max_concurrent=1, max_retries=1)
     owned.apply(run_now("a"))
     owned.apply(run_now("b"))
@@ -189,30 +183,29 @@ def test_a_raised_limit_lets_parked_runs_go(owned: Driver) -> None:
 
 
 def active_runs(model: Model, job_id: str) -> list[Run]:
-    """Recounted from the states alone: released, not parked, not final."""
+    """Return the job's released, unparked and unfinished runs."""
     idle = (*FINAL_STATES, RunState.SCHEDULED)
     return [run for run in model.runs_of(job_id) if run.state not in idle and not run.parked]
 
 
 def limits_hold(model: Model, before: dict[str, int]) -> None:
-    """(C8) No more than the limit are active, unless they were before it was set; a quota that is lowered drains."""
+    """Check that no job exceeds its limit, unless it did so before the limit was lowered."""
     for job_id, job in model.jobs.items():
         active = active_runs(model, job_id)
-        judged = [run for run in active if (run.overlap_policy or job.overlap_policy) != "allow"]
+        limited = [run for run in active if (run.overlap_policy or job.overlap_policy) != "allow"]
         if job.max_concurrent is not None:
             assert len(active) <= max(job.max_concurrent, before.get(job_id, 0))
         elif concurrency_limit(job, job.overlap_policy) is not None:
-            assert len(judged) <= max(1, before.get(job_id, 0))
+            assert len(limited) <= max(1, before.get(job_id, 0))
 
 
 @pytest.mark.slow
 @SLOW
 @given(PROPOSALS)
-def test_limits_hold_at_every_index_and_places_are_freed_exactly_once(history: list[list[int]]) -> None:
-    """(I7, C8) Over policies, limits, retries, cancels and sessions that are lost at any point; the machine does what
-    the model does (test_model.py), so its state is looked at through it."""
+def test_concurrency_limits_hold_in_random_histories(history: list[list[int]]) -> None:
+    """This checks the reference model, which test_model.py shows to match the state machine."""
     model, now_ms = Model(), 10_000_000
-    model.apply(beginning(now_ms))
+    model.apply(initial_commands(now_ms))
     for values in history:
         before = {job_id: len(active_runs(model, job_id)) for job_id in model.jobs}
         sent, node, now_ms = commands(model, values, now_ms)

@@ -1,4 +1,4 @@
-"""A run-now with an idempotency key makes one run, however often and wherever it is repeated."""
+"""Idempotency keys of manual runs."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def run_now(nonce: str, **fields: Any) -> RunNow:
     return RunNow(**({"now_ms": NOW_MS, "job_id": "A", "nonce": nonce, "idempotency_key": "k"} | fields))
 
 
-def test_a_repeat_answers_the_first_run_and_makes_none(owned: Driver) -> None:
+def test_a_repeat_returns_the_first_run(owned: Driver) -> None:
     owned.put("A")
     first = owned.apply(run_now("x", body_digest=b"1")).reply
     again = owned.apply(run_now("y", body_digest=b"1", now_ms=NOW_MS + 5000)).reply
@@ -24,13 +24,13 @@ def test_a_repeat_answers_the_first_run_and_makes_none(owned: Driver) -> None:
         assert [run.run_id for run in view.runs_of_job("A").items] == [first.run_id]
 
 
-def test_two_in_one_proposal_make_one_run(owned: Driver) -> None:
+def test_a_repeat_in_the_same_proposal_creates_no_run(owned: Driver) -> None:
     owned.put("A")
     first, second = owned.apply(run_now("x"), run_now("y")).replies
     assert (first.code, second.code) == ("ok", "existing")
 
 
-def test_another_body_is_refused(owned: Driver) -> None:
+def test_a_key_reused_with_another_body_is_rejected(owned: Driver) -> None:
     owned.put("A")
     owned.apply(run_now("x", body_digest=b"1"))
     assert owned.apply(run_now("y", body_digest=b"2")).reply.code == "idempotency_conflict"
@@ -49,14 +49,14 @@ def test_keys_belong_to_a_team_and_are_shared_with_its_creates(owned: Driver) ->
     assert owned.apply(create).reply.code == "idempotency_conflict"
 
 
-def test_a_key_is_forgotten_after_a_week(owned: Driver) -> None:
+def test_a_key_expires_after_a_week(owned: Driver) -> None:
     owned.put("A")
     first = owned.apply(run_now("x")).reply
     late = owned.apply(run_now("y", now_ms=NOW_MS + IDEMPOTENCY_KEPT_MS)).reply
     assert late.code == "ok" and late.run_id != first.run_id
 
 
-def test_without_a_key_each_is_its_own(owned: Driver) -> None:
+def test_commands_without_a_key_create_separate_runs(owned: Driver) -> None:
     owned.put("A")
     first = owned.apply(run_now("x", idempotency_key=None)).reply
     second = owned.apply(run_now("y", idempotency_key=None)).reply

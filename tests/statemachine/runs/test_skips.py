@@ -1,4 +1,4 @@
-"""Ranges of skipped ticks: one record each, and no tick is counted by two (I1, I2)."""
+"""Skipped ranges: each is one record, and no tick is counted twice."""
 
 from __future__ import annotations
 
@@ -15,9 +15,8 @@ def at(seconds: int) -> FireRun:
     return FireRun(due_ms=NOW_MS + seconds * SECOND, release_ms=NOW_MS + seconds * SECOND)
 
 
-def test_no_definition_comes_to_a_range_of_skipped_ticks_once_more(owned: Driver) -> None:
-    """I2, found by a simulated seed: an update that was computed before an outage came to the ticks that the outage
-    had cost, after they were recorded; the next range counted them again."""
+def test_an_update_cannot_revisit_a_skipped_range(owned: Driver) -> None:
+    """Found by the simulator: an update computed before an outage made the missed ticks count twice."""
     owned.put("A")
     late_ms = NOW_MS + 100 * SECOND
     owned.apply(RenewSession(now_ms=late_ms, node="n1", incarnation=1, renewal=1))
@@ -32,8 +31,7 @@ def test_no_definition_comes_to_a_range_of_skipped_ticks_once_more(owned: Driver
     assert owned.put("A", now_ms=late_ms, version=2, first_due_ms=NOW_MS + 51 * SECOND).code == "ok"
 
 
-def test_a_range_does_not_count_what_has_a_record_of_its_own(owned: Driver) -> None:
-    """I2: a run that an earlier definition had made in the middle of the range stays its tick's record."""
+def test_a_range_does_not_count_ticks_that_have_a_record(owned: Driver) -> None:
     owned.put("A")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 4 * SECOND, runs=(at(1), at(3)))))
     owned.put("A", version=2, first_due_ms=NOW_MS + 2 * SECOND)
@@ -44,7 +42,7 @@ def test_a_range_does_not_count_what_has_a_record_of_its_own(owned: Driver) -> N
     assert owned.apply(fire(item, now_ms=late_ms)).reply.codes == ("ok",)
     assert owned.run(run_id_of("A", NOW_MS + 2 * SECOND)).count == 48
     assert owned.run(run_id_of("A", NOW_MS + 3 * SECOND)).until_ms is None
-    # The run in its middle does not hide the range from an update that was computed before it.
+    # The run inside the range does not hide it from a stale update.
     assert owned.put("A", now_ms=late_ms, version=3, first_due_ms=NOW_MS + 4 * SECOND).code == "not_due"
 
 
@@ -66,8 +64,7 @@ def test_the_search_for_a_range_does_not_read_old_history(owned: Driver) -> None
     assert len(read) == 2
 
 
-def test_a_resumed_job_does_not_come_to_a_range_of_skipped_ticks_once_more(owned: Driver) -> None:
-    """I2: its calendar had closed some ticks ahead of their time, before it was paused."""
+def test_a_resume_cannot_revisit_a_skipped_range(owned: Driver) -> None:
     owned.put("A")
     closed = skipped(NOW_MS + SECOND, NOW_MS + 3 * SECOND, 3, "calendar")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 4 * SECOND, runs=(), skips=(closed,))))
@@ -78,8 +75,7 @@ def test_a_resumed_job_does_not_come_to_a_range_of_skipped_ticks_once_more(owned
     assert owned.apply(resume).reply.code == "ok"
 
 
-def test_a_range_is_never_made_anew(owned: Driver) -> None:
-    """A job of an older build may stand inside a range of its own."""
+def test_a_range_is_never_rearmed(owned: Driver) -> None:
     owned.put("A")
     closed = skipped(NOW_MS + SECOND, NOW_MS + 3 * SECOND, 3, "paused")
     owned.apply(fire(tick(NOW_MS + SECOND, NOW_MS + 4 * SECOND, runs=(), skips=(closed,))))

@@ -1,4 +1,4 @@
-"""The list of dead runs, and what keeps one from being tried anew."""
+"""Listing and redriving dead runs."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def die(driver: Driver, job_id: str, nonce: str, now_ms: int = NOW_MS) -> str:
 
 @pytest.fixture
 def dead(owned: Driver) -> list[str]:
-    """Three of two teams, the oldest first."""
+    """Three dead runs of two teams, oldest first."""
     owned.put("A", max_retries=0)
     owned.put("B", max_retries=0, team="u")
     return [die(owned, job_id, "x", NOW_MS + number) for number, job_id in enumerate("ABA")]
@@ -33,19 +33,19 @@ def listed(driver: Driver, **which: str | int | None) -> tuple[list[str], str | 
     return [run.run_id for run in page.items], page.next_key
 
 
-def test_the_latest_due_come_first_over_all_teams_page_by_page(owned: Driver, dead: list[str]) -> None:
+def test_dead_runs_of_all_teams_are_paged_newest_first(owned: Driver, dead: list[str]) -> None:
     assert listed(owned) == (dead[::-1], None)
     assert listed(owned, limit=2) == ([dead[2], dead[1]], dead[1])
     assert listed(owned, limit=2, before_key=dead[1]) == ([dead[0]], None)
 
 
-def test_a_teams_and_a_jobs_are_listed_alone(owned: Driver, dead: list[str]) -> None:
+def test_dead_runs_are_filtered_by_team_and_job(owned: Driver, dead: list[str]) -> None:
     assert listed(owned, team="t") == ([dead[2], dead[0]], None)
     assert listed(owned, team="u", job_id="B") == ([dead[1]], None)
     assert listed(owned, team="t", job_id="B") == listed(owned, team="x" * 500) == ([], None)
 
 
-def test_nothing_is_redriven_into_a_queue_that_is_full(
+def test_a_redrive_is_rejected_if_too_many_runs_are_parked(
     owned: Driver, dead: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("statemachine.runs.overlap.PARKED_MAX", 1)

@@ -1,4 +1,4 @@
-"""A proposal is applied once, whatever the network and its proposer's restarts do to it."""
+"""A proposal is applied once, despite duplicates, reordering and restarts."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ def test_a_repeat_gets_the_same_replies_and_changes_nothing(driver: Driver) -> N
     assert {name: driver.table(name) for name in state} == state
 
 
-def test_a_repeat_is_known_by_its_name_alone(driver: Driver) -> None:
+def test_a_repeat_is_recognized_by_its_id_alone(driver: Driver) -> None:
     driver.propose(creates("A", seq=1))
     assert codes(driver, creates("Z", seq=1)) == ["ok"]
     with driver.read_view() as view:
         assert view.job("Z") is None
 
 
-def test_proposals_may_overtake_one_another(driver: Driver) -> None:
+def test_proposals_may_arrive_out_of_order(driver: Driver) -> None:
     assert codes(driver, creates("B", seq=2)) == ["ok"]
     assert codes(driver, creates("A", seq=1)) == ["ok"]
     assert codes(driver, creates("B", seq=2)) == ["ok"]
@@ -45,7 +45,7 @@ def test_proposals_may_overtake_one_another(driver: Driver) -> None:
         assert [job.job_id for job in view.jobs()] == ["A", "B"]
 
 
-def test_what_was_acknowledged_is_dropped_and_refused(driver: Driver) -> None:
+def test_an_acknowledged_result_is_deleted_and_its_repeat_rejected(driver: Driver) -> None:
     for seq in (1, 2, 3):
         driver.propose(creates(f"J{seq}", seq=seq))
     assert len(driver.table("results")) == 3
@@ -56,7 +56,7 @@ def test_what_was_acknowledged_is_dropped_and_refused(driver: Driver) -> None:
     assert codes(driver, creates("X", seq=2)) == ["stale_proposal"]
 
 
-def test_an_acknowledgement_never_goes_back(driver: Driver) -> None:
+def test_the_acknowledged_sequence_number_never_decreases(driver: Driver) -> None:
     driver.propose(creates("A", seq=5, acknowledged=4))
     driver.propose(creates("B", seq=6, acknowledged=1))
     assert codes(driver, creates("C", seq=4)) == ["stale_proposal"]
@@ -67,7 +67,7 @@ def test_a_proposal_cannot_acknowledge_itself(driver: Driver) -> None:
     assert codes(driver, creates("A", seq=1)) == ["ok"]
 
 
-def test_a_newer_incarnation_begins_anew_and_the_older_is_refused(driver: Driver) -> None:
+def test_a_newer_incarnation_fences_the_older_one(driver: Driver) -> None:
     driver.propose(creates("A", seq=7, acknowledged=6))
     assert codes(driver, creates("B", seq=1, incarnation=2)) == ["ok"]
     assert codes(driver, creates("C", "D", seq=8, incarnation=1)) == ["stale_incarnation"] * 2
@@ -75,14 +75,14 @@ def test_a_newer_incarnation_begins_anew_and_the_older_is_refused(driver: Driver
     assert len(driver.table("results")) == 1
 
 
-def test_the_state_knows_the_last_incarnation_of_each_node(driver: Driver) -> None:
+def test_the_latest_incarnation_of_each_node_is_stored(driver: Driver) -> None:
     driver.propose(creates("A", seq=1, incarnation=4))
     with driver.environment.begin() as transaction:
         known = [driver.machine.incarnation_of(transaction, node) for node in ("n1", "n2")]
     assert known == [4, 0]
 
 
-def test_proposers_do_not_meet(driver: Driver) -> None:
+def test_proposers_are_independent(driver: Driver) -> None:
     for node in ("n1", "n10", "n"):
         [reply] = driver.propose(Proposal(node=node, seq=1, commands=[encode_command(put_job(node))])).replies
         assert reply.code == "ok"
@@ -91,7 +91,7 @@ def test_proposers_do_not_meet(driver: Driver) -> None:
     assert len(driver.table("proposers")) == 3
 
 
-def test_results_that_nobody_acknowledges_are_bounded(driver: Driver) -> None:
+def test_unacknowledged_results_are_bounded(driver: Driver) -> None:
     driver.propose(creates("A", seq=1))
     driver.propose(creates("B", seq=RESULTS_KEPT_MAX + 1))
     assert len(driver.table("results")) == 1
@@ -112,7 +112,7 @@ def test_results_that_nobody_acknowledges_are_bounded(driver: Driver) -> None:
     ],
     ids=range(8),
 )
-def test_a_name_out_of_its_limits_is_malformed(driver: Driver, proposal: Proposal) -> None:
+def test_a_proposal_out_of_range_is_malformed(driver: Driver, proposal: Proposal) -> None:
     assert set(codes(driver, proposal)) == {"malformed"}
     assert driver.table("results") == {}
 

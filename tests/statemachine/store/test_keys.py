@@ -1,3 +1,5 @@
+"""Key encodings and their sort order."""
+
 from __future__ import annotations
 
 import pytest
@@ -48,14 +50,14 @@ def test_buckets_are_crc32_modulo_1024() -> None:
     assert [bucket_of(job_id) for job_id in ("A", "01JD0000000000000000000000", "ä")] == [651, 248, 387]
 
 
-def test_run_ids_read_as_promised() -> None:
+def test_run_ids_have_the_documented_format() -> None:
     assert run_id_of("01JD", 1_700_000_000_000) == "018bcfe56800-01JD"
     assert run_id_of("01JD", 5000, RunKind.MANUAL, "x-1") == "000000001388-01JD-mx-1"
     assert parse_run_id("000000001388-01JD-bn") == RunKey(5000, "01JD", RunKind.BACKFILL, "n")
 
 
 @given(run_keys)
-def test_a_run_id_gives_its_parts_back(key: RunKey) -> None:
+def test_a_run_id_round_trips(key: RunKey) -> None:
     assert parse_run_id(text_of(key)) == key
 
 
@@ -87,7 +89,7 @@ def test_run_ids_sort_by_due_time(first: RunKey, second: RunKey) -> None:
         "000000001388-A-m" + "x" * 65,
     ],
 )
-def test_what_cannot_be_a_run_id_is_none(text: str) -> None:
+def test_an_invalid_run_id_parses_to_none(text: str) -> None:
     assert parse_run_id(text) is None
 
 
@@ -98,7 +100,7 @@ def test_any_text_parses_to_none_or_to_itself(text: str) -> None:
 
 
 @given(run_keys)
-def test_a_row_names_its_run(key: RunKey) -> None:
+def test_a_row_key_yields_its_run_id(key: RunKey) -> None:
     assert row_run_id(key.job_id, row_key(key)) == text_of(key)
 
 
@@ -136,8 +138,7 @@ def test_waiting_keys_sort_by_need_team_class_and_time(entries: list[tuple[bytes
 
 
 @given(lanes, lanes, teams)
-def test_one_seek_passes_over_a_need(lane: bytes, other: bytes, team: str) -> None:
-    """No key of the lane comes after its end, and every key of a later lane does."""
+def test_one_seek_skips_a_need(lane: bytes, other: bytes, team: str) -> None:
     end = lane[1:] + b"\xff"
     assert waiting_key(lane, team, 0, "r") < end
     assert other[1:] <= lane[1:] or waiting_key(other, team, 0, "r") > end

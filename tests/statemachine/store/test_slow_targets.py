@@ -1,4 +1,4 @@
-"""Slow targets: they hold a share of the slots, and no more."""
+"""Detection of slow targets, and the limit on their share of slots."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from statemachine.model.records import AttemptOutcome
 from statemachine.model.targets import CommandTarget, ContainerTarget, HttpTarget, NoopTarget
 from statemachine.protocol.commands import DeleteJob, Finish, Release, RenewSession
 from statemachine.store.keys import LANE_SLOW
-from tests.statemachine.dispatch.test_dispatcher import claims, finish, manual, run_now
 from tests.support.statemachine.driver import NOW_MS, Driver, Outcome
+from tests.support.statemachine.runs import claims, finish, manual, run_now
 
 SLOW_URL = "http://slow.example/hook"
 
@@ -27,11 +27,11 @@ SLOW_URL = "http://slow.example/hook"
         (NoopTarget(), None),
     ],
 )
-def test_what_the_runs_of_a_target_have_in_common(target: Any, name: str | None) -> None:
+def test_targets_are_named_by_host_image_or_program(target: Any, name: str | None) -> None:
     assert target.destination() == name
 
 
-def begun(driver: Driver, slots: int = 8) -> Driver:
+def set_up(driver: Driver, slots: int = 8) -> Driver:
     driver.open("n1", slots=slots, ahead=0)
     driver.put("A", target=HttpTarget(url=SLOW_URL), max_retries=0)
     driver.put("B", target=HttpTarget(url="http://good.example/"), team="u")
@@ -39,7 +39,7 @@ def begun(driver: Driver, slots: int = 8) -> Driver:
 
 
 def ran(driver: Driver, nonce: str, outcome: AttemptOutcome, took_s: float = 1.0, job_id: str = "A") -> Outcome:
-    """One run, from its hand-out to its end."""
+    """Create a run and finish it."""
     driver.apply(run_now(job_id, nonce))
     return driver.apply(ended(nonce, outcome, took_s, job_id))
 
@@ -61,9 +61,8 @@ def make_slow(driver: Driver) -> None:
         ran(driver, f"t{number}", AttemptOutcome.TIMED_OUT)
 
 
-def test_a_slow_target_holds_a_quarter_of_the_slots_and_others_the_rest(driver: Driver) -> None:
-    """(M9) Whatever its priority."""
-    begun(driver)
+def test_a_slow_target_gets_a_quarter_of_the_slots(driver: Driver) -> None:
+    set_up(driver)
     make_slow(driver)
     outcome = driver.apply(*(run_now("A", f"a{number}") for number in range(9)))
     assert len(claims(outcome)) == 2
@@ -75,8 +74,8 @@ def test_a_slow_target_holds_a_quarter_of_the_slots_and_others_the_rest(driver: 
     assert [driver.run(run_id).job_id for _, run_id in claims(outcome)] == ["A"]
 
 
-def test_before_it_is_slow_it_may_hold_all_but_the_headroom_and_what_waited_is_held_back_then(driver: Driver) -> None:
-    begun(driver)
+def test_waiting_runs_are_throttled_once_their_target_becomes_slow(driver: Driver) -> None:
+    set_up(driver)
     driver.apply(*(run_now("A", f"a{number:02}") for number in range(20)))
     for number in range(3):
         driver.apply(ended(f"a{number:02}", AttemptOutcome.TIMED_OUT))
@@ -102,9 +101,9 @@ def test_the_slow_targets_of_a_team_share_one_quarter(driver: Driver) -> None:
     assert len(claims(outcome)) == 2
 
 
-def test_it_comes_right_with_attempts_that_succeed_in_time(driver: Driver) -> None:
-    """What waits in the lane of the slow ones goes on with the others."""
-    begun(driver)
+def test_a_slow_target_recovers_after_timely_successes(driver: Driver) -> None:
+    """Its waiting runs leave the slow lane."""
+    set_up(driver)
     make_slow(driver)
     driver.apply(*(run_now("A", f"a{number}") for number in range(9)))
     outcome = driver.apply(ended("a0", AttemptOutcome.SUCCEEDED), ended("a1", AttemptOutcome.SUCCEEDED))
@@ -128,8 +127,8 @@ def test_it_comes_right_with_attempts_that_succeed_in_time(driver: Driver) -> No
 def test_attempts_that_nearly_timed_out_count_half(
     driver: Driver, took_s: float, outcome: AttemptOutcome, is_slow: bool
 ) -> None:
-    """One that fails at once holds no slot, and a long one that is told so in its timeout_s (60 s here) is none."""
-    begun(driver)
+    """Fast failures and long attempts well within the timeout (60 s here) do not count."""
+    set_up(driver)
     names = [f"t{number}" for number in range(6)]
     driver.apply(*(run_now("A", name) for name in names))
     ended_ms = NOW_MS + round(took_s * 1000)
@@ -141,8 +140,8 @@ def test_attempts_that_nearly_timed_out_count_half(
     assert len(claims(outcome_of_more)) == (2 if is_slow else 6)
 
 
-def test_a_target_without_trouble_has_no_score(driver: Driver) -> None:
-    begun(driver)
+def test_a_healthy_target_has_no_score(driver: Driver) -> None:
+    set_up(driver)
     ran(driver, "a", AttemptOutcome.SUCCEEDED)
     assert driver.table("targets") == {}
     ran(driver, "b", AttemptOutcome.TIMED_OUT)
@@ -153,16 +152,16 @@ def test_a_target_without_trouble_has_no_score(driver: Driver) -> None:
     assert len(driver.table("targets")) == 1
 
 
-def test_one_slot_is_left_to_it_in_a_small_cluster(driver: Driver) -> None:
-    begun(driver, slots=1)
+def test_a_slow_target_gets_at_least_one_slot(driver: Driver) -> None:
+    set_up(driver, slots=1)
     make_slow(driver)
     assert len(claims(driver.apply(run_now("A", "a")))) == 1
     assert len(claims(driver.apply(run_now("A", "b")))) == 0
     assert len(claims(driver.apply(ended("a", AttemptOutcome.TIMED_OUT)))) == 1
 
 
-def test_a_retry_of_a_changed_job_stays_in_the_lane_of_its_own_definition(driver: Driver) -> None:
-    begun(driver)
+def test_a_retry_of_a_changed_job_stays_in_the_slow_lane(driver: Driver) -> None:
+    set_up(driver)
     make_slow(driver)
     driver.put("A", version=2, target=HttpTarget(url=SLOW_URL), max_retries=1)
     driver.apply(run_now("A", "a"))
@@ -173,8 +172,8 @@ def test_a_retry_of_a_changed_job_stays_in_the_lane_of_its_own_definition(driver
     assert driver.run(manual("A", "a")).lane[1] & LANE_SLOW
 
 
-def test_what_a_deleted_job_called_is_not_judged(driver: Driver) -> None:
-    begun(driver)
+def test_the_target_of_a_deleted_job_is_not_scored(driver: Driver) -> None:
+    set_up(driver)
     driver.apply(run_now("A", "a"))
     driver.apply(DeleteJob(now_ms=NOW_MS, job_id="A"))
     driver.apply(ended("a", AttemptOutcome.TIMED_OUT))

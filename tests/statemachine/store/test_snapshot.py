@@ -1,4 +1,4 @@
-"""State snapshots. Installing them is tested in tests/raftlog/consensus/test_applier_snapshots.py."""
+"""Reading, receiving and installing snapshots."""
 
 from __future__ import annotations
 
@@ -36,21 +36,21 @@ def pack(*tables: tuple[str, list[bytes]]) -> bytes:
     return msgspec.msgpack.encode(tables)
 
 
-def copied(source: Driver, target: Driver, bytes_max: int = 1000) -> None:
-    """The state of one becomes that of the other, a transaction a chunk as the log does it."""
-    copy = source.machine.open_snapshot()
+def transfer(source: Driver, target: Driver, bytes_max: int = 1000) -> None:
+    """Transfer a snapshot with one transaction per chunk, as the Raft log does."""
+    opened = source.machine.open_snapshot()
     position: bytes | None = b""
     while position is not None:
-        chunk, position = copy.read(position, bytes_max)
+        chunk, position = opened.read(position, bytes_max)
         with target.environment.begin(write=True) as transaction:
             assert target.machine.receive(transaction, chunk)
     with target.environment.begin(write=True) as transaction:
-        assert target.machine.install(transaction, index=copy.index)
-    copy.close()
+        assert target.machine.install(transaction, index=opened.index)
+    opened.close()
 
 
 def cleared(driver: Driver) -> int:
-    """Empty the room beside the state; returns the steps that it took."""
+    """Clear the standby tables, and return the number of steps."""
     for steps in range(1, 1000):
         with driver.environment.begin(write=True) as transaction:
             if driver.machine.discard(transaction):
@@ -78,7 +78,7 @@ def other(tmp_path: Path) -> Driver:
         b"",
     ],
 )
-def test_what_cannot_be_a_chunk_is_refused_and_changes_nothing(driver: Driver, chunk: bytes) -> None:
+def test_an_invalid_chunk_is_rejected_and_changes_nothing(driver: Driver, chunk: bytes) -> None:
     driver.put("A")
     before = driver.digest()
     with driver.environment.begin(write=True) as transaction:
@@ -91,24 +91,24 @@ def test_the_largest_key_fits(driver: Driver) -> None:
         assert driver.machine.receive(transaction, pack(("jobs", [b"k" * KEY_BYTES_MAX, b"v"])))
 
 
-def test_a_copy_holds_every_table(driver: Driver, other: Driver) -> None:
+def test_a_snapshot_covers_every_table(driver: Driver, other: Driver) -> None:
     with driver.environment.begin(write=True) as transaction:
         tables = driver.machine.tables(transaction)
         for number, name in enumerate(TABLE_NAMES):
             transaction.put(b"key %d" % number, bytes(number), db=getattr(tables, name))
-    copied(driver, other, bytes_max=3)
+    transfer(driver, other, bytes_max=3)
     assert other.digest() == driver.digest()
 
 
-def test_an_empty_state_is_copied_too(driver: Driver, other: Driver) -> None:
+def test_an_empty_snapshot_replaces_the_state(driver: Driver, other: Driver) -> None:
     other.put("A")
-    copied(driver, other)
+    transfer(driver, other)
     assert other.digest() == driver.digest()
 
 
 @pytest.mark.parametrize("limit", ["CLEARED_PAGES_MAX", "CLEARED_ENTRIES_MAX"])
-def test_the_room_is_emptied_in_steps(driver: Driver, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
-    """Large tables lose entries, many small ones go one after another."""
+def test_the_standby_tables_are_cleared_in_steps(driver: Driver, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+    """Large tables are cleared by rows, and small ones a few at a time."""
     for number in range(60):
         driver.put(f"J{number}", args=b"x" * 500)
     before = driver.digest()
@@ -119,15 +119,14 @@ def test_the_room_is_emptied_in_steps(driver: Driver, monkeypatch: pytest.Monkey
         monkeypatch.setattr(snapshot, limit, 7)
     assert cleared(driver) > (10 if limit == "CLEARED_ENTRIES_MAX" else 2)
     with driver.environment.begin(write=True) as transaction:
-        assert driver.machine.install(transaction, index=0), "the room is empty: an empty state"
+        assert driver.machine.install(transaction, index=0), "the standby tables are empty"
     assert cleared(driver) == 1
     assert driver.digest() != before
 
 
 @pytest.mark.slow
-def test_a_reader_in_another_process_lives_through_many_copies(driver: Driver, other: Driver, tmp_path: Path) -> None:
-    """The node process beside the log process. Between any two of its looks the state is exchanged, also while it
-    reads; it sees the one or the other, whole."""
+def test_a_reader_in_another_process_survives_snapshot_installs(driver: Driver, other: Driver, tmp_path: Path) -> None:
+    """The state is replaced while the reader reads. It must see either the old or the new state, never a mix."""
     command = [sys.executable, "-c", READ, str(tmp_path)]
     with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdin is not None and process.stdout is not None
@@ -137,14 +136,14 @@ def test_a_reader_in_another_process_lives_through_many_copies(driver: Driver, o
             cleared(driver)
             process.stdin.write("\n")
             process.stdin.flush()
-            _copy_while_it_reads(other, driver, process.stdout.readline, number)
+            _transfer_while_reading(other, driver, process.stdout.readline, number)
         process.stdin.close()
         assert process.wait(10) == 0
     assert driver.digest() == other.digest()
 
 
-def _copy_while_it_reads(source: Driver, target: Driver, seen: Callable[[], str], number: int) -> None:
-    copied(source, target, bytes_max=1 << 20)
+def _transfer_while_reading(source: Driver, target: Driver, seen: Callable[[], str], number: int) -> None:
+    transfer(source, target, bytes_max=1 << 20)
     index, *words = seen().split()
     names = words[: words.index("|")]
     assert words == [*names, "|", *names]

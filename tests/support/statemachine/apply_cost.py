@@ -1,8 +1,7 @@
-"""What a run costs in apply: `python -m tests.support.statemachine.apply_cost [jobs]` prints CPU microseconds a run.
+"""Measure the CPU time of apply per run: `python -m tests.support.statemachine.apply_cost [jobs]`.
 
-Fires, finishes and settles batches of 500 noop runs against a table of that many jobs, three sessions with room, as
-the log process does: many applies in one write transaction, which is committed apart (its fsync is shared by everything
-in the tick).
+It fires, finishes and rolls up batches of 500 noop runs with three sessions. The commit is not measured, because the
+Raft process shares it between many applies.
 """
 
 from __future__ import annotations
@@ -42,7 +41,7 @@ ROUNDS = 20
 
 
 class Bench:
-    """A machine that is fed proposals, and the CPU time that its applies took."""
+    """A state machine that measures the CPU time of its applies."""
 
     def __init__(self, path: str) -> None:
         self.environment = open_environment(path)
@@ -50,7 +49,7 @@ class Bench:
         self.index = 0
 
     def apply(self, batches: Sequence[Sequence[Command]]) -> tuple[list[Any], float]:
-        """Apply proposals in one transaction: the events and the CPU seconds spent in apply."""
+        """Apply proposals in one transaction. Return the events and the CPU seconds spent in apply."""
         events, seconds = [], 0.0
         proposals = [[encode_command(command) for command in batch] for batch in batches]
         with self.environment.begin(write=True) as transaction:
@@ -71,8 +70,8 @@ def job_id_of(number: int) -> str:
 
 
 def set_up(bench: Bench, jobs: int) -> None:
-    room = {"slots": 100_000, "ahead": 100_000, "http": "", "raft": "", "version": "1", "tzdata": "1"}
-    bench.apply([[OpenSession(now_ms=START_MS, node=node, incarnation=1, **room) for node in NODES]])
+    capacity = {"slots": 100_000, "ahead": 100_000, "http": "", "raft": "", "version": "1", "tzdata": "1"}
+    bench.apply([[OpenSession(now_ms=START_MS, node=node, incarnation=1, **capacity) for node in NODES]])
     moves = tuple(BucketMove(bucket=b, expected_epoch=0, node=NODES[b % 3]) for b in range(BUCKETS))
     bench.apply([[AssignBuckets(now_ms=START_MS, moves=moves)]])
     for first in range(0, jobs, 1000):
@@ -93,7 +92,7 @@ def put_job(number: int) -> PutJob:
 
 
 def fires(numbers: Sequence[int], due_ms: int, next_ms: int) -> Iterator[Fire]:
-    """One Fire an owner, as its ticker would propose it."""
+    """Yield one Fire per bucket owner."""
     for place, node in enumerate(NODES):
         items = tuple(
             FireItem(
@@ -129,19 +128,19 @@ def measure(jobs: int) -> None:
     with tempfile.TemporaryDirectory() as path:
         bench = Bench(path)
         set_up(bench, jobs)
-        fire_us, finish_us, settle_us = [], [], []
+        fire_us, finish_us, rollup_us = [], [], []
         for round_ in range(ROUNDS):
             numbers = range(round_ * BATCH, (round_ + 1) * BATCH)
             due_ms = START_MS + 1000 * round_
             events, fire_s = bench.apply([[fire] for fire in fires(numbers, due_ms, due_ms + 3_600_000)])
             _, finish_s = bench.apply([finishes(events, due_ms)])
             renewal = RenewSession(now_ms=due_ms, node="n1", incarnation=1, renewal=round_ + 1)
-            _, settle_s = bench.apply([[renewal]])
+            _, rollup_s = bench.apply([[renewal]])
             fire_us.append(fire_s / BATCH * 1e6)
             finish_us.append(finish_s / BATCH * 1e6)
-            settle_us.append(settle_s / BATCH * 1e6)
-        figures = f"Fire {spread(fire_us)}, Finish {spread(finish_us)}, settling {spread(settle_us)}"
-        print(f"{jobs:>8} jobs: {figures} µs a run (median, min, max)")
+            rollup_us.append(rollup_s / BATCH * 1e6)
+        figures = f"Fire {spread(fire_us)}, Finish {spread(finish_us)}, rollup {spread(rollup_us)}"
+        print(f"{jobs:>8} jobs: {figures} µs per run (median, min, max)")
 
 
 def spread(values: Sequence[float]) -> str:

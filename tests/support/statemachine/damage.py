@@ -1,4 +1,4 @@
-"""Damage that no command can do: rows of the tables taken away or made up. And a Heal of everything there is."""
+"""Corrupt tables directly, and propose repairs."""
 
 from __future__ import annotations
 
@@ -14,25 +14,25 @@ from statemachine.queries.read_view import ReadView
 from statemachine.store.keys import U64, bucket_of, due_key, parked_key, parked_prefix, parse_run_id, session_prefix
 from tests.support.statemachine.driver import Driver
 
-PLACES: tuple[RepairTable, ...] = RepairTable.__args__
+REPAIR_TABLES: tuple[RepairTable, ...] = RepairTable.__args__
 
 
-def heal_everything(driver: Driver, now_ms: int) -> list[Repair]:
-    """What a proposer would send that suspects every row of every table."""
-    rows = [RepairItem(table=place, key=key) for place in PLACES for key in sorted(driver.table(place))]
+def repair_everything(driver: Driver, now_ms: int) -> list[Repair]:
+    """Return Repair commands that cover every row of every table."""
+    rows = [RepairItem(table=table, key=key) for table in REPAIR_TABLES for key in sorted(driver.table(table))]
     starts = range(0, len(rows), REPAIR_ITEMS_MAX)
     return [Repair(now_ms=now_ms, items=tuple(rows[start : start + REPAIR_ITEMS_MAX])) for start in starts]
 
 
 def find_stuck(view: ReadView) -> Iterator[tuple[RepairTable, str]]:
-    """What a proposer that looks finds: the table, and the run, job or session."""
-    for place in PLACES:
-        for key in view.find_stuck(place, None, rows_max=10_000, keys_max=10_000).keys:
-            yield place, subject_of(place, key)
+    """Yield the table and the run, job or node id of each stuck row."""
+    for table in REPAIR_TABLES:
+        for key in view.find_stuck(table, None, rows_max=10_000, keys_max=10_000).keys:
+            yield table, subject_of(table, key)
 
 
 def drop(driver: Driver, table: str, name: str) -> None:
-    """Take away the rows of a table whose keys name this run, job or node."""
+    """Delete the rows whose keys contain this run, job or node id."""
     keys = [key for key in driver.table(table) if name.encode() in key]
     assert keys, f"{table} has no row of {name}"
     with driver.environment.begin(write=True) as transaction:
@@ -41,7 +41,7 @@ def drop(driver: Driver, table: str, name: str) -> None:
 
 
 def add(driver: Driver, table: str, name: str, at: str = "0") -> None:
-    """Make a row up. `at` is a time, or a session as n1/1, or what else comes first in the key."""
+    """Insert a row. `at` is the leading part of its key: a time, a session such as n1/1, or a backfill id."""
     value, key = _row(table, name, at)
     put(driver, table, key, value)
 

@@ -1,7 +1,8 @@
-"""A machine on a scratch LMDB directory, fed one proposal at a time: what most tests of the package stand on."""
+"""A state machine on a temporary LMDB directory, with builders for common commands."""
 
 from __future__ import annotations
 
+import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -40,7 +41,7 @@ VERSION = bytes((FORMAT_VERSION,))
 
 @dataclass(frozen=True, kw_only=True)
 class Proposal:
-    """raftlog's Proposal, by shape."""
+    """A stand-in for raftlog's `Proposal`."""
 
     node: str = "n1"
     incarnation: int = 1
@@ -51,13 +52,13 @@ class Proposal:
 
 @dataclass(frozen=True)
 class Outcome:
-    """An apply's result, decoded."""
+    """The decoded result of an apply."""
 
     replies: list[AnyReply]
     events: list[tuple[str, AnyEvent]]
-    """But for those to watchers."""
+    """All events except RunsChanged."""
     changes: list[RunChange] = field(default_factory=list)
-    """What watchers of runs were told."""
+    """The contents of the RunsChanged events."""
 
     @property
     def reply(self) -> Any:
@@ -69,21 +70,21 @@ class Outcome:
 
 
 def scratch_environment(path: Path | str) -> Any:
-    """An environment that does not wait for the disk."""
+    """Open an environment without fsync."""
     return lmdb.open(str(path), map_size=1 << 28, max_dbs=DATABASES_MAX, sync=False, metasync=False)
 
 
 def decode(applied: Applied) -> Outcome:
     replies = [decode_reply(reply) for reply in applied.replies]
     events = [(topic, decode_event(body)) for topic, body in applied.events]
-    told = [event for topic, event in events if topic == WATCHERS]
-    assert all(isinstance(event, RunsChanged) for event in told)
-    changes = [change for event in told for change in event.changes]
+    changed = [event for topic, event in events if topic == WATCHERS]
+    assert all(isinstance(event, RunsChanged) for event in changed)
+    changes = [change for event in changed for change in event.changes]
     return Outcome(replies, [one for one in events if one[0] != WATCHERS], changes)
 
 
 class Driver:
-    """Applies commands in order, each call one proposal at the next index."""
+    """Applies each call's commands as one proposal at the next index."""
 
     def __init__(self, path: Path | str) -> None:
         self.environment = scratch_environment(path)
@@ -93,7 +94,6 @@ class Driver:
         self.seq = 0
 
     def apply(self, *commands: Command, node: str = "n1") -> Outcome:
-        """`node` proposes."""
         self.seq += 1
         encoded = [encode_command(command) for command in commands]
         return self.propose(Proposal(node=node, seq=self.seq, acknowledged=self.seq - 1, commands=encoded))
@@ -119,17 +119,17 @@ class Driver:
             return view.digest()
 
     def table(self, name: str) -> dict[bytes, bytes]:
-        """A whole table, as bytes."""
+        """Return all rows of a table, undecoded."""
         with self.environment.begin() as transaction:
             return dict(transaction.cursor(db=getattr(self.machine.tables(transaction), name)))
 
-    # --- the usual beginnings
+    # Common set-up
 
     def open(self, node: str = "n1", incarnation: int = 1, *, slots: int = 10, ahead: int = 10, **fields: Any) -> Any:
         return self.apply(open_session(node, incarnation, slots=slots, ahead=ahead, **fields)).reply
 
     def open_more(self, node: str, *, slots: int = 10, now_ms: int = NOW_MS) -> Outcome:
-        """A session that takes due runs only."""
+        """Open a session that accepts only due runs."""
         return self.apply(open_session(node, 1, now_ms=now_ms, slots=slots, ahead=0))
 
     def renew(self, node: str = "n1", *, renewal: int, now_ms: int = NOW_MS) -> None:
@@ -141,6 +141,15 @@ class Driver:
 
     def put(self, job_id: str = "A", **fields: Any) -> Any:
         return self.apply(put_job(job_id, **fields)).reply
+
+
+@contextmanager
+def scratch_driver() -> Iterator[Driver]:
+    """Yield a Driver on a temporary directory, for Hypothesis tests that cannot use fixtures."""
+    with tempfile.TemporaryDirectory() as path:
+        driver = Driver(path)
+        yield driver
+        driver.environment.close()
 
 
 def open_session(node: str, incarnation: int, *, now_ms: int = NOW_MS, slots: int, ahead: int) -> OpenSession:
@@ -163,7 +172,7 @@ def a_job(job_id: str = "A", **fields: Any) -> Job:
 def put_job(
     job_id: str = "A", *, now_ms: int = NOW_MS, key: str | None = None, skip: FireSkip | None = None, **fields: Any
 ) -> PutJob:
-    """Create the job, or with `version` replace the one before it."""
+    """Return a command that creates the job or, with `version`, replaces the previous version."""
     job = a_job(job_id, **fields)
     return PutJob(
         now_ms=now_ms,
@@ -182,7 +191,7 @@ def fire(*items: FireItem, now_ms: int = NOW_MS, node: str = "n1") -> Fire:
 def tick(
     due_ms: int, next_ms: int | None = None, *, job_id: str = "A", release_ms: int | None = None, **fields: Any
 ) -> FireItem:
-    """An item that runs the one tick that the job stands at."""
+    """Return a Fire item that runs a single tick."""
     run = FireRun(due_ms=due_ms, release_ms=due_ms if release_ms is None else release_ms)
     usual: dict[str, Any] = {"version": 1, "epoch": 1, "runs": (run,)}
     return FireItem(job_id=job_id, expected_ms=due_ms, next_ms=next_ms, **(usual | fields))

@@ -1,13 +1,11 @@
-"""The short text of transcripts: a command line becomes a Command, replies, events and records become a line.
+"""Parse the commands of transcripts, and format replies, events and records.
 
     open_session node=n1 incarnation=1 slots=2 ahead=1
-    put_job A team=t first_due_ms=5000          (a job id, then fields of the Job, or of PutJob)
-    fire n1 A@5000:5000>6000                    (owner, then JOB@EXPECTED:STEP,…>NEXT; epoch= and version= for all
-    items) finish A@5000 token=1 outcome=succeeded     (A@5000 is the run of job A due at 5000, A@5000-mx the manual
-    one)
+    put_job A team=t first_due_ms=5000         a job id, then fields of Job or PutJob
+    fire n1 A@5000:5000>6000                   the owner, then JOB@EXPECTED:STEP,...>NEXT for each item
+    finish A@5000 token=1 outcome=succeeded    A@5000 is job A's run due at 5000; A@5000-mx is a manual run
 
-A STEP of a fire is DUE, DUE/RELEASE (with a ! behind it: to catch up), or FROM-UNTIL*COUNT!reason for a range that is
-skipped.
+A STEP is DUE or DUE/RELEASE, followed by "!" for a catch-up run, or FROM-UNTIL*COUNT!REASON for a skipped range.
 """
 
 from __future__ import annotations
@@ -29,7 +27,7 @@ RUN_ID = re.compile(r"\b([0-9a-f]{12})-(\w+(-\w+)?)")
 SHORT_RUN_ID = re.compile(r"(\w+)@(\d+)(-\w+)?")
 
 
-# --- reading
+# Parsing
 
 
 def parse_command(line: str, now_ms: int) -> c.Command:
@@ -40,7 +38,7 @@ def parse_command(line: str, now_ms: int) -> c.Command:
 
 
 def long_run_id(short: str) -> str:
-    """The run id that A@5000 stands for; a text that is not of this shape stays."""
+    """Expand a short run id such as A@5000. Other text is returned unchanged."""
     match = SHORT_RUN_ID.fullmatch(short)
     if match is None:
         return short
@@ -55,7 +53,7 @@ def _value(text: str) -> Any:
 
 
 def _plain(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
-    """A command whose first word, if any, is the run or job that it is about."""
+    """Build a command whose positional word, if any, is the id that it acts on."""
     kind = COMMANDS[tag]
     for name in names:
         about = next(field for field in ("backfill_id", "name", "run_id", "job_id") if field in kind.__struct_fields__)
@@ -106,8 +104,8 @@ def _fire(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
     return c.Fire(now_ms=fields["now_ms"], node=names[0], items=tuple(_item(name, common) for name in names[1:]))
 
 
-def _turn(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
-    """pause_job or resume_job: `skip` as a step of a fire, `body` as of put_job."""
+def _with_skip_and_body(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
+    """Build a command that may have `skip`, written as a Fire step, and `body`, as in put_job."""
     if "skip" in fields:
         fields["skip"] = _fire_skip(fields["skip"])
     if "body" in fields:
@@ -124,7 +122,7 @@ def _put_calendar(tag: str, names: list[str], fields: dict[str, Any]) -> c.Comma
 
 
 def _step_backfill(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
-    """`step_backfill b … due_ms=5000,6000`; without `expected_ms` it has no tick left."""
+    """`step_backfill b ... due_ms=5000,6000`. Omit `expected_ms` if no ticks remain."""
     due_ms = tuple(int(text) for text in str(fields.pop("due_ms", "")).split(",") if text)
     return _plain(tag, names, {"expected_ms": None, "due_ms": due_ms} | fields)
 
@@ -161,7 +159,7 @@ def _fire_skip(step: str) -> c.FireSkip:
 
 
 def _assign_buckets(tag: str, names: list[str], fields: dict[str, Any]) -> c.Command:
-    """`assign_buckets 0-1023/0=n1`: from bucket to bucket, at this expected epoch, to this node (or `none`)."""
+    """`assign_buckets 0-1023/0=n1`: a bucket range, the expected epoch, and the new owner or `none`."""
     moves = []
     for key, node in fields.items():
         match = re.fullmatch(r"(\d+)(?:-(\d+))?/(\d+)", key)
@@ -180,10 +178,10 @@ _PARSERS = {
     "put_team": _put_team,
     "delete_team": _delete_team,
     "put_calendar": _put_calendar,
-    "start_backfill": _turn,
+    "start_backfill": _with_skip_and_body,
     "step_backfill": _step_backfill,
-    "pause_job": _turn,
-    "resume_job": _turn,
+    "pause_job": _with_skip_and_body,
+    "resume_job": _with_skip_and_body,
     "fire": _fire,
     "finish": _finish,
     "start": _start,
@@ -193,7 +191,7 @@ _PARSERS = {
 }
 
 
-# --- writing
+# Formatting
 
 
 def format_reply(reply: c.Reply) -> str:
@@ -213,7 +211,7 @@ def format_event(topic: str, event: c.AnyEvent) -> str:
 
 
 def format_record(record: msgspec.Struct, *names: str) -> str:
-    """The named fields of a record, or all that differ from their defaults."""
+    """Format the fields that differ from their defaults, restricted to `names` if any are given."""
     fields = _fields(record, skip=())
     return " ".join(field for field in fields if not names or field.split("=")[0] in names)
 
@@ -238,7 +236,7 @@ def format_value(value: Any) -> str:
 
 
 def _grouped(texts: list[str]) -> list[str]:
-    """Equal neighbours once, with how many there are."""
+    """Collapse equal neighbours into TEXT*COUNT."""
     counted = [(text, len(list(group))) for text, group in groupby(texts)]
     return [text if count == 1 else f"{text}*{count}" for text, count in counted]
 

@@ -1,5 +1,4 @@
-"""What the model knows of the past: everything that ended, in order, and what was told of it. A job's history is
-counted anew each time."""
+"""The reference model's log of state changes and notifications, from which it recounts job statistics."""
 
 from __future__ import annotations
 
@@ -10,102 +9,101 @@ from statemachine.model.job_spec import Notify
 from statemachine.model.records import Job, JobStats, Run, RunState
 
 FINAL = (RunState.SUCCEEDED, RunState.DEAD, RunState.CANCELLED, RunState.SKIPPED)
-GONE_WELL = RunState.SUCCEEDED
 
 
 class Change(NamedTuple):
-    """A run before and after it went from one state to another."""
+    """A run before and after a state change."""
 
     before: Run
     run: Run
 
 
-class Told(NamedTuple):
+class Notified(NamedTuple):
     job_id: str
     event: str
     run_id: str
     at_ms: int
-    place: int
-    """Of the change that was the cause of it."""
+    index: int
+    """The index of the change that caused it."""
 
 
 class ModelHistory:
-    """Changes of runs in order, and how many of them are settled: those of the applies before the last renewal."""
+    """All state changes in order, and how many of them have been rolled up."""
 
     def __init__(self) -> None:
         self.changes: list[Change] = []
-        self.noted = self.settled = 0
-        self.told: list[Told] = []
-        self.forgotten: dict[str, int] = {}
-        """Jobs of which all is forgotten that had happened by then."""
+        self.noted = self.rolled_up = 0
+        self.notified: list[Notified] = []
+        self.expired_at: dict[str, int] = {}
+        """For each job removed by retention, the number of changes at that time."""
         self.waiting: dict[int, int] = {}
-        """Places of changes that are none: a run waited, and was late by so much."""
+        """Lateness in milliseconds, by the index of a pseudo-change for a waiting run."""
         self.answered: dict[str, tuple[str | None, int]] = {}
-        """By job: how many failures since which success it was paused for."""
+        """For each auto-paused job, its last success and the number of failures since then."""
         self.spent: set[str] = set()
         self.spent_noted: set[str] = set()
-        """Jobs that go when they are over, and that a change left no tick: in this apply, and before it."""
+        """Auto-delete jobs that a change left without ticks: in this apply, and in earlier ones."""
 
     def job_changed(self, job: Job) -> None:
         if job.after_completion == "delete" and job.first_due_ms is None:
             self.spent.add(job.job_id)
 
-    def forget(self, job_id: str) -> None:
-        self.forgotten[job_id] = len(self.changes)
+    def expire(self, job_id: str) -> None:
+        self.expired_at[job_id] = len(self.changes)
         self.answered.pop(job_id, None)
 
     def changes_of(self, job_id: str, until: int) -> list[tuple[int, Change]]:
         so_far = enumerate(self.changes[:until])
-        known_from = self.forgotten.get(job_id, 0)
+        known_from = self.expired_at.get(job_id, 0)
         return [(at, change) for at, change in so_far if change.run.job_id == job_id and at >= known_from]
 
-    def told_of(self, job_id: str) -> list[Told]:
-        known_from = self.forgotten.get(job_id, 0)
-        return [told for told in self.told if told.job_id == job_id and told.place >= known_from]
+    def notifications_of(self, job_id: str) -> list[Notified]:
+        known_from = self.expired_at.get(job_id, 0)
+        return [notified for notified in self.notified if notified.job_id == job_id and notified.index >= known_from]
 
     def begin_apply(self) -> None:
         self.noted = len(self.changes)
         self.spent_noted |= self.spent
         self.spent.clear()
 
-    def settle(self, jobs: Mapping[str, Job], now_ms: int) -> None:
-        """Tell what has happened since, job by job."""
-        fresh = range(self.settled, self.noted)
-        for place in sorted(fresh, key=lambda place: (self.changes[place].run.job_id, place)):
-            job_id = self.changes[place].run.job_id
-            job = jobs.get(job_id) if place >= self.forgotten.get(job_id, 0) else None
+    def roll_up(self, jobs: Mapping[str, Job], now_ms: int) -> None:
+        """Create the notifications for the new changes, job by job."""
+        fresh = range(self.rolled_up, self.noted)
+        for index in sorted(fresh, key=lambda index: (self.changes[index].run.job_id, index)):
+            job_id = self.changes[index].run.job_id
+            job = jobs.get(job_id) if index >= self.expired_at.get(job_id, 0) else None
             if job is not None and job.notify is not None:
-                self.tell(job.notify, place, now_ms)
-        self.settled = self.noted
+                self.notify_change(job.notify, index, now_ms)
+        self.rolled_up = self.noted
 
-    def tell(self, notify: Notify, place: int, now_ms: int) -> None:
-        run = self.changes[place].run
-        for event in self.events(notify, place):
-            before = [told.at_ms for told in self.told_of(run.job_id) if told.event == event]
+    def notify_change(self, notify: Notify, index: int, now_ms: int) -> None:
+        run = self.changes[index].run
+        for event in self.events(notify, index):
+            before = [notified.at_ms for notified in self.notifications_of(run.job_id) if notified.event == event]
             silent = event != "recovered" and before and 0 <= now_ms - before[-1] < notify.silence_s * 1000
             if event in notify.on and not silent:
-                self.told.append(Told(run.job_id, event, run.run_id, now_ms, place))
+                self.notified.append(Notified(run.job_id, event, run.run_id, now_ms, index))
 
-    def events(self, notify: Notify, place: int) -> Iterator[str]:
-        before, run = self.changes[place]
-        if place in self.waiting:
-            if self.waiting[place] >= notify.late_s * 1000:
+    def events(self, notify: Notify, index: int) -> Iterator[str]:
+        before, run = self.changes[index]
+        if index in self.waiting:
+            if self.waiting[index] >= notify.late_s * 1000:
                 yield "late"
             return
         if is_late(before, run, notify):
             yield "late"
         changes = [
-            (at, change) for at, change in enumerate(self.changes[: place + 1]) if change.run.job_id == run.job_id
+            (at, change) for at, change in enumerate(self.changes[: index + 1]) if change.run.job_id == run.job_id
         ]
-        since = max([at for at, change in changes[:-1] if change.run.state is GONE_WELL], default=-1)
+        since = max([at for at, change in changes[:-1] if change.run.state is RunState.SUCCEEDED], default=-1)
         dead = len([at for at, change in changes if at > since and change.run.state is RunState.DEAD])
         retried = len([at for at, change in changes if at > since and change.run.state is RunState.RETRYING])
-        told_since = [t for t in self.told_of(run.job_id) if t.place > since]
+        notified_since = [t for t in self.notifications_of(run.job_id) if t.index > since]
         if run.state is RunState.DEAD and "dead" in notify.on and dead >= notify.threshold:
             yield "dead"
         elif run.state in (RunState.DEAD, RunState.RETRYING) and dead + retried >= notify.threshold:
             yield "failed"
-        elif run.state is GONE_WELL and any(told.event in ("dead", "failed") for told in told_since):
+        elif run.state is RunState.SUCCEEDED and any(notified.event in ("dead", "failed") for notified in notified_since):
             yield "recovered"
         elif run.state is RunState.SKIPPED and str(run.reason).split(":")[0] in ("overlap", "misfire", "deadline"):
             yield "skipped"
@@ -115,22 +113,22 @@ class ModelHistory:
         return failures if success == last_success else 0
 
     def stats_of(self, job_id: str) -> JobStats:
-        changes = [change for _, change in self.changes_of(job_id, self.settled)]
+        changes = [change for _, change in self.changes_of(job_id, self.rolled_up)]
         ended = [run for _, run in changes if run.state in FINAL]
         reopened = [before for before, run in changes if before.state in FINAL and run.state not in FINAL]
         by_state = {state: _count(ended, state) - _count(reopened, state) for state in FINAL}
         skipped = RunState.SKIPPED
         tried = [run for run in ended if run.state is not skipped]
-        succeeded = [run for run in ended if run.state is GONE_WELL]
+        succeeded = [run for run in ended if run.state is RunState.SUCCEEDED]
         dead = [run for run in ended if run.state is RunState.DEAD]
         since = [run for _, run in changes]
         since = since[since.index(succeeded[-1]) + 1 :] if succeeded else since
         last = tried[-1] if tried else None
-        told = {told.event: told.at_ms for told in self.told_of(job_id)}
-        well = max([at for at, one in enumerate(self.changes[: self.settled]) if one.run in succeeded], default=-1)
-        failing = [t for t in self.told_of(job_id) if t.event in ("dead", "failed") and t.place > well]
+        notified = {notified.event: notified.at_ms for notified in self.notifications_of(job_id)}
+        well = max([at for at, one in enumerate(self.changes[: self.rolled_up]) if one.run in succeeded], default=-1)
+        failing = [t for t in self.notifications_of(job_id) if t.event in ("dead", "failed") and t.index > well]
         return JobStats(
-            succeeded=by_state[GONE_WELL],
+            succeeded=by_state[RunState.SUCCEEDED],
             dead=by_state[RunState.DEAD],
             cancelled=by_state[RunState.CANCELLED],
             skipped=by_state[skipped],
@@ -146,14 +144,13 @@ class ModelHistory:
             last_failure_ms=dead[-1].finished_ms if dead else None,
             failed_attempts=_count(since, RunState.DEAD) + _count(since, RunState.RETRYING),
             told_failing=bool(failing),
-            told_ms=told,
+            told_ms=notified,
             failures_answered=self.answered_of(job_id, succeeded[-1].run_id if succeeded else None),
         )
 
 
 def is_late(before: Run, run: Run, notify: Notify) -> bool:
-    """Told when the start was heard of first: of a run that lasts by its Start, of others by their end; unless it was
-    told while the run waited."""
+    """Return whether this change first reveals a late start that was not already reported while the run waited."""
     heard = run.state in (RunState.RUNNING, RunState.RETRYING, *FINAL)
     if (
         before.late_noted

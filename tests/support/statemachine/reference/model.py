@@ -1,47 +1,94 @@
-"""The state machine once more, naively, in dicts: what the LMDB one is compared with.
+"""A naive reimplementation of the state machine in dicts, for differential testing.
 
-No index, no cache, no transition table: every question is answered by looking at everything. Small on purpose, and
-written from the design, not from the code. It leaves out proposals and limits, which have tests of their own.
+It has no indexes, caches or transition table, and is written from the design rather than the code. It omits proposal
+deduplication and limits, which have their own tests.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, NamedTuple
+from zlib import crc32
 
 from msgspec.structs import replace
 
-from statemachine.model.records import Attempt, AttemptOutcome, Job, Run, RunKind, RunState, Session
+from statemachine.model.headroom import headroom
+from statemachine.model.records import (
+    Attempt,
+    AttemptOutcome,
+    Backfill,
+    Calendar,
+    Job,
+    Lease,
+    Run,
+    RunKind,
+    RunState,
+    Session,
+    Team,
+)
+from statemachine.model.targets import HttpTarget
 from statemachine.protocol import commands as c
 from statemachine.protocol import events as ev
-from tests.support.statemachine.reference.backfills import ModelBackfills
-from tests.support.statemachine.reference.buckets import ModelBuckets
-from tests.support.statemachine.reference.completion import CompletionModel
-from tests.support.statemachine.reference.history import FINAL
-from tests.support.statemachine.reference.jobs import ModelJobs
-from tests.support.statemachine.reference.outbox import OutboxModel
-from tests.support.statemachine.reference.overlap import OverlapModel
-from tests.support.statemachine.reference.retention import RetentionModel
-from tests.support.statemachine.reference.state import HELD, SECOND
-from tests.support.statemachine.reference.teams import ModelTeams
+from tests.support.statemachine.reference.history import FINAL, Change, ModelHistory
 
+SECOND = 1000
 FREE: dict[str, Any] = {"node": None, "session": None, "ahead": False, "claimed_ms": None, "started_ms": None}
+MINUTE = 60_000
+HELD = (RunState.CLAIMED, RunState.RUNNING)
 
 
-class Model(
-    ModelJobs, ModelBackfills, CompletionModel, OverlapModel, ModelTeams, ModelBuckets, OutboxModel, RetentionModel
-):
-    """Commands, as handlers named after their tags."""
+class Need(NamedTuple):
+    """Placement requirements of a run at the time it was queued."""
+
+    kind: str
+    slow: bool
+    missing: tuple[str, str] | None = None
+    """A tag that no node had."""
+    placement: object = None
+    """The matching nodes, and the tags of all nodes."""
+
+
+class Model:
+    """The reference model. Each command's handler is the method named after its tag."""
+
+    def __init__(self) -> None:
+        self.jobs: dict[str, Job] = {}
+        self.deleted: dict[str, Job] = {}
+        self.versions: dict[tuple[str, int], Job] = {}
+        self.teams: dict[str, Team] = {}
+        self.due: dict[str, int] = {}
+        self.made: dict[str, int] = {}
+        self.budget_ids: dict[str, int] = {}
+        self.stopped_at: dict[str, int] = {}
+        self.runs: dict[str, Run] = {}
+        self.sessions: dict[str, Session] = {}
+        self.ended: set[tuple[str, int]] = set()
+        self.buckets: dict[int, tuple[str | None, int]] = {}
+        self.fired_by: dict[str, int] = {}
+        self.keys: dict[tuple[str, str], tuple[bytes, str]] = {}
+        self.redefined: set[str] = set()
+        self.scores: dict[tuple[str, str], tuple[int, bool]] = {}
+        self.needs: dict[str, Need] = {}
+        self.turns: dict[str, tuple[int, int]] = {}
+        self.counts: Counter[str] = Counter()
+        self.history = ModelHistory()
+        self.outbox: dict[int, tuple[int, int]] = {}
+        self.clock_before_ms = 0
+        self.proposer_ms = 0
+        self.events: list[tuple[str, Any]] = []
+        self.calendars: dict[str, Calendar] = {}
+        self.backfills: dict[str, Backfill] = {}
 
     def apply(self, commands: Sequence[c.Command], node: str = "n1") -> tuple[list[c.Reply], list[tuple[str, Any]]]:
-        """What one proposal of these commands, by this node, comes to."""
-        self.events, self.heard_ms, self.clock_before_ms = [], 0, self.clock_ms
+        """Apply one proposal, and return its replies and events."""
+        self.events, self.proposer_ms, self.clock_before_ms = [], 0, self.clock_ms
         self.history.begin_apply()
         self.proposer = node
         self.redefined.clear()
         replies = []
         for command in commands:
-            self.hear(node, command.now_ms)
+            self.observe_clock(node, command.now_ms)
             handler: Callable[[Any], c.Reply] = getattr(self, command.__struct_config__.tag)
             before = dict(self.jobs)
             replies.append(handler(command))
@@ -49,10 +96,538 @@ class Model(
             self.promote()
         self.dispatch()
         self.promote()
-        self.forget_idle_teams()
+        self.drop_idle_teams()
         return replies, self.events
 
-    # --- ticks
+    # Time
+
+    def observe_clock(self, node: str, wall_ms: int) -> None:
+        self.proposer_ms = max(self.proposer_ms, wall_ms)
+        session = self.sessions.get(node)
+        near = session is not None and abs(session.wall_ms - self.clock_before_ms) <= 15 * SECOND
+        if session is not None and session.live and near:
+            self.sessions[node] = replace(session, wall_ms=max(session.wall_ms, wall_ms))
+
+    @property
+    def clock_ms(self) -> int:
+        """The cluster clock, as specified under "Time" in statemachine/DESIGN.md."""
+        live = [session for session in self.sessions.values() if session.live]
+        if not live:
+            return self.clock_before_ms
+        needed = 2 if live[0].alone == live[0].renewal else 20
+        if len(live) == 1 and len(self.sessions) > 1 and live[0].alone < needed:
+            far = abs(live[0].wall_ms - self.clock_before_ms) > 4 * SECOND
+            return self.clock_before_ms if far else live[0].wall_ms
+        walls = sorted(session.wall_ms for session in live)
+        groups = [[other for other in walls if 0 <= other - wall <= 15 * SECOND] for wall in walls]
+        agreeing = {wall for group in groups if len(group) * 2 > len(walls) for wall in group}
+        nearest = min(walls, key=lambda wall_ms: abs(wall_ms - self.clock_before_ms))
+        walls = [wall for wall in walls if wall in agreeing] or [nearest]
+        while len(walls) > 2:
+            walls = walls[1:-1]
+        before_ms = self.clock_before_ms
+        median = min(walls, key=lambda wall_ms: abs(wall_ms - before_ms))
+        stale = [one for one in live if one.suspect or abs((one.off_at_ms or before_ms) - before_ms) > 2 * SECOND]
+        votes = sum(one not in stale and abs(one.wall_ms - median) <= 15 * SECOND for one in live)
+        if stale and self.off_at_ms(median) and votes * 2 <= len(live):
+            return self.off_at_ms(nearest) or nearest
+        return median
+
+    @property
+    def now_ms(self) -> int:
+        return self.proposer_ms if 0 <= self.proposer_ms - self.clock_ms <= 15 * SECOND else self.clock_ms
+
+    def off_at_ms(self, wall_ms: int) -> int | None:
+        before_ms = self.clock_before_ms
+        return before_ms if before_ms and abs(wall_ms - before_ms) > 15 * SECOND else None
+
+    def is_clock_skewed(self, wall_ms: int) -> bool:
+        return abs(wall_ms - self.clock_ms) > 15 * SECOND
+
+    def takes_claims(self, session: Session) -> bool:
+        return session.live and not (session.draining or session.suspect or self.is_clock_skewed(session.wall_ms))
+
+    def supersede(self, run: Run) -> None:
+        job = self.jobs.get(run.job_id)
+        is_manual_or_backfill = run.kind is not RunKind.SCHEDULED
+        if job is None or run.retries or run.job_version == job.version:
+            self.skip(run, self.skip_reason(run))
+        elif is_manual_or_backfill or self.fired_by.get(run.run_id) == job.version or self.survives_update(run, job):
+            release_ms = run.rearm_release_ms or run.release_ms
+            self.rearm(run, job, release_ms, catch_up=run.catch_up)
+            self.notify_bucket_owner(run.job_id, release_ms)
+        else:
+            self.skip(run, self.skip_reason(run))
+
+    def survives_update(self, run: Run, job: Job) -> bool:
+        """Return whether the tick was due before the job changed, and was either redelivered or ready to start."""
+        after = self.versions[job.job_id, self.fired_by[run.run_id] + 1]
+        before = self.versions.get((job.job_id, run.job_version))
+        names = (
+            "expressions",
+            "run_at_ms",
+            "tz",
+            "starts_at_ms",
+            "ends_at_ms",
+            "jitter_s",
+            "exclude_calendars",
+            "max_runs",
+        )
+        is_same = before is not None and all(getattr(before, name) == getattr(job, name) for name in names)
+        is_kept = run.redelivered or (not run.parked and is_same)
+        return is_kept and job.paused_ms is after.paused_ms is None and run.release_ms <= after.updated_ms
+
+    def refund(self, run: Run) -> None:
+        if self.budget_ids.get(run.job_id) != run.budget_id:
+            return
+        job = self.jobs[run.job_id]
+        self.made[job.job_id] -= 1
+        if job.job_id in self.stopped_at and self.made[job.job_id] < (job.max_runs or 0):
+            due_ms = self.stopped_at.pop(job.job_id)
+            self.jobs[job.job_id] = self.versions[job.job_id, job.version] = replace(job, first_due_ms=due_ms)
+            if job.paused_ms is None:
+                self.due[job.job_id] = due_ms
+                self.notify_bucket_owner(job.job_id, due_ms)
+
+    def skip_reason(self, run: Run) -> str:
+        """Return the skip reason, given the version that followed the run's."""
+        if run.redelivered and run.job_id in self.jobs and self.jobs[run.job_id].paused_ms is not None:
+            return "paused"
+        after = self.versions.get((run.job_id, run.job_version + 1), self.jobs.get(run.job_id))
+        return (
+            "paused" if after is not None and after.paused_ms is not None and run.job_id in self.jobs else "superseded"
+        )
+
+    def rearm(self, run: Run, job: Job, release_ms: int, *, catch_up: bool) -> None:
+        fresh = self.new_run(job, run.run_id, run.kind, run.due_ms)
+        self.runs[run.run_id] = replace(
+            fresh,
+            release_ms=release_ms,
+            token=run.token,
+            attempt=run.attempt,
+            attempts=run.attempts,
+            attempts_max=run.attempt + job.max_retries,
+            commit_start=fresh.commit_start or bool(run.attempts),
+            losses=run.losses,
+            redelivered=run.redelivered,
+            budget_id=run.budget_id,
+            args=run.args,
+            catch_up=catch_up,
+            overlap_policy=run.overlap_policy,
+            start_by_ms=self.start_by_ms(job, release_ms),
+        )
+        self.history.changes.append(Change(run, self.runs[run.run_id]))
+
+    def start_by_ms(self, job: Job, release_ms: int) -> int | None:
+        return None if job.start_deadline_s is None else release_ms + round(job.start_deadline_s * 1000)
+
+    def is_late(self, run: Run) -> bool:
+        """Return whether the run missed its start deadline."""
+        waits = run.state in (RunState.SCHEDULED, RunState.QUEUED) and not run.has_started
+        return waits and run.start_by_ms is not None and run.start_by_ms <= self.clock_ms
+
+    def new_run(self, job: Job, run_id: str, kind: RunKind, due_ms: int) -> Run:
+        return Run(
+            run_id=run_id,
+            job_id=job.job_id,
+            job_version=job.version,
+            team=job.team,
+            kind=kind,
+            due_ms=due_ms,
+            release_ms=due_ms,
+            priority=job.priority,
+            state=RunState.SCHEDULED,
+            attempts_max=1 + job.max_retries,
+            delivery=job.delivery,
+            commit_start=job.delivery == "at_most_once" or job.max_runs is not None,
+            created_ms=self.now_ms,
+        )
+
+    def skip(self, run: Run, reason: str) -> None:
+        self.set(run, state=RunState.SKIPPED, reason=reason, finished_ms=self.now_ms)
+        self.counts["runs_skipped"] += 1
+        self.counts["ticks " + reason.split(":")[0]] += run.count
+
+    def renewed(self, command: c.OpenSession | c.RenewSession, renewal: int) -> None:
+        fields = {"node": command.node, "incarnation": command.incarnation, "renewal": renewal}
+        self.events.append(("*", ev.SessionRenewed(wall_ms=command.now_ms, **fields)))
+
+    def remove(self, job: Job) -> None:
+        self.deleted[job.job_id] = replace(self.jobs.pop(job.job_id), deleted_ms=self.now_ms)
+        self.due.pop(job.job_id, None)
+        self.made.pop(job.job_id, None)
+        self.budget_ids.pop(job.job_id, None)
+        self.counts["jobs"] -= 1
+        self.events.append(("*", ev.JobDeleted(job_id=job.job_id)))
+
+    # Lookups
+
+    def set(self, run: Run, **fields: Any) -> Run:
+        if fields.get("state", RunState.RUNNING) is not RunState.RUNNING:
+            fields["lease"] = None
+        if fields.get("state", RunState.QUEUED) is not RunState.QUEUED:
+            fields["parked"] = False
+        if fields.get("state") in FINAL and run.budget_id is not None and not run.attempts:
+            self.refund(run)
+            fields["budget_id"] = None
+        self.runs[run.run_id] = replace(run, **fields)
+        if fields.get("state") is RunState.QUEUED:
+            self.needs[run.run_id] = self.need_now(self.runs[run.run_id])
+        if run.state is not self.runs[run.run_id].state:
+            self.history.changes.append(Change(run, self.runs[run.run_id]))
+        return self.runs[run.run_id]
+
+    def runs_of(self, job_id: str) -> list[Run]:
+        return [run for run in self.runs.values() if run.job_id == job_id]
+
+    def claims(self, node: str, incarnation: int) -> list[Run]:
+        """Return a session's claims in order of run id."""
+        holder = (node, incarnation)
+        held = [run for run in self.runs.values() if run.state in HELD and (run.node, run.session) == holder]
+        return sorted(held, key=lambda run: run.run_id)
+
+    def definition_of(self, run: Run) -> Job:
+        """Return the job version that created the run."""
+        return self.versions[run.job_id, run.job_version]
+
+    def must_supersede(self, run: Run) -> bool:
+        job = self.jobs.get(run.job_id)
+        return job is None or (job.version != run.job_version and not run.retries)
+
+    def need_now(self, run: Run) -> Need:
+        """Return the run's current need. A run of an older job version keeps its slow flag."""
+        job, current = self.definition_of(run), self.jobs.get(run.job_id)
+        if current is None or current.version != run.job_version:
+            slow = run.run_id in self.needs and self.needs[run.run_id].slow
+        else:
+            slow = self.scores.get((job.team, self.host_of(job)), (0, False))[1]
+        kind = str(job.target.__struct_config__.tag)
+        if not job.run_on:
+            return Need(kind, slow)
+        tags = frozenset((node, tag) for node, one in self.sessions.items() for tag in one.tags.items())
+        if missing := job.run_on.items() - {tag for _, tag in tags}:
+            return Need(kind, slow, missing=min(missing))
+        nodes = frozenset(node for node, one in self.sessions.items() if job.run_on.items() <= one.tags.items())
+        return Need(kind, slow, placement=(nodes, tags))
+
+    def host_of(self, job: Job) -> str:
+        return job.target.url.split("/")[2] if isinstance(job.target, HttpTarget) else ""
+
+    def score(self, job: Job, points: int) -> None:
+        host = self.host_of(job)
+        score, slow = self.scores.get((job.team, host), (0, False))
+        score = min(max(score + points, 0), 60)
+        if host:
+            self.scores[job.team, host] = (score, score >= 30 or (slow and score > 10))
+
+    def owner_of(self, job_id: str) -> tuple[str | None, int]:
+        return self.buckets.get(crc32(job_id.encode()) % 1024, (None, 0))
+
+    def notify_bucket_owner(self, job_id: str, at_ms: int | None) -> None:
+        owner, _ = self.owner_of(job_id)
+        if owner is not None and at_ms is not None:
+            self.events.append((owner, ev.DueChanged(at_ms=at_ms)))
+
+    # Jobs
+
+    def put_job(self, command: c.PutJob) -> c.Reply:
+        job, before = command.job, self.jobs.get(command.job.job_id)
+        reply = self.repeated(job.team, command)
+        if reply is not None:
+            return reply
+        unknown = [name for name in job.exclude_calendars if name not in self.calendars]
+        if unknown:
+            return c.JobReply(code="unknown_calendar", detail=unknown[0])
+        if self.is_clock_skewed(command.now_ms):
+            return c.JobReply(code="clock_off")
+        if command.expected_version == 0 and (before is not None or job.job_id in self.deleted):
+            version = None if before is None else before.version
+            return c.JobReply(code="version_conflict", job_id=job.job_id, version=version)
+        if command.expected_version > 0 and before is None:
+            return c.JobReply(code="unknown_job")
+        if before is not None and before.version != command.expected_version:
+            return c.JobReply(code="version_conflict", job_id=job.job_id, version=before.version)
+        if any((other.team, other.name) == (job.team, job.name) for other in self.others(job.job_id)):
+            return c.JobReply(code="name_taken")
+        most = self.teams[job.team].max_jobs if job.team in self.teams else None
+        if before is None and most is not None and len(self.jobs_of(job.team)) >= most:
+            return c.JobReply(code="jobs_limit", detail=f"team {job.team} has reached its limit of {most} jobs")
+        if before is not None and (
+            not self.accounts_for_overdue_ticks(before, command)
+            or self.revisits_skipped_range(job.job_id, job.first_due_ms)
+        ):
+            return c.JobReply(code="not_due", job_id=job.job_id, version=before.version)
+        if before is not None and command.skip is not None:
+            self.fire_skip(before, command.skip)
+        self.store_job(command, before)
+        return c.JobReply(job_id=job.job_id, version=job.version, next_ms=self.due.get(job.job_id))
+
+    def repeated(self, team: str, command: c.PutJob | c.PauseJob | c.ResumeJob) -> c.Reply | None:
+        used = self.keys.get((team, command.idempotency_key or ""))
+        if command.idempotency_key is None or used is None:
+            return None
+        digest, job_id = used
+        if digest != command.body_digest:
+            return c.JobReply(code="idempotency_conflict", job_id=job_id)
+        version = self.jobs[job_id].version if job_id in self.jobs else None
+        return c.JobReply(code="existing", job_id=job_id, version=version, next_ms=self.due.get(job_id))
+
+    def accounts_for_overdue_ticks(self, before: Job, command: c.PutJob) -> bool:
+        """Return whether the update skips or keeps every overdue tick."""
+        tick_ms = self.due.get(before.job_id) if before.paused_ms is None else before.first_due_ms
+        limit_ms = before.paused_ms or command.now_ms
+        if command.skip is None:
+            return tick_ms is None or tick_ms >= limit_ms or (command.job.first_due_ms or tick_ms + 1) <= tick_ms
+        return (
+            command.skip.from_ms == tick_ms
+            and command.skip.until_ms <= limit_ms
+            and not self.collides(before.job_id, command.skip)
+        )
+
+    def revisits_skipped_range(self, job_id: str, first_ms: int | None) -> bool:
+        """Return whether ticks from `first_ms` on are already part of a skipped range."""
+        job = self.jobs[job_id]
+        next_ms = self.due.get(job_id) if job.paused_ms is None else job.first_due_ms
+        return first_ms not in (None, next_ms) and any(
+            run.until_ms is not None and run.until_ms >= first_ms
+            for run in self.runs.values()
+            if (run.job_id, run.kind) == (job_id, RunKind.SCHEDULED)
+        )
+
+    def store_job(self, command: c.PutJob, before: Job | None) -> None:
+        job = command.job
+        if before is not None:
+            job = replace(job, paused_ms=before.paused_ms, pause_reason=before.pause_reason)
+        self.set_job(job)
+        if job.paused_ms is None:
+            self.notify_bucket_owner(job.job_id, job.first_due_ms)
+        if command.idempotency_key is not None:
+            self.keys[job.team, command.idempotency_key] = (command.body_digest, job.job_id)
+        if before is None:
+            self.counts["jobs"] += 1
+            return
+        for run in sorted(self.runs_of(job.job_id), key=lambda run: -run.due_ms):
+            if job.max_runs is not None and run.state is RunState.SCHEDULED and run.budget_id is not None:
+                self.supersede(run)
+        self.events.append(("*", ev.JobUpdated(job_id=job.job_id, version=job.version)))
+        self.history.job_changed(job)
+        if self.has_concurrency_limit(job) and not self.has_concurrency_limit(before):
+            self.mark_active(job)
+
+    def set_job(self, job: Job) -> None:
+        if job.max_runs is None:
+            self.made.pop(job.job_id, None)
+            self.budget_ids.pop(job.job_id, None)
+        if job.paused_ms is None or self.jobs[job.job_id].paused_ms is not None:
+            self.stopped_at.pop(job.job_id, None)
+        self.jobs[job.job_id] = self.versions[job.job_id, job.version] = job
+        self.due.pop(job.job_id, None)
+        if job.first_due_ms is not None and job.paused_ms is None:
+            self.due[job.job_id] = job.first_due_ms
+
+    def pause_job(self, command: c.PauseJob) -> c.Reply:
+        return self.pause_or_resume(command, self.paused)
+
+    def paused(self, job: Job, command: c.PauseJob) -> c.Reply | None:
+        if command.expected_version not in (None, job.version):
+            return c.JobReply(code="version_conflict", job_id=job.job_id, version=job.version)
+        if job.paused_ms is None:
+            fields = {
+                "paused_ms": self.now_ms,
+                "pause_reason": command.reason,
+                "first_due_ms": self.due.get(job.job_id),
+            }
+            self.next_version(job, fields)
+        return None
+
+    def resume_job(self, command: c.ResumeJob) -> c.Reply:
+        return self.pause_or_resume(command, self.resumed)
+
+    def resumed(self, job: Job, command: c.ResumeJob) -> c.Reply | None:
+        if command.expected_version != job.version:
+            return c.JobReply(code="version_conflict", job_id=job.job_id, version=job.version)
+        if job.paused_ms is None:
+            return None
+        until_ms = command.now_ms if command.first_due_ms is None else command.first_due_ms - 1
+        if command.skip is not None:
+            is_covered = command.skip.from_ms == job.first_due_ms and command.skip.until_ms <= until_ms
+        else:
+            is_covered = job.first_due_ms is None or (job.first_due_ms > until_ms and command.first_due_ms is not None)
+        if not is_covered and job.max_runs is None:
+            return c.JobReply(code="malformed", detail="a resume must skip or schedule every paused tick")
+        if (
+            not is_covered
+            or self.revisits_skipped_range(job.job_id, command.first_due_ms)
+            or self.collides(job.job_id, command.skip)
+        ):
+            return c.JobReply(code="not_due", job_id=job.job_id, version=job.version)
+        if self.is_clock_skewed(command.now_ms):
+            return c.JobReply(code="clock_off")
+        self.next_version(job, {"paused_ms": None, "pause_reason": None, "first_due_ms": command.first_due_ms})
+        if command.skip is not None:
+            self.fire_skip(self.jobs[job.job_id], command.skip)
+        self.history.job_changed(self.jobs[job.job_id])
+        self.notify_bucket_owner(job.job_id, command.first_due_ms)
+        return None
+
+    def pause_or_resume(self, command: Any, change: Callable[[Job, Any], c.Reply | None]) -> c.Reply:
+        """Apply a pause or a resume with idempotency."""
+        if command.job_id not in self.jobs:
+            return c.JobReply(code="unknown_job")
+        team = self.jobs[command.job_id].team
+        rejection = self.repeated(team, command) or change(self.jobs[command.job_id], command)
+        if rejection is not None:
+            return rejection
+        if command.idempotency_key is not None:
+            self.keys[team, command.idempotency_key] = (command.body_digest, command.job_id)
+        version, next_ms = self.jobs[command.job_id].version, self.due.get(command.job_id)
+        return c.JobReply(job_id=command.job_id, version=version, next_ms=next_ms)
+
+    def next_version(self, job: Job, fields: dict[str, Any]) -> None:
+        self.set_job(replace(job, version=job.version + 1, updated_ms=self.now_ms, **fields))
+        self.events.append(("*", ev.JobUpdated(job_id=job.job_id, version=job.version + 1)))
+
+    def others(self, job_id: str) -> list[Job]:
+        return [job for job in self.jobs.values() if job.job_id != job_id]
+
+    def delete_job(self, command: c.DeleteJob) -> c.Reply:
+        job = self.jobs.get(command.job_id)
+        if job is None:
+            return c.JobReply(code="unknown_job")
+        if command.expected_version is not None and command.expected_version != job.version:
+            return c.JobReply(code="version_conflict", job_id=job.job_id, version=job.version)
+        self.remove(job)
+        return c.JobReply(job_id=job.job_id, version=job.version)
+
+    def can_rearm(self, run: Run, job: Job) -> bool:
+        loose = run.reason in ("superseded", "paused") or run.state in (RunState.SCHEDULED, RunState.QUEUED)
+        return loose and run.job_version != job.version and not run.retries and run.until_ms is None
+
+    def collides(self, job_id: str, ticks: c.FireSkip | None) -> bool:
+        if ticks is None or ticks.recorded == ticks.count:
+            return False
+        return f"{ticks.from_ms + ticks.offset_ms:012x}-{job_id}" in self.runs
+
+    def fire_skip(self, job: Job, ticks: c.FireSkip) -> None:
+        """Ticks that have a record keep it; the others share one, stored under the first of them."""
+        from_ms, count = ticks.from_ms + ticks.offset_ms, ticks.count - ticks.recorded
+        if count:
+            run_id = f"{from_ms:012x}-{job.job_id}"
+            self.fired_by[run_id] = job.version
+            run = self.new_run(job, run_id, RunKind.SCHEDULED, from_ms)
+            self.runs[run_id] = replace(
+                run, attempts_max=1, delivery="at_least_once", commit_start=False, until_ms=ticks.until_ms, count=count
+            )
+            self.skip(self.runs[run_id], ticks.reason)
+
+    # Calendars
+
+    def put_calendar(self, command: c.PutCalendar) -> c.Reply:
+        name = command.calendar.name
+        version = self.calendars[name].version if name in self.calendars else 0
+        if command.expected_version not in (None, version):
+            return c.CalendarReply(code="version_conflict", version=version)
+        self.calendars[name] = replace(command.calendar, version=version + 1, updated_ms=self.now_ms)
+        return c.CalendarReply(version=version + 1)
+
+    def delete_calendar(self, command: c.DeleteCalendar) -> c.Reply:
+        if command.name not in self.calendars:
+            return c.CalendarReply(code="unknown_calendar")
+        version = self.calendars[command.name].version
+        if command.expected_version not in (None, version):
+            return c.CalendarReply(code="version_conflict", version=version)
+        users = [job.job_id for job in self.jobs.values() if command.name in job.exclude_calendars]
+        if users:
+            return c.CalendarReply(code="calendar_in_use", detail=min(users))
+        del self.calendars[command.name]
+        return c.CalendarReply(version=version)
+
+    # Backfills
+
+    apply_overlap_policy: Any
+    stop: Any
+
+    def outstanding(self, backfill_id: str) -> list[Run]:
+        runs = [run for run in self.runs.values() if run.run_id.endswith(f"-b{backfill_id}")]
+        return sorted((run for run in runs if run.state not in FINAL), key=lambda run: run.run_id)
+
+    def start_backfill(self, command: c.StartBackfill) -> c.Reply:
+        job = self.jobs.get(command.job_id)
+        if job is None:
+            return c.BackfillReply(code="unknown_job")
+        if command.to_ms > self.now_ms:
+            return c.BackfillReply(code="clock_off", detail="a backfill range must be in the past")
+        if command.backfill_id not in self.backfills:
+            fields: dict[str, Any] = {"job_id": job.job_id, "team": job.team, "args": command.args}
+            self.backfills[command.backfill_id] = Backfill(
+                backfill_id=command.backfill_id,
+                from_ms=command.from_ms,
+                to_ms=command.to_ms,
+                overlap_policy=command.overlap_policy,
+                next_ms=command.from_ms,
+                created_ms=self.now_ms,
+                **fields,
+            )
+        return c.BackfillReply(backfill_id=command.backfill_id)
+
+    def step_backfill(self, command: c.StepBackfill) -> c.Reply:
+        backfill = self.backfills.get(command.backfill_id)
+        if backfill is None or backfill.state != "running" or backfill.next_ms != command.expected_ms:
+            return c.BackfillReply(code="not_due")
+        if self.owner_of(backfill.job_id) != (command.node, command.epoch):
+            return c.BackfillReply(code="stale_epoch")
+        job = self.jobs.get(backfill.job_id)
+        if job is None:
+            self.end_backfill(backfill, "cancelled", "the job was deleted")
+            return c.BackfillReply()
+        if job.version != command.job_version:
+            return c.BackfillReply(code="stale_version")
+        if command.expected_ms is None and (command.due_ms or command.next_ms is not None):
+            return c.BackfillReply(code="malformed")
+        if len(command.due_ms) + len(self.outstanding(backfill.backfill_id)) > 64:
+            return c.BackfillReply(code="backlog")
+        for due_ms in command.due_ms:
+            run_id = f"{due_ms:012x}-{job.job_id}-b{backfill.backfill_id}"
+            run = self.new_run(job, run_id, RunKind.BACKFILL, due_ms)
+            policy = backfill.overlap_policy or (None if job.overlap_policy == "allow" else "queue_all")
+            run = replace(run, release_ms=self.now_ms, overlap_policy=policy)
+            self.runs[run_id] = run
+            self.apply_overlap_policy(self.runs[run_id])
+        made = backfill.made + len(command.due_ms)
+        self.backfills[backfill.backfill_id] = backfill = replace(backfill, next_ms=command.next_ms, made=made)
+        if backfill.next_ms is None and not self.outstanding(backfill.backfill_id):
+            self.end_backfill(backfill, "completed", None)
+        return c.BackfillReply(backfill_id=backfill.backfill_id)
+
+    def cancel_backfill(self, command: c.CancelBackfill) -> c.Reply:
+        backfill = self.backfills.get(command.backfill_id)
+        if backfill is None:
+            return c.BackfillReply(code="unknown_backfill")
+        if backfill.state == "completed":
+            return c.BackfillReply(code="illegal_state", detail="completed")
+        if backfill.state == "running":
+            self.end_backfill(backfill, "cancelled", command.reason)
+            for run in self.outstanding(backfill.backfill_id):
+                self.stop(run, "cancelled: its backfill was cancelled")
+        return c.BackfillReply(backfill_id=backfill.backfill_id)
+
+    def end_backfill(self, backfill: Backfill, state: Any, reason: str | None) -> None:
+        fields = {"state": state, "reason": reason, "finished_ms": self.now_ms}
+        self.backfills[backfill.backfill_id] = replace(backfill, **fields)
+        if backfill.job_id in self.jobs:
+            self.maybe_remove(self.jobs[backfill.job_id])
+
+    def maybe_remove(self, job: Job) -> bool:
+        """Delete an auto-delete job that has no future ticks, running backfills or unfinished runs."""
+        has_ticks = job.job_id in self.due or job.paused_ms is not None
+        fills = any(one.job_id == job.job_id and one.state == "running" for one in self.backfills.values())
+        is_over = not has_ticks and not fills and all(run.state in FINAL for run in self.runs_of(job.job_id))
+        if job.after_completion != "delete" or not is_over:
+            return False
+        self.remove(job)
+        return True
+
+    # Ticks
 
     def fire(self, command: c.Fire) -> c.Reply:
         return c.FireReply(codes=tuple(self.fire_item(command.node, item) for item in command.items))
@@ -116,14 +691,14 @@ class Model(
     def fire_run(self, job: Job, tick: c.FireRun) -> None:
         run_id = f"{tick.due_ms:012x}-{job.job_id}"
         before = self.runs.get(run_id)
-        self.passed_by[run_id] = job.version
+        self.fired_by[run_id] = job.version
         if before is None:
             before = self.runs[run_id] = self.new_run(job, run_id, RunKind.SCHEDULED, tick.due_ms)
-        elif not self.can_be_made_anew(before, job):
+        elif not self.can_rearm(before, job):
             if before.state in (RunState.CLAIMED, RunState.RUNNING) and before.lease is None:
                 self.runs[run_id] = replace(before, rearm_release_ms=tick.release_ms)
             return
-        self.make_anew(before, job, tick.release_ms, catch_up=tick.catch_up)
+        self.rearm(before, job, tick.release_ms, catch_up=tick.catch_up)
         if not self.has_concurrency_limit(job) and not tick.catch_up:
             self.set(self.runs[run_id], state=RunState.QUEUED)
 
@@ -143,7 +718,7 @@ class Model(
                 created_ms=command.now_ms,
                 start_by_ms=self.start_by_ms(job, command.now_ms),
             )
-            self.judge(self.runs[run_id])
+            self.apply_overlap_policy(self.runs[run_id])
         return c.RunReply(run_id=run_id)
 
     def release(self, command: c.Release) -> c.Reply:
@@ -153,12 +728,12 @@ class Model(
         if run.token != command.token:
             return c.PlainReply(code="fenced")
         if run.lease is not None:
-            return self.lapse(run)
+            return self.expire_lease(run)
         times = {RunState.SCHEDULED: run.release_ms, RunState.RETRYING: run.retry_at_ms}
         if (times.get(run.state) or 0) > self.clock_ms + 15 * SECOND:
             return c.PlainReply(code="clock_off")
         if run.state is RunState.SCHEDULED:
-            self.judge(run)
+            self.apply_overlap_policy(run)
         elif run.state is RunState.RETRYING:
             fields = FREE | {"attempt": run.attempt + 1, "retry_at_ms": None, "finished_ms": None}
             self.set(run, state=RunState.QUEUED, retries=run.retries + 1, **fields)
@@ -166,7 +741,7 @@ class Model(
             return c.PlainReply(code="illegal_state", detail=run.state.value)
         return c.PlainReply()
 
-    # --- attempts
+    # Attempts
 
     def held(self, run_id: str, token: int, *states: RunState) -> Run | c.Reply:
         run = self.runs.get(run_id)
@@ -185,7 +760,7 @@ class Model(
         if command.intent:
             return self.commit_start(run, command)
         if run.state is RunState.CLAIMED:
-            self.set(run, state=RunState.RUNNING, started_ms=self.as_may_be(run, command.started_ms))
+            self.set(run, state=RunState.RUNNING, started_ms=self.clamp_time(run, command.started_ms))
         return c.PlainReply()
 
     def commit_start(self, run: Run, command: c.Start) -> c.Reply:
@@ -196,14 +771,14 @@ class Model(
             return c.PlainReply(code="illegal_state", detail="stopping")
         if job is None or (job.version != run.job_version and not run.retries):
             return c.PlainReply(code="stale_version")
-        self.set(run, started_ms=run.started_ms or self.as_may_be(run, command.started_ms))
+        self.set(run, started_ms=run.started_ms or self.clamp_time(run, command.started_ms))
         return c.PlainReply()
 
     def finish(self, command: c.Finish) -> c.Reply:
         run = self.held(command.run_id, command.token, *HELD)
         if isinstance(run, c.Reply):
             return run
-        started_ms, finished_ms = (self.as_may_be(run, ms) for ms in (command.started_ms, command.finished_ms))
+        started_ms, finished_ms = (self.clamp_time(run, ms) for ms in (command.started_ms, command.finished_ms))
         job, took_ms = self.jobs.get(run.job_id), finished_ms - started_ms
         if job is not None and job.version == run.job_version:
             late = took_ms >= max(SECOND, 0.9 * job.timeout_s * SECOND)
@@ -214,11 +789,11 @@ class Model(
         self.after_attempt(run, command.outcome, self.retry_at(command))
         return c.PlainReply()
 
-    def as_may_be(self, run: Run, told_ms: int) -> int:
+    def clamp_time(self, run: Run, reported_ms: int) -> int:
         begun_ms = self.now_ms if run.claimed_ms is None else run.claimed_ms
-        if begun_ms - 15 * SECOND <= told_ms <= self.now_ms + 15 * SECOND:
-            return told_ms
-        return begun_ms if told_ms < begun_ms else self.now_ms
+        if begun_ms - 15 * SECOND <= reported_ms <= self.now_ms + 15 * SECOND:
+            return reported_ms
+        return begun_ms if reported_ms < begun_ms else self.now_ms
 
     def retry_at(self, command: c.Finish | c.Complete) -> int:
         assert command.retry_at_ms is not None
@@ -239,7 +814,7 @@ class Model(
         else:
             self.counts["attempts_retried"] += 1
             self.set(run, state=RunState.RETRYING, retry_at_ms=retry_at_ms)
-            self.tell_owner(run.job_id, retry_at_ms)
+            self.notify_bucket_owner(run.job_id, retry_at_ms)
 
     def end_attempt(
         self,
@@ -294,7 +869,7 @@ class Model(
     def requeue(self, run: Run, **fields: Any) -> None:
         self.set(run, state=RunState.QUEUED, end_by_ms=run.end_by_ms if run.has_started else None, **FREE, **fields)
 
-    def lose(self, run: Run) -> None:
+    def revoke_claim(self, run: Run) -> None:
         if run.stop == "run_timeout" and run.state is RunState.CLAIMED and not run.has_started:
             run = self.set(run, stop=None)
         if run.started_ms is None and (run.commit_start or run.release_ms > self.now_ms):
@@ -318,7 +893,7 @@ class Model(
             numbers = {"attempt": run.attempt + 1, "attempts_max": run.attempts_max + 1}
             self.requeue(run, redelivered=True, commit_start=True, finished_ms=None, **numbers)
 
-    # --- sessions
+    # Sessions
 
     def open_session(self, command: c.OpenSession) -> c.Reply:
         before = self.sessions.get(command.node)
@@ -361,8 +936,8 @@ class Model(
         fields["suspect"] = False
         fields["off_at_ms"] = self.off_at_ms(command.now_ms)
         self.sessions[command.node] = replace(session, down=command.down, **fields)
-        self.settle()
-        self.note_late()
+        self.roll_up()
+        self.scan_late_runs()
         self.renewed(command, command.renewal)
         return c.SessionReply()
 
@@ -385,7 +960,7 @@ class Model(
             self.counts["sessions_expired"] += not session.draining
             self.end(session)
         for run in self.claims(command.node, command.incarnation):
-            self.lose(run)
+            self.revoke_claim(run)
         self.ended.discard((command.node, command.incarnation))
         return c.SessionReply()
 
@@ -394,3 +969,569 @@ class Model(
         if self.claims(session.node, session.incarnation):
             self.ended.add((session.node, session.incarnation))
         self.events.append(("*", ev.SessionEnded(node=session.node, incarnation=session.incarnation)))
+
+    # Buckets
+
+    def assign_buckets(self, command: c.AssignBuckets) -> c.Reply:
+        codes = tuple(self.move(move) for move in command.moves)
+        if "ok" in codes:
+            self.events.append(("*", ev.BucketsMoved()))
+        return c.AssignReply(codes=codes)
+
+    def move(self, move: c.BucketMove) -> str:
+        _, epoch = self.buckets.get(move.bucket, (None, 0))
+        if move.expected_epoch != epoch:
+            return "stale_epoch"
+        if move.node is not None:
+            session = self.sessions.get(move.node)
+            if session is None or not session.live:
+                return "unknown_session"
+            if session.draining:
+                return "draining"
+            if not session.takes_buckets:
+                return "takes_no_buckets"
+        self.buckets[move.bucket] = (move.node, epoch + 1)
+        return "ok"
+
+    # Asynchronous completion
+
+    def detach(self, command: c.Detach) -> c.Reply:
+        run = self.held(command.run_id, command.token, *HELD)
+        if isinstance(run, c.Reply):
+            return run
+        started_ms = self.clamp_time(run, command.started_ms)
+        if run.stop is not None:
+            begun = self.set(run, started_ms=started_ms, log_bytes=command.log_bytes)
+            self.end_stopped(begun, in_progress=True, finished_ms=self.now_ms)
+        elif run.lease is None:
+            ends_ms = self.now_ms + command.left_ms
+            lease = Lease(
+                until_ms=min(self.now_ms + command.heartbeat_ms, ends_ms),
+                ends_ms=ends_ms,
+                heartbeat_ms=command.heartbeat_ms,
+                backoff_ms=command.backoff_ms,
+            )
+            fields = {"started_ms": started_ms, "log_bytes": command.log_bytes}
+            self.set(run, state=RunState.RUNNING, lease=lease, session=None, ahead=False, **fields)
+        return c.PlainReply()
+
+    def in_progress(self, command: c.Heartbeat | c.Complete) -> Run | c.Reply:
+        run = self.runs.get(command.run_id)
+        if run is None:
+            return c.PlainReply(code="unknown_run")
+        begun = run.state is RunState.RUNNING or (run.state is RunState.CLAIMED and run.release_ms <= self.now_ms)
+        if begun and run.token == command.token:
+            return run
+        self.counts["fenced_writes"] += 1
+        return c.PlainReply(code="fenced", detail=run.state.value)
+
+    def heartbeat(self, command: c.Heartbeat) -> c.Reply:
+        run = self.in_progress(command)
+        if isinstance(run, c.Reply):
+            return run
+        if run.lease is None:
+            return c.LeaseReply()
+        extended_ms = min(self.now_ms + run.lease.heartbeat_ms, run.lease.ends_ms)
+        until_ms = max(extended_ms, run.lease.until_ms)
+        self.set(run, lease=replace(run.lease, until_ms=until_ms, progress=command.progress or run.lease.progress))
+        return c.LeaseReply(until_ms=until_ms)
+
+    def complete(self, command: c.Complete) -> c.Reply:
+        done = self.runs[command.run_id].attempts if command.run_id in self.runs else ()
+        if (command.token, command.outcome) in [(one.token, one.outcome) for one in done]:
+            return c.PlainReply()
+        run = self.in_progress(command)
+        if isinstance(run, c.Reply):
+            return run
+        run = self.end_attempt(
+            run,
+            command.outcome,
+            run.started_ms,
+            self.now_ms,
+            detail=command.detail,
+            token=command.token,
+            log_node=command.log_node,
+        )
+        if command.log_bytes is not None:
+            run = self.set(run, log_bytes=command.log_bytes)
+        self.after_attempt(run, command.outcome, self.retry_at(command))
+        return c.PlainReply()
+
+    def expire_lease(self, run: Run) -> c.Reply:
+        lease = run.lease
+        assert lease is not None
+        if self.clock_ms < lease.until_ms:
+            return c.PlainReply(code="leased")
+        detail = "no heartbeat in time" if lease.until_ms < lease.ends_ms else "not completed within timeout_s"
+        run = self.end_attempt(run, AttemptOutcome.TIMED_OUT, run.started_ms, self.now_ms, detail=detail)
+        self.after_attempt(run, AttemptOutcome.TIMED_OUT, self.now_ms + lease.backoff_ms)
+        return c.PlainReply()
+
+    # Cancellation, redrive and deadlines
+
+    def cancel_run(self, command: c.CancelRun) -> c.Reply:
+        run = self.runs.get(command.run_id)
+        if run is None:
+            return c.PlainReply(code="unknown_run")
+        if run.state is RunState.CANCELLED:
+            return c.PlainReply(detail="cancelled")
+        if run.state in FINAL:
+            return c.PlainReply(code="illegal_state", detail=run.state.value)
+        self.stop(run, "cancelled" if command.reason is None else f"cancelled: {command.reason}")
+        return c.PlainReply()
+
+    def redrive(self, command: c.Redrive) -> c.Reply:
+        run = self.runs.get(command.run_id)
+        if run is None:
+            return c.PlainReply(code="unknown_run")
+        if run.state is not RunState.DEAD:
+            return c.PlainReply(code="illegal_state", detail=run.state.value)
+        job = self.jobs.get(run.job_id)
+        if job is None:
+            return c.PlainReply(code="unknown_job")
+        free = {"node": None, "session": None, "ahead": False, "claimed_ms": None, "started_ms": None}
+        gone = dict.fromkeys(("reason", "finished_ms", "retry_at_ms", "log_bytes", "start_by_ms", "end_by_ms"))
+        run = self.set(
+            run,
+            state=RunState.SCHEDULED,
+            job_version=job.version,
+            priority=job.priority,
+            attempt=run.attempt + 1,
+            attempts_max=run.attempt + 1 + job.max_retries,
+            delivery=job.delivery,
+            commit_start=job.delivery == "at_most_once" or job.max_runs is not None,
+            retries=run.retries + 1,
+            losses=0,
+            release_ms=max(run.release_ms, self.now_ms),
+            exclusive=False,
+            catch_up=False,
+            overlap_policy=None if job.overlap_policy == "allow" else "queue_all",
+            **free,
+            **gone,
+        )
+        self.apply_overlap_policy(run)
+        return c.PlainReply()
+
+    def deadline(self, command: c.Deadline) -> c.Reply:
+        run = self.runs.get(command.run_id)
+        if run is None:
+            return c.PlainReply(code="unknown_run")
+        waits = run.state in (RunState.SCHEDULED, RunState.QUEUED) and not run.has_started
+        begins = waits and run.start_by_ms is not None
+        if run.state in FINAL or command.at_ms != (run.start_by_ms if begins else run.end_by_ms):
+            return c.PlainReply(code="no_deadline")
+        if self.clock_ms < command.at_ms:
+            return c.PlainReply(code="clock_off")
+        if begins:
+            self.skip(run, "deadline")
+        else:
+            self.stop(run, "run_timeout")
+        return c.PlainReply()
+
+    def stop(self, run: Run, why: str) -> None:
+        if run.state not in HELD or run.lease is not None:
+            in_progress = run.lease is not None
+            self.end_stopped(self.set(run, stop=why, lease=None), in_progress=in_progress, finished_ms=self.now_ms)
+            return
+        if run.stop is None or why.startswith("cancelled") > run.stop.startswith("cancelled"):
+            self.set(run, stop=why)
+        self.events.append((run.node or "", ev.StopRequested(run_id=run.run_id, token=run.token)))
+
+    def end_stopped(self, run: Run, *, in_progress: bool = False, **fields: Any) -> None:
+        if in_progress:
+            cut = Attempt(
+                attempt=run.attempt,
+                node=run.node or "",
+                outcome=AttemptOutcome.CANCELLED,
+                detail=run.stop,
+                started_ms=run.started_ms,
+                finished_ms=self.now_ms,
+            )
+            fields["attempts"] = (*run.attempts, cut)
+        state = RunState.DEAD if run.stop == "run_timeout" else RunState.CANCELLED
+        ended = self.set(run, stop=None, retry_at_ms=None, **fields)
+        tried = [attempt.attempt for attempt in ended.attempts]
+        self.close(self.set(ended, attempt=tried[-1] if tried else ended.attempt), state, run.stop)
+
+    # Overlap
+
+    def has_concurrency_limit(self, job: Job) -> bool:
+        return job.overlap_policy != "allow" or job.max_concurrent is not None or job.misfire_policy == "catch_up"
+
+    def apply_overlap_policy(self, run: Run) -> None:
+        job = self.jobs.get(run.job_id)
+        if job is None or (job.version != run.job_version and not run.retries):
+            self.supersede(run)
+            return
+        if self.is_late(run):
+            self.skip(run, "deadline")
+            return
+        policy = run.overlap_policy or job.overlap_policy
+        if not self.has_concurrency_limit(job) and policy == "allow" and not run.catch_up:
+            self.set(run, state=RunState.QUEUED)
+            return
+        if not self.has_concurrency_limit(job):
+            self.mark_active(job, until_ms=self.now_ms)
+        active, parked = self.active(job), self.parked(job)
+        before = active + parked if job.misfire_policy == "catch_up" else active
+        in_a_row = run.catch_up or (any(r.catch_up for r in before) and run.overlap_policy != "allow")
+        if self.fits(run, job) and (not parked or (self.limit(job, policy) is None and not in_a_row)):
+            self.set(run, state=RunState.QUEUED, exclusive=True)
+        elif in_a_row or policy in ("allow", "queue_all") or (policy == "queue_one" and not parked):
+            self.set(run, state=RunState.QUEUED, parked=True)
+        elif policy == "replace":
+            self.replace(run, job)
+        else:
+            self.skip(run, f"overlap: {(parked if policy == 'queue_one' else active)[0].run_id}")
+
+    def replace(self, run: Run, job: Job) -> None:
+        for other in self.parked(job):
+            self.skip(other, f"overlap: {run.run_id}")
+        lasting = [other for other in self.active(job) if other.stop is None]
+        limit = self.limit(job, "replace")
+        assert limit is not None
+        while len(lasting) >= limit:
+            self.stop(lasting.pop(0), f"replaced: {run.run_id}")
+        self.set(run, state=RunState.QUEUED, parked=True)
+
+    def mark_active(self, job: Job, until_ms: int | None = None) -> None:
+        for run in self.runs_of(job.job_id):
+            is_released = run.state not in (*FINAL, RunState.SCHEDULED) and not run.parked
+            if is_released and (until_ms is None or run.release_ms <= until_ms):
+                self.set(run, exclusive=True)
+
+    def promote(self) -> None:
+        """Promote parked runs until none can start."""
+        for job_id in sorted({run.job_id for run in self.runs.values() if run.parked}):
+            while self.promote_one(job_id):
+                pass
+
+    def promote_one(self, job_id: str) -> bool:
+        parked = [run for run in self.runs_of(job_id) if run.parked and run.state is RunState.QUEUED]
+        if not parked:
+            return False
+        run = min(parked, key=lambda run: (run.release_ms, run.run_id))
+        job = self.jobs.get(job_id)
+        if job is None or (job.version != run.job_version and not run.retries):
+            self.supersede(run)
+        elif self.fits(run, job):
+            release_ms = max(run.release_ms, self.now_ms)
+            self.set(run, parked=False, exclusive=True, release_ms=release_ms)
+        else:
+            return False
+        return True
+
+    def fits(self, run: Run, job: Job) -> bool:
+        active = self.active(job)
+        limit = self.limit(job, run.overlap_policy or job.overlap_policy)
+        if run.catch_up:
+            return not active
+        if run.overlap_policy != "allow" and any(other.catch_up for other in active):
+            return False
+        return limit is None or len(active) < limit
+
+    def limit(self, job: Job, policy: str) -> int | None:
+        return job.max_concurrent or (None if policy == "allow" else 1)
+
+    def active(self, job: Job) -> list[Run]:
+        active = [run for run in self.runs_of(job.job_id) if run.exclusive and run.state not in FINAL]
+        return sorted(active, key=lambda run: run.run_id)
+
+    def parked(self, job: Job) -> list[Run]:
+        parked = [run for run in self.runs_of(job.job_id) if run.parked and run.state is RunState.QUEUED]
+        return sorted(parked, key=lambda run: (run.release_ms, run.run_id))
+
+    # Teams
+
+    def put_team(self, command: c.PutTeam) -> c.Reply:
+        before = self.teams.get(command.team.team)
+        version = 0 if before is None else before.version
+        if command.expected_version not in (None, version):
+            return c.TeamReply(code="version_conflict", version=version)
+        self.teams[command.team.team] = replace(command.team, version=version + 1, updated_ms=self.now_ms)
+        return c.TeamReply(version=version + 1)
+
+    def delete_team(self, command: c.DeleteTeam) -> c.Reply:
+        before = self.teams.get(command.team)
+        if before is None:
+            return c.TeamReply(code="unknown_team")
+        if command.expected_version not in (None, before.version):
+            return c.TeamReply(code="version_conflict", version=before.version)
+        del self.teams[command.team]
+        return c.TeamReply(version=before.version)
+
+    def jobs_of(self, team: str) -> list[Job]:
+        return [job for job in self.jobs.values() if job.team == team]
+
+    # Dispatch
+
+    def dispatch(self) -> None:
+        if not any(self.takes_claims(session) for session in self.sessions.values()):
+            return
+        newest_first = sorted(self.waiting(), key=lambda run: run.run_id, reverse=True)
+        for run in sorted(newest_first, key=lambda run: (run.job_id, run.kind is not RunKind.SCHEDULED)):
+            if run.job_id in self.redefined and self.must_supersede(run):
+                self.supersede(run)
+        discarded: Counter[str] = Counter()
+        teams = {run.team for run in self.waiting() if not self.is_full(run.team, due=True)}
+        ranks = {team: self.rank(first, 0) for team in teams if (first := self.next_of(team))}
+        while ranks:
+            team = min(ranks, key=ranks.__getitem__)
+            del ranks[team]
+            while first := self.next_of(team):
+                rank = self.rank(first, discarded[team])
+                if ranks and rank > min(ranks.values()):
+                    ranks[team] = rank
+                    break
+                discarded[team] += not self.dispatch_run(first)
+
+    def waiting(self) -> list[Run]:
+        return [run for run in self.runs.values() if run.state is RunState.QUEUED and not run.parked]
+
+    def is_due(self, run: Run) -> bool:
+        return run.release_ms <= self.now_ms
+
+    def is_stale(self, run: Run) -> bool:
+        need = self.need_of(run)
+        if need.missing is not None:
+            return any(need.missing in session.tags.items() for session in self.sessions.values())
+        return need.placement != self.need_now(run).placement
+
+    def next_of(self, team: str) -> Run | None:
+        """Return the team's first dispatchable run. No run overtakes a blocked one with the same need."""
+
+        def order(run: Run) -> tuple[int, int, int, str]:
+            priority = min(9, run.priority + (run.release_ms <= self.now_ms - 300 * SECOND))
+            return 2 if self.is_stale(run) else int(not self.is_due(run)), -priority, run.release_ms, run.run_id
+
+        blocked = set()
+        for run in sorted((run for run in self.waiting() if run.team == team), key=order):
+            if self.is_stale(run) or (self.need_of(run) not in blocked and self.can_dispatch(run)):
+                return run
+            blocked.add(self.need_of(run))
+        return None
+
+    def can_dispatch(self, run: Run) -> bool:
+        slots = sum(session.slots for session in self.sessions.values() if self.takes_claims(session))
+        held = [one for one in self.runs.values() if one.state in HELD and one.lease is None and one.team == run.team]
+        if self.need_of(run).slow and sum(self.need_of(one).slow for one in held) >= max(1, slots // 4):
+            return False
+        return not self.is_full(run.team, due=self.is_due(run)) and bool(self.capacity(run))
+
+    def rank(self, run: Run, discarded: int) -> tuple[float, int, str]:
+        sessions = [] if self.is_stale(run) else self.fitting(run)
+        held = [one for session in sessions for one in self.pools(session, run, due=self.is_due(run))[-1][1]]
+        load = sum(one.team == run.team for one in held) + discarded
+        return load / self.weight_of(run.team), self.turns.get(run.team, (0, 0))[0], run.team
+
+    def weight_of(self, team: str) -> int:
+        return self.teams[team].weight if team in self.teams else 1
+
+    def take_turn(self, team: str) -> None:
+        turn, claims = self.turns.get(team, (0, 0))
+        last = max((turn for turn, _ in self.turns.values()), default=0)
+        self.turns[team] = (last + 1, 0) if claims + 1 >= self.weight_of(team) else (turn, claims + 1)
+
+    def drop_idle_teams(self) -> None:
+        busy = {job.team for job in self.jobs.values()} | {run.team for run in self.runs.values() if run.state in HELD}
+        self.turns = {team: turn for team, turn in self.turns.items() if team in busy}
+
+    def need_of(self, run: Run) -> Need:
+        return self.needs[run.run_id]
+
+    def is_full(self, team: str, *, due: bool) -> bool:
+        """Return whether the quota is used up. Future runs get half of it."""
+        most = self.teams[team].max_concurrent if team in self.teams else None
+        if most is None:
+            return False
+        held = [run for run in self.runs.values() if run.state in HELD and run.team == team]  # detached ones, too
+        ahead = [run for run in held if run.ahead]
+        return len(held) >= most or (not due and len(ahead) >= most // 2)
+
+    def dispatch_run(self, run: Run) -> bool:
+        """Return whether the run was claimed."""
+        if self.must_supersede(run):
+            self.supersede(run)
+        elif self.is_late(run):
+            self.skip(run, "deadline")
+        elif self.need_now(run) != self.need_of(run):
+            self.needs[run.run_id] = self.need_now(run)
+        else:
+            capacity = self.capacity(run)
+            last = run.attempts[-1].node if run.attempts else None
+            node, _ = self.owner_of(run.job_id)
+            if node is None or node == last or capacity.get(node, 0) <= 0:
+                node = min(capacity, key=lambda node: (node == last, -capacity[node], node))
+            self.take_turn(run.team)
+            self.claim(run, node)
+            return True
+        return False
+
+    def claim(self, run: Run, node: str) -> None:
+        incarnation = self.sessions[node].incarnation
+        job = self.jobs.get(run.job_id)
+        mine = job is not None and job.version == run.job_version
+        if job is not None and mine and run.end_by_ms is None and job.run_timeout_s is not None:
+            begin_ms = max(run.release_ms, self.now_ms)
+            run = self.set(run, end_by_ms=begin_ms + round(job.run_timeout_s * 1000))
+        run = self.set(
+            run,
+            state=RunState.CLAIMED,
+            node=node,
+            session=incarnation,
+            token=run.token + 1,
+            ahead=run.release_ms > self.now_ms,
+            claimed_ms=self.now_ms,
+        )
+        fields: dict[str, Any] = {
+            name: getattr(run, name) for name in ev.RunClaimed.__struct_fields__ if name != "session"
+        }
+        if run.has_started:
+            fields["start_by_ms"] = None
+        event = ev.RunClaimed(session=incarnation, **fields)
+        self.events.append((node, event))
+
+    def fitting(self, run: Run) -> list[Session]:
+        kind, tags = self.need_of(run).kind, self.definition_of(run).run_on.items()
+        tagged = [one for one in self.sessions.values() if self.takes_claims(one) and tags <= one.tags.items()]
+        return [one for one in tagged if kind not in one.down and one.kind_slots.get(kind) != 0]
+
+    def pools(self, session: Session, run: Run, *, due: bool) -> list[tuple[int, list[Run]]]:
+        """Return (capacity, claims) for each of the session's limits on the run, the narrowest last."""
+        kind, held = self.need_of(run).kind, self.held_by(session, due=due)
+        pools = [(session.slots if due else session.ahead, held)]
+        if kind in session.kind_slots:
+            pools.append((session.kind_slots[kind], [one for one in held if self.need_of(one).kind == kind]))
+        return pools
+
+    def capacity(self, run: Run) -> dict[str, float]:
+        """Return the nodes that admit the run, with their spare capacity."""
+        return {one.node: self.spare(one, run) for one in self.fitting(run) if self.admits(one, run)}
+
+    def admits(self, session: Session, run: Run) -> bool:
+        return all(
+            most - len(held) > self.must_leave(run.team, most, held)
+            for most, held in self.pools(session, run, due=self.is_due(run))
+        )
+
+    def must_leave(self, team: str, capacity: int, held: list[Run]) -> int:
+        """Return how many slots of a pool the team must leave free."""
+        own = sum(one.team == team for one in held)
+        is_small = 3 * own < len(held) * self.weight_of(team)
+        return min(own, (headroom(capacity) + 1) // 2 if is_small else headroom(capacity))
+
+    def spare(self, session: Session, run: Run) -> float:
+        if self.need_of(run).kind == "noop":
+            return min(most - len(held) for most, held in self.pools(session, run, due=self.is_due(run)))
+        both = zip(self.pools(session, run, due=True), self.pools(session, run, due=False), strict=True)
+        return min((most - headroom(most) - len(due + ahead)) / max(most, 1) for (most, due), (_, ahead) in both)
+
+    def held_by(self, session: Session, *, due: bool) -> list[Run]:
+        return [run for run in self.claims(session.node, session.incarnation) if run.ahead is not due]
+
+    # Rollup and notifications
+
+    def roll_up(self) -> None:
+        queued, rolled_up = len(self.history.notified), self.history.rolled_up
+        self.history.roll_up(self.deleted | self.jobs, self.now_ms)
+        self.outbox |= dict.fromkeys(range(queued, len(self.history.notified)), (self.now_ms, 0))
+        fresh = {self.history.changes[index].run.job_id for index in range(rolled_up, self.history.rolled_up)}
+        fresh |= self.history.spent_noted
+        self.history.spent_noted.clear()
+        for job_id in sorted(fresh & {*self.jobs}):
+            job = self.jobs[job_id]
+            if not self.maybe_remove(job) and job.pause_on_failure is not None:
+                self.pause_on_failures(job, job.pause_on_failure)
+
+    def scan_late_runs(self) -> None:
+        """Record each late waiting run once, in lane order."""
+        waiting = [run for run in self.runs.values() if run.state is RunState.QUEUED and not run.parked]
+
+        def index(run: Run) -> tuple[bool, int, str]:
+            return (self.needs[run.run_id].slow, run.release_ms, run.run_id)
+
+        for run in sorted(waiting, key=index):
+            job = self.jobs.get(run.job_id)
+            late_ms = self.now_ms - run.release_ms
+            if late_ms >= 1000 and self.must_supersede(run):
+                self.supersede(run)
+                continue
+            tags = self.definition_of(run).run_on
+            has_node = any(one.live and tags.items() <= one.tags.items() for one in self.sessions.values())
+            if late_ms >= 1000 and tags != job.run_on and not has_node:
+                self.needs[run.run_id] = self.need_now(self.set(run, job_version=job.version))
+                continue
+            if job is None or job.notify is None or "late" not in job.notify.on or run.late_noted or run.has_started:
+                continue
+            if late_ms >= max(1000, job.notify.late_s * 1000) and (job.version == run.job_version or run.retries):
+                self.history.waiting[len(self.history.changes)] = late_ms
+                self.history.changes.append(Change(run, self.set(run, late_noted=True)))
+
+    def pause_on_failures(self, job: Job, failures_max: int) -> None:
+        stats = self.history.stats_of(job.job_id)
+        failures = stats.consecutive_failures
+        too_many = failures - stats.failures_answered >= failures_max
+        if job.paused_ms is None and too_many:
+            reason = f"pause_on_failure: {failures} dead runs in a row"
+            self.paused(job, c.PauseJob(now_ms=0, job_id=job.job_id, reason=reason))
+        if job.paused_ms is not None or too_many:
+            self.history.answered[job.job_id] = (stats.last_success_run_id, failures)
+
+    def report_notification(self, command: c.ReportNotification) -> c.Reply:
+        next_ms, tries = self.outbox.get(command.number, (-1, 0))
+        if next_ms != command.at_ms:
+            return c.PlainReply(code="unknown_notification")
+        if command.error is None:
+            del self.outbox[command.number]
+            self.counts["notifications_sent"] += 1
+        elif tries == 14:
+            del self.outbox[command.number]
+            self.counts["notifications_failed"] += 1
+        else:
+            self.outbox[command.number] = (self.now_ms + min(5000 * 2**tries, 3_600_000), tries + 1)
+        return c.PlainReply()
+
+    # Retention
+
+    def prune_runs(self, command: c.PruneRuns) -> c.Reply:
+        pruned = []
+        for item in command.items:
+            job = self.jobs.get(item.job_id) or self.deleted.get(item.job_id)
+            if job is None or job.version != item.version:
+                continue
+            going = [run for run in self.runs_of(job.job_id) if run.run_id in item.run_ids and self.is_expired(run)]
+            going = [run for run in going if not self.is_needed(job, run)]
+            going.sort(key=lambda run: item.run_ids.index(run.run_id))
+            for run in going:
+                del self.runs[run.run_id]
+                self.fired_by.pop(run.run_id, None)
+            pruned += [(run.run_id, run.attempt) for run in going]
+            is_gone = job.job_id in self.deleted and not self.runs_of(job.job_id)
+            kept_ms = MINUTE if is_gone else 30 * 24 * 60 * MINUTE
+            for backfill_id in item.backfills:
+                one = self.backfills.get(backfill_id)
+                if one is not None and one.job_id == job.job_id and (one.finished_ms or 2**47) < self.now_ms - kept_ms:
+                    del self.backfills[backfill_id]
+            fills = any(one.job_id == job.job_id for one in self.backfills.values())
+            was_deleted = job.deleted_ms is not None and job.deleted_ms < self.now_ms - MINUTE
+            if item.job and was_deleted and not self.runs_of(job.job_id) and not fills:
+                del self.deleted[job.job_id]
+                self.history.expire(job.job_id)
+        self.counts["runs_pruned"] += len(pruned)
+        if pruned:
+            self.events.append(("*", ev.RunsPruned(runs=tuple(pruned), by=self.proposer)))
+        return c.PlainReply()
+
+    def is_expired(self, run: Run) -> bool:
+        ended_ms = max(run.finished_ms or 0, run.until_ms or run.due_ms)
+        return run.state in FINAL and ended_ms < self.now_ms - MINUTE
+
+    def is_needed(self, job: Job, run: Run) -> bool:
+        """Return whether the run is a live job's last fired tick or a later one."""
+        if job.job_id in self.jobs and run.kind is RunKind.SCHEDULED and run.due_ms >= (job.paused_ms or float("inf")):
+            return True
+        if job.job_id not in self.jobs or job.first_due_ms is None or run.kind is not RunKind.SCHEDULED:
+            return False
+        passed = [run_id for run_id, version in self.fired_by.items() if version == job.version]
+        dues = [int(run_id[:12], 16) for run_id in passed if run_id[13:] == job.job_id]
+        return run.due_ms >= max([due_ms for due_ms in dues if due_ms >= job.first_due_ms], default=job.first_due_ms)

@@ -1,35 +1,209 @@
-"""Random but sensible proposals: small numbers that are made into commands by looking at where the model stands.
+"""Generate random command histories from small numbers and the model's current state.
 
-A mostly valid history goes deep; a part of the commands is wrong on purpose (an old token, a stale epoch, a tick fired
-twice), because refusals are half of the machine.
+Most commands are valid, so that histories reach deep states. Some are wrong on purpose (an old token, a stale epoch, a
+repeated tick) to exercise rejections.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from random import Random
 from typing import Any
 
+from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 
-from statemachine.model.records import AttemptOutcome, Run, RunState, Team
+from statemachine.model.job_spec import Notify
+from statemachine.model.records import AttemptOutcome, Calendar, Job, Run, RunState, Team
+from statemachine.model.targets import HttpTarget, NoopTarget
 from statemachine.protocol import commands as c
 from statemachine.store.keys import bucket_of
-from tests.support.statemachine.drawn_numbers import HOUR, JOBS, NODES, SECOND, TEAMS, Numbers
-from tests.support.statemachine.reference.model import Model
-from tests.support.statemachine.reference.moves_backfills import cancel_backfill, start_backfill, step_backfill
-from tests.support.statemachine.reference.moves_jobs import (
-    delete_calendar,
-    delete_job,
-    pause_job,
-    put_calendar,
-    put_job,
-    resume_job,
+from tests.support.statemachine.reference.model import HELD, Model
+
+JOBS = tuple("ABCDEFGH")
+TEAMS = ("t", "u")
+NODES = ("n1", "n2", "n3")
+SECOND = 1000
+HOUR = 3600 * SECOND
+SLOW = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
+
+
+class Numbers:
+    """A sequence of small numbers from which random choices are made."""
+
+    def __init__(self, values: list[int]) -> None:
+        self._values = iter(values)
+
+    def below(self, limit: int) -> int:
+        return next(self._values, 0) % limit
+
+    def pick(self, choices: Any) -> Any:
+        choices = list(choices)
+        return choices[self.below(len(choices))]
+
+    def rarely(self) -> bool:
+        return self.below(8) == 7
+
+
+NOTIFIES = (
+    None,
+    Notify(on=("dead", "failed", "recovered", "late", "skipped"), url="http://a", late_s=2),
+    Notify(on=("dead", "recovered"), url="http://a", threshold=2, silence_s=3),
+    Notify(on=("failed", "skipped"), url="http://a", threshold=3, silence_s=1),
 )
-from tests.support.statemachine.reference.state import HELD
+
+
+def put_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+    job_id = numbers.pick(JOBS)
+    version = model.jobs[job_id].version if job_id in model.jobs else 0
+    expected = version if numbers.below(4) else numbers.below(3)
+    first_due_ms = (now_ms // SECOND + 1 + numbers.below(3)) * SECOND
+    if job_id in model.due and numbers.rarely():
+        first_due_ms = model.due[job_id]
+    job = Job(
+        job_id=job_id,
+        name=numbers.pick((job_id, job_id, "a", "b")),
+        team=TEAMS[JOBS.index(job_id) % 2],
+        target=numbers.pick((NoopTarget(), HttpTarget(url="http://a/"), HttpTarget(url="http://a/x"))),
+        run_on=numbers.pick(({}, {}, {}, {"zone": "eu"}, {"zone": "eu", "disk": "ssd"})),
+        priority=numbers.pick((5, 9)),
+        max_retries=numbers.below(3),
+        delivery=numbers.pick(("at_least_once", "at_least_once", "at_most_once")),
+        overlap_policy=numbers.pick(("allow", "allow", "skip", "queue_one", "queue_all", "replace")),
+        start_deadline_s=numbers.pick((None, None, None, 1.5, 20)),
+        run_timeout_s=numbers.pick((None, None, None, 2.5, 40)),
+        max_concurrent=numbers.pick((None, None, None, 1, 2)),
+        misfire_policy=numbers.pick(("skip", "skip", "skip", "catch_up")),
+        notify=numbers.pick(NOTIFIES),
+        pause_on_failure=numbers.pick((None, 1, 2)),
+        after_completion=numbers.pick(("keep", "delete")),
+        max_runs=numbers.pick((None, None, 1, 3)),
+        exclude_calendars=numbers.pick(((), (), ("x",), ("y", "x"))) if numbers.rarely() else (),
+        version=expected + 1,
+        created_ms=now_ms,
+        updated_ms=now_ms,
+        first_due_ms=None if numbers.rarely() else first_due_ms,
+    )
+    return c.PutJob(
+        now_ms=now_ms,
+        job=job,
+        expected_version=expected,
+        skip=_overdue_skip(model, numbers, job_id, now_ms),
+        **_key(numbers),
+    )
+
+
+def _key(numbers: Numbers) -> dict[str, Any]:
+    return {
+        "idempotency_key": numbers.pick((None, None, "k", "l")),
+        "body_digest": numbers.pick((b"one", b"two")),
+    }
+
+
+def _overdue_skip(model: Model, numbers: Numbers, job_id: str, now_ms: int) -> c.FireSkip | None:
+    """Return a skip of the job's overdue ticks, assuming one per second."""
+    job = model.jobs.get(job_id)
+    if job is None or numbers.rarely():
+        return None
+    from_ms = model.due.get(job_id) if job.paused_ms is None else job.first_due_ms
+    until_ms = job.paused_ms or now_ms
+    if from_ms is None or from_ms >= until_ms:
+        return None
+    count = 1 + (until_ms - from_ms) // SECOND
+    return c.FireSkip(from_ms=from_ms, until_ms=from_ms + (count - 1) * SECOND, count=count, reason="superseded")
+
+
+def delete_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+    return c.DeleteJob(now_ms=now_ms, job_id=numbers.pick(JOBS), expected_version=numbers.pick((None, None, 1)))
+
+
+def pause_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+    return c.PauseJob(
+        now_ms=now_ms,
+        job_id=numbers.pick(JOBS),
+        reason=numbers.pick((None, "why")),
+        expected_version=numbers.pick((None, None, 1)),
+        **_key(numbers),
+    )
+
+
+def resume_job(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+    """Resume from now or from the pause, occasionally leaving a gap."""
+    paused = sorted(job_id for job_id, job in model.jobs.items() if job.paused_ms is not None)
+    job_id = numbers.pick(paused or JOBS)
+    job = model.jobs.get(job_id)
+    first_ms = None if job is None or numbers.rarely() else job.first_due_ms
+    first_due_ms: int | None = (now_ms // SECOND + 1) * SECOND
+    skip = None
+    if first_ms is not None and first_ms < now_ms:
+        count = 1 + (now_ms - first_ms) // SECOND
+        skip = c.FireSkip(from_ms=first_ms, until_ms=first_ms + (count - 1) * SECOND, count=count, reason="paused")
+        if numbers.below(2):
+            skip, first_due_ms = None, first_ms - SECOND * numbers.below(2)
+    return c.ResumeJob(
+        now_ms=now_ms,
+        job_id=job_id,
+        expected_version=(1 if job is None else job.version) + (1 if numbers.rarely() else 0),
+        first_due_ms=None if numbers.rarely() else first_due_ms,
+        skip=skip,
+        **_key(numbers),
+    )
+
+
+def put_calendar(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+    calendar = Calendar(name=numbers.pick("xy"), spans=numbers.pick(((), ((1, 2), (4, 4)))))
+    return c.PutCalendar(now_ms=now_ms, calendar=calendar, expected_version=numbers.pick((None, 0, 1)))
+
+
+def delete_calendar(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+    return c.DeleteCalendar(now_ms=now_ms, name=numbers.pick("xy"), expected_version=numbers.pick((None, None, 1)))
+
+
+def start_backfill(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+    to_ms = now_ms + numbers.pick((0, 0, 0, SECOND))
+    return c.StartBackfill(
+        now_ms=now_ms,
+        backfill_id=numbers.pick("pqr"),
+        job_id=numbers.pick(JOBS),
+        from_ms=to_ms - SECOND * (1 + numbers.below(5)),
+        to_ms=to_ms,
+        args=numbers.pick((None, b"1")),
+        overlap_policy=numbers.pick((None, None, "allow", "skip", "queue_one", "replace")),
+    )
+
+
+def step_backfill(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+    backfill_id = numbers.pick(sorted(model.backfills) or "p")
+    backfill = model.backfills.get(backfill_id)
+    expected_ms = now_ms if backfill is None else backfill.next_ms
+    job_id = "A" if backfill is None else backfill.job_id
+    due_ms: list[int] = []
+    next_ms = None
+    if backfill is not None and expected_ms is not None:
+        due_ms = [expected_ms + SECOND * number for number in range(numbers.below(4))]
+        due_ms = [tick_ms for tick_ms in due_ms if tick_ms < backfill.to_ms]
+        after_ms = (due_ms[-1] if due_ms else expected_ms) + SECOND
+        next_ms = after_ms if after_ms < backfill.to_ms else None
+    owner, epoch = model.owner_of(job_id)
+    job = model.jobs.get(job_id)
+    return c.StepBackfill(
+        now_ms=now_ms,
+        node=owner or "n1",
+        epoch=epoch + (1 if numbers.rarely() else 0),
+        backfill_id=backfill_id,
+        job_version=(1 if job is None else job.version) + (1 if numbers.rarely() else 0),
+        expected_ms=None if numbers.rarely() else expected_ms,
+        due_ms=() if numbers.rarely() else tuple(due_ms),
+        next_ms=next_ms,
+    )
+
+
+def cancel_backfill(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
+    return c.CancelBackfill(now_ms=now_ms, backfill_id=numbers.pick("pqr"), reason=numbers.pick((None, "why")))
 
 
 def command(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    return numbers.pick(MOVES)(model, numbers, now_ms)
+    return numbers.pick(GENERATORS)(model, numbers, now_ms)
 
 
 def put_team(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
@@ -147,8 +321,8 @@ def heartbeat(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
 
 
 def complete(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    over = (RunState.SUCCEEDED, RunState.RETRYING, RunState.DEAD)
-    run_id, token = _target(model, numbers, *(HELD if numbers.below(4) else over))
+    finished = (RunState.SUCCEEDED, RunState.RETRYING, RunState.DEAD)
+    run_id, token = _target(model, numbers, *(HELD if numbers.below(4) else finished))
     outcome = numbers.pick((AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED))
     retry_at_ms = now_ms + SECOND * numbers.below(3)
     log: dict[str, Any] = numbers.pick(({}, {"log_node": "n2", "log_bytes": 3}))
@@ -167,7 +341,7 @@ def redrive(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
 
 
 def deadline(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
-    """Of a run that has one, if there is any; now and then it is another's, or wrong."""
+    """Return a Deadline, usually for a run that has one and sometimes with the wrong time."""
     bounded = sorted(run_id for run_id, run in model.runs.items() if (run.start_by_ms or run.end_by_ms) is not None)
     run_id = numbers.pick(bounded or sorted(model.runs) or [f"{5000:012x}-A"])
     run = model.runs.get(run_id)
@@ -176,7 +350,7 @@ def deadline(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
 
 
 def _target(model: Model, numbers: Numbers, *states: RunState) -> tuple[str, int]:
-    """A run in one of the states and its token; now and then another run, or an old token."""
+    """Pick a run in one of the states, and its token. Occasionally pick another run or an old token."""
     fitting = sorted(run_id for run_id, run in model.runs.items() if run.state in states)
     if not fitting or numbers.rarely():
         fitting = sorted(model.runs) or [f"{5000:012x}-A"]
@@ -207,7 +381,7 @@ def open_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
 
 def renew_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     node = numbers.pick(NODES)
-    incarnation, renewal = _standing(model, node)
+    incarnation, renewal = _session_numbers(model, node)
     return c.RenewSession(
         now_ms=now_ms,
         node=node,
@@ -241,7 +415,7 @@ def prune_runs(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
 
 def suspect_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     node = numbers.pick(NODES)
-    incarnation, renewal = _standing(model, node)
+    incarnation, renewal = _session_numbers(model, node)
     return c.SuspectSession(
         now_ms=now_ms,
         node=node,
@@ -252,7 +426,7 @@ def suspect_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
 
 def expire_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     node = numbers.pick(NODES)
-    incarnation, renewal = _standing(model, node)
+    incarnation, renewal = _session_numbers(model, node)
     if model.ended and numbers.below(2):
         node, incarnation = numbers.pick(sorted(model.ended))
     return c.ExpireSession(
@@ -263,7 +437,7 @@ def expire_session(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     )
 
 
-def _standing(model: Model, node: str) -> tuple[int, int]:
+def _session_numbers(model: Model, node: str) -> tuple[int, int]:
     session = model.sessions.get(node)
     return (0, 0) if session is None else (session.incarnation, session.renewal)
 
@@ -278,7 +452,7 @@ def assign_buckets(model: Model, numbers: Numbers, now_ms: int) -> c.Command:
     return c.AssignBuckets(now_ms=now_ms, moves=tuple(moves))
 
 
-MOVES: tuple[Callable[[Model, Numbers, int], c.Command], ...] = (
+GENERATORS: tuple[Callable[[Model, Numbers, int], c.Command], ...] = (
     put_job,
     put_job,
     put_job,
@@ -331,24 +505,30 @@ MOVES: tuple[Callable[[Model, Numbers, int], c.Command], ...] = (
 )
 
 
-def beginning(now_ms: int) -> list[c.Command]:
-    """Two nodes with a little room, of which the first owns every bucket that matters."""
-    room = {"http": "h", "raft": "r", "slots": 2, "ahead": 2, "version": "v", "tzdata": "z"}
+def initial_commands(now_ms: int) -> list[c.Command]:
+    """Return commands that open two small sessions and give n1 the buckets of all jobs."""
+    capacity = {"http": "h", "raft": "r", "slots": 2, "ahead": 2, "version": "v", "tzdata": "z"}
     moves = tuple(c.BucketMove(bucket=bucket_of(job_id), expected_epoch=0, node="n1") for job_id in JOBS)
     return [
-        *(c.OpenSession(now_ms=now_ms, node=node, incarnation=1, **room) for node in NODES[:2]),
+        *(c.OpenSession(now_ms=now_ms, node=node, incarnation=1, **capacity) for node in NODES[:2]),
         c.AssignBuckets(now_ms=now_ms, moves=moves),
     ]
 
 
 PROPOSALS = st.lists(st.lists(st.integers(0, 255), min_size=4, max_size=60), min_size=1, max_size=60)
-"""A history: for each proposal, the numbers that decide its commands."""
+"""A history: for each proposal, the numbers that determine its commands."""
 
 
 def commands(model: Model, values: list[int], now_ms: int) -> tuple[list[c.Command], str, int]:
-    """One to three commands of a proposal, whose it is, and the time at which it is made. Its clock may be wrong."""
+    """Return one to three commands, their proposer and the true time. The proposer's clock may be skewed."""
     numbers = Numbers(values)
     now_ms += (0, 10, 100, 500, SECOND, 3 * SECOND, SECOND, 30 * SECOND)[numbers.below(8)]
     node = numbers.pick(NODES)
     wrong_ms = numbers.pick((-HOUR, -20 * SECOND, -2 * SECOND, 2 * SECOND, 20 * SECOND, HOUR)) * numbers.rarely()
     return [command(model, numbers, now_ms + wrong_ms) for _ in range(1 + numbers.below(3))], node, now_ms
+
+
+def random_history(seed: int) -> list[list[int]]:
+    """Return a history that is longer than those Hypothesis generates."""
+    numbers = Random(seed)
+    return [[numbers.randrange(256) for _ in range(60)] for _ in range(150)]

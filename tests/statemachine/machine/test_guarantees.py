@@ -1,7 +1,4 @@
-"""One test a sentence of what Horae promises (I1 … I10), as far as the state machine keeps it.
-
-I5, I7, I9 and I11 are kept elsewhere: by the log, by quotas (which come later), by the node, and by all together.
-"""
+"""One example for each guarantee that the state machine provides."""
 
 from __future__ import annotations
 
@@ -41,11 +38,11 @@ def expire(now_ms: int = DUE_MS) -> ExpireSession:
     return ExpireSession(now_ms=now_ms, node="n1", incarnation=1, renewal=0)
 
 
-# I1: One run per scheduled (job_id, due_at). Two nodes that believe they own a job cannot make two.
+# One run per tick
 
 
-def test_I1_two_nodes_that_believe_they_own_a_job_cannot_make_two_runs(owned: Driver) -> None:
-    """(M6, quartz#107, xxl-job#370) (redbeat#208)"""
+def test_two_nodes_that_claim_a_bucket_cannot_create_two_runs(owned: Driver) -> None:
+    """Regressions in other schedulers: quartz#107, xxl-job#370, redbeat#208."""
     owned.open("n2")
     owned.put("A")
     late = fire(tick(DUE_MS, DUE_MS + SECOND))
@@ -58,11 +55,10 @@ def test_I1_two_nodes_that_believe_they_own_a_job_cannot_make_two_runs(owned: Dr
         assert [run.run_id for run in view.runs_of_job("A").items] == [RUN_ID]
 
 
-# I2: No tick is silently skipped. Creating the run(s) and moving next_run_at past the tick is ONE log command; a tick
-# that is not run leaves a `skipped` record with its reason.
+# No tick is dropped without a record
 
 
-def test_I2_creating_the_run_and_moving_past_the_tick_is_one_command(owned: Driver) -> None:
+def test_creating_the_run_and_advancing_the_schedule_are_atomic(owned: Driver) -> None:
     owned.put("A")
     owned.apply(fire(tick(DUE_MS, DUE_MS + SECOND)))
     with owned.read_view() as view:
@@ -70,7 +66,7 @@ def test_I2_creating_the_run_and_moving_past_the_tick_is_one_command(owned: Driv
         assert view.run(RUN_ID) is not None
 
 
-def test_I2_a_tick_that_is_not_run_leaves_a_record_with_its_reason(owned: Driver) -> None:
+def test_a_skipped_tick_is_recorded_with_its_reason(owned: Driver) -> None:
     owned.put("A")
     missed = tick(DUE_MS, DUE_MS + 3 * SECOND, runs=(), skips=(skipped(DUE_MS, DUE_MS + 2 * SECOND, 3),))
     owned.apply(fire(missed, now_ms=DUE_MS + 3 * SECOND))
@@ -78,19 +74,17 @@ def test_I2_a_tick_that_is_not_run_leaves_a_record_with_its_reason(owned: Driver
     assert (run.state, run.reason, run.until_ms, run.count) == (RunState.SKIPPED, "misfire", DUE_MS + 2 * SECOND, 3)
 
 
-def test_I2_a_command_that_moves_past_a_tick_without_a_word_is_refused(owned: Driver) -> None:
+def test_a_fire_that_drops_a_tick_is_rejected(owned: Driver) -> None:
     owned.put("A")
     assert owned.apply(fire(tick(DUE_MS, DUE_MS + SECOND, runs=()))).reply.codes == ("malformed",)
     with owned.read_view() as view:
         assert view.next_run_ms("A") == DUE_MS
 
 
-# I3: A result counts only with the run's current fencing token; the token rises with every claim. A zombie's write is
-# refused.
+# Fencing
 
 
-def test_I3_the_token_rises_with_every_claim_and_a_zombies_write_is_refused(owned: Driver) -> None:
-    """(M17)"""
+def test_each_claim_increments_the_token_and_a_stale_result_is_fenced(owned: Driver) -> None:
     owned.put("A")
     owned.apply(fire(tick(DUE_MS)))
     owned.apply(expire())
@@ -103,11 +97,10 @@ def test_I3_the_token_rises_with_every_claim_and_a_zombies_write_is_refused(owne
         assert view.counters().fenced_writes == 1
 
 
-# I4: At least once: a run that is not cancelled or skipped is attempted until it succeeds or its retries are used up.
-# No run rests in a non-terminal state without a deadline that someone enforces.
+# At-least-once delivery
 
 
-def test_I4_a_run_is_attempted_until_its_retries_are_used_up(owned: Driver) -> None:
+def test_a_run_is_attempted_until_its_retries_are_exhausted(owned: Driver) -> None:
     owned.put("A", max_retries=1)
     owned.apply(fire(tick(DUE_MS)))
     owned.apply(finish(1, AttemptOutcome.FAILED))
@@ -124,9 +117,8 @@ def test_I4_a_run_is_attempted_until_its_retries_are_used_up(owned: Driver) -> N
     ]
 
 
-def test_I4_whoever_must_move_a_run_on_finds_it(owned: Driver) -> None:
-    """A scheduled and a retrying one among the timers, a queued one in the queue, a claimed one with its session. (That
-    each run stands in exactly one of these places is checked after every apply of the model's tests.) (quartz#145)"""
+def test_an_unfinished_run_is_indexed_in_every_state(owned: Driver) -> None:
+    """No run may get stuck in an intermediate state (quartz#145)."""
     owned.put("A", overlap_policy="skip")
     owned.apply(fire(tick(DUE_MS)))
     with owned.read_view() as view:
@@ -142,10 +134,10 @@ def test_I4_whoever_must_move_a_run_on_finds_it(owned: Driver) -> None:
         assert view.queue_depth()[5] == 1
 
 
-# I5, in part: a crash loses nothing acknowledged. The applied index is in the transaction of what it speaks of.
+# Durability
 
 
-def test_I5_the_applied_index_is_exactly_as_old_as_the_state_beside_it(owned: Driver) -> None:
+def test_the_applied_index_is_atomic_with_the_state(owned: Driver) -> None:
     owned.put("A")
     with owned.read_view() as view:
         before = view.applied_index()
@@ -156,10 +148,10 @@ def test_I5_the_applied_index_is_exactly_as_old_as_the_state_beside_it(owned: Dr
         assert Machine.applied_index(owned.machine, transaction) == before
 
 
-# I6: Replicas at the same applied index hold the same state (equal digest).
+# Replica consistency
 
 
-def test_I6_replicas_that_applied_the_same_hold_the_same(
+def test_replicas_with_the_same_log_have_the_same_digest(
     driver: Driver, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     other = Driver(tmp_path_factory.mktemp("replica"))
@@ -173,11 +165,10 @@ def test_I6_replicas_that_applied_the_same_hold_the_same(
     assert driver.digest() != other.digest()
 
 
-# I8: Once a pause/delete/update is acknowledged as effective, no tick made under the old definition starts. Once a
-# cancel is acknowledged, the run ends `cancelled` and is not retried.
+# Changes and cancellations take effect
 
 
-def test_I8_after_a_delete_no_waiting_run_is_handed_out(driver: Driver) -> None:
+def test_no_waiting_run_is_dispatched_after_a_delete(driver: Driver) -> None:
     driver.put("A")
     driver.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="x"))
     driver.apply(DeleteJob(now_ms=NOW_MS, job_id="A"))
@@ -186,7 +177,7 @@ def test_I8_after_a_delete_no_waiting_run_is_handed_out(driver: Driver) -> None:
     assert (run.state, run.reason) == (RunState.SKIPPED, "superseded")
 
 
-def test_I8_a_claim_that_was_withdrawn_for_a_delete_does_not_come_back(owned: Driver) -> None:
+def test_a_claim_withdrawn_after_a_delete_is_not_dispatched_again(owned: Driver) -> None:
     owned.put("A")
     owned.apply(fire(tick(DUE_MS, DUE_MS + SECOND)))
     owned.apply(DeleteJob(now_ms=NOW_MS, job_id="A"))
@@ -196,7 +187,7 @@ def test_I8_a_claim_that_was_withdrawn_for_a_delete_does_not_come_back(owned: Dr
     assert owned.apply(fire(tick(DUE_MS + SECOND, DUE_MS + 2 * SECOND))).reply.codes == ("not_due",)
 
 
-def test_I8_an_attempt_that_ended_cancelled_is_not_retried(owned: Driver) -> None:
+def test_a_cancelled_attempt_is_not_retried(owned: Driver) -> None:
     owned.put("A", max_retries=5)
     owned.apply(fire(tick(DUE_MS)))
     owned.apply(finish(1, AttemptOutcome.CANCELLED))
@@ -205,10 +196,10 @@ def test_I8_an_attempt_that_ended_cancelled_is_not_retried(owned: Driver) -> Non
         assert list(view.timers_until(2**47 - 1)) == []
 
 
-# I10: Reads are linearizable by default (the log's barrier); a read says at which index it stands.
+# Consistent reads
 
 
-def test_I10_a_snapshot_says_the_index_that_it_stands_at(owned: Driver) -> None:
+def test_a_read_view_reports_its_applied_index(owned: Driver) -> None:
     owned.put("A")
     with owned.read_view() as view:
         index = view.applied_index()
@@ -220,15 +211,14 @@ def test_I10_a_snapshot_says_the_index_that_it_stands_at(owned: Driver) -> None:
 
 
 @pytest.mark.parametrize("end", ["finish", "retry", "detach", "complete", "withdraw", "expire"])
-def test_a_cancel_is_never_lost_and_nothing_follows_it(owned: Driver, end: str) -> None:
-    """(I8) (C7) Whatever its holder does with the claim, or that it dies: the run ends cancelled."""
+def test_a_cancelled_run_ends_cancelled_whatever_its_holder_does(owned: Driver, end: str) -> None:
     owned.put("A", max_retries=5)
     owned.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="x"))
     run_id = run_id_of("A", NOW_MS, RunKind.MANUAL, "x")
     outcome = owned.apply(CancelRun(now_ms=NOW_MS, run_id=run_id))
     assert outcome.sent(StopRequested) == [("n1", StopRequested(run_id=run_id, token=1))]
     with owned.read_view() as view:
-        assert list(view.stops_of("n1", 1)) == [(run_id, 1)], "where the holder finds it if the event is lost"
+        assert list(view.stops_of("n1", 1)) == [(run_id, 1)], "in case the event is lost"
     times: dict[str, int] = {"now_ms": NOW_MS, "started_ms": NOW_MS, "finished_ms": NOW_MS}
     ends: dict[str, Command] = {
         "finish": Finish(run_id=run_id, token=1, outcome=AttemptOutcome.SUCCEEDED, **times),
@@ -247,8 +237,7 @@ def test_a_cancel_is_never_lost_and_nothing_follows_it(owned: Driver, end: str) 
     assert owned.run(run_id).reason == "cancelled"
 
 
-def test_an_attempt_that_its_target_is_to_complete_is_cancelled_at_once(owned: Driver) -> None:
-    """(I8) Nobody holds it; what its target says later is refused."""
+def test_a_detached_attempt_is_cancelled_immediately_and_fenced(owned: Driver) -> None:
     owned.put("A", max_retries=5)
     owned.apply(RunNow(now_ms=NOW_MS, job_id="A", nonce="x"))
     run_id = run_id_of("A", NOW_MS, RunKind.MANUAL, "x")

@@ -1,9 +1,6 @@
-"""What a hand-out costs while tens of thousands of runs wait: `python -m
-tests.support.statemachine.handout_cost` prints CPU
-microseconds.
+"""Measure the CPU time of dispatch from a long queue: `python -m tests.support.statemachine.dispatch_cost`.
 
-One session has one slot; each apply finishes the run in it, and hands out the next. What is measured is that whole
-apply, so a plain queue (one team, nothing in its way) is the measure of the others.
+One session has one slot. Each apply finishes its run and dispatches the next. The `plain` case is the baseline.
 """
 
 from __future__ import annotations
@@ -39,7 +36,7 @@ def queue(bench: Bench, count: int, job_of: Callable[[int], int]) -> None:
 
 
 def plain(bench: Bench) -> None:
-    """One team, nothing in its way."""
+    """One unconstrained team."""
     bench.apply([[a_job(0, "t")]])
     queue(bench, WAITING, lambda number: 0)
 
@@ -51,14 +48,14 @@ def many_teams(bench: Bench) -> None:
 
 
 def one_blocked_team(bench: Bench) -> None:
-    """All but a few are of a team without room, which stands before the free one."""
+    """Nearly all runs belong to a team with a full quota, which sorts before the runnable one."""
     bench.apply([[PutTeam(now_ms=START_MS, team=Team(team="a", max_concurrent=0)), a_job(0, "a"), a_job(1, "b")]])
     queue(bench, WAITING, lambda number: 0)
     queue_more(bench)
 
 
 def one_blocked_need(bench: Bench) -> None:
-    """All but a few want a tag that no node has, in a thousand teams, at a higher priority."""
+    """Nearly all runs, from a thousand teams, have a higher priority and need a tag that no node has."""
     wanting = [a_job(number + 2, f"team{number}", run_on={"zone": "x"}, priority=9) for number in range(TEAMS)]
     bench.apply([[a_job(1, "b"), *wanting]])
     queue(bench, WAITING, lambda number: 2 + number % TEAMS)
@@ -66,7 +63,7 @@ def one_blocked_need(bench: Bench) -> None:
 
 
 def thousand_blocked_teams(bench: Bench) -> None:
-    """A thousand teams without room, each with fifty runs: a seek for each of them, up to SCAN_SEEKS_MAX an apply."""
+    """A thousand teams with full quotas, each costing one seek."""
     names = [f"a{number}" for number in range(TEAMS)]
     bench.apply([[PutTeam(now_ms=START_MS, team=Team(team=name, max_concurrent=0)) for name in names]])
     bench.apply([[a_job(1, "b"), *(a_job(number + 2, name) for number, name in enumerate(names))]])
@@ -75,14 +72,14 @@ def thousand_blocked_teams(bench: Bench) -> None:
 
 
 def unmatched_selectors(bench: Bench) -> None:
-    """Two thousand jobs of the free job's own team, each with a selector that no node matches."""
+    """Two thousand jobs of the runnable team, each with a selector that no node matches."""
     bench.apply([[a_job(1, "b"), *(a_job(number + 2, "b", run_on={"host": f"{number}"}) for number in range(2000))]])
     queue(bench, 2000, lambda number: 2 + number)
     queue_more(bench)
 
 
 def queue_more(bench: Bench) -> None:
-    """The few that can run."""
+    """Queue the runs that can be dispatched."""
     numbers = range(ROUNDS + 10)
     bench.apply([[RunNow(now_ms=START_MS, job_id="J00001", nonce=f"free{number}") for number in numbers]])
 
@@ -91,17 +88,17 @@ def measure(name: str, fill: Callable[[Bench], None]) -> None:
     with tempfile.TemporaryDirectory() as path:
         bench = Bench(path)
         fill(bench)
-        room = {"slots": 1, "ahead": 0, "http": "", "raft": "", "version": "1", "tzdata": "1"}
-        events, _ = bench.apply([[OpenSession(now_ms=START_MS, node="n1", incarnation=1, **room)]])
+        capacity = {"slots": 1, "ahead": 0, "http": "", "raft": "", "version": "1", "tzdata": "1"}
+        events, _ = bench.apply([[OpenSession(now_ms=START_MS, node="n1", incarnation=1, **capacity)]])
         spent_us = []
         for _ in range(ROUNDS):
             commands: Sequence[Command] = finishes(events, START_MS)
-            # Behind more full teams than one apply passes over, an apply may find nobody yet; the next one goes on.
+            # The scan may not have reached a runnable team; any command continues it.
             events, spent_s = bench.apply([commands or [Withdraw(now_ms=START_MS, run_id="none", token=0)]])
             spent_us.append(spent_s * 1e6)
         renewal = RenewSession(now_ms=START_MS, node="n1", incarnation=1, renewal=1)
         _, renewal_s = bench.apply([[renewal]])
-        print(f"{name:>22}: {spread(spent_us)} µs a Finish and its hand-out; a renewal {renewal_s * 1e6:.0f} µs")
+        print(f"{name:>22}: {spread(spent_us)} µs per Finish and dispatch; renewal {renewal_s * 1e6:.0f} µs")
 
 
 CASES = (plain, many_teams, one_blocked_team, one_blocked_need, thousand_blocked_teams, unmatched_selectors)

@@ -1,4 +1,4 @@
-"""Apply never raises on what a proposal holds: bytes at random, commands bent at random, numbers at their edges."""
+"""Apply never raises on its input: random bytes, mutated commands and boundary values."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from statemachine.protocol import commands as c
 from statemachine.protocol.codec import decode_reply, encode_command
 from statemachine.protocol.commands import RepairTable
 from statemachine.store.keys import bucket_of, due_key
-from tests.statemachine.machine.test_model import SLOW, scratch_driver
-from tests.statemachine.protocol.test_codec import COMMANDS
-from tests.support.statemachine.driver import VERSION, Driver, Proposal
+from tests.support.statemachine.driver import VERSION, Driver, Proposal, scratch_driver
+from tests.support.statemachine.reference.histories import SLOW
+from tests.support.statemachine.samples import COMMANDS
 
 pytestmark = pytest.mark.slow
 
@@ -37,7 +37,7 @@ VALUES = st.recursive(
 
 
 def apply_all(driver: Driver, *data: bytes) -> None:
-    """One proposal after another; each answers once a command, and the state stays sound."""
+    """Apply each command in its own proposal, then check the invariants."""
     for command in data:
         driver.seq += 1
         outcome = driver.propose(Proposal(seq=driver.seq, acknowledged=driver.seq - 1, commands=[command]))
@@ -45,7 +45,7 @@ def apply_all(driver: Driver, *data: bytes) -> None:
     invariants.check(driver)
 
 
-def begun(driver: Driver) -> None:
+def set_up(driver: Driver) -> None:
     driver.open()
     driver.own_all()
     driver.put("A", first_due_ms=5000)
@@ -53,34 +53,34 @@ def begun(driver: Driver) -> None:
 
 @settings(SLOW, max_examples=40)
 @given(st.lists(st.binary(max_size=60), min_size=1, max_size=10))
-def test_bytes_at_random(data: list[bytes]) -> None:
+def test_random_bytes(data: list[bytes]) -> None:
     with scratch_driver() as driver:
-        begun(driver)
+        set_up(driver)
         apply_all(driver, *data, *(VERSION + text for text in data))
 
 
 @st.composite
-def bent_commands(draw: st.DrawFn) -> bytes:
-    """A sample command with one value, at any depth, replaced or bytes flipped."""
+def mutated_commands(draw: st.DrawFn) -> bytes:
+    """Draw a sample command with one byte or one nested value replaced."""
     data = encode_command(draw(st.sampled_from(COMMANDS)))
     if draw(st.booleans()):
         place = draw(st.integers(1, len(data) - 1))
         return data[:place] + bytes((draw(st.integers(0, 255)),)) + data[place + 1 :]
-    return VERSION + msgspec.msgpack.encode(_bent(msgspec.msgpack.decode(data[1:]), draw))
+    return VERSION + msgspec.msgpack.encode(_mutated(msgspec.msgpack.decode(data[1:]), draw))
 
 
-def _bent(value: Any, draw: st.DrawFn) -> Any:
+def _mutated(value: Any, draw: st.DrawFn) -> Any:
     if isinstance(value, list) and value and draw(st.integers(0, 3)):
         place = draw(st.integers(0, len(value) - 1))
-        return [*value[:place], _bent(value[place], draw), *value[place + 1 :]]
+        return [*value[:place], _mutated(value[place], draw), *value[place + 1 :]]
     return draw(VALUES)
 
 
 @settings(SLOW, max_examples=150)
-@given(st.lists(bent_commands(), min_size=1, max_size=8))
-def test_commands_bent_at_random(data: list[bytes]) -> None:
+@given(st.lists(mutated_commands(), min_size=1, max_size=8))
+def test_mutated_commands(data: list[bytes]) -> None:
     with scratch_driver() as driver:
-        begun(driver)
+        set_up(driver)
         apply_all(driver, *data)
 
 
@@ -128,7 +128,7 @@ ITEMS = st.builds(
 )
 KEYS = st.sampled_from([b"A", b"000000001388-A", due_key(5000, bucket_of("A"), "A")])
 RUN_IDS = st.one_of(st.just("000000001388-A"), TEXTS)
-EDGY: st.SearchStrategy[c.Command] = st.one_of(
+BOUNDARY_COMMANDS: st.SearchStrategy[c.Command] = st.one_of(
     st.builds(c.PutJob, now_ms=TIMES, job=JOBS, expected_version=st.integers(0, 2), idempotency_key=TEXTS),
     st.builds(c.DeleteJob, now_ms=TIMES, job_id=TEXTS),
     st.builds(c.RunNow, now_ms=TIMES, job_id=st.one_of(st.just("A"), TEXTS), nonce=TEXTS),
@@ -179,10 +179,10 @@ EDGY: st.SearchStrategy[c.Command] = st.one_of(
 
 
 @settings(SLOW, max_examples=150)
-@given(st.lists(EDGY, min_size=1, max_size=12))
-def test_numbers_and_texts_at_their_edges(commands: list[c.Command]) -> None:
+@given(st.lists(BOUNDARY_COMMANDS, min_size=1, max_size=12))
+def test_boundary_values(commands: list[c.Command]) -> None:
     with scratch_driver() as driver:
-        begun(driver)
+        set_up(driver)
         apply_all(driver, *map(encode_command, commands))
 
 
@@ -190,15 +190,15 @@ def test_numbers_and_texts_at_their_edges(commands: list[c.Command]) -> None:
     node=TEXTS, incarnation=EDGES, seq=EDGES, acknowledged=EDGES, commands=st.lists(st.binary(max_size=4), max_size=3)
 )
 @settings(SLOW, max_examples=100)
-def test_proposals_named_at_random(**fields: Any) -> None:
+def test_random_proposal_ids(**fields: Any) -> None:
     with scratch_driver() as driver:
         for _ in range(2):
             outcome = driver.propose(Proposal(**fields))
             assert len(outcome.replies) == len(fields["commands"])
 
 
-def test_replies_never_hold_the_words_of_a_library() -> None:
-    """They are part of the state, so they must not differ between versions of one."""
+def test_replies_never_contain_library_messages() -> None:
+    """Replies are part of the state, so they must not differ between library versions."""
     with scratch_driver() as driver:
         outcome = driver.propose(Proposal(seq=1, commands=[VERSION + b"\xff", b""]))
         details = {reply.detail for reply in outcome.replies}

@@ -1,0 +1,69 @@
+"""One sample of every command."""
+
+from __future__ import annotations
+
+from statemachine.model.records import AttemptOutcome, Calendar, Secret, Team, Token
+from statemachine.model.targets import HttpTarget
+from statemachine.protocol import commands as c
+from statemachine.protocol.codec import (
+    encode_command,
+)
+from tests.support.statemachine.driver import a_job, fire, open_session, put_job, skipped, tick
+
+HTTP_JOB = a_job(
+    target=HttpTarget(url="http://a/", headers={"X-Env": "prod", "A": "ä"}), labels={"z": "1", "a": "2"}, timeout_s=1.5
+)
+COMMANDS: list[c.Command] = [
+    put_job(key="k"),
+    c.PutJob(now_ms=1, job=HTTP_JOB),
+    c.DeleteJob(now_ms=1, job_id="A"),
+    c.ReleaseQuarantine(now_ms=1, job_id="A"),
+    c.PauseJob(now_ms=1, job_id="A", reason="why", expected_version=1, idempotency_key="k"),
+    c.ResumeJob(now_ms=1, job_id="A", expected_version=2, first_due_ms=9, skip=skipped(5, 8, 3, "paused")),
+    c.StartBackfill(now_ms=1, backfill_id="b", job_id="A", from_ms=1, to_ms=9, args=b"1", idempotency_key="k"),
+    c.StepBackfill(
+        now_ms=1, node="n1", epoch=1, backfill_id="b", job_version=1, expected_ms=1, due_ms=(1, 2), next_ms=None
+    ),
+    c.CancelBackfill(now_ms=1, backfill_id="b", reason="why"),
+    c.PutCalendar(now_ms=1, calendar=Calendar(name="x", tz="UTC", spans=((1, 2),)), expected_version=0),
+    c.DeleteCalendar(now_ms=1, name="x"),
+    c.RunNow(now_ms=1, job_id="A", nonce="n", args=b"1"),
+    fire(tick(5000, 6000, skips=(skipped(5001, 5999, 3),))),
+    c.Release(now_ms=1, run_id="000000001388-A", token=0),
+    c.Start(now_ms=1, run_id="000000001388-A", token=1, started_ms=2),
+    c.Finish(
+        now_ms=1,
+        run_id="r",
+        token=1,
+        outcome=AttemptOutcome.FAILED,
+        detail="no",
+        started_ms=1,
+        finished_ms=2,
+        status=-9,
+    ),
+    c.Withdraw(now_ms=1, run_id="r", token=1),
+    c.Detach(now_ms=1, run_id="r", token=1, started_ms=1, left_ms=9, heartbeat_ms=5, backoff_ms=3),
+    c.Heartbeat(now_ms=1, run_id="r", token=1, progress="half"),
+    c.Complete(now_ms=1, run_id="r", token=1, outcome=AttemptOutcome.FAILED, detail="no", retry_at_ms=2),
+    c.Deadline(now_ms=1, run_id="r", at_ms=5),
+    c.Redrive(now_ms=1, run_id="r"),
+    c.CancelRun(now_ms=1, run_id="r", reason="typo"),
+    open_session("n1", 1, slots=1, ahead=2),
+    c.RenewSession(now_ms=1, node="n1", incarnation=1, renewal=2, draining=True),
+    c.SuspectSession(now_ms=1, node="n1", incarnation=1, renewal=2),
+    c.ExpireSession(now_ms=1, node="n1", incarnation=1, renewal=2),
+    c.PruneRuns(now_ms=1, items=(c.PruneItem(job_id="A", version=1, run_ids=("r",), job=True),)),
+    c.Repair(now_ms=1, items=(c.RepairItem(table="timers", key=b"k"),)),
+    c.ReportNotification(now_ms=1, at_ms=2, number=3, error="no"),
+    c.AssignBuckets(now_ms=1, moves=(c.BucketMove(bucket=1, expected_epoch=0, node=None),)),
+    c.PutTeam(now_ms=1, team=Team(team="t", max_concurrent=2, max_jobs=3), expected_version=0),
+    c.DeleteTeam(now_ms=1, team="t"),
+    c.CreateToken(now_ms=1, token=Token(token_id="T", name="ci", role="viewer", digest=b"d" * 32)),
+    c.RevokeToken(now_ms=1, token_id="T", team="t"),
+    c.PutSecret(now_ms=1, secret=Secret(team="t", name="k", sealed=b"s"), expected_version=0),
+    c.DeleteSecret(now_ms=1, team="t", name="k", expected_version=1),
+    c.Audited(
+        now_ms=1, caller_id="T", caller="ci", address="::1", command=encode_command(c.Redrive(now_ms=1, run_id="r"))
+    ),
+    c.NoteAction(now_ms=1, verb="drain", about="n1"),
+]
