@@ -103,7 +103,9 @@ class ModelHistory:
             yield "dead"
         elif run.state in (RunState.DEAD, RunState.RETRYING) and dead + retried >= notify.threshold:
             yield "failed"
-        elif run.state is RunState.SUCCEEDED and any(notified.event in ("dead", "failed") for notified in notified_since):
+        elif run.state is RunState.SUCCEEDED and any(
+            notified.event in ("dead", "failed") for notified in notified_since
+        ):
             yield "recovered"
         elif run.state is RunState.SKIPPED and str(run.reason).split(":")[0] in ("overlap", "misfire", "deadline"):
             yield "skipped"
