@@ -54,7 +54,7 @@ async def test_a_leader_is_replaced_by_a_new_node_and_no_tick_is_lost(cluster: L
 
 
 async def slips_are_refused(cluster: LocalCluster, api: Api) -> None:
-    for node, remedy in (("n9", "Start it first"), ("w1", "without --worker"), ("n4", cluster.places["n4"].raft)):
+    for node, remedy in (("n9", "horae serve"), ("w1", "without --worker"), ("n4", cluster.places["n4"].raft)):
         with pytest.raises(Refused, match=f"409.*{remedy}"):
             await api.call("POST", PATH, json={"node": node, "raft": "127.0.0.1:1"})
     assert (await api.once("POST", PATH, json={"node": "n4"}))[0] == 422

@@ -107,7 +107,7 @@ class Scenario:
         """(job id, time at which the pause was confirmed effective, time of the resume request)."""
         for number, kind in enumerate(kinds):
             draft = kind.draft(f"job-{number}")
-            made = self._must_call(lambda one, draft=draft: one.create_job(draft))
+            made = self._must_call(lambda one, draft=draft: one.jobs.create(draft))
             assert made.next_run_ms is not None
             self.first_ms[made.job_id] = made.next_run_ms
         self.job_ids = list(self.first_ms)
@@ -126,13 +126,13 @@ class Scenario:
         self._end()
 
     def _pause(self, job_id: str) -> None:
-        changed = self.cluster.call(lambda one: one.pause_job(job_id))
+        changed = self.cluster.call(lambda one: one.jobs.pause(job_id))
         if changed is not None and changed.effective:
             self.paused_since_s.setdefault(job_id, self.cluster.now_s)
 
     def _resume(self, job_id: str, since: ResumeFrom) -> None:
         self._on_resuming(job_id)
-        self.cluster.call(lambda one: one.resume_job(job_id, since=since))
+        self.cluster.call(lambda one: one.jobs.resume(job_id, since=since))
 
     def _on_resuming(self, job_id: str) -> None:
         since_s = self.paused_since_s.pop(job_id, None)
@@ -148,7 +148,7 @@ class Scenario:
         """Let the cluster recover, pause every job and wait for all runs to finish."""
         self.cluster.run(RECOVERY_S)
         for job_id in self.job_ids:
-            assert self._must_call(lambda one, job_id=job_id: one.pause_job(job_id)).effective
+            assert self._must_call(lambda one, job_id=job_id: one.jobs.pause(job_id)).effective
         end_s = self.cluster.now_s + FINISH_S
         while self.cluster.now_s < end_s and self._unfinished():
             self.cluster.run(1.0)

@@ -149,7 +149,7 @@ def test_a_pause_or_cancel_overtakes_a_committed_start(
     cluster.run(2)
     run_id = first.run_id
     assert run_id is not None
-    reply = cluster.call(lambda api: api.pause_job(job_id) if state == "skipped" else api.cancel_run(run_id))
+    reply = cluster.call(lambda api: api.jobs.pause(job_id) if state == "skipped" else api.runs.cancel(run_id))
     assert reply is not None and reply.effective
     cluster.run(6)
     assert run_id not in {one.run_id for one in cluster.attempts}
