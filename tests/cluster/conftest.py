@@ -1,4 +1,4 @@
-"""Three real nodes, a client of theirs and a witness. Each test has its own; a failing test shows the nodes' logs."""
+"""Per-test fixtures: a three-node cluster, an API client and a recording target. Failures include the node logs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A real Docker Engine for the tests: started from Debian's docker.io, with one image that is made here."""
+"""A real Docker Engine for tests, with one locally built image."""
 
 from __future__ import annotations
 
@@ -40,16 +40,16 @@ class SocketConnection(http.client.HTTPConnection):
         self.sock.connect(self._path)
 
 
-def ask(path: str, method: str, url: str, body: bytes | None = None) -> Any:
-    """One call to an engine; its JSON, if that is what it answers."""
+def engine_request(path: str, method: str, url: str, body: bytes | None = None) -> Any:
+    """Send one request to the engine at the socket `path`. Return the JSON response, or None if it is not JSON."""
     connection = SocketConnection(path)
     try:
         connection.request(method, url, body, {"Content-Type": "application/json"} if body else {})
-        answer = connection.getresponse()
-        text = answer.read()
+        response = connection.getresponse()
+        text = response.read()
     finally:
         connection.close()
-    assert answer.status < 400, text
+    assert response.status < 400, text
     try:
         return json.loads(text)
     except ValueError:
@@ -58,13 +58,12 @@ def ask(path: str, method: str, url: str, body: bytes | None = None) -> Any:
 
 @contextmanager
 def running_engine(folder: Path) -> Iterator[str]:
-    """The path of the socket of an engine of its own, which touches neither the machine's networks nor another
-    engine."""
+    """Start an engine that is isolated from the host's networks and other engines, and yield its socket path."""
     path = folder / "docker.sock"
     with (folder / "log").open("wb") as log:
         process = subprocess.Popen(
             [
-                *(_needed("dockerd"), "--iptables=false", "--ip6tables=false", "--ip-forward=false"),
+                *(_require("dockerd"), "--iptables=false", "--ip6tables=false", "--ip-forward=false"),
                 "--bridge=none",
                 *("-H", f"unix://{path}", "--data-root", str(folder / "data"), "--exec-root", str(folder / "exec")),
                 *("--pidfile", str(folder / "pid")),
@@ -74,9 +73,9 @@ def running_engine(folder: Path) -> Iterator[str]:
             preexec_fn=death_signal(),
         )
     try:
-        _wait_up(process, str(path), folder / "log")
-        ask(str(path), "POST", "/images/create?fromSrc=-&repo=horae-test&tag=1", image_layer())
-        _try(str(path))
+        _wait_ready(process, str(path), folder / "log")
+        engine_request(str(path), "POST", "/images/create?fromSrc=-&repo=horae-test&tag=1", image_layer())
+        _check_containers_run(str(path))
         yield str(path)
     finally:
         process.send_signal(signal.SIGTERM)
@@ -89,30 +88,30 @@ def running_engine(folder: Path) -> Iterator[str]:
 
 
 def _unmount_below(folder: Path) -> None:
-    """An engine leaves its network namespace mounted, and pytest could never remove the folder."""
+    """Unmount the network namespace that the engine leaves behind, so that pytest can delete the folder."""
     for line in Path("/proc/mounts").read_text().splitlines():
         place = line.split()[1]
         if Path(place).is_relative_to(folder):
             subprocess.run(["umount", "-l", place], check=False)
 
 
-def _try(path: str) -> None:
-    """Whether a container can run at all: an engine may be up on a machine that gives it no right to."""
+def _check_containers_run(path: str) -> None:
+    """Skip the test if the engine lacks the privileges to run a container."""
     body = {"Image": IMAGE, "Cmd": ["true"], "HostConfig": {"NetworkMode": "none", "Memory": 64 * 2**20}}
     try:
-        ask(path, "POST", "/containers/create?name=trial", json.dumps(body).encode())
-        ask(path, "POST", "/containers/trial/start")
-        assert ask(path, "POST", "/containers/trial/wait")["StatusCode"] == 0
+        engine_request(path, "POST", "/containers/create?name=trial", json.dumps(body).encode())
+        engine_request(path, "POST", "/containers/trial/start")
+        assert engine_request(path, "POST", "/containers/trial/wait")["StatusCode"] == 0
     except AssertionError as error:
-        pytest.skip(f"the engine can run no container here: {error}")
-    ask(path, "DELETE", "/containers/trial?force=1")
+        pytest.skip(f"the engine cannot run containers: {error}")
+    engine_request(path, "DELETE", "/containers/trial?force=1")
 
 
 def image_layer() -> bytes:
-    """The files of the image: a static busybox under the names of its programs."""
+    """Return the image's only layer: a static busybox with links for its applets."""
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w") as tar:
-        tar.add(_needed("busybox"), "bin/busybox")
+        tar.add(_require("busybox"), "bin/busybox")
         for name in _PROGRAMS:
             link = tarfile.TarInfo(f"bin/{name}")
             link.type, link.linkname = tarfile.SYMTYPE, "busybox"
@@ -120,20 +119,20 @@ def image_layer() -> bytes:
     return packed.getvalue()
 
 
-def _needed(program: str) -> str:
+def _require(program: str) -> str:
     found = shutil.which(program, path=f"{os.environ['PATH']}:/usr/sbin:/sbin")
     if found is None or os.geteuid() != 0:
         pytest.skip(f"needs root and {program}: make test-tools installs docker.io and busybox-static")
     return found
 
 
-def _wait_up(process: subprocess.Popen[bytes], path: str, log: Path) -> None:
+def _wait_ready(process: subprocess.Popen[bytes], path: str, log: Path) -> None:
     deadline = time.monotonic() + START_TIMEOUT_S
     while True:
         try:
-            ask(path, "GET", "/_ping")
+            engine_request(path, "GET", "/_ping")
             return
         except OSError:
             if process.poll() is not None or time.monotonic() > deadline:
                 pytest.skip(f"dockerd cannot run here: {log.read_text(errors='replace')[-1000:]}")
-            time.sleep(0.05)  # there is no signal to wait for in another process
+            time.sleep(0.05)  # poll, because the engine is another process

@@ -6,7 +6,7 @@ import pytest
 
 from chaos.live.http import NodeHttp, open_session
 from chaos.workload.requests import NodeUnreachable
-from tests.support.one_answer import dying_server
+from tests.support.dying_server import dying_server
 
 
 @pytest.mark.parametrize("method", ["PUT", "DELETE", "POST"])

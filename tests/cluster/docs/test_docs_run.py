@@ -26,14 +26,14 @@ ELSEWHERE = {
     "docs/chaos.md": "tests/chaos/: the commands take minutes",
     "docs/cli.md": "tests/horae/cli/test_examples.py: the examples come from the help text",
 }
-NOT_HERE = ("horae dev", "horae serve", "make ", "pip install")
+SKIPPED_COMMANDS = ("horae dev", "horae serve", "make ", "pip install")
 """Blocks that install Horae or start nodes are skipped. The tutorial test covers those steps."""
 CREATED = re.compile(r"job create --name ([\w-]+)")
 
 
 def blocks_of(page: Path) -> list[str]:
     found = [text for kind, text in BLOCKS.findall(page.read_text()) if kind in ("", "sh", "bash")]
-    return [text for text in found if COMMANDS.search(text) and not any(one in text for one in NOT_HERE)]
+    return [text for text in found if COMMANDS.search(text) and not any(one in text for one in SKIPPED_COMMANDS)]
 
 
 def names_of(pages: list[Path]) -> list[str]:
@@ -41,7 +41,7 @@ def names_of(pages: list[Path]) -> list[str]:
 
 
 PAGES = names_of([ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))])
-HERE = [page for page in PAGES if page not in ELSEWHERE]
+TESTED_PAGES = [page for page in PAGES if page not in ELSEWHERE]
 
 
 def prepared(page: str, folder: Path) -> str:
@@ -88,7 +88,7 @@ async def test_documented_commands_run(tmp_path: Path) -> None:
     """All pages share one node, so each must work on a cluster that already has jobs."""
     async with LocalCluster(tmp_path / "cluster", size=1, flags=["--allow-commands"]) as cluster:
         [url] = cluster.urls.values()
-        for page in HERE:
+        for page in TESTED_PAGES:
             if page == "docs/http-targets.md":
                 continue
             folder = tmp_path / Path(page).stem
@@ -104,18 +104,18 @@ async def test_documented_async_completion_completes_the_attempt(tmp_path: Path)
     sink = Sink()
     await sink.open()
 
-    async def accept(seen: object) -> int:
+    async def accept(request: object) -> int:
         return 202
 
-    sink.answer, sink.headers = accept, {"Horae-Completion": "async"}
+    sink.respond, sink.headers = accept, {"Horae-Completion": "async"}
     try:
         async with LocalCluster(tmp_path / "cluster", size=1) as cluster:
             [url] = cluster.urls.values()
             await run(f"horae job create --name later --schedule @daily --tz UTC --url {sink.url}/", tmp_path, url)
             await run("horae job run later", tmp_path, url)
             await sink.wait_count(1, 20)
-            [seen] = sink.seen
-            callback = f"{url}/v1/runs/{seen.run_id}"
+            [request] = sink.requests
+            callback = f"{url}/v1/runs/{request.run_id}"
             script = script_of(page, tmp_path)
             output = await run(script, tmp_path, url, HORAE_CALLBACK_URL=callback, HORAE_COMPLETION_TOKEN="x")
             assert '"succeeded"' in output
@@ -124,7 +124,7 @@ async def test_documented_async_completion_completes_the_attempt(tmp_path: Path)
 
 
 def test_every_page_with_commands_is_covered() -> None:
-    assert len(HERE) >= 9
+    assert len(TESTED_PAGES) >= 9
     assert set(ELSEWHERE) <= {*PAGES}, "a listed page no longer has commands"
     for place in ELSEWHERE.values():
         assert (ROOT / place.partition(":")[0]).exists()

@@ -1,4 +1,4 @@
-"""Delivery guarantees after kill -9, on real nodes, judged by the requests that a real HTTP target received."""
+"""Delivery guarantees after kill -9, checked against the requests that a real HTTP target received."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.cluster.conditions import (
     runs_of,
     until,
 )
-from tests.support.cluster.sink import Seen, Sink
+from tests.support.cluster.sink import RecordedRequest, Sink
 
 JOBS = 24
 
@@ -36,21 +36,21 @@ async def final_runs(api: Api, job_ids: list[str], until_s: float) -> list[Json]
 async def test_no_tick_is_lost_and_at_most_once_never_repeats(cluster: LocalCluster, api: Api, sink: Sink) -> None:
     killed = asyncio.Event()
 
-    async def respond_after_the_kill(seen: Seen) -> int:
+    async def respond_after_the_kill(request: RecordedRequest) -> int:
         await killed.wait()
         return 200
 
-    sink.answer = respond_after_the_kill
+    sink.respond = respond_after_the_kill
     at_least_once = await create_jobs(api, sink, "least")
     at_most_once = await create_jobs(api, sink, "most", delivery="at_most_once")
-    await sink.wait_count(len(sink.seen) + 4 * JOBS, 15)
+    await sink.wait_count(len(sink.requests) + 4 * JOBS, 15)
     victim = await leader_of(api)
     await cluster.kill(victim)
     killed_s = time.time()
     killed.set()
 
     least, most = [await final_runs(api, job_ids, killed_s + 5) for job_ids in (at_least_once, at_most_once)]
-    calls = Counter(seen.run_id for seen in sink.seen)
+    calls = Counter(request.run_id for request in sink.requests)
     assert all(run["state"] == "succeeded" and calls[run["run_id"]] for run in least)
     assert max(calls[run["run_id"]] for run in most) == 1
     for runs in (least, most):
@@ -67,20 +67,20 @@ async def test_changes_apply_to_redeliveries_waiting_behind_a_quota(
     cluster: LocalCluster, api: Api, sink: Sink
 ) -> None:
     job_ids = await create_jobs(api, sink, "old")
-    await sink.wait_count(len(sink.seen) + JOBS, 15)
+    await sink.wait_count(len(sink.requests) + JOBS, 15)
     victim = follower_of(cluster, await leader_of(api))
     await cluster.kill(victim)
     await api.call("PUT", "/v1/teams/old", json={"max_concurrent": 2})
     changed = asyncio.Event()
 
-    async def respond_after_the_changes(seen: Seen) -> int:
+    async def respond_after_the_changes(request: RecordedRequest) -> int:
         await changed.wait()
         return 200
 
     async def waiting_redeliveries() -> list[Json]:
         return [run for job_id in job_ids for run in await runs_of(api, job_id, "&state=queued") if run["attempts"]]
 
-    sink.answer = respond_after_the_changes
+    sink.respond = respond_after_the_changes
     await until("redeliveries wait for the quota", waiting_redeliveries, 20)
     waiting = await waiting_redeliveries()
     job_ids.sort(key=lambda job_id: any(run["job_id"] == job_id for run in waiting))  # spread them over the changes
@@ -92,9 +92,11 @@ async def test_changes_apply_to_redeliveries_waiting_behind_a_quota(
         *(api.call("PATCH", f"/v1/jobs/{job_id}", json=patch) for job_id in updated),
     )
     assert all(reply["effective"] for reply in replies)
-    sink.seen.clear()
+    sink.requests.clear()
     changed.set()
 
     await final_runs(api, job_ids, time.time())
-    assert {seen.path for seen in sink.seen} <= {"new"}
-    assert {run["run_id"] for run in waiting if run["job_id"] in updated} <= {seen.run_id for seen in sink.seen}
+    assert {request.path for request in sink.requests} <= {"new"}
+    assert {run["run_id"] for run in waiting if run["job_id"] in updated} <= {
+        request.run_id for request in sink.requests
+    }

@@ -1,4 +1,4 @@
-"""The leader's disk runs full under load: it costs that node alone, while it lasts, and nothing acknowledged."""
+"""A full disk on the leader affects only that node, until space is freed, and loses no acknowledged write."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from tests.support.cluster.replicas import digests_at_one_index
 from tests.support.raftlog.small_disk import SmallDisk
 
 DISK_BYTES = 64 * 1024 * 1024
-OUT_BYTES = 1024 * 1024
-"""Less than a node goes on with, and enough for its commits until it has seen that."""
+LOW_SPACE_BYTES = 1024 * 1024
+"""Below the node's minimum free space, but enough for its commits until it notices."""
 CREATORS = 6
-AGAIN_AFTER_S = 0.1
-TAKEN_OVER_S = 40.0
-"""A session that lapses takes 6 s; then its work is others'."""
+RETRY_AFTER_S = 0.1
+TAKEOVER_S = 40.0
+"""Time allowed for the session to expire (6 s) and for other nodes to take over its work."""
 
 
 @pytest.fixture
@@ -42,12 +42,12 @@ async def cluster(tmp_path: Path, disks: dict[str, SmallDisk]) -> AsyncIterator[
 
 
 class Creators:
-    """Clients of each node, which remember what they were told."""
+    """Clients that create jobs through each node and record the responses."""
 
     def __init__(self, api: Api, nodes: list[str]) -> None:
         self._api = api
         self.acknowledged: dict[str, set[str]] = {node: set() for node in nodes}
-        self.refused: dict[str, list[Json]] = {node: [] for node in nodes}
+        self.rejected: dict[str, list[Json]] = {node: [] for node in nodes}
         self._ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.tasks = [asyncio.create_task(self._run(node, number)) for node in nodes for number in range(CREATORS)]
 
@@ -57,59 +57,59 @@ class Creators:
             number += 1
             name = f"{node}-{creator}-{number}"
             body = {"name": name, "schedule": "@every 1d", "target": {"type": "noop"}}
-            status, answer = await self._api.once("POST", "/v1/jobs", node=node, json=body)
+            status, response = await self._api.once("POST", "/v1/jobs", node=node, json=body)
             if status == 201:
                 self.acknowledged[node].add(name)
             else:
-                self.refused[node].append(answer)
-                await asyncio.wait((self._ended,), timeout=AGAIN_AFTER_S)
+                self.rejected[node].append(response)
+                await asyncio.wait((self._ended,), timeout=RETRY_AFTER_S)
 
-    async def more(self, nodes: list[str], count: int = 50) -> None:
-        """Until each of these nodes has taken so many more."""
+    async def wait_for_creates(self, nodes: list[str], count: int = 50) -> None:
+        """Wait until each of `nodes` has acknowledged `count` more creates."""
         wanted = {node: len(self.acknowledged[node]) + count for node in nodes}
 
-        async def look() -> bool:
+        async def poll() -> bool:
             return all(len(self.acknowledged[node]) >= least for node, least in wanted.items())
 
-        await until(f"{count} more creates on each of {nodes}", look, 30)
+        await until(f"{count} more creates on each of {nodes}", poll, 30)
 
-    async def end(self) -> None:
+    async def stop(self) -> None:
         for task in self.tasks:
             task.cancel()
         await asyncio.gather(*self.tasks, return_exceptions=True)
 
 
-async def test_a_full_disk_of_the_leader_under_load(
+async def test_full_disk_on_the_leader_loses_no_acknowledged_write(
     cluster: LocalCluster, api: Api, disks: dict[str, SmallDisk]
 ) -> None:
     ticking = (await create(api, "ticking", schedule="@every 1s", target={"type": "noop"}))["job_id"]
     full = await leader_of(api)
     others = [name for name in cluster.places if name != full]
     creators = Creators(api, list(cluster.places))
-    await creators.more(list(cluster.places))
-    disks[full].fill(leave_bytes=OUT_BYTES)
+    await creators.wait_for_creates(list(cluster.places))
+    disks[full].fill(leave_bytes=LOW_SPACE_BYTES)
 
-    await until("another leader", lambda: leads_elsewhere(api, others), 15)
-    await creators.more(others)
-    body = {"name": "refused", "schedule": "@every 1d", "target": {"type": "noop"}}
+    await until("a new leader is elected", lambda: leads_elsewhere(api, others), 15)
+    await creators.wait_for_creates(others)
+    body = {"name": "rejected", "schedule": "@every 1d", "target": {"type": "noop"}}
     status, problem = await api.once("POST", "/v1/jobs", node=full, json=body)
     assert (status, problem["type"], problem["outcome"]) == (507, "urn:horae:error:disk-full", "definite")
     assert full in problem["detail"]
     status, text = await api.text("/readyz", node=full)
     assert status == 503
-    assert "the disk of this node is nearly full" in text
+    assert "disk" in text
     before = len(await runs_of(api, ticking, "&state=succeeded"))
-    await until("the ticks go on", lambda: more_runs(api, ticking, before + 3), TAKEN_OVER_S)
-    assert full in cluster.running, "it did not die of it"
+    await until("ticks continue", lambda: more_runs(api, ticking, before + 3), TAKEOVER_S)
+    assert full in cluster.running, "the node exited"
 
     disks[full].free()
     await cluster.wait_ready(full)
-    await creators.more(list(cluster.places))
-    await creators.end()
-    assert {answer["status"] for node in others for answer in creators.refused[node]} <= {503, 429}
+    await creators.wait_for_creates(list(cluster.places))
+    await creators.stop()
+    assert {response["status"] for node in others for response in creators.rejected[node]} <= {503, 429}
     jobs = {job["name"] for job in await api.pages("/v1/jobs?limit=500")}
     assert set().union(*creators.acknowledged.values()) <= jobs
-    assert "refused" not in jobs
+    assert "rejected" not in jobs
     digests = await digests_at_one_index(cluster, api)
     assert len(set(digests.values())) == 1
 

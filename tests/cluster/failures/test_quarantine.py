@@ -46,7 +46,7 @@ async def test_a_job_is_quarantined_and_released_after_a_fix(tmp_path: Path, sin
         for verb in ("run", "pause", "resume"):
             assert (await api.once("POST", f"/v1/jobs/{job['job_id']}:{verb}", json={}))[0] == 409
         await sink.wait_count(4, 15)
-        assert {seen.path for seen in sink.seen} == {"healthy"}
+        assert {request.path for request in sink.requests} == {"healthy"}
         cluster.check_alive()
         for node in cluster.places:
             assert "horae_jobs_quarantined 1.0" in (await api.text("/metrics", node=node))[1]
@@ -62,7 +62,7 @@ async def test_a_job_is_quarantined_and_released_after_a_fix(tmp_path: Path, sin
             assert (await client.release_job(job["job_id"]))["state"] == "active"
 
         async def ticks_delivered() -> bool:
-            return len({seen.due_at for seen in sink.seen if seen.path == "broken"}) >= 4
+            return len({request.due_at for request in sink.requests if request.path == "broken"}) >= 4
 
         await until("runs of the released job", ticks_delivered, 20)
         assert len(set((await digests_at_one_index(cluster, api)).values())) == 1

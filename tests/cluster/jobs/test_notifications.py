@@ -1,4 +1,4 @@
-"""(M18) What the owner of a job is owed outlives the leader that was about to tell it."""
+"""A pending notification survives the failure of the leader that was sending it."""
 
 from __future__ import annotations
 
@@ -11,44 +11,44 @@ from aiohttp import web
 from bench.harness.api import Api
 from bench.harness.local_cluster import LocalCluster
 from tests.support.cluster.conditions import api_time, create, http_target, leader_of, until
-from tests.support.cluster.sink import Seen, Sink
+from tests.support.cluster.sink import RecordedRequest, Sink
 
 
 class AlertReceiver:
-    """Answers nothing while it is `stuck`."""
+    """A webhook receiver that delays its responses until `released` is set."""
 
     def __init__(self) -> None:
         self.messages: list[tuple[str, Any]] = []
-        self.came = asyncio.Event()
-        self.loose = asyncio.Event()
+        self.received = asyncio.Event()
+        self.released = asyncio.Event()
         self.url = ""
 
     async def open(self) -> web.AppRunner:
         app = web.Application()
-        app.router.add_post("/hook", self._take)
+        app.router.add_post("/hook", self._handle)
         runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.1)
         await runner.setup()
         await web.TCPSite(runner, "127.0.0.1", 0).start()
         self.url = f"http://127.0.0.1:{runner.addresses[0][1]}/hook"
         return runner
 
-    async def _take(self, request: web.Request) -> web.Response:
+    async def _handle(self, request: web.Request) -> web.Response:
         self.messages.append((request.headers["webhook-id"], await request.json()))
-        self.came.set()
-        await self.loose.wait()
+        self.received.set()
+        await self.released.wait()
         return web.Response()
 
 
-async def refuse(seen: Seen) -> int:
+async def fail(request: RecordedRequest) -> int:
     return 500
 
 
-async def test_a_dead_run_is_told_although_the_leader_dies_while_it_tells(
+async def test_notification_is_resent_when_the_leader_dies_while_sending_it(
     cluster: LocalCluster, api: Api, sink: Sink
 ) -> None:
     alerts = AlertReceiver()
     runner = await alerts.open()
-    sink.answer = refuse
+    sink.respond = fail
     job = await create(
         api,
         "doomed",
@@ -58,22 +58,22 @@ async def test_a_dead_run_is_told_although_the_leader_dies_while_it_tells(
         notify={"url": alerts.url, "on": ["dead"]},
     )
     async with asyncio.timeout(30):
-        await alerts.came.wait()
+        await alerts.received.wait()
     leader = await leader_of(api)
     await cluster.kill(leader)
-    alerts.loose.set()
+    alerts.released.set()
     successor = await leader_of(api, other_than=leader)
 
-    async def told_again() -> bool:
+    async def resent() -> bool:
         return len(alerts.messages) > 1
 
-    await until("the next leader tells it", told_again, 30)
+    await until("the new leader resends the notification", resent, 30)
     assert len({message_id for message_id, _ in alerts.messages}) == 1
     assert all(message["type"] == "run.dead" for _, message in alerts.messages)
     assert alerts.messages[0][1]["data"]["job_id"] == job["job_id"]
 
-    async def settled() -> bool:
+    async def none_pending() -> bool:
         return "horae_notifications_pending 0.0" in (await api.text("/metrics", node=successor))[1]
 
-    await until("nothing is owed any more", settled, 30)
+    await until("no notification is pending", none_pending, 30)
     await runner.cleanup()

@@ -1,4 +1,4 @@
-"""(M9, I7) Overlap policies hold while the leader, and with it a third of the runs, is killed."""
+"""Overlap policies hold when the leader, which holds about a third of the runs, is killed."""
 
 from __future__ import annotations
 
@@ -9,64 +9,62 @@ from bench.harness.api import Api, Json, spread
 from bench.harness.local_cluster import LocalCluster
 from bench.harness.stats import unix_s
 from tests.support.cluster.conditions import create, final_runs_of, http_target, leader_of, runs_of, until
-from tests.support.cluster.sink import Seen, Sink
+from tests.support.cluster.sink import RecordedRequest, Sink
 
 POLICIES = ("skip", "queue_one", "replace")
 ROUNDS_MAX = 30
-"""Of one job of each policy: until the leader has a run of each."""
+"""Each round adds one job per policy, until the leader holds a run of each policy."""
 
 
 class Gate:
-    """A target that does not answer before it is opened."""
+    """A target that delays its responses until `open` is set."""
 
     def __init__(self) -> None:
         self.open = asyncio.Event()
 
-    async def answer(self, seen: Seen) -> int:
+    async def respond(self, request: RecordedRequest) -> int:
         await self.open.wait()
         return 200
 
 
-async def test_no_two_runs_of_a_job_are_active_while_the_leader_is_killed(
+async def test_runs_of_a_job_never_overlap_when_the_leader_is_killed(
     cluster: LocalCluster, api: Api, sink: Sink
 ) -> None:
     gate = Gate()
-    sink.answer = gate.answer
+    sink.respond = gate.respond
     leader = await leader_of(api)
     policies: dict[str, str] = {}
     held: dict[str, Json] = {}
     for number in range(ROUNDS_MAX):
         for policy in POLICIES:
-            job = await create(api, f"{policy}-{number}", **drafted(policy, sink))
+            job = await create(api, f"{policy}-{number}", **job_fields(policy, sink))
             policies[job["job_id"]] = policy
-        await until("a run of each job is under way", lambda: all_seen(sink, set(policies)), 15)
+        await until("each job has a run in progress", lambda: all_called(sink, set(policies)), 15)
         for job_id in policies:
             held |= {run["run_id"]: run for run in await runs_of(api, job_id) if is_held(run, leader)}
         if {policies[run["job_id"]] for run in held.values()} == set(POLICIES):
             break
     else:
-        raise AssertionError("the kill would hit too few")
+        raise AssertionError("the leader does not hold a run of each policy")
     await cluster.kill(leader)
-    await until(
-        "what the killed leader held is over or held by another", lambda: taken_over(api, list(held), leader), 20
-    )
+    await until("the killed leader holds no runs", lambda: taken_over(api, list(held), leader), 20)
     gate.open.set()
-    await sink.wait_count(len(sink.seen) + 2 * len(policies), timeout_s=15)
+    await sink.wait_count(len(sink.requests) + 2 * len(policies), timeout_s=15)
     await spread(list(policies), lambda job_id: api.call("POST", f"/v1/jobs/{job_id}:pause", json={}))
     for job_id, policy in policies.items():
         runs = await final_runs_of(api, job_id)
         check_ticks(runs)
-        check_apart(sink, runs)
+        check_no_overlap(sink, runs)
         check_policy(policy, runs)
 
 
-def drafted(policy: str, sink: Sink) -> Json:
+def job_fields(policy: str, sink: Sink) -> Json:
     target = http_target(f"{sink.url}/{policy}")
     return {"schedule": "@every 1s", "overlap_policy": policy, "timeout_s": 60, "backoff_base_s": 0.5, "target": target}
 
 
-async def all_seen(sink: Sink, job_ids: set[str]) -> bool:
-    return {seen.job_id for seen in sink.seen} == job_ids
+async def all_called(sink: Sink, job_ids: set[str]) -> bool:
+    return {request.job_id for request in sink.requests} == job_ids
 
 
 def is_held(run: Json, node: str) -> bool:
@@ -79,19 +77,19 @@ async def taken_over(api: Api, held: list[str], leader: str) -> bool:
 
 
 def check_ticks(runs: list[Json]) -> None:
-    """Each second from the first to the last has one run, or is passed over by one."""
+    """Check that every second from the first run to the last has exactly one run."""
     due_s = [round(unix_s(run["due_at"])) for run in runs]
     assert due_s == list(range(due_s[0], due_s[0] + len(due_s)))
 
 
-def check_apart(sink: Sink, runs: list[Json]) -> None:
-    """As the target saw it: a run's first request comes after the end of the run before it."""
+def check_no_overlap(sink: Sink, runs: list[Json]) -> None:
+    """Check that the target received each run's first request after the previous run had finished."""
     first_s: dict[str, float] = {}
-    for seen in sink.seen:
-        first_s.setdefault(seen.run_id, seen.arrived_s)
-    begun = sorted((run for run in runs if run["run_id"] in first_s), key=lambda run: first_s[run["run_id"]])
-    assert len(begun) >= 2
-    for before, after in pairwise(begun):
+    for request in sink.requests:
+        first_s.setdefault(request.run_id, request.arrived_s)
+    started = sorted((run for run in runs if run["run_id"] in first_s), key=lambda run: first_s[run["run_id"]])
+    assert len(started) >= 2
+    for before, after in pairwise(started):
         assert unix_s(before["finished_at"]) <= first_s[after["run_id"]]
 
 
@@ -108,4 +106,4 @@ def check_policy(policy: str, runs: list[Json]) -> None:
         assert skipped and not replaced
     if policy == "queue_one":
         held, next_one = [run for run in runs if run["state"] == "succeeded"][:2]
-        assert unix_s(next_one["due_at"]) == unix_s(held["due_at"]) + 1, "the one behind it waits, the others do not"
+        assert unix_s(next_one["due_at"]) == unix_s(held["due_at"]) + 1, "the next tick was not the one queued"

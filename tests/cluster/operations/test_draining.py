@@ -1,4 +1,4 @@
-"""A node that is to rest gives its buckets and the leadership away, and works again when it is let."""
+"""A drained node gives up its buckets and the leadership, and gets buckets again when the drain is undone."""
 
 from __future__ import annotations
 
@@ -7,31 +7,31 @@ from httpapi.client.client import Client, Refused
 from tests.support.cluster.conditions import until
 
 
-async def test_a_leader_rests_and_works_again(cluster: LocalCluster) -> None:
+async def test_leader_can_be_drained_and_undrained(cluster: LocalCluster) -> None:
     async with Client(",".join(cluster.urls.values())) as client:
-        await until("buckets are spread", lambda: all_own(client), 30)
+        await until("buckets are spread", lambda: all_nodes_own_buckets(client), 30)
         leader = (await client.cluster())["leader"]
         node = await client.drain(node=leader)
         assert (node["draining"], node["buckets"]) == (True, 0)
         assert (await client.cluster())["leader"] != leader
-        made = await client.create_job({"name": "a", "schedule": "@every 1s", "target": {"type": "noop"}})
-        await until("others run it", lambda: has_runs(client, made["job_id"]), 30)
-        runs = (await client.runs(made["job_id"]))["items"]
+        job = await client.create_job({"name": "a", "schedule": "@every 1s", "target": {"type": "noop"}})
+        await until("other nodes run the job", lambda: has_runs(client, job["job_id"]), 30)
+        runs = (await client.runs(job["job_id"]))["items"]
         assert leader not in {run["node"] for run in runs}
         others = [name for name in cluster.places if name != leader]
         await client.drain(node=others[0])
         try:
             await client.drain(node=others[1])
-        except Refused as refusal:
-            assert refusal.status == 409
+        except Refused as error:
+            assert error.status == 409
         else:
-            raise AssertionError("somebody has to work")
+            raise AssertionError("the last working node was drained")
         for name in (leader, others[0]):
             assert not (await client.drain(node=name, undo=True))["draining"]
-        await until("buckets are spread again", lambda: all_own(client), 30)
+        await until("buckets are spread again", lambda: all_nodes_own_buckets(client), 30)
 
 
-async def all_own(client: Client) -> bool:
+async def all_nodes_own_buckets(client: Client) -> bool:
     return all(node["buckets"] for node in (await client.cluster())["nodes"])
 
 

@@ -1,4 +1,4 @@
-"""A log on real nodes: followed from one that does not run it, through the kill of the one that does (M4, M20)."""
+"""Following a run log from another node while the executing node is killed."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from httpapi.client.client import Client
 from tests.support.cluster.conditions import create, follower_of, http_target, until
 
 
-class Talker:
-    """A target whose first attempt talks and never ends; the others end."""
+class StreamingTarget:
+    """A target that streams one line. The first attempt then hangs, and later attempts finish."""
 
     def __init__(self) -> None:
         self.url = ""
@@ -25,53 +25,56 @@ class Talker:
         attempt = request.headers["Horae-Attempt"]
         response = web.StreamResponse()
         await response.prepare(request)
-        await response.write(f"attempt {attempt} talks\n".encode())
+        await response.write(f"attempt {attempt} output\n".encode())
         if attempt == "1":
             await asyncio.Event().wait()
         return response
 
 
 @pytest.fixture
-async def talker() -> AsyncIterator[Talker]:
-    made = Talker()
+async def target() -> AsyncIterator[StreamingTarget]:
+    target = StreamingTarget()
     app = web.Application()
-    app.router.add_post("/", made.handle)
+    app.router.add_post("/", target.handle)
     server = TestServer(app, shutdown_timeout=0.1)
     async with server:
-        made.url = str(server.make_url("/"))
-        yield made
+        target.url = str(server.make_url("/"))
+        yield target
 
 
-async def test_a_log_is_followed_from_another_node_through_the_kill_of_the_one_that_runs_it(
-    cluster: LocalCluster, api: Api, talker: Talker
+async def test_run_log_can_be_followed_while_the_executing_node_is_killed(
+    cluster: LocalCluster, api: Api, target: StreamingTarget
 ) -> None:
-    """And what the killed node had of it is readable from any node when it is back."""
-    job = await create(api, "talks", schedule="@every 1h", target=http_target(talker.url), backoff_base_s=1)
+    """After the killed node restarts, its part of the log is readable from every node."""
+    job = await create(api, "streams", schedule="@every 1h", target=http_target(target.url), backoff_base_s=1)
     run = await api.call("POST", f"/v1/jobs/{job['job_id']}:run", json={})
 
-    async def begun() -> Json | None:
+    async def started() -> Json | None:
         found = await api.call("GET", f"/v1/runs/{run['run_id']}")
         return found if found["state"] == "running" else None
 
-    holder = (await until("a start", begun, 20))["node"]
+    holder = (await until("the run starts", started, 20))["node"]
     async with Client(cluster.urls[follower_of(cluster, holder)]) as client, asyncio.timeout(60):
         events = client.follow_log(run["run_id"])
-        told = [await anext(events), await anext(events)]
-        assert [(event.name, event.data["attempt"]) for event in told] == [("attempt", 1), ("log", 1)]
-        await until("the log on its disk", lambda: has_live_log(cluster, holder), 20)
+        received = [await anext(events), await anext(events)]
+        assert [(event.name, event.data["attempt"]) for event in received] == [("attempt", 1), ("log", 1)]
+        await until("the log is on disk", lambda: has_live_log(cluster, holder), 20)
         await cluster.kill(holder)
-        told += [event async for event in events]
-    assert "".join(event.data["text"] for event in told if event.name == "log") == "attempt 1 talks\nattempt 2 talks\n"
-    assert any(holder in event.data["detail"] for event in told if event.name == "notice")
-    assert told[-1].data == {"state": "succeeded", "attempt": 2, "outcome": "succeeded", "reason": None}
+        received += [event async for event in events]
+    assert (
+        "".join(event.data["text"] for event in received if event.name == "log")
+        == "attempt 1 output\nattempt 2 output\n"
+    )
+    assert any(holder in event.data["detail"] for event in received if event.name == "notice")
+    assert received[-1].data == {"state": "succeeded", "attempt": 2, "outcome": "succeeded", "reason": None}
     cluster.start(holder)
     await cluster.wait_ready(holder)
 
     async def read() -> list[str] | None:
         texts = [await api.text(f"/v1/runs/{run['run_id']}/log?attempt=1", node=name) for name in cluster.places]
-        return [text for _, text in texts] if {text for _, text in texts} == {"attempt 1 talks\n"} else None
+        return [text for _, text in texts] if {text for _, text in texts} == {"attempt 1 output\n"} else None
 
-    await until("the log of the first attempt, from every node", read, 20)
+    await until("every node serves the first attempt's log", read, 20)
 
 
 async def has_live_log(cluster: LocalCluster, name: str) -> bool:

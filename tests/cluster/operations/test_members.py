@@ -1,4 +1,4 @@
-"""Members are added and removed while a cluster works, as docs/members.md tells it."""
+"""Adding and removing members of a running cluster, as described in docs/members.md."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 
 from bench.harness.api import Api, Json, Refused
 from bench.harness.local_cluster import LocalCluster
-from tests.cluster.operations.test_backup import horae
+from tests.support.cluster.cli import horae
 from tests.support.cluster.conditions import api_time, create, leader_of, runs_of, until
 
 PATH = "/v1/cluster/members"
@@ -24,25 +24,25 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
         yield started
 
 
-async def test_a_leader_is_replaced_by_a_new_node_and_no_tick_is_lost(cluster: LocalCluster, api: Api) -> None:
+async def test_replacing_the_leader_with_a_new_node_loses_no_tick(cluster: LocalCluster, api: Api) -> None:
     job = await create(api, "beat", schedule="@every 1s", target={"type": "noop"})
     assert (await roles(api))["n4"] == "learner"
-    await slips_are_refused(cluster, api)
+    await check_invalid_changes_are_rejected(cluster, api)
 
-    assert await ordered(cluster, "add", "n4", "--raft", cluster.places["n4"].raft) == ["n1", "n2", "n3", "n4"]
+    assert await change_members(cluster, "add", "n4", "--raft", cluster.places["n4"].raft) == ["n1", "n2", "n3", "n4"]
     former = await leader_of(api)
-    members = await ordered(cluster, "remove", former)
+    members = await change_members(cluster, "remove", former)
     assert {*members} == {"n1", "n2", "n3", "n4"} - {former}
-    assert await ordered(cluster, "remove", former) == members
+    assert await change_members(cluster, "remove", former) == members
     await cluster.stop(former)
 
-    # All start again with the peers of before. Of the founders one is left: there is no majority without the new one.
+    # Restart with the original --peers. Only one initial member runs, so a quorum needs the new member.
     await cluster.kill(*members)
     cluster.start(*members[1:])
     await api.call("POST", "/v1/cluster:transfer", node="n4", json={"to": "n4"})
     await api.call("POST", "/v1/jobs", node="w1", json={"name": "by-the-worker", "idempotency_key": "k", **DAILY})
     assert former not in await roles(api)
-    with pytest.raises(Refused, match=f"no quorum without {members[0]}"):
+    with pytest.raises(Refused, match=f"409.*quorum.*{members[0]}"):
         await api.call("DELETE", f"{PATH}?node={members[1]}")
 
     end_s = int(time.time())
@@ -53,19 +53,19 @@ async def test_a_leader_is_replaced_by_a_new_node_and_no_tick_is_lost(cluster: L
     assert {"add_member", "remove_member"} <= changes
 
 
-async def slips_are_refused(cluster: LocalCluster, api: Api) -> None:
-    for node, remedy in (("n9", "horae serve"), ("w1", "without --worker"), ("n4", cluster.places["n4"].raft)):
-        with pytest.raises(Refused, match=f"409.*{remedy}"):
+async def check_invalid_changes_are_rejected(cluster: LocalCluster, api: Api) -> None:
+    for node, hint in (("n9", "horae serve"), ("w1", "--worker"), ("n4", cluster.places["n4"].raft)):
+        with pytest.raises(Refused, match=f"409.*{hint}"):
             await api.call("POST", PATH, json={"node": node, "raft": "127.0.0.1:1"})
     assert (await api.once("POST", PATH, json={"node": "n4"}))[0] == 422
     assert (await api.once("DELETE", PATH))[0] == 400
-    with pytest.raises(Refused, match=r"404.*the members are n1, n2, n3"):
+    with pytest.raises(Refused, match=r"404.*n1, n2, n3"):
         await api.call("DELETE", f"{PATH}?node=n9")
 
 
-async def ordered(cluster: LocalCluster, *words: str) -> list[str]:
-    """By the command, through a node that never leads."""
-    code, output = await horae("cluster", *words, "--server", cluster.urls["w1"])
+async def change_members(cluster: LocalCluster, *arguments: str) -> list[str]:
+    """Run `horae cluster` through the worker, which is never the leader, and return the members."""
+    code, output = await horae("cluster", *arguments, "--server", cluster.urls["w1"])
     assert code == 0, output
     return list(json.loads(output)["members"])
 

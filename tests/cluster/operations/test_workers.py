@@ -1,4 +1,4 @@
-"""Worker-only nodes (M25): they join, execute and leave, and the quorum does not notice."""
+"""Worker nodes join, execute runs and leave without affecting the quorum."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from bench.harness.api import Api, Json
 from bench.harness.local_cluster import LocalCluster
 from tests.support.cluster.conditions import create, final_runs_of, http_target, until
-from tests.support.cluster.sink import Seen, Sink
+from tests.support.cluster.sink import RecordedRequest, Sink
 
 SLOTS = 2
 RUNS = 12
@@ -22,9 +22,10 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
         yield started
 
 
-async def test_workers_run_what_the_members_fire(cluster: LocalCluster, api: Api, sink: Sink) -> None:
-    """More runs at once than the members have slots: some must be the worker's. It is killed, and they run elsewhere,
-    without an election; it comes back, drains, and is gone."""
+async def test_worker_executes_runs_and_its_failure_causes_no_election(
+    cluster: LocalCluster, api: Api, sink: Sink
+) -> None:
+    """Start more runs than the members have slots, so that the worker must execute some."""
     [worker] = [name for name in cluster.places if name.startswith("w")]
     before = await until("the buckets are assigned", lambda: assigned(api), 20)
     nodes = {node["node"]: node for node in before["nodes"]}
@@ -32,22 +33,22 @@ async def test_workers_run_what_the_members_fire(cluster: LocalCluster, api: Api
 
     killed = False
 
-    async def hang_until_killed(seen: Seen) -> int:
+    async def hang_until_killed(request: RecordedRequest) -> int:
         await until("the worker is killed", worker_is_killed, 60)
         return 200
 
     async def worker_is_killed() -> bool:
         return killed
 
-    sink.answer = hang_until_killed
+    sink.respond = hang_until_killed
     job = await create(api, "parallel", schedule="@every 1d", timeout_s=120, target=http_target(f"{sink.url}/hang"))
     for number in range(RUNS):
         await api.call("POST", f"/v1/jobs/{job['job_id']}:run", node=worker, json={"args": number})
-    await until("all slots are taken", lambda: all_taken(api, job, len(cluster.places) * SLOTS), 30)
+    await until("all slots are taken", lambda: all_slots_used(api, job, len(cluster.places) * SLOTS), 30)
 
     await cluster.kill(worker)
     killed = True
-    runs = await until("all have ended", lambda: all_ended(api, job), 60)
+    runs = await until("all runs finish", lambda: all_finished(api, job), 60)
     assert {run["state"] for run in runs} == {"succeeded"}
     assert worker not in {run["node"] for run in runs if run["attempt"] > 1}
     assert any(run["attempts"][0]["node"] == worker for run in runs), "the worker ran nothing"
@@ -71,11 +72,11 @@ async def assigned(api: Api) -> Json | None:
     return view if len(nodes) == 4 and sum(node["buckets"] for node in nodes) == 1024 else None
 
 
-async def all_taken(api: Api, job: Json, slots: int) -> bool:
+async def all_slots_used(api: Api, job: Json, slots: int) -> bool:
     page = await api.call("GET", f"/v1/jobs/{job['job_id']}/runs?limit=500")
     return sum(run["state"] == "running" for run in page["items"]) == slots
 
 
-async def all_ended(api: Api, job: Json) -> list[Json] | None:
+async def all_finished(api: Api, job: Json) -> list[Json] | None:
     runs = await final_runs_of(api, job["job_id"])
     return runs if len(runs) == RUNS else None

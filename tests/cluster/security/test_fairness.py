@@ -1,4 +1,4 @@
-"""The dispatch inputs of issue 12, on three real nodes with default settings."""
+"""Teams with unplaceable or hanging runs do not delay other teams on a cluster with default settings."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import aiohttp
 from bench.harness.api import Api, Json
 from bench.harness.local_cluster import LocalCluster
 from tests.support.cluster.conditions import api_time, create, http_target, runs_of, until
-from tests.support.cluster.sink import Seen, Sink
+from tests.support.cluster.sink import RecordedRequest, Sink
 
 START_WITHIN_S = 2.0
 
@@ -30,27 +30,27 @@ async def start_delay_s(api: Api, sink: Sink, team: str) -> float:
     due_s = int(time.time()) + 2
     target = http_target(f"{sink.url}/ok")
     job = await create(api, f"probe-{team}", team=team, priority=0, run_at=api_time(due_s), target=target)
-    asked_s = time.time()
+    requested_s = time.time()
     manual = await api.call("POST", f"/v1/jobs/{job['job_id']}:run")
 
-    async def both_calls() -> list[Seen] | None:
-        calls = [seen for seen in sink.seen if seen.job_id == job["job_id"]]
+    async def both_calls() -> list[RecordedRequest] | None:
+        calls = [request for request in sink.requests if request.job_id == job["job_id"]]
         return calls if len(calls) == 2 else None
 
     calls = await until("both runs have started", both_calls, 10)
-    return max(seen.arrived_s - (asked_s if seen.run_id == manual["run_id"] else due_s) for seen in calls)
+    return max(request.arrived_s - (requested_s if request.run_id == manual["run_id"] else due_s) for request in calls)
 
 
 async def test_hostile_teams_do_not_delay_other_runs(cluster: LocalCluster, api: Api, sink: Sink) -> None:
-    async def hang(seen: Seen) -> int:
-        if seen.path == "hang":
+    async def hang(request: RecordedRequest) -> int:
+        if request.path == "hang":
             await asyncio.Event().wait()
         return 200
 
     async def all_unplaceable() -> bool | None:
         return "horae_runs_unplaceable 2000.0" in (await api.text("/metrics", node="n1"))[1] or None
 
-    sink.answer = hang
+    sink.respond = hang
     pinned = [{"run_on": {"host": f"h{n}"}, "target": http_target(f"{sink.url}/pinned")} for n in range(2000)]
     await create_batch(cluster, "pinned", pinned, due_in_s=1)
     await until("2,000 runs wait for a node", all_unplaceable, 30)
@@ -62,7 +62,7 @@ async def test_hostile_teams_do_not_delay_other_runs(cluster: LocalCluster, api:
 
     delays = await asyncio.gather(*(start_delay_s(api, sink, team) for team in ("victim", "pinned")))
     assert max(delays) < START_WITHIN_S
-    started = {seen.job_id for seen in sink.seen if seen.path == "hang"}
+    started = {request.job_id for request in sink.requests if request.path == "hang"}
     assert len(started) == 744
     waiting = next(job for job in await api.pages("/v1/jobs?team=a&limit=500") if job["job_id"] not in started)
 
@@ -72,8 +72,8 @@ async def test_hostile_teams_do_not_delay_other_runs(cluster: LocalCluster, api:
     assert "headroom" in await until("the wait is explained", reason, 10)
     assert "horae_lease_expired_total 0.0" in (await api.text("/metrics", node="n1"))[1]
 
-    async def pinned_calls() -> list[Seen] | None:
-        return [seen for seen in sink.seen if seen.path == "pinned"] or None
+    async def pinned_calls() -> list[RecordedRequest] | None:
+        return [request for request in sink.requests if request.path == "pinned"] or None
 
     await cluster.kill("n3")
     cluster.start("n3", flags=("--tag", "host=h1234"))

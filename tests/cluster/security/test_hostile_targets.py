@@ -1,4 +1,4 @@
-"""Whatever a target does, its run fails and the node goes on: an error that nobody catches would end the node."""
+"""A misbehaving target fails only its own run. An uncaught exception would stop the node."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.executor import floods
 from tests.support.executor.servers import serving_raw
 from tests.support.paths import ROOT
 
-Talk = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
+Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 FLOOD_PARTS = 2_000
 SELF_SIGNED = ROOT / "tests" / "executor" / "self_signed.pem"
 
@@ -54,11 +54,11 @@ async def bad_chunks(reader: asyncio.StreamReader, writer: asyncio.StreamWriter)
     await writer.drain()
 
 
-async def interim_answers(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def interim_responses(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     await flood(writer, b"HTTP/1.1 102 Processing\r\n\r\n")
 
 
-async def broken_off(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def truncated_body(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\npart")
     await writer.drain()
     await reset(reader, writer)
@@ -69,15 +69,15 @@ async def silence(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) ->
 
 
 async def plain_inside_tls(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Past the handshake, bytes that are no TLS record."""
+    """Send plaintext after the TLS handshake."""
     descriptor = os.dup(writer.get_extra_info("socket").fileno())
     with socket.socket(fileno=descriptor) as connection, contextlib.suppress(OSError):
         connection.send(b"not a record at all" * 10)
     await reader.read()
 
 
-PLAIN = (reset, garbage, endless_head, bad_chunks, interim_answers, broken_off, silence)
-TLS = (reset, garbage, broken_off, silence, plain_inside_tls)
+PLAIN = (reset, garbage, endless_head, bad_chunks, interim_responses, truncated_body, silence)
+TLS = (reset, garbage, truncated_body, silence, plain_inside_tls)
 
 
 @pytest.fixture
@@ -86,10 +86,10 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
         yield started
 
 
-async def serve(talk: Talk, *, tls: bool) -> asyncio.Server:
+async def serve(handler: Handler, *, tls: bool) -> asyncio.Server:
     async def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError, ValueError):
-            await talk(reader, writer)
+            await handler(reader, writer)
         writer.close()
 
     context = None
@@ -99,16 +99,18 @@ async def serve(talk: Talk, *, tls: bool) -> asyncio.Server:
     return await asyncio.start_server(connected, "127.0.0.1", 0, ssl=context)
 
 
-async def test_a_node_outlives_its_targets(cluster: LocalCluster, api: Api) -> None:
-    asyncio.get_running_loop().set_exception_handler(lambda *_: None)  # the servers' own noise
+async def test_node_survives_misbehaving_targets(cluster: LocalCluster, api: Api) -> None:
+    asyncio.get_running_loop().set_exception_handler(lambda *_: None)  # silence the test servers' errors
     targets: dict[str, str] = {}
     servers = [
-        (talk, tls, await serve(talk, tls=tls)) for talks, tls in ((PLAIN, False), (TLS, True)) for talk in talks
+        (handler, tls, await serve(handler, tls=tls))
+        for handlers, tls in ((PLAIN, False), (TLS, True))
+        for handler in handlers
     ]
-    for talk, tls, server in servers:
+    for handler, tls, server in servers:
         port = server.sockets[0].getsockname()[1]
         for scheme in ("http", "https"):
-            targets[f"{scheme} to {'TLS' if tls else 'plain'} {talk.__name__}"] = f"{scheme}://127.0.0.1:{port}/"
+            targets[f"{scheme} to {'TLS' if tls else 'plain'} {handler.__name__}"] = f"{scheme}://127.0.0.1:{port}/"
     jobs = await spread(
         list(targets.items()),
         lambda target: create(

@@ -1,4 +1,4 @@
-"""One team's hostile requests cost a real cluster no session, and another team no request and no tick."""
+"""One team's hostile requests expire no session and do not affect another team's requests or ticks."""
 
 from __future__ import annotations
 
@@ -29,19 +29,19 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalCluster]:
 
 
 class Callers:
-    """Sends requests to n1 as `admin`, or as an editor of team `red` or `blue`."""
+    """A client that sends requests to n1 as `admin`, or as an editor of team `red` or `blue`."""
 
     def __init__(self, session: aiohttp.ClientSession, admin_token: str) -> None:
         self.session = session
         self.tokens = {"admin": {"token": admin_token}}
 
-    async def send(self, who: str, call: str, headers: dict[str, str] | None = None, **body: Any) -> tuple[int, str]:
-        headers = {"Authorization": f"Bearer {self.tokens[who]['token']}"} | (headers or {})
+    async def send(self, caller: str, call: str, headers: dict[str, str] | None = None, **body: Any) -> tuple[int, str]:
+        headers = {"Authorization": f"Bearer {self.tokens[caller]['token']}"} | (headers or {})
         async with self.session.request(*call.split(), headers=headers, **body) as response:
             return response.status, await response.text()
 
-    async def ok(self, who: str, call: str, body: Any = None) -> Any:
-        status, text = await self.send(who, call, json=body)
+    async def ok(self, caller: str, call: str, body: Any = None) -> Any:
+        status, text = await self.send(caller, call, json=body)
         assert status < 300, text
         return json.loads(text or "null")
 
@@ -54,12 +54,12 @@ class Callers:
 async def callers(cluster: LocalCluster, tmp_path: Path) -> AsyncIterator[Callers]:
     admin_token = cluster_token((tmp_path / "secret").read_bytes().strip(), int(time.time()) + 600)
     async with aiohttp.ClientSession(cluster.urls["n1"], connector=aiohttp.TCPConnector(limit=0)) as session:
-        made = Callers(session, admin_token)
+        callers = Callers(session, admin_token)
         for team in ("red", "blue"):
-            made.tokens[team] = await made.ok(
+            callers.tokens[team] = await callers.ok(
                 "admin", "POST /v1/tokens", {"name": team, "role": "editor", "team": team}
             )
-        yield made
+        yield callers
 
 
 async def dry_runs(callers: Callers) -> None:
@@ -71,8 +71,8 @@ async def dry_runs(callers: Callers) -> None:
 async def compressed_bodies(callers: Callers) -> None:
     newlines = gzip.compress(b"\n" * 32_000_000)
     headers = {"Content-Type": "application/x-ndjson", "Content-Encoding": "gzip"}
-    _, verdict = await callers.send("red", "POST /v1/jobs:batch", headers, data=newlines)
-    assert json.loads(verdict)["status"] == 413
+    _, result = await callers.send("red", "POST /v1/jobs:batch", headers, data=newlines)
+    assert json.loads(result)["status"] == 413
     unread = [callers.send("red", "POST /v1/tokens", headers, data=newlines * 8) for _ in range(50)]
     assert {status for status, _ in await asyncio.gather(*unread)} == {403}
 

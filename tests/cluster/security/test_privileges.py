@@ -34,13 +34,13 @@ async def test_a_team_editor_cannot_become_admin(cluster: LocalCluster, api: Api
     await check_worker_never_serves_anonymously(cluster, api)
     bootstrap = cluster_token(read_secret(tmp_path / "secret"), int(time.time()) + 300)
     async with Api(cluster.urls, token=bootstrap) as admin:
-        made = await admin.call("POST", "/v1/tokens", json={"name": "red", "role": "editor", "team": "red"})
-        async with Api(cluster.urls, token=made["token"]) as editor:
+        created = await admin.call("POST", "/v1/tokens", json={"name": "red", "role": "editor", "team": "red"})
+        async with Api(cluster.urls, token=created["token"]) as editor:
             url = f"{cluster.urls['w1']}/v1/tokens"
             run = await run_once(editor, "steal", target=http_target(url), args=NEW_ADMIN, run_on={"node": "w1"})
             assert run["attempts"][0]["status"] == 401
             assert (await editor.call("POST", "/v1/runs:redrive", json={"job_id": run["job_id"]}))["redriven"] == 1
-            await check_commands_are_rejected(cluster, editor, made["token"], run["job_id"])
+            await check_commands_are_rejected(cluster, editor, created["token"], run["job_id"])
             target = http_target(url.replace("127.0.0.1", "0.0.0.0"))
             run = await run_once(editor, "alias", target=target, run_on={"node": "n1"})
             assert "--deny-egress" in run["attempts"][0]["detail"]

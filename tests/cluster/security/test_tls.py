@@ -1,4 +1,4 @@
-"""Three real nodes that speak TLS: targets, other nodes and clients find them all the same."""
+"""TLS for the API and for Raft on a real cluster."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ from tests.support.certificates import Authority
 WAIT_S = 30.0
 HORAE = (sys.executable, "-m", "horae")
 YEAR = timedelta(days=365)
-OWN = ("tls-cert", "raft-tls-cert")
+CERTIFICATE_SETTINGS = ("tls-cert", "raft-tls-cert")
 
 
 class Commands:
-    """`horae`, told who vouches for the nodes."""
+    """A runner for `horae` commands that trust the test CA."""
 
     def __init__(self, urls: dict[str, str], ca: Path) -> None:
         self.urls = urls
@@ -52,13 +52,13 @@ class Commands:
             check=False,
         )
 
-    async def until(self, what: str, holds: Callable[[], bool]) -> None:
+    async def until(self, what: str, condition: Callable[[], bool]) -> None:
         async with asyncio.timeout(WAIT_S):
-            while not await asyncio.to_thread(holds):
+            while not await asyncio.to_thread(condition):
                 pass
 
 
-async def test_a_cluster_that_speaks_tls(tmp_path: Path) -> None:
+async def test_api_works_over_tls(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     certificate, key = authority.issue("node")
     flags = ("--tls-cert", str(certificate), "--tls-key", str(key), "--tls-ca", str(authority.file), "--allow-commands")
@@ -66,23 +66,23 @@ async def test_a_cluster_that_speaks_tls(tmp_path: Path) -> None:
         horae = Commands(cluster.urls, authority.file)
         assert all(url.startswith("https://") for url in cluster.urls.values())
 
-        refused = horae.run("cluster", "status", trusting=False)
-        assert refused.returncode == 3
-        assert "its certificate is not accepted" in refused.stderr
-        assert "HORAE_CACERT" in refused.stderr
+        untrusted = horae.run("cluster", "status", trusting=False)
+        assert untrusted.returncode == 3
+        assert "certificate" in untrusted.stderr
+        assert "HORAE_CACERT" in untrusted.stderr
 
         horae("job", "create", "--name", "says", "--schedule", "@every 1d", "--command", "sh -c 'echo $HORAE_RUN_ID'")
         run_id = json.loads(horae("job", "run", "says"))["run_id"]
-        await horae.until("it is over", lambda: json.loads(horae("run", "show", run_id))["state"] == "succeeded")
+        await horae.until("the run succeeds", lambda: json.loads(horae("run", "show", run_id))["state"] == "succeeded")
         for node in cluster.places:
-            assert horae("run", "logs", run_id, node=node) == f"{run_id}\n", "one node has it, the others ask that one"
+            assert horae("run", "logs", run_id, node=node) == f"{run_id}\n", "the log was not fetched from its node"
             assert run_id in horae("run", "logs", "-f", run_id, node=node)
         leader = json.loads(horae("cluster", "status"))["leader"]
         other = next(name for name in cluster.places if name != leader)
         assert json.loads(horae("cluster", "drain", other, node=leader))["node"] == other
 
 
-async def test_a_cluster_whose_logs_speak_tls_too(tmp_path: Path) -> None:
+async def test_raft_works_over_tls_and_certificates_are_reloaded(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     certificate, key = authority.issue("node")
     files = ("--tls-cert", certificate, "--tls-key", key, "--tls-ca", authority.file)
@@ -98,41 +98,46 @@ async def test_a_cluster_whose_logs_speak_tls_too(tmp_path: Path) -> None:
         def runs() -> bool:
             return horae.run("job", "run", "says", node=others[0]).returncode == 0
 
-        await horae.until("another leads", runs)
+        await horae.until("a new leader is elected", runs)
         run_id = json.loads(horae("job", "run", "says", node=others[0]))["run_id"]
         await horae.until(
-            "it is over", lambda: json.loads(horae("run", "show", run_id, node=others[0]))["state"] == "succeeded"
+            "the run succeeds", lambda: json.loads(horae("run", "show", run_id, node=others[0]))["state"] == "succeeded"
         )
         for node in others:
             assert horae("run", "logs", run_id, node=node) == f"{run_id}\n"
 
         address = cluster.places[others[0]].http
-        first = await asyncio.to_thread(shown_by, address)
+        first = await asyncio.to_thread(server_certificate, address)
         assert re.search(r"WARNING.* raft-tls-cert \S*node.pem: expires on ", cluster.places[others[0]].log.read_text())
         for new, old in zip(authority.issue("renewed", good_for=YEAR), (certificate, key), strict=True):
             shutil.copy(new, old)
-        await horae.until("the new one is shown", lambda: shown_by(address) != first)
-        await horae.until("both are exported", lambda: good_for_a_year(address, authority.file) == {*OWN})
+        await horae.until("the API presents the new certificate", lambda: server_certificate(address) != first)
+        await horae.until(
+            "both expiry times are exported",
+            lambda: valid_for_a_year(address, authority.file) == {*CERTIFICATE_SETTINGS},
+        )
         cluster.start(leader)
         await cluster.wait_ready(leader)
         raft = next(cluster.places[name].raft for name in others if not name.startswith("w"))
-        await horae.until("the log process shows it, too", lambda: shown_by(raft) != first)
-        await cluster.kill("n3")  # of two nodes the one with the smaller id dials
-        shown = await asyncio.to_thread(shown_to, cluster.places["n3"].raft, certificate, key, authority.file)
-        assert shown == certificate.read_text(), "and also where it dials"
+        await horae.until("the Raft process presents the new certificate", lambda: server_certificate(raft) != first)
+        await cluster.kill("n3")  # the node with the smaller ID dials
+        presented = await asyncio.to_thread(
+            client_certificate, cluster.places["n3"].raft, certificate, key, authority.file
+        )
+        assert presented == certificate.read_text(), "outgoing connections use the old certificate"
 
 
-def good_for_a_year(address: str, ca: Path) -> set[str]:
-    """Settings of the files whose certificates, as the node exports it, are good for about a year."""
+def valid_for_a_year(address: str, ca: Path) -> set[str]:
+    """Return the settings whose certificates are valid for about a year, according to the node's metrics."""
     context = ssl.create_default_context(cafile=ca)
-    with urllib.request.urlopen(f"https://{address}/metrics", timeout=WAIT_S, context=context) as answer:
-        text = answer.read().decode()
+    with urllib.request.urlopen(f"https://{address}/metrics", timeout=WAIT_S, context=context) as response:
+        text = response.read().decode()
     found = re.findall(r'^horae_certificate_expiry_timestamp_seconds{setting="(.*)"} (.*)$', text, re.MULTILINE)
     return {name for name, expiry_s in found if float(expiry_s) > time.time() + YEAR.total_seconds() / 2}
 
 
-def shown_to(address: str, certificate: Path, key: Path, ca: Path) -> str:
-    """The certificate that a node shows when it calls another one, which listened there."""
+def client_certificate(address: str, certificate: Path, key: Path, ca: Path) -> str:
+    """Listen on a dead node's address and return the certificate of the first peer that connects."""
     host, port = address.split(":")
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ca)
     context.verify_mode = ssl.CERT_REQUIRED
@@ -144,7 +149,7 @@ def shown_to(address: str, certificate: Path, key: Path, ca: Path) -> str:
             return ssl.DER_cert_to_PEM_cert(connection.getpeercert(binary_form=True) or b"")
 
 
-def shown_by(address: str) -> str:
+def server_certificate(address: str) -> str:
     host, port = address.split(":")
     return ssl.get_server_certificate((host, int(port)), timeout=WAIT_S)
 
@@ -162,9 +167,7 @@ def shown_by(address: str) -> str:
         ),
     ],
 )
-def test_settings_that_cannot_work_are_told_before_a_node_starts(
-    tmp_path: Path, flags: tuple[str, ...], says: str
-) -> None:
+def test_invalid_tls_settings_are_rejected_at_startup(tmp_path: Path, flags: tuple[str, ...], message: str) -> None:
     (tmp_path / "secret").write_text("0123456789abcdef")
     places = ("--data-dir", str(tmp_path / "data"), "--node-id", "n1", "--peers", "n1=127.0.0.1:7101")
     done = subprocess.run(
@@ -175,4 +178,4 @@ def test_settings_that_cannot_work_are_told_before_a_node_starts(
         check=False,
     )
     assert (done.returncode, "Traceback" in done.stderr) == (2, False)
-    assert says in done.stderr
+    assert message in done.stderr

@@ -11,7 +11,7 @@ import pytest
 from executor.base.interface import Assignment, Outcome, OutcomeKind
 from executor.base.owner import Owner
 from executor.process.container import ContainerExecutor
-from tests.support.docker_engine import IMAGE, ask
+from tests.support.docker_engine import IMAGE, engine_request
 from tests.support.executor.containers import CLUSTER, attempt, containers, executor_on, shell
 from tests.support.executor.outputs import KeptOutput
 
@@ -71,7 +71,7 @@ async def test_container_has_its_name_labels_and_limits(
     container: ContainerExecutor, output: KeptOutput, docker_socket: str
 ) -> None:
     task = await running(container, shell("echo up; exec sleep 600", cpu=0.5, memory_mb=64), output)
-    found = ask(docker_socket, "GET", f"/containers/{NAME}/json")
+    found = engine_request(docker_socket, "GET", f"/containers/{NAME}/json")
     assert found["Config"]["Labels"] == {
         "horae.cluster": CLUSTER,
         "horae.node": "n1",
@@ -224,7 +224,7 @@ async def test_restarted_node_removes_orphaned_containers(
         await cancelled(task)
         assert await other.reap() == 1
     finally:
-        ask(docker_socket, "DELETE", "/containers/another-cluster?force=1")
+        engine_request(docker_socket, "DELETE", "/containers/another-cluster?force=1")
         await other.close()
 
 
@@ -232,8 +232,8 @@ def create(socket: str, name: str, labels: dict[str, str]) -> None:
     """Create and start a container without an executor."""
     body = {"Image": IMAGE, "Cmd": ["sleep", "600"], "Labels": labels, "HostConfig": {"NetworkMode": "none"}}
     connection_body = json.dumps(body).encode()
-    ask(socket, "POST", f"/containers/create?name={name}", connection_body)
-    ask(socket, "POST", f"/containers/{name}/start")
+    engine_request(socket, "POST", f"/containers/create?name={name}", connection_body)
+    engine_request(socket, "POST", f"/containers/{name}/start")
 
 
 async def test_two_attempts_of_a_run_use_different_containers(container: ContainerExecutor, docker_socket: str) -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from executor.base.interface import Outcome, OutcomeKind
 from executor.process.container import ContainerExecutor
-from tests.support.docker_engine import ask
+from tests.support.docker_engine import engine_request
 from tests.support.executor.containers import attempt, executor_on
 from tests.support.executor.image_registry import ImageRegistry, image_registry
 from tests.support.executor.outputs import KeptOutput
@@ -19,10 +19,10 @@ SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=0)
 async def registry(docker_socket: str) -> AsyncIterator[ImageRegistry]:
     async with image_registry() as made:
         yield made
-        for image in ask(docker_socket, "GET", "/images/json"):
+        for image in engine_request(docker_socket, "GET", "/images/json"):
             for tag in image["RepoTags"] or ():
                 if tag.startswith(made.host):
-                    ask(docker_socket, "DELETE", f"/images/{tag}")
+                    engine_request(docker_socket, "DELETE", f"/images/{tag}")
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from executor.registry import build_executors
 from node.interface import AttemptOutcome, CommandTarget, ContainerTarget, JobRequest, RunState
 from statemachine.protocol.codec import encode_command
 from statemachine.protocol.commands import ExpireSession
-from tests.support.docker_engine import IMAGE, ask
+from tests.support.docker_engine import IMAGE, engine_request
 from tests.support.node.fixtures import LiveNode, made_node
 
 pytestmark = pytest.mark.slow
@@ -118,7 +118,7 @@ async def until(socket: str, name: str, *, runs: bool) -> None:
 
 
 def is_running(socket: str, name: str) -> bool:
-    return f"/{name}" in [one["Names"][0] for one in ask(socket, "GET", "/containers/json")]
+    return f"/{name}" in [one["Names"][0] for one in engine_request(socket, "GET", "/containers/json")]
 
 
 @pytest.mark.parametrize(

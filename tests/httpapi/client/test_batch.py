@@ -7,9 +7,9 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient
 
 from httpapi.client.client import Client, Unreachable
+from tests.support.dying_server import dying_server
 from tests.support.httpapi.backend import JOB, Backend
 from tests.support.httpapi.servers import foreign_server, node_server
-from tests.support.one_answer import dying_server
 
 
 async def test_each_spec_gets_a_result(client: Client) -> None:

@@ -14,9 +14,9 @@ from httpapi.client.client import BadAddress, BadHeader, Client, NoQuorum, Refus
 from httpapi.client.transport import parse_addresses
 from node.interface import Unavailable
 from statemachine.protocol.commands import DeleteJob
+from tests.support.dying_server import dying_server
 from tests.support.httpapi.backend import JOB, NOW_MS, Backend
 from tests.support.httpapi.servers import foreign_server, node_server
-from tests.support.one_answer import dying_server
 
 
 @pytest.fixture

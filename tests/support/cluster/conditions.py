@@ -1,4 +1,4 @@
-"""Waiting for what a cluster shows on its API: there is no signal to wait for in another process."""
+"""Helpers that poll a cluster's API, because its nodes run in other processes."""
 
 from __future__ import annotations
 
@@ -17,27 +17,27 @@ POLL_EVERY_S = 0.1
 Value = TypeVar("Value")
 
 
-async def until(what: str, look: Callable[[], Awaitable[Value | None]], timeout_s: float) -> Value:
-    """The first value of `look()` that is true (not empty either). Fails with `what` and the last value otherwise."""
+async def until(what: str, poll: Callable[[], Awaitable[Value | None]], timeout_s: float) -> Value:
+    """Poll `poll` and return its first truthy value. Raise AssertionError after `timeout_s`."""
     value: Value | None = None
     deadline = time.monotonic() + timeout_s
     while time.monotonic() < deadline:
-        value = await look()
+        value = await poll()
         if value:
             return value
         await asyncio.sleep(POLL_EVERY_S)
-    raise AssertionError(f"not within {timeout_s} s: {what} (last seen: {value!r})")
+    raise AssertionError(f"timed out after {timeout_s} s waiting for: {what} (last value: {value!r})")
 
 
 async def sleep_until(unix_s: float) -> None:
-    """For what only happens at a time of day: a tick, a fault in the middle of a load."""
+    """Sleep until a wall-clock time, such as a tick's due time."""
     await asyncio.sleep(max(unix_s - time.time(), 0))
 
 
 async def leader_of(api: Api, *, other_than: str | None = None, timeout_s: float = 15.0) -> str:
-    """The leader that some node reports; `other_than` waits until it is another one."""
+    """Wait until a node reports a leader other than `other_than`, and return the leader."""
 
-    async def look() -> str | None:
+    async def poll() -> str | None:
         try:
             _, cluster = await api.once("GET", "/v1/cluster?consistency=local")
         except (aiohttp.ClientError, OSError, TimeoutError):
@@ -45,7 +45,7 @@ async def leader_of(api: Api, *, other_than: str | None = None, timeout_s: float
         leader = cluster.get("leader")
         return leader if leader != other_than else None
 
-    return await until("a leader", look, timeout_s)
+    return await until("a leader", poll, timeout_s)
 
 
 def follower_of(cluster: LocalCluster, leader: str) -> str:
@@ -53,24 +53,24 @@ def follower_of(cluster: LocalCluster, leader: str) -> str:
 
 
 async def create(api: Api, name: str, **fields: Any) -> Json:
-    """Create a job, repeating it under its own key until it is acknowledged."""
+    """Create a job, retrying with an idempotency key until it is acknowledged."""
     return await api.call("POST", "/v1/jobs", json={"name": name, "idempotency_key": f"key-{name}", **fields})
 
 
 async def runs_of(api: Api, job_id: str, query: str = "") -> list[Json]:
-    """All runs of a job, oldest first."""
+    """Return all runs of a job, oldest first."""
     runs = await api.pages(f"/v1/jobs/{job_id}/runs?limit=500{query}")
     return sorted(runs, key=lambda run: str(run["due_at"]))
 
 
 async def final_runs_of(api: Api, job_id: str, query: str = "", timeout_s: float = 30.0) -> list[Json]:
-    """The same, once there are some and all of them are final."""
+    """Wait until a job has runs and all of them are finished, and return them."""
 
-    async def look() -> list[Json] | None:
+    async def poll() -> list[Json] | None:
         runs = await runs_of(api, job_id, query)
         return runs if all(run["state"] in jobs.FINAL for run in runs) else None
 
-    return await until(f"final runs of {job_id}", look, timeout_s)
+    return await until(f"final runs of {job_id}", poll, timeout_s)
 
 
 def http_target(url: str, **fields: Any) -> Json:
@@ -78,5 +78,5 @@ def http_target(url: str, **fields: Any) -> Json:
 
 
 def api_time(seconds: float) -> str:
-    """A time as the API takes and shows it."""
+    """Format Unix seconds as an API timestamp."""
     return jobs.api_time(round(seconds * 1000))

@@ -1,4 +1,4 @@
-"""What each node has on its disk: opened after the node was killed, so that nothing of its memory can help it."""
+"""Compare the replicas on disk. The nodes are killed first, so only durable state counts."""
 
 from __future__ import annotations
 
@@ -11,19 +11,20 @@ ATTEMPTS = 10
 
 
 async def digests_at_one_index(cluster: LocalCluster, api: Api) -> dict[str, str]:
-    """Kill all nodes at once and read the digest of each, at the same applied index. Leaves the cluster down.
+    """Kill all nodes and return each one's state digest at the same applied index. The cluster stays down.
 
-    Nodes renew their sessions all the time, so a kill may fall between two followers' applies: then start again."""
-    seen: dict[str, tuple[int, str]] = {}
+    Sessions are renewed constantly, so the nodes may die at different indexes. In that case, restart them and retry.
+    """
+    states: dict[str, tuple[int, str]] = {}
     for _ in range(ATTEMPTS):
         await until("equal applied indices", lambda: _equal_indices(cluster, api), 30)
         await cluster.kill(*cluster.places)
-        seen = {name: _index_and_digest(cluster, name) for name in cluster.places}
-        if len({index for index, _ in seen.values()}) == 1:
-            return {name: digest for name, (_, digest) in seen.items()}
+        states = {name: _index_and_digest(cluster, name) for name in cluster.places}
+        if len({index for index, _ in states.values()}) == 1:
+            return {name: digest for name, (_, digest) in states.items()}
         cluster.start(*cluster.places)
         await cluster.wait_ready(*cluster.places)
-    raise AssertionError(f"the nodes never stood at one index: {seen}")
+    raise AssertionError(f"the nodes never stopped at the same index: {states}")
 
 
 async def _equal_indices(cluster: LocalCluster, api: Api) -> bool:
@@ -34,7 +35,7 @@ async def _equal_indices(cluster: LocalCluster, api: Api) -> bool:
 def _index_and_digest(cluster: LocalCluster, name: str) -> tuple[int, str]:
     reader = StateReader(str(cluster.places[name].data_dir / "db"))
     try:
-        with reader.read_view() as snapshot:
-            return snapshot.applied_index(), snapshot.digest()
+        with reader.read_view() as view:
+            return view.applied_index(), view.digest()
     finally:
         reader.close()

@@ -1,4 +1,4 @@
-"""The witness: an HTTP target on loopback that remembers every request, in order of arrival, outside of the cluster."""
+"""A recording HTTP target that runs in the test process."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from dataclasses import dataclass
 
 from aiohttp import web
 
-Answer = Callable[["Seen"], Awaitable[int]]
+Responder = Callable[["RecordedRequest"], Awaitable[int]]
 
 
 @dataclass(frozen=True, kw_only=True)
-class Seen:
-    """One request: who was called, for which run, and when it arrived (unix seconds)."""
+class RecordedRequest:
+    """A request received by the target. `arrived_s` is in Unix seconds."""
 
     path: str
     run_id: str
@@ -26,18 +26,18 @@ class Seen:
     arrived_s: float
 
 
-async def answer_at_once(seen: Seen) -> int:
+async def respond_ok(request: RecordedRequest) -> int:
     return 200
 
 
 class Sink:
-    """Answers what `answer` says (a status, after any wait); every request is in `seen` before it is answered."""
+    """A target that appends each request to `requests`, then responds with the status that `respond` returns."""
 
     def __init__(self) -> None:
-        self.seen: list[Seen] = []
-        self.answer: Answer = answer_at_once
+        self.requests: list[RecordedRequest] = []
+        self.respond: Responder = respond_ok
         self.headers: dict[str, str] = {}
-        """Of every answer."""
+        """Headers added to every response."""
         self.arrived = asyncio.Event()
         self._runner: web.AppRunner | None = None
         self.url = ""
@@ -57,14 +57,14 @@ class Sink:
     async def wait_count(self, count: int, timeout_s: float) -> None:
         """Wait until `count` requests have arrived."""
         async with asyncio.timeout(timeout_s):
-            while len(self.seen) < count:
+            while len(self.requests) < count:
                 self.arrived.clear()
                 await self.arrived.wait()
 
-    async def _handle(self, request: web.Request) -> web.Response:
-        headers = request.headers
-        seen = Seen(
-            path=request.match_info["path"],
+    async def _handle(self, incoming: web.Request) -> web.Response:
+        headers = incoming.headers
+        request = RecordedRequest(
+            path=incoming.match_info["path"],
             run_id=headers["Horae-Run-Id"],
             job_id=headers["Horae-Job-Id"],
             attempt=int(headers["Horae-Attempt"]),
@@ -73,7 +73,7 @@ class Sink:
             idempotency_key=headers["Idempotency-Key"],
             arrived_s=time.time(),
         )
-        self.seen.append(seen)
+        self.requests.append(request)
         self.arrived.set()
-        status = await self.answer(seen)
-        return web.Response(status=status, headers=self.headers, text=f"seen as number {len(self.seen)}")
+        status = await self.respond(request)
+        return web.Response(status=status, headers=self.headers, text=f"request {len(self.requests)}")

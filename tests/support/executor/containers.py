@@ -7,7 +7,7 @@ from executor.base.interface import Assignment
 from executor.base.owner import Owner
 from executor.process.container import ContainerExecutor
 from executor.process.docker import DockerClient
-from tests.support.docker_engine import IMAGE, ask
+from tests.support.docker_engine import IMAGE, engine_request
 
 CLUSTER = f"test-{os.getpid()}"
 OWNER = Owner(cluster=CLUSTER, node="n1", incarnation="a")
@@ -37,4 +37,4 @@ def executor_on(socket: str, owner: Owner = OWNER, **fields: Any) -> ContainerEx
 
 def containers(socket: str) -> dict[str, dict[str, Any]]:
     """Return all of the engine's containers by name."""
-    return {one["Names"][0].removeprefix("/"): one for one in ask(socket, "GET", "/containers/json?all=1")}
+    return {one["Names"][0].removeprefix("/"): one for one in engine_request(socket, "GET", "/containers/json?all=1")}

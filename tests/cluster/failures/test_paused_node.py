@@ -1,4 +1,4 @@
-"""(c) A node that stands still beyond its session: its runs go on elsewhere, and what it says later does not count."""
+"""A node paused for longer than its session loses its runs, and its late results are rejected."""
 
 from __future__ import annotations
 
@@ -19,26 +19,26 @@ from tests.support.cluster.conditions import (
     sleep_until,
     until,
 )
-from tests.support.cluster.sink import Seen, Sink
+from tests.support.cluster.sink import RecordedRequest, Sink
 
 JOBS = 24
 STOPPED_S = 30.0
 
 
-async def test_a_stopped_nodes_runs_are_taken_over_and_its_late_results_are_refused(
+async def test_paused_node_loses_its_runs_and_its_late_results_are_fenced(
     cluster: LocalCluster, api: Api, sink: Sink
 ) -> None:
-    """(M17, dkron#316)"""
+    """Cover the failure reported in dkron#316."""
     leader = await leader_of(api)
     stopped = follower_of(cluster, leader)
     release = asyncio.Event()
 
-    async def hold_first_attempts(seen: Seen) -> int:
-        if seen.token == 1:
+    async def hold_first_attempts(request: RecordedRequest) -> int:
+        if request.token == 1:
             await release.wait()
         return 200
 
-    sink.answer = hold_first_attempts
+    sink.respond = hold_first_attempts
     due_s = int(time.time()) + 4
     jobs = await spread(
         range(JOBS),
@@ -49,18 +49,18 @@ async def test_a_stopped_nodes_runs_are_taken_over_and_its_late_results_are_refu
     await sink.wait_count(JOBS, 30)
     first = [(await runs_of(api, job["job_id"]))[0] for job in jobs]
     held = {run["run_id"]: run for run in first if run["node"] == stopped}
-    assert held, "the node to be stopped holds nothing"
+    assert held, "the node to be paused holds no runs"
 
     cluster.pause(stopped)
     try:
         taken_over = JOBS + len(held)
         await sink.wait_count(taken_over, 20)
-        release.set()  # every first attempt is answered now: the others' count, the stopped node reads its own later
+        release.set()  # Respond to every first attempt. The paused node reads its responses only after it resumes.
         await sleep_until(due_s + STOPPED_S)
     finally:
         cluster.resume(stopped)
     await cluster.wait_ready(stopped)
-    await until("late results counted", lambda: fenced_writes(api, leader), 20)
+    await until("late results are fenced", lambda: fenced_writes(api, leader), 20)
 
     runs = {run["run_id"]: run for job in jobs for run in await final_runs_of(api, job["job_id"])}
     assert {run["state"] for run in runs.values()} == {"succeeded"}
@@ -71,9 +71,9 @@ async def test_a_stopped_nodes_runs_are_taken_over_and_its_late_results_are_refu
             assert [attempt["outcome"] for attempt in run["attempts"]] == ["lost", "succeeded"]
         else:
             assert (run["attempt"], run["fence_token"]) == (1, 1)
-    repeated = [seen for seen in sink.seen if seen.token > 1]
-    assert {seen.run_id for seen in repeated} == set(held)
-    assert all(seen.attempt == 2 and seen.idempotency_key == seen.run_id for seen in repeated)
+    repeated = [request for request in sink.requests if request.token > 1]
+    assert {request.run_id for request in repeated} == set(held)
+    assert all(request.attempt == 2 and request.idempotency_key == request.run_id for request in repeated)
 
 
 async def fenced_writes(api: Api, node: str) -> float:

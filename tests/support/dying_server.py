@@ -1,4 +1,4 @@
-"""A server that takes one request, dies before it has answered, and is not there any more."""
+"""A server that reads one request and shuts down without responding."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from contextlib import asynccontextmanager
 
 @asynccontextmanager
 async def dying_server() -> AsyncIterator[str]:
-    """Yields its address, host:port."""
+    """Start the server and yield its host:port."""
 
     async def take(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
-        server.close()  # before the client can know: what it tries next is refused
+        server.close()  # close the listener first, so that the client's retry cannot connect
         writer.close()
 
     server = await asyncio.start_server(take, "127.0.0.1", 0)

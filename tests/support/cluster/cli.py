@@ -1,0 +1,17 @@
+"""Run the `horae` command without blocking the test's event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+
+from bench.harness.local_cluster import ENTRY
+
+
+async def horae(*arguments: str) -> tuple[int, str]:
+    """Return the command's exit code and its combined stdout and stderr."""
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-c", ENTRY, *arguments, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT
+    )
+    output, _ = await process.communicate()
+    return process.returncode or 0, output.decode()
