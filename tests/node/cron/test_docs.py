@@ -1,4 +1,4 @@
-"""docs/schedules.md says what the code does: its examples are run."""
+"""The examples and limits in docs/schedules.md match the code."""
 
 from __future__ import annotations
 
@@ -37,33 +37,33 @@ def accepted(expression: str) -> bool:
     return True
 
 
-def test_what_it_says_is_refused_is_refused_and_the_remedies_work() -> None:
-    told = [(EXPRESSION.findall(row[0]), EXPRESSION.findall(row[-1])) for row in rows("Rejected expressions")]
-    refused = [expression for written, _ in told for expression in written]
-    remedies = [expression for _, remedy in told for expression in remedy]
-    assert len(refused) >= 6
-    assert len(remedies) >= 6
-    assert [expression for expression in refused if accepted(expression)] == []
-    assert [expression for expression in remedies if not accepted(expression)] == []
+def test_rejected_examples_fail_and_their_alternatives_compile() -> None:
+    examples = [(EXPRESSION.findall(row[0]), EXPRESSION.findall(row[-1])) for row in rows("Rejected expressions")]
+    rejected = [expression for written, _ in examples for expression in written]
+    alternatives = [expression for _, alternative in examples for expression in alternative]
+    assert len(rejected) >= 6
+    assert len(alternatives) >= 6
+    assert [expression for expression in rejected if accepted(expression)] == []
+    assert [expression for expression in alternatives if not accepted(expression)] == []
 
 
 @pytest.mark.parametrize("title", ["Expressions", "Clock changes"])
-def test_the_expressions_that_it_explains_work(title: str) -> None:
+def test_documented_expressions_compile(title: str) -> None:
     explained = [e for e in EXPRESSION.findall(section(title)) if not e.startswith("minute hour")]
     assert len(explained) >= 4
     assert [expression for expression in explained if not accepted(expression)] == []
 
 
-def test_the_batch_that_it_shows_answers_as_shown() -> None:
+def test_batch_example_prints_the_documented_output() -> None:
     block = section("Batch previews").split("```")[1].strip().splitlines()
     requests = [line for line in block if line.startswith("{")]
-    answers = [json.loads(line.removeprefix("→ ")) for line in block if line.startswith("→ ")]
+    results = [json.loads(line.removeprefix("→ ")) for line in block if line.startswith("→ ")]
     result = CliRunner().invoke(schedule, ["preview", "--batch", "-"], input="\n".join(requests))
-    assert [json.loads(line) for line in result.stdout.splitlines()] == answers
-    assert len(answers) == 2
+    assert [json.loads(line) for line in result.stdout.splitlines()] == results
+    assert len(results) == 2
 
 
-def test_the_limits_are_the_ones_of_the_code() -> None:
+def test_documented_limits_match_the_constants() -> None:
     limits = {row[0]: row[1] for row in rows("Limits")}
     assert limits["Characters per expression"] == str(EXPRESSION_CHARACTERS_MAX)
     assert limits["Expressions per job"] == str(SCHEDULES_MAX)
@@ -81,15 +81,15 @@ def test_the_limits_are_the_ones_of_the_code() -> None:
         ("*/30 2 * * *", {}, [], ["00:00", "00:30", "01:00", "01:30"]),
     ],
 )
-def test_the_table_of_clock_changes(
+def test_clock_change_examples_tick_as_documented(
     expression: str, choices: dict[str, str], march: list[str], october: list[str]
 ) -> None:
     assert f"| `{expression}`" in section("Clock changes")
     spec = ScheduleSpec(expressions=(expression,), tz="Europe/Berlin", **choices)  # type: ignore[arg-type]
     ticks = compile_schedule(spec, "job")
 
-    def told(day: str) -> list[str]:
+    def utc_times(day: str) -> list[str]:
         start_ms, end_ms = (parse_run_at(f"{day}T{time}Z", "UTC") for time in ("00:00:00", "01:59:59"))
         return [instant_text(t)[11:16] for t in ticks.between(start_ms - 1, end_ms, 99)]
 
-    assert (told("2026-03-29"), told("2026-10-25")) == (march, october)
+    assert (utc_times("2026-03-29"), utc_times("2026-10-25")) == (march, october)
