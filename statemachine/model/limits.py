@@ -79,9 +79,7 @@ READING_FRESH_MS = 2_000
 ALONE_SKEW_MAX_MS = 4_000
 """The largest jump that the only live session can cause immediately. It exceeds normal replication delays."""
 FIRE_AHEAD_MAX_MS = 90_000
-"""How far beyond the cluster clock a tick may be fired: the longest look-ahead, the margin beyond it and the tolerated
-skew.
-"""
+"""Maximum lead of a fired tick over the cluster clock: the longest look-ahead, its margin and the tolerated skew."""
 ALONE_RENEWALS = 2
 """Renewals after which the only live session may make the cluster clock jump."""
 LEFT_ALONE_RENEWALS = 20

@@ -115,7 +115,7 @@ class FireSkip(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     count: int
     reason: str
     recorded: int = 0
-    """How many of the `count` ticks already have a record from an earlier definition. Only the proposer can tell: the
+    """The number of these ticks that already have a record from an earlier job version. The proposer computes it: the
     state machine does not evaluate schedules, and other records in the range may belong to another schedule."""
     offset_ms: int = 0
     """Distance from `from_ms` to the first tick without a record. The range is stored under that tick."""

@@ -103,7 +103,7 @@ def command(**fields: Any) -> CommandTarget:
         ("misfire_window_s", math.nan),
     ],
 )
-def test_each_limit_is_refused_by_name(driver: Driver, field: str, value: Any) -> None:
+def test_a_limit_error_names_the_field(driver: Driver, field: str, value: Any) -> None:
     reply = driver.put(**({"job_id": "A"} | {field: value}))
     assert reply.code == "malformed"
     assert re.match(rf"job.{field}\b", reply.detail or "")
@@ -111,7 +111,7 @@ def test_each_limit_is_refused_by_name(driver: Driver, field: str, value: Any) -
         assert view.jobs() == []
 
 
-def test_the_limits_themselves_are_allowed() -> None:
+def test_job_fields_at_their_limits_are_valid() -> None:
     job = a_job(
         "A" * limits.JOB_ID_LENGTH_MAX,
         name="x" * limits.NAME_LENGTH_MAX,
@@ -125,8 +125,7 @@ def test_the_limits_themselves_are_allowed() -> None:
     assert job_error(job) is None
 
 
-def test_a_target_may_use_all_of_its_limits() -> None:
-    """(M2)"""
+def test_target_fields_at_their_limits_are_valid() -> None:
     words = ("x" * 8192,) * 128
     env = {str(number): "x" * 8192 for number in range(128)}
     most = 1_000_000
@@ -291,8 +290,8 @@ def test_an_update_must_record_overdue_ticks(owned: Driver) -> None:
         skipped(NOW_MS - 10 * SECOND, NOW_MS, 0, "superseded"),
     ):
         assert owned.put("A", skip=bad, **later).code == "not_due"
-    told = owned.put("A", skip=skipped(NOW_MS - 10 * SECOND, NOW_MS, 11, "superseded"), **later)
-    assert (told.code, told.next_ms) == ("ok", NOW_MS + SECOND)
+    reply = owned.put("A", skip=skipped(NOW_MS - 10 * SECOND, NOW_MS, 11, "superseded"), **later)
+    assert (reply.code, reply.next_ms) == ("ok", NOW_MS + SECOND)
     run = owned.run(run_id_of("A", NOW_MS - 10 * SECOND))
     assert (run.state, run.reason, run.until_ms, run.count) == (RunState.SKIPPED, "superseded", NOW_MS, 11)
     assert owned.apply(fire(tick(NOW_MS + SECOND, version=2))).reply.codes == ("ok",)
@@ -368,11 +367,11 @@ def test_a_deleted_job_keeps_its_id_and_history(owned: Driver) -> None:
 
 def test_reprs_contain_no_secrets() -> None:
     """They appear in logs, tracebacks and failed assertions."""
-    told = Notify(url="https://me:s3cret@a/hook?token=s3cret", signing_secret="s3cret")
-    assert repr(told) == "Notify(dead, recovered to a/hook)"
-    owed = Notification(
+    notify = Notify(url="https://me:s3cret@a/hook?token=s3cret", signing_secret="s3cret")
+    assert repr(notify) == "Notify(dead, recovered to a/hook)"
+    notification = Notification(
         event="dead",
-        url=told.url,
+        url=notify.url,
         team="t",
         job_id="A",
         job_name="a",
@@ -381,6 +380,6 @@ def test_reprs_contain_no_secrets() -> None:
         at_ms=0,
         signing_secret="s3cret",
     )
-    assert repr(owed) == "Notification(0, dead of r, 0 tries)"
+    assert repr(notification) == "Notification(0, dead of r, 0 tries)"
     secrets = {"headers": {"X": "s3cret"}, "body": "s3cret", "signing_secret": "s3cret"}
     assert repr(http(url="https://me:s3cret@a/hook?token=s3cret", **secrets)) == "HttpTarget(POST a/hook)"

@@ -83,7 +83,7 @@ def test_an_event_round_trips(event: c.AnyEvent) -> None:
     assert decode_event(encode_event(event)) == event
 
 
-def test_a_record_comes_back_with_its_maps_in_order() -> None:
+def test_a_record_round_trips_with_its_map_order() -> None:
     assert encode(decode_job(encode(HTTP_JOB))) == encode(HTTP_JOB)
     assert list(decode_job(encode(HTTP_JOB)).labels) == ["z", "a"]
 

@@ -132,7 +132,9 @@ MUTANTS: dict[str, Mutant] = {
     "max-retries-zero-means-default": Mutant(
         "node.policy.validation:admit", "draft.max_retries is None", "not draft.max_retries"
     ),
-    "idempotency-key-forgotten": Mutant("statemachine.store.idempotency:entry_of", "IDEMPOTENCY_KEPT_MS", "7"),
+    "idempotency-key-forgotten": Mutant(
+        "statemachine.store.idempotency:find_idempotency_entry", "IDEMPOTENCY_KEPT_MS", "7"
+    ),
     "read-without-barrier": Mutant(
         "node.service.core.reads:Reads.read_index", "await self._probe.barrier(BARRIER_TIMEOUT_S)", "1"
     ),

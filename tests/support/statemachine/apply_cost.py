@@ -58,9 +58,9 @@ class Bench:
                 proposal = SimpleNamespace(
                     node="n1", incarnation=1, seq=self.index, acknowledged=self.index - 6, commands=commands
                 )
-                begun = process_time()
+                started = process_time()
                 applied = self.machine.apply(transaction, index=self.index, proposal=proposal)
-                seconds += process_time() - begun
+                seconds += process_time() - started
                 events += [decode_event(event.body) for event in applied.events]
         return events, seconds
 

@@ -790,10 +790,10 @@ class Model:
         return c.PlainReply()
 
     def clamp_time(self, run: Run, reported_ms: int) -> int:
-        begun_ms = self.now_ms if run.claimed_ms is None else run.claimed_ms
-        if begun_ms - 15 * SECOND <= reported_ms <= self.now_ms + 15 * SECOND:
+        claimed_ms = self.now_ms if run.claimed_ms is None else run.claimed_ms
+        if claimed_ms - 15 * SECOND <= reported_ms <= self.now_ms + 15 * SECOND:
             return reported_ms
-        return begun_ms if reported_ms < begun_ms else self.now_ms
+        return claimed_ms if reported_ms < claimed_ms else self.now_ms
 
     def retry_at(self, command: c.Finish | c.Complete) -> int:
         assert command.retry_at_ms is not None
@@ -1001,8 +1001,8 @@ class Model:
             return run
         started_ms = self.clamp_time(run, command.started_ms)
         if run.stop is not None:
-            begun = self.set(run, started_ms=started_ms, log_bytes=command.log_bytes)
-            self.end_stopped(begun, in_progress=True, finished_ms=self.now_ms)
+            started = self.set(run, started_ms=started_ms, log_bytes=command.log_bytes)
+            self.end_stopped(started, in_progress=True, finished_ms=self.now_ms)
         elif run.lease is None:
             ends_ms = self.now_ms + command.left_ms
             lease = Lease(
@@ -1019,8 +1019,8 @@ class Model:
         run = self.runs.get(command.run_id)
         if run is None:
             return c.PlainReply(code="unknown_run")
-        begun = run.state is RunState.RUNNING or (run.state is RunState.CLAIMED and run.release_ms <= self.now_ms)
-        if begun and run.token == command.token:
+        started = run.state is RunState.RUNNING or (run.state is RunState.CLAIMED and run.release_ms <= self.now_ms)
+        if started and run.token == command.token:
             return run
         self.counts["fenced_writes"] += 1
         return c.PlainReply(code="fenced", detail=run.state.value)
