@@ -88,7 +88,7 @@ def compose(
         executors_up=lambda: runtime.reaper.up_by_kind(),
         skew_s=lambda live: skews.skews_s(live).get(config.node),
         loop_lag_s=lambda: runtime.loop_lag.worst_s,
-        run_log_stats=lambda: deps.logs.figures,
+        run_log_stats=lambda: deps.logs.stats,
     )
     runtime = Runtime(
         config=config,

@@ -177,7 +177,7 @@ class Runtime:
             logger.info("shutting down: draining the node")
             await self.worker.drain()
             await self._transfer_leadership()
-            await self._logs.leave(UPLOAD_GRACE_S)
+            await self._logs.shutdown(UPLOAD_GRACE_S)
             for loop in loops:
                 loop.cancel()
         self.worker.stop()
@@ -256,7 +256,7 @@ class Runtime:
                 self._ticks.on_event(BucketsReassigned())
                 self._leader.on_buckets_moved()
             case RunsPruned():
-                self._logs.forget(event.runs, in_store=event.by == self._config.node)
+                self._logs.remove_in_background(event.runs, in_store=event.by == self._config.node)
             case DueChanged():
                 self._ticks.on_event(DueAdded(at_ms=event.at_ms))
             case _:

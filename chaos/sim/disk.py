@@ -13,7 +13,7 @@ from typing import Any
 
 from node.runlogs.live_files import LiveFiles
 from node.runlogs.local import LogFolder
-from node.runlogs.truncated import KeptLog
+from node.runlogs.truncated import TruncatedLog
 from raftlog.process import database_path
 from raftlog.storage.disk import LmdbDisk
 
@@ -147,17 +147,17 @@ class SimulatedLogFolder(LogFolder):
         super().__init__(
             machine.directory / "logs",
             bytes_max=LOG_BYTES_MAX,
-            make_files=lambda folder, name: SimulatedLiveFiles(folder, name, machine),
+            files_factory=lambda folder, name: SimulatedLiveFiles(folder, name, machine),
         )
         self._machine = machine
 
-    def keep(self, run_id: str, attempt: int, log: KeptLog, team: str = "") -> None:
+    def write(self, run_id: str, attempt: int, log: TruncatedLog, team: str = "") -> None:
         self._machine.maybe_refuse_log()
-        super().keep(run_id, attempt, log, team)
+        super().write(run_id, attempt, log, team)
 
-    def keep_small(self, logs: Sequence[tuple[str, int, KeptLog]]) -> None:
+    def write_batch(self, logs: Sequence[tuple[str, int, TruncatedLog]]) -> None:
         self._machine.maybe_refuse_log()
-        super().keep_small(logs)
+        super().write_batch(logs)
 
 
 class SimulatedLiveFiles(LiveFiles):

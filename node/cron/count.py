@@ -1,4 +1,4 @@
-"""How many ticks a stretch of time holds, without listing them: a year of seconds must be one decision."""
+"""Tick counting without enumeration, so that a year of missed ticks is cheap to count."""
 
 from __future__ import annotations
 
@@ -6,19 +6,20 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from math import gcd, lcm
 
-from node.cron.pattern import MINUTES_A_DAY
+from node.cron.pattern import MINUTES_PER_DAY
 from node.cron.search import CronTicks, EveryTicks, minute_from
 from node.cron.zones import FIRST_S, LAST_S, Segment
 
 
-def count_union(crons: Sequence[CronTicks], everies: Sequence[EveryTicks], after_s: int, until_s: int) -> int:
-    """The number of different instants t, after_s < t <= until_s, at which any of these ticks.
+def count_union(crons: Sequence[CronTicks], intervals: Sequence[EveryTicks], after_s: int, until_s: int) -> int:
+    """Count the distinct ticks t of all expressions with after_s < t <= until_s.
 
-    Costs a microsecond or two for each day on which `crons` (all in one zone) tick, nothing for `everies`."""
+    All `crons` must share one zone. They cost 1-2 microseconds per matching day; `intervals` use a closed form.
+    """
     after_s, until_s = max(after_s, FIRST_S - 1), min(until_s, LAST_S)
     if until_s <= after_s:
         return 0
-    periods = _independent(every.period_s for every in everies)
+    periods = _independent(every.period_s for every in intervals)
     counted = _count_periods(periods, after_s, until_s)
     for segment in _segments(crons, after_s, until_s):
         counted += sum(_count_days(crons, periods, segment, after_s + 1, until_s + 1))
@@ -36,18 +37,18 @@ def _segments(crons: Sequence[CronTicks], after_s: int, until_s: int) -> Iterato
 def _count_days(
     crons: Sequence[CronTicks], periods: Sequence[int], segment: Segment, at_s: int, end_s: int
 ) -> Iterator[int]:
-    """For each day of the segment that may have ticks: how many minutes tick and are on no period's grid."""
+    """Yield, for each candidate day in the segment, the number of cron ticks that no period has already counted."""
     windows = [(cron.pattern, *cron.window(segment, at_s, end_s)) for cron in crons]
     gap_minute = _gap_minute(crons, segment, at_s, end_s)
     first = minute_from(max(segment.start_s, at_s) + segment.offset_s)
     last = minute_from(min(segment.end_s, end_s) + segment.offset_s) - 1
-    day: int | None = first // MINUTES_A_DAY
-    while day is not None and day <= last // MINUTES_A_DAY:
+    day: int | None = first // MINUTES_PER_DAY
+    while day is not None and day <= last // MINUTES_PER_DAY:
         mask = 0
         for pattern, low, high in windows:
             mask |= pattern.day_mask(day, low, high)
-        if gap_minute is not None and gap_minute // MINUTES_A_DAY == day:
-            mask |= 1 << gap_minute % MINUTES_A_DAY
+        if gap_minute is not None and gap_minute // MINUTES_PER_DAY == day:
+            mask |= 1 << gap_minute % MINUTES_PER_DAY
         for period_s in periods:
             mask &= ~_grid(period_s, segment.offset_s, day)
         yield mask.bit_count()
@@ -64,15 +65,16 @@ def _gap_minute(crons: Iterable[CronTicks], segment: Segment, at_s: int, end_s: 
 
 
 def _independent(periods: Iterable[int]) -> list[int]:
-    """Without those whose ticks are all ticks of another."""
+    """Drop the periods that are multiples of another period, since they add no ticks."""
     distinct = sorted(set(periods))
     return [period for i, period in enumerate(distinct) if all(period % smaller for smaller in distinct[:i])]
 
 
 def _count_periods(periods: Sequence[int], after_s: int, until_s: int, common: int = 1) -> int:
-    """The multiples of `common` that are multiples of any period: inclusion and exclusion over common multiples.
+    """Count the multiples of `common` that are also multiples of any period, by inclusion-exclusion.
 
-    A branch ends where the stretch holds no common multiple, so long lists of unlike periods stay cheap."""
+    Recursion stops when the range contains no common multiple, which keeps long lists of coprime periods cheap.
+    """
     total = 0
     for index, period_s in enumerate(periods):
         multiple = lcm(common, period_s)
@@ -83,18 +85,18 @@ def _count_periods(periods: Sequence[int], after_s: int, until_s: int, common: i
 
 
 def _grid(period_s: int, offset_s: int, day: int) -> int:
-    """The wall minutes of a day, as bits 0-1439, that fall on multiples of the period at this offset."""
+    """Return a mask (bits 0-1439) of the day's wall minutes that fall on a multiple of the period."""
     shared = gcd(60, period_s)
     if offset_s % shared:
         return 0
-    every = period_s // shared  # of the minutes m with 60 m = offset (mod period), one in so many is on the grid
+    every = period_s // shared  # the solutions m of 60 m = offset (mod period) are this many minutes apart
     residue = offset_s // shared * pow(60 // shared, -1, every) % every if every > 1 else 0
-    first = (residue - day * MINUTES_A_DAY) % every
-    if first >= MINUTES_A_DAY:  # shifting by a period of years would build an integer of many megabytes
+    first = (residue - day * MINUTES_PER_DAY) % every
+    if first >= MINUTES_PER_DAY:  # shifting by a period of years would build an integer of many megabytes
         return 0
-    return _every_nth(every) << first & ((1 << MINUTES_A_DAY) - 1)
+    return _every_nth(every) << first & ((1 << MINUTES_PER_DAY) - 1)
 
 
 @lru_cache(maxsize=1024)
 def _every_nth(every: int) -> int:
-    return sum(1 << minute for minute in range(0, MINUTES_A_DAY, every))
+    return sum(1 << minute for minute in range(0, MINUTES_PER_DAY, every))

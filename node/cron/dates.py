@@ -1,8 +1,7 @@
-"""Which dates an expression means, as one bit mask for each of the fourteen kinds of year.
+"""Date matching, with one bit mask for each of the 14 calendar layouts.
 
-A kind is the weekday of 1 January and whether the year is a leap year. Every kind comes again within 40 years (after 12
-or 28, but for the years around 2100). So a date that no kind of year holds never comes, and the next date is a few
-shifts away.
+A year's layout is the weekday of 1 January and whether it is a leap year. Every layout recurs within 40 years. A date
+that no layout contains therefore never occurs, and finding the next date takes a few bit shifts.
 """
 
 from __future__ import annotations
@@ -11,10 +10,10 @@ from calendar import isleap
 from collections.abc import Callable, Collection, Iterable, Mapping
 from datetime import date
 
-from node.cron.syntax.fields import DayPick
+from node.cron.syntax.fields import RelativeDay
 
 SEARCH_YEARS_MAX = 42
-"""Every kind of year, between any neighbours that it can have, begins and ends within so many years."""
+"""Years within which every calendar layout occurs with every possible pair of neighbouring layouts."""
 YEAR_MAX = 9998
 EPOCH_ORDINAL = date(1970, 1, 1).toordinal()
 _MONTH_DAYS = (0, 31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
@@ -22,7 +21,7 @@ _EVERY_SEVENTH_DAY = 0b1_0000001_0000001_0000001_0000001
 
 
 class Dates:
-    """The dates of one expression. Days are counted from 1970-01-01 (day 0), by the wall calendar."""
+    """The dates that match one expression. Days are numbered from 1970-01-01 (day 0) on the local calendar."""
 
     def __init__(
         self,
@@ -30,35 +29,35 @@ class Dates:
         months: Collection[int],
         days: Collection[int],
         weekdays: Collection[int],
-        picks: Collection[DayPick],
-        week_picks: Collection[DayPick],
+        relative_days: Collection[RelativeDay],
+        relative_weekdays: Collection[RelativeDay],
         both: bool,
     ) -> None:
         self._months = months
         self._day_mask = sum(1 << (day - 1) for day in days)
         self._weekdays = weekdays
-        self._picks = picks
-        self._week_picks = week_picks
+        self._relative_days = relative_days
+        self._relative_weekdays = relative_weekdays
         self._both = both
-        self._kinds: dict[tuple[int, bool], int] = {}
+        self._masks: dict[tuple[int, bool], int] = {}
         self._year = (0, 0, 0)
 
-    def comes(self) -> bool:
-        """Whether any date of the calendar is meant."""
+    def can_occur(self) -> bool:
+        """Return whether any date ever matches."""
         return any(self._mask(weekday, leap) for leap in (False, True) for weekday in range(7))
 
     def has(self, day: int) -> bool:
-        """Whether this day is meant."""
+        """Return whether the day matches."""
         start, end, mask = self._year
         if not start <= day < end:
-            start, end, mask = self._enter(date.fromordinal(day + EPOCH_ORDINAL).year)
+            start, end, mask = self._load_year(date.fromordinal(day + EPOCH_ORDINAL).year)
         return bool(mask >> (day - start) & 1)
 
     def first_from(self, day: int) -> int | None:
-        """The first meant day that is `day` or later; None when there is none before the year 9999."""
+        """Return the first matching day at or after `day`, or None if there is none before the year 9999."""
         start, end, mask = self._year
         if not start <= day < end:
-            start, end, mask = self._enter(date.fromordinal(day + EPOCH_ORDINAL).year)
+            start, end, mask = self._load_year(date.fromordinal(day + EPOCH_ORDINAL).year)
         rest = mask >> (day - start)
         if rest:
             return day + (rest & -rest).bit_length() - 1
@@ -72,16 +71,16 @@ class Dates:
                 return start + (mask & -mask).bit_length() - 1
         return None
 
-    def _enter(self, year: int) -> tuple[int, int, int]:
+    def _load_year(self, year: int) -> tuple[int, int, int]:
         start = date(year, 1, 1).toordinal() - EPOCH_ORDINAL
         leap = isleap(year)
-        entered = self._year = (start, start + 365 + leap, self._mask((start + 4) % 7, leap))
-        return entered
+        loaded = self._year = (start, start + 365 + leap, self._mask((start + 4) % 7, leap))
+        return loaded
 
     def _mask(self, weekday: int, leap: bool) -> int:
-        mask = self._kinds.get((weekday, leap))
+        mask = self._masks.get((weekday, leap))
         if mask is None:
-            mask = self._kinds[weekday, leap] = self._year_mask(weekday, leap)
+            mask = self._masks[weekday, leap] = self._year_mask(weekday, leap)
         return mask
 
     def _year_mask(self, weekday: int, leap: bool) -> int:
@@ -94,46 +93,46 @@ class Dates:
         return mask
 
     def _month_mask(self, first: int, length: int) -> int:
-        """The meant days of a month that begins on weekday `first` (Sunday = 0); bit 0 is the 1st."""
-        day_mask = self._day_mask | _picked(self._picks, first, length)
-        week_mask = _picked(self._week_picks, first, length)
+        """Return the mask of matching days in a month that starts on weekday `first` (Sunday = 0). Bit 0 is the 1st."""
+        day_mask = self._day_mask | _relative_mask(self._relative_days, first, length)
+        week_mask = _relative_mask(self._relative_weekdays, first, length)
         for weekday in self._weekdays:
             week_mask |= _EVERY_SEVENTH_DAY << (weekday - first) % 7
         return (day_mask & week_mask if self._both else day_mask | week_mask) & ((1 << length) - 1)
 
 
-def _picked(picks: Iterable[DayPick], first: int, length: int) -> int:
+def _relative_mask(relative_days: Iterable[RelativeDay], first: int, length: int) -> int:
     mask = 0
-    for pick in picks:
-        day = _PICK[pick.kind](pick, first, length)
+    for relative in relative_days:
+        day = _RELATIVE_DAY_FUNCTIONS[relative.kind](relative, first, length)
         if 1 <= day <= length:
             mask |= 1 << (day - 1)
     return mask
 
 
-def _last(pick: DayPick, first: int, length: int) -> int:
-    return length - pick.day
+def _last(relative: RelativeDay, first: int, length: int) -> int:
+    return length - relative.day
 
 
-def _last_weekday(pick: DayPick, first: int, length: int) -> int:
-    return _towards_weekday(length, first, length)
+def _last_weekday(relative: RelativeDay, first: int, length: int) -> int:
+    return _nearest_weekday(length, first, length)
 
 
-def _nearest(pick: DayPick, first: int, length: int) -> int:
-    # A month without the day has no weekday near it either, as plain `31` skips April.
-    return _towards_weekday(pick.day, first, length) if pick.day <= length else 0
+def _nearest(relative: RelativeDay, first: int, length: int) -> int:
+    # `31W` skips a month that has no 31st, just as `31` does.
+    return _nearest_weekday(relative.day, first, length) if relative.day <= length else 0
 
 
-def _nth(pick: DayPick, first: int, length: int) -> int:
-    return 1 + (pick.day - first) % 7 + 7 * (pick.nth - 1)
+def _nth(relative: RelativeDay, first: int, length: int) -> int:
+    return 1 + (relative.day - first) % 7 + 7 * (relative.nth - 1)
 
 
-def _last_of(pick: DayPick, first: int, length: int) -> int:
-    return length - (first + length - 1 - pick.day) % 7
+def _last_of(relative: RelativeDay, first: int, length: int) -> int:
+    return length - (first + length - 1 - relative.day) % 7
 
 
-def _towards_weekday(day: int, first: int, length: int) -> int:
-    """The weekday (Monday to Friday) nearest to `day`, never leaving the month."""
+def _nearest_weekday(day: int, first: int, length: int) -> int:
+    """Return the weekday (Monday to Friday) nearest to `day` in the same month."""
     weekday = (first + day - 1) % 7
     if weekday == 6:
         return day - 1 if day > 1 else day + 2
@@ -142,7 +141,7 @@ def _towards_weekday(day: int, first: int, length: int) -> int:
     return day
 
 
-_PICK: Mapping[str, Callable[[DayPick, int, int], int]] = {
+_RELATIVE_DAY_FUNCTIONS: Mapping[str, Callable[[RelativeDay, int, int], int]] = {
     "last": _last,
     "last_weekday": _last_weekday,
     "nearest": _nearest,

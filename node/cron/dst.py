@@ -1,4 +1,4 @@
-"""What the coming clock changes do to a schedule: the part of a preview that nobody works out in their head."""
+"""Effects of clock changes on a schedule, for previews."""
 
 from __future__ import annotations
 
@@ -12,43 +12,45 @@ from node.cron.ticks import UnionTicks
 from node.cron.zones import FIRST_S, LAST_S, Segment
 
 CHANGES_MAX = 64
-GapEffect = Literal["once after", "left out", "nothing is caught up"]
-FoldEffect = Literal["the first time only", "both times", "the last time only"]
+GapEffect = Literal["runs once", "does not run", "does not catch up"]
+FoldEffect = Literal["runs at the first occurrence", "runs at both occurrences", "runs at the last occurrence"]
 _EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001  wall clocks have no zone
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ClockChange:
-    """A change of the zone's offset that removes or repeats wall minutes at which the schedule ticks."""
+    """A UTC offset change that skips or repeats wall minutes that the schedule matches."""
 
     kind: Literal["gap", "fold"]
     at_ms: int
     """The first instant after the change."""
     wall_before: str
-    """What the clock would have shown at that instant, and what it shows: 2026-03-29T02:00, 2026-03-29T03:00.
+    """Local time at `at_ms` under the old offset, such as 2026-03-29T02:00.
 
-    The next whole minute, where a change leaves seconds over (Monrovia, 1972): that is when schedules tick."""
+    Both local times are rounded up to a whole minute, as ticks are. Some offsets include seconds (Monrovia, 1972).
+    """
     wall_after: str
+    """Local time at `at_ms` under the new offset."""
     first_minute: str
-    """The first matching wall minute that is removed or repeated."""
+    """The first matching wall minute that is skipped or repeated."""
     minutes: int
-    """How many matching wall minutes that are."""
-    ticks: GapEffect | FoldEffect
+    """Number of matching wall minutes that are skipped or repeated."""
+    effect: GapEffect | FoldEffect
 
     @property
-    def words(self) -> str:
-        """The change and its effect as one sentence."""
+    def description(self) -> str:
+        """One-line description of the change and its effect."""
         day, before = self.wall_before.split("T")
         after = self.wall_after.removeprefix(f"{day}T").replace("T", " ")
-        what = self.first_minute[-5:] + (f" and {self.minutes - 1} more" if self.minutes > 1 else "")
+        times = self.first_minute[-5:] + (f" and {self.minutes - 1} more" if self.minutes > 1 else "")
         if self.kind == "fold":
-            return f"{day}: clocks go back from {before} to {after}; comes twice: {what}; runs {self.ticks}"
-        effect = f"runs {self.ticks}, at {after[-5:]}" if self.ticks == "once after" else self.ticks
-        return f"{day}: clocks go from {before} to {after}; does not come: {what}; {effect}"
+            return f"{day}: clocks go back from {before} to {after}, repeating {times}; the job {self.effect}"
+        effect = f"runs once, at {after[-5:]}" if self.effect == "runs once" else self.effect
+        return f"{day}: clocks go forward from {before} to {after}, skipping {times}; the job {effect}"
 
 
-def clock_changes(ticks: UnionTicks, from_ms: int, until_ms: int) -> list[ClockChange]:
-    """The changes in from_ms < t <= until_ms that touch the schedule, in order; at most CHANGES_MAX."""
+def find_clock_changes(ticks: UnionTicks, from_ms: int, until_ms: int) -> list[ClockChange]:
+    """Return up to CHANGES_MAX changes in from_ms < t <= until_ms that affect the schedule, in order."""
     found: list[ClockChange] = []
     for segment in _changes(ticks, from_ms // 1000, until_ms // 1000):
         for cron in ticks.crons:
@@ -71,8 +73,8 @@ def _changes(ticks: UnionTicks, from_s: int, until_s: int) -> Iterator[Segment]:
 def _effect(cron: CronTicks, segment: Segment) -> ClockChange | None:
     before_s, after_s = segment.start_s + segment.before_s, segment.start_s + segment.offset_s
     low, high = sorted((minute_from(before_s), minute_from(after_s)))
-    touched = cron.pattern.matches(low, high, high - low)
-    if not touched:
+    affected = cron.pattern.matches(low, high, high - low)
+    if not affected:
         return None
     is_gap = after_s > before_s
     return ClockChange(
@@ -80,22 +82,22 @@ def _effect(cron: CronTicks, segment: Segment) -> ClockChange | None:
         at_ms=segment.start_s * 1000,
         wall_before=_wall(minute_from(before_s)),
         wall_after=_wall(minute_from(after_s)),
-        first_minute=_wall(touched[0]),
-        minutes=len(touched),
-        ticks=_gap_ticks(cron) if is_gap else _fold_ticks(cron),
+        first_minute=_wall(affected[0]),
+        minutes=len(affected),
+        effect=_gap_effect(cron) if is_gap else _fold_effect(cron),
     )
 
 
-def _gap_ticks(cron: CronTicks) -> GapEffect:
+def _gap_effect(cron: CronTicks) -> GapEffect:
     if cron.pattern.wildcard:
-        return "nothing is caught up"
-    return "once after" if cron.catches_gaps else "left out"
+        return "does not catch up"
+    return "runs once" if cron.runs_after_gap else "does not run"
 
 
-def _fold_ticks(cron: CronTicks) -> FoldEffect:
+def _fold_effect(cron: CronTicks) -> FoldEffect:
     if cron.fold == "both":
-        return "both times"
-    return "the last time only" if cron.fold == "last" else "the first time only"
+        return "runs at both occurrences"
+    return "runs at the last occurrence" if cron.fold == "last" else "runs at the first occurrence"
 
 
 def _wall(minute: int) -> str:

@@ -1,7 +1,7 @@
-"""Schedules: text and zone in, instants out. Pure: no clock, no state but caches. docs/schedules.md is the meaning.
+"""Public API of the cron engine: compile a schedule and query its ticks.
 
-Instants are unix milliseconds (UTC). Only the proposer of a command computes ticks, so that nodes whose tz databases
-differ still apply the same bytes.
+Instants are Unix milliseconds. The engine reads no clock and keeps no state except caches. Only the node that proposes
+a command computes ticks, so nodes with different tz databases still apply identical commands.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import get_args
 
-from node.cron.describe import once_words, schedule_words
-from node.cron.dst import ClockChange, clock_changes
-from node.cron.hashing import draw_for, stable_jitter_ms
+from node.cron.describe import describe_once, describe_schedule
+from node.cron.dst import ClockChange, find_clock_changes
+from node.cron.hashing import hash_resolver, stable_jitter_ms
 from node.cron.pattern import CanonicalCron, canonical, pattern_of
 from node.cron.rfc3339 import EXAMPLE_INSTANT, LAST_TEXT_S, instant_text, known_zone, parse_run_at
 from node.cron.search import CronTicks, EveryTicks, FoldPolicy, GapPolicy
@@ -22,7 +22,7 @@ from node.cron.syntax.fields import Hashed
 from node.cron.syntax.parser import Cron, Every
 from node.cron.syntax.suggestions import EXAMPLE
 from node.cron.ticks import OnceTicks, Ticks, UnionTicks
-from node.cron.validate import read_expression
+from node.cron.validate import validate_expression
 from node.cron.zones import FIRST_S, LAST_S, Zone, pin_tzdata
 from statemachine.model.limits import SCHEDULES_MAX
 
@@ -38,58 +38,59 @@ __all__ = [
     "stable_jitter_ms",
 ]
 
-SCHEDULES_KEPT_MAX = 8192
-SPECIAL_MS = 366 * 86_400_000
-"""How far ahead a preview looks for clock changes: a whole year, however long."""
+SCHEDULE_CACHE_SIZE = 8192
+CLOCK_CHANGE_HORIZON_MS = 366 * 86_400_000
+"""Look-ahead for clock changes in a preview: one leap year."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ScheduleSpec:
-    """When a job is due, as plain values of its record: cron expressions, or one instant."""
+    """The scheduling fields of a job: either cron expressions or a single instant."""
 
     expressions: tuple[str, ...] = ()
-    """Their union; empty for a one-off."""
+    """Expressions whose ticks are combined. Empty for a one-off job."""
     run_at_ms: int | None = None
     tz: str
     dst_gap: GapPolicy = "after"
-    """What fixed-time jobs do when a clock change removes their time: run at the first minute after it, or not."""
+    """Policy for a fixed time that a clock change skips: run at the first minute after the gap, or skip the tick."""
     dst_fold: FoldPolicy = "default"
-    """Which pass of repeated wall times counts. default: first for fixed-time jobs, both for wildcard jobs."""
+    """Occurrences of a repeated local time that tick. "default" is "first" for fixed times and "both" for wildcards."""
     starts_at_ms: int | None = None
-    """No tick is earlier; one at this very instant counts."""
+    """Earliest tick time, inclusive."""
     ends_at_ms: int | None = None
-    """No tick is later; one at this very instant counts."""
+    """Latest tick time, inclusive."""
 
 
 class Schedule:
-    """The ticks of one spec. Immutable in effect and shared by all jobs that mean the same."""
+    """A compiled schedule. It is effectively immutable, so jobs with equal specs share one instance."""
 
-    def __init__(self, spec: ScheduleSpec, ticks: Ticks, words: str) -> None:
+    def __init__(self, spec: ScheduleSpec, ticks: Ticks, description: str) -> None:
         self._ticks = ticks
-        self._words = words
+        self._description = description
         self._spec = spec
         self._after_ms = None if spec.starts_at_ms is None else spec.starts_at_ms - 1
         self._ends_ms = spec.ends_at_ms
 
     def next(self, after_ms: int) -> int | None:
-        """The first tick strictly after this instant; None when nothing is to come."""
+        """Return the first tick strictly after `after_ms`, or None if there is none."""
         if self._after_ms is not None and after_ms < self._after_ms:
             after_ms = self._after_ms
         tick_ms = self._ticks.next(after_ms)
         return None if tick_ms is None or (self._ends_ms is not None and tick_ms > self._ends_ms) else tick_ms
 
     def between(self, after_ms: int, until_ms: int, limit: int) -> Sequence[int]:
-        """The first `limit` ticks t with after_ms < t <= until_ms, in order."""
+        """Return the first `limit` ticks t with after_ms < t <= until_ms, in order."""
         return self._ticks.between(*self._clipped(after_ms, until_ms), limit)
 
     def count_between(self, after_ms: int, until_ms: int) -> int:
-        """How many ticks t there are with after_ms < t <= until_ms, without listing them.
+        """Count the ticks t with after_ms < t <= until_ms without listing them.
 
-        `@every` is a closed form; the others cost a microsecond or two for each day that has ticks."""
+        `@every` takes constant time. Cron expressions cost 1-2 microseconds per matching day.
+        """
         return self._ticks.count_between(*self._clipped(after_ms, until_ms))
 
     def last_between(self, after_ms: int, until_ms: int) -> int | None:
-        """The last tick t with after_ms < t <= until_ms, found by halving; None when there is none."""
+        """Return the last tick t with after_ms < t <= until_ms, or None. Uses binary search."""
         tick_ms = self.next(after_ms)
         if tick_ms is None or tick_ms > until_ms:
             return None
@@ -103,19 +104,19 @@ class Schedule:
         return tick_ms
 
     def describe(self) -> str:
-        """The schedule in words: "at 02:00 on weekdays, Europe/Berlin"."""
-        parts = [self._words]
+        """Return a description such as "at 02:00 on weekdays, Europe/Berlin"."""
+        parts = [self._description]
         if self._spec.starts_at_ms is not None:
             parts.append(f"not before {instant_text(self._spec.starts_at_ms)}")
         if self._ends_ms is not None:
             parts.append(f"not after {instant_text(self._ends_ms)}")
         return "; ".join(parts)
 
-    def special(self, from_ms: int, until_ms: int) -> list[ClockChange]:
-        """The clock changes in from_ms < t <= until_ms that remove or repeat times of this schedule, in order."""
+    def clock_changes(self, from_ms: int, until_ms: int) -> list[ClockChange]:
+        """Return the clock changes in from_ms < t <= until_ms that skip or repeat a scheduled time, in order."""
         if not isinstance(self._ticks, UnionTicks):
             return []
-        return clock_changes(self._ticks, *self._clipped(from_ms, until_ms))
+        return find_clock_changes(self._ticks, *self._clipped(from_ms, until_ms))
 
     def _clipped(self, after_ms: int, until_ms: int) -> tuple[int, int]:
         if self._after_ms is not None:
@@ -126,44 +127,45 @@ class Schedule:
 
 
 def compile_schedule(spec: ScheduleSpec, job_id: str) -> Schedule:
-    """The schedule of a job. Cheap for the millionth job of a few schedules; `job_id` matters only where `H` is used.
+    """Compile a job's schedule, using a cache where possible. `job_id` matters only if an expression uses `H`.
 
-    Raises InvalidSchedule, which names the field, the reason and what to write instead."""
-    return _compiled(spec, job_id) if _uses_hash(spec.expressions) else _shared(spec)
-
-
-@lru_cache(maxsize=SCHEDULES_KEPT_MAX)
-def _shared(spec: ScheduleSpec) -> Schedule:
-    return _compiled(spec, "")
+    Raises InvalidSchedule with the field, the reason and a suggested value.
+    """
+    return _compile(spec, job_id) if _uses_hash(spec.expressions) else _compile_cached(spec)
 
 
-@lru_cache(maxsize=SCHEDULES_KEPT_MAX)
+@lru_cache(maxsize=SCHEDULE_CACHE_SIZE)
+def _compile_cached(spec: ScheduleSpec) -> Schedule:
+    return _compile(spec, "")
+
+
+@lru_cache(maxsize=SCHEDULE_CACHE_SIZE)
 def _uses_hash(expressions: tuple[str, ...]) -> bool:
-    read = _read(expressions)
-    return any(isinstance(item, Hashed) for cron in read if isinstance(cron, Cron) for f in cron for item in f.items)
+    parsed = _parse_all(expressions)
+    return any(isinstance(item, Hashed) for cron in parsed if isinstance(cron, Cron) for f in cron for item in f.items)
 
 
-def _compiled(spec: ScheduleSpec, job_id: str) -> Schedule:
+def _compile(spec: ScheduleSpec, job_id: str) -> Schedule:
     _check(spec)
     zone = known_zone(spec.tz)
     if spec.run_at_ms is not None:
-        return Schedule(spec, OnceTicks(spec.run_at_ms), once_words(zone, spec.run_at_ms))
-    draw = draw_for(job_id)
-    members = [canonical(e, draw) if isinstance(e, Cron) else e for e in _read(spec.expressions)]
-    ticks, words = _union(tuple(dict.fromkeys(members)), zone, spec.dst_gap, spec.dst_fold)
-    return Schedule(spec, ticks, words)
+        return Schedule(spec, OnceTicks(spec.run_at_ms), describe_once(zone, spec.run_at_ms))
+    resolve = hash_resolver(job_id)
+    members = [canonical(e, resolve) if isinstance(e, Cron) else e for e in _parse_all(spec.expressions)]
+    ticks, description = _union(tuple(dict.fromkeys(members)), zone, spec.dst_gap, spec.dst_fold)
+    return Schedule(spec, ticks, description)
 
 
-def _read(expressions: tuple[str, ...]) -> list[Cron | Every]:
+def _parse_all(expressions: tuple[str, ...]) -> list[Cron | Every]:
     if len(expressions) > SCHEDULES_MAX:
-        reason = f"{len(expressions)} expressions; a job has at most {SCHEDULES_MAX}"
-        raise InvalidSchedule(field="schedule", reason=reason, remedy=EXAMPLE)
+        reason = f"at most {SCHEDULES_MAX} expressions are allowed, got {len(expressions)}"
+        raise InvalidSchedule(field="schedule", reason=reason, suggestion=EXAMPLE)
     if len(expressions) == 1:
-        return [read_expression(expressions[0])]
-    return [read_expression(text, index) for index, text in enumerate(expressions)]
+        return [validate_expression(expressions[0])]
+    return [validate_expression(text, index) for index, text in enumerate(expressions)]
 
 
-@lru_cache(maxsize=SCHEDULES_KEPT_MAX)
+@lru_cache(maxsize=SCHEDULE_CACHE_SIZE)
 def _union(
     members: tuple[CanonicalCron | Every, ...], zone: Zone, gap: GapPolicy, fold: FoldPolicy
 ) -> tuple[UnionTicks, str]:
@@ -171,30 +173,30 @@ def _union(
     periods = [member.period_s for member in members if isinstance(member, Every)]
     crons = [CronTicks(pattern, zone, gap=gap, fold=fold) for pattern in patterns]
     ticks = UnionTicks(zone, crons, [EveryTicks(period_s) for period_s in periods])
-    return ticks, schedule_words(patterns, periods, zone.name, gap, fold)
+    return ticks, describe_schedule(patterns, periods, zone.name, gap, fold)
 
 
 def _check(spec: ScheduleSpec) -> None:
     if bool(spec.expressions) == (spec.run_at_ms is not None):
-        reason = "a job has either a schedule or a run_at" + (", not both" if spec.expressions else "")
-        raise InvalidSchedule(field="schedule", reason=reason, remedy=EXAMPLE)
+        reason = "set either schedule or run_at" + (", not both" if spec.expressions else "")
+        raise InvalidSchedule(field="schedule", reason=reason, suggestion=EXAMPLE)
     _check_choice("dst_gap", spec.dst_gap, get_args(GapPolicy))
     _check_choice("dst_fold", spec.dst_fold, get_args(FoldPolicy))
     for field, at_ms in (("run_at", spec.run_at_ms), ("starts_at", spec.starts_at_ms), ("ends_at", spec.ends_at_ms)):
         _check_instant(field, at_ms)
     if spec.starts_at_ms is not None and spec.ends_at_ms is not None and spec.ends_at_ms < spec.starts_at_ms:
-        remedy = instant_text(spec.starts_at_ms)
-        raise InvalidSchedule(field="ends_at", reason="the schedule ends before it starts", remedy=remedy)
+        suggestion = instant_text(spec.starts_at_ms)
+        raise InvalidSchedule(field="ends_at", reason="must not be before starts_at", suggestion=suggestion)
 
 
 def _check_instant(field: str, at_ms: int | None) -> None:
-    # A schedule may be told to end at the end of written time, "9999-12-31T23:59:59Z"; a run there has no local time.
+    # Bounds may be as late as 9999-12-31T23:59:59Z. `run_at` may not, because it needs a local time in every zone.
     latest_ms = LAST_S * 1000 if field == "run_at" else LAST_TEXT_S * 1000 + 999
     if at_ms is not None and not FIRST_S * 1000 <= at_ms <= latest_ms:
-        raise InvalidSchedule(field=field, reason="is outside of the years 1 to 9989", remedy=EXAMPLE_INSTANT)
+        raise InvalidSchedule(field=field, reason="must be within the years 1 to 9989", suggestion=EXAMPLE_INSTANT)
 
 
 def _check_choice(field: str, value: str, choices: tuple[str, ...]) -> None:
     if value not in choices:
         reason = f"{quoted(value)} is not one of {', '.join(choices)}"
-        raise InvalidSchedule(field=field, reason=reason, remedy=choices[0])
+        raise InvalidSchedule(field=field, reason=reason, suggestion=choices[0])

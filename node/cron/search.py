@@ -1,10 +1,12 @@
-"""From wall minutes to instants: one expression walked through the stretches of constant offset of a zone.
+"""Tick search: convert an expression's wall minutes to Unix seconds, one zone segment at a time.
 
-All in unix seconds. What a clock change means (docs/schedules.md):
-- a wildcard job ticks at every real minute whose wall clock matches;
-- a fixed-time job ticks when the wall clock shows a matching minute for the first time, and once at the first minute
-  after a gap that removed a matching minute.
-Changes of one zone are days apart (a test holds this against the database), so the neighbouring offset is all we need.
+Default behaviour at clock changes (see docs/schedules.md):
+
+- A wildcard expression ticks at every real minute whose local time matches.
+- A fixed-time expression ticks at the first occurrence of each matching minute. If a gap skips matching minutes, it
+  ticks once at the first minute after the gap.
+
+A zone's changes are days apart (a test checks the whole database), so only adjacent offsets matter.
 """
 
 from __future__ import annotations
@@ -19,9 +21,10 @@ from node.cron.zones import FIRST_S, LAST_S, Segment, Zone
 GapPolicy = Literal["after", "skip"]
 FoldPolicy = Literal["default", "first", "both", "last"]
 SEARCH_S_MAX = SEARCH_YEARS_MAX * 31_556_952
-"""How far a search goes without meeting a tick before it says that none comes: the cost bound of sparse schedules.
+"""Search limit in seconds, after which the schedule is considered to have no further ticks.
 
-Counted from where the zone is regular: from there on a year's ticks depend only on which kind of year it is."""
+The limit is counted from `Zone.regular_from_s`, after which a year's ticks depend only on its calendar layout.
+"""
 
 
 class CronTicks:
@@ -30,13 +33,13 @@ class CronTicks:
     def __init__(self, pattern: Pattern, zone: Zone, *, gap: GapPolicy, fold: FoldPolicy) -> None:
         self.pattern = pattern
         self.zone = zone
-        self.catches_gaps = gap == "after" and not pattern.wildcard
+        self.runs_after_gap = gap == "after" and not pattern.wildcard
         self.fold: FoldPolicy = fold if fold != "default" else "both" if pattern.wildcard else "first"
         self._last_search: tuple[int, int | None] = (0, 0)
 
     def next(self, after_s: int) -> int | None:
-        """The first tick later than `after_s`; None when none comes."""
-        # A union asks every member at each of its ticks, and a member that never ticks searches decades to say so.
+        """Return the first tick after `after_s`, or None if there is none."""
+        # Cache the result: a union queries every member at each tick, and a member with no ticks searches decades.
         from_s, found_s = self._last_search
         if after_s < from_s or (found_s is not None and after_s >= found_s):
             found_s = self._search(after_s)
@@ -45,8 +48,8 @@ class CronTicks:
 
     def _search(self, after_s: int) -> int | None:
         at_s = max(after_s + 1, FIRST_S)
-        give_up_s = self._give_up_s(at_s)
-        while at_s <= give_up_s:
+        limit_s = self._search_limit_s(at_s)
+        while at_s <= limit_s:
             segment = self.zone.segment_at(at_s)
             gap_s = self.gap_tick(segment)
             if gap_s is not None and gap_s >= at_s:
@@ -56,39 +59,40 @@ class CronTicks:
             if minute is not None and minute < high:
                 tick_s = minute * 60 - segment.offset_s
                 return tick_s if tick_s <= LAST_S else None
-            at_s = self._go_on(segment, low)
+            at_s = self._resume_at(segment, low)
         return None
 
     def between(self, after_s: int, until_s: int, limit: int) -> list[int]:
-        """The first `limit` ticks t with after_s < t <= until_s, in order."""
+        """Return the first `limit` ticks t with after_s < t <= until_s, in order."""
         found: list[int] = []
         at_s = max(after_s + 1, FIRST_S)
         end_s = min(until_s, LAST_S) + 1
-        give_up_s = self._give_up_s(at_s)
-        while at_s < end_s and at_s <= give_up_s and len(found) < limit:
+        limit_s = self._search_limit_s(at_s)
+        while at_s < end_s and at_s <= limit_s and len(found) < limit:
             segment = self.zone.segment_at(at_s)
             low, high = self.window(segment, at_s, end_s)
-            ticks = self._all_in(segment, at_s, end_s, limit - len(found))
+            ticks = self._ticks_in(segment, at_s, end_s, limit - len(found))
             found += ticks
-            at_s = self._go_on(segment, max(low, high))
-            give_up_s = self._give_up_s(at_s) if ticks else give_up_s
+            at_s = self._resume_at(segment, max(low, high))
+            limit_s = self._search_limit_s(at_s) if ticks else limit_s
         return found
 
-    def _give_up_s(self, at_s: int) -> int:
+    def _search_limit_s(self, at_s: int) -> int:
         return min(max(at_s, self.zone.regular_from_s) + SEARCH_S_MAX, LAST_S)
 
-    def _go_on(self, segment: Segment, low: int) -> int:
-        """Where the search continues when this segment has no more ticks from the wall minute `low` on.
+    def _resume_at(self, segment: Segment, low: int) -> int:
+        """Return the instant at which to resume when the segment has no ticks from wall minute `low` onwards.
 
-        Years without a matching minute are passed over, unless the clock is about to show earlier minutes again."""
+        Skips ahead to the next matching minute, unless a fold is about to repeat earlier minutes.
+        """
         if low * 60 > segment.end_s + segment.after_s:
             return segment.end_s
         minute = self.pattern.first_from(low)
         return LAST_S + 1 if minute is None else max(segment.end_s, minute * 60 - 2 * DAY_S)
 
     def gap_tick(self, segment: Segment) -> int | None:
-        """The tick at the first minute of a segment that stands for the matching minutes which its gap removed."""
-        if not self.catches_gaps or segment.offset_s <= segment.before_s:
+        """Return the catch-up tick for matching minutes skipped by the gap before this segment, or None."""
+        if not self.runs_after_gap or segment.offset_s <= segment.before_s:
             return None
         removed = self.pattern.first_from(minute_from(segment.start_s + segment.before_s))
         if removed is None or removed * 60 >= segment.start_s + segment.offset_s:
@@ -96,16 +100,16 @@ class CronTicks:
         return minute_from(segment.start_s + segment.offset_s) * 60 - segment.offset_s
 
     def window(self, segment: Segment, at_s: int, end_s: int) -> tuple[int, int]:
-        """The wall minutes m, low <= m < high, that tick in this segment from `at_s` on and before `end_s`."""
+        """Return the range [low, high) of wall minutes that may tick in this segment during [at_s, end_s)."""
         low_s = max(segment.start_s, at_s) + segment.offset_s
         high_s = min(segment.end_s, end_s) + segment.offset_s
         if self.fold == "first":
-            low_s = max(low_s, segment.start_s + segment.before_s)  # until there the clock had shown every minute
+            low_s = max(low_s, segment.start_s + segment.before_s)  # earlier minutes already occurred before the fold
         elif self.fold == "last":
-            high_s = min(high_s, segment.end_s + segment.after_s)  # from there it will show every minute again
+            high_s = min(high_s, segment.end_s + segment.after_s)  # later minutes will occur again after the fold
         return minute_from(low_s), minute_from(high_s)
 
-    def _all_in(self, segment: Segment, at_s: int, end_s: int, limit: int) -> list[int]:
+    def _ticks_in(self, segment: Segment, at_s: int, end_s: int, limit: int) -> list[int]:
         low, high = self.window(segment, at_s, end_s)
         offset_s = segment.offset_s
         ticks = [minute * 60 - offset_s for minute in self.pattern.matches(low, high, limit)]
@@ -116,22 +120,22 @@ class CronTicks:
 
 
 class EveryTicks:
-    """The multiples of a period since the unix epoch."""
+    """The ticks of an `@every` expression: multiples of a period since the Unix epoch."""
 
     def __init__(self, period_s: int) -> None:
         self.period_s = period_s
 
     def next(self, after_s: int) -> int | None:
-        """The first tick later than `after_s`; None after the end of scheduled time."""
+        """Return the first tick after `after_s`, or None if it would be later than LAST_S."""
         tick_s = (max(after_s, FIRST_S) // self.period_s + 1) * self.period_s
         return tick_s if tick_s <= LAST_S else None
 
     def between(self, after_s: int, until_s: int, limit: int) -> range:
-        """The first `limit` ticks t with after_s < t <= until_s, in order, however many they are."""
+        """Return the first `limit` ticks t with after_s < t <= until_s, as a lazy range."""
         first_s = (max(after_s, FIRST_S) // self.period_s + 1) * self.period_s
         return range(first_s, min(until_s, LAST_S) + 1, self.period_s)[: max(limit, 0)]
 
 
 def minute_from(second: int) -> int:
-    """The first whole minute that is not before this second."""
+    """Convert seconds to minutes, rounding up."""
     return -(-second // 60)

@@ -1,4 +1,4 @@
-"""The ticks of a whole schedule, in unix milliseconds: a union of expressions, or one instant."""
+"""The ticks of a whole schedule in Unix milliseconds: a union of expressions, or a single instant."""
 
 from __future__ import annotations
 
@@ -11,40 +11,40 @@ from node.cron.zones import Zone
 
 
 class Ticks(Protocol):
-    """Strictly increasing instants, unix milliseconds."""
+    """A strictly increasing sequence of instants in Unix milliseconds."""
 
     def next(self, after_ms: int) -> int | None:
-        """The first instant later than `after_ms`."""
+        """Return the first instant after `after_ms`, or None."""
         ...
 
     def between(self, after_ms: int, until_ms: int, limit: int) -> Sequence[int]:
-        """The first `limit` instants t with after_ms < t <= until_ms."""
+        """Return the first `limit` instants t with after_ms < t <= until_ms."""
         ...
 
     def count_between(self, after_ms: int, until_ms: int) -> int:
-        """How many instants t there are with after_ms < t <= until_ms."""
+        """Count the instants t with after_ms < t <= until_ms."""
         ...
 
 
 class UnionTicks:
-    """Every instant at which any expression of a list ticks, once. Its only state is its last answer: jobs share it."""
+    """The deduplicated ticks of several expressions. Jobs can share it: its only state is a cached result."""
 
-    def __init__(self, zone: Zone, crons: Sequence[CronTicks], everies: Sequence[EveryTicks]) -> None:
+    def __init__(self, zone: Zone, crons: Sequence[CronTicks], intervals: Sequence[EveryTicks]) -> None:
         self.zone = zone
         self.crons = crons
-        self.everies = everies
-        self._members: list[CronTicks | EveryTicks] = [*crons, *everies]
-        self._free = (0, 0)
+        self.intervals = intervals
+        self._members: list[CronTicks | EveryTicks] = [*crons, *intervals]
+        self._cached = (0, 0)
 
     def next(self, after_ms: int) -> int | None:
-        low_ms, found_ms = self._free
-        if low_ms <= after_ms < found_ms:  # jobs that share a schedule ask the same question one after another
+        low_ms, found_ms = self._cached
+        if low_ms <= after_ms < found_ms:  # jobs that share a schedule repeat the same query
             return found_ms
         ticks = [member.next(after_ms // 1000) for member in self._members]
         tick_s = min((tick for tick in ticks if tick is not None), default=None)
         if tick_s is None:
             return None
-        self._free = (after_ms, tick_s * 1000)
+        self._cached = (after_ms, tick_s * 1000)
         return tick_s * 1000
 
     def between(self, after_ms: int, until_ms: int, limit: int) -> Sequence[int]:
@@ -56,7 +56,7 @@ class UnionTicks:
         return [tick_s * 1000 for tick_s in merged]
 
     def count_between(self, after_ms: int, until_ms: int) -> int:
-        return count_union(self.crons, self.everies, after_ms // 1000, until_ms // 1000)
+        return count_union(self.crons, self.intervals, after_ms // 1000, until_ms // 1000)
 
 
 class OnceTicks:

@@ -1,13 +1,13 @@
-"""Reads a zone of the pinned tz database: its changes of offset, and the rule that goes on after the last of them.
+"""Reader for the zone files of the `tzdata` package: TZif (RFC 8536) with its POSIX TZ footer.
 
-`zoneinfo` reads the same files but shows only the offset at one instant; the search needs the instants of the changes.
-Formats: RFC 8536 (TZif, 64-bit block) and the POSIX TZ string of its footer.
+`zoneinfo` reads the same files but does not expose the transitions, which the tick search needs.
 """
 
 from __future__ import annotations
 
 import re
 import struct
+from calendar import isleap
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import date
@@ -26,25 +26,25 @@ _DAY = re.compile(rf"(?:M(\d+)\.(\d)\.(\d)|J(\d+)|(\d+))(?:/({_TIME}))?", re.ASC
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class DayRule:
-    """One day of a year and a wall time on it (seconds; may be negative or beyond 24 h), as POSIX TZ writes it."""
+    """The date and local time of a yearly transition in a POSIX TZ string. `time_s` may be negative or exceed 24 h."""
 
     month: int = 0
     week: int = 0
     weekday: int = 0
-    """`Mm.w.d`: Sunday = 0, week 5 = the last. month 0: `day` counts instead."""
+    """For the `Mm.w.d` form: Sunday is 0, and week 5 is the last week. If `month` is 0, `day` is used instead."""
     day: int = 0
-    """Days after 1 January; when `leap_counts` is False, 29 February is never counted (`Jn`)."""
+    """Days after 1 January. If `leap_counts` is False (the `Jn` form), 29 February is not counted."""
     leap_counts: bool = True
     time_s: int = 7200
 
     def wall_s(self, year: int) -> int:
-        """The wall time of the change in that year, in seconds since 1970-01-01T00:00 of the same wall clock."""
+        """Return the local time of the transition in `year`, in seconds since 1970-01-01T00:00."""
         return self._day_number(year) * DAY_S + self.time_s
 
     def _day_number(self, year: int) -> int:
         first = date(year, self.month or 1, 1).toordinal() - EPOCH_ORDINAL
         if not self.month:
-            skips_leap_day = not self.leap_counts and self.day >= 59 and _is_leap(year)
+            skips_leap_day = not self.leap_counts and self.day >= 59 and isleap(year)
             return first + self.day + skips_leap_day
         day = first + (self.weekday - _weekday(first)) % 7 + 7 * (self.week - 1)
         return day if day < _next_month(year, self.month) else day - 7
@@ -52,7 +52,7 @@ class DayRule:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class YearlyRule:
-    """Two changes each year for ever. Which of the two offsets is called daylight saving does not matter here."""
+    """A recurring pair of yearly transitions. Either offset may be the daylight saving one."""
 
     standard_s: int
     other_s: int
@@ -60,7 +60,7 @@ class YearlyRule:
     to_standard: DayRule
 
     def changes(self, year: int) -> tuple[tuple[int, int], ...]:
-        """The year's changes in order: (unix seconds, offset after it in seconds)."""
+        """Return the year's transitions in order, as (Unix seconds, new offset in seconds)."""
         starts = self.to_other.wall_s(year) - self.standard_s
         ends = self.to_standard.wall_s(year) - self.other_s
         return tuple(sorted([(starts, self.other_s), (ends, self.standard_s)]))
@@ -68,54 +68,56 @@ class YearlyRule:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ZoneFile:
+    """The parsed contents of a TZif file."""
+
     first_offset_s: int
     changes: tuple[tuple[int, int], ...]
-    """(unix seconds, offset after it), strictly increasing; only changes of the offset, not of a name."""
+    """Offset changes in order, as (Unix seconds, new offset). Transitions that keep the offset are omitted."""
     listed_until_s: int | None
-    """The last entry of the file, even if it only renames the offset: the rule holds after it."""
+    """Time of the file's last transition, even one that keeps the offset. `rule` applies after it."""
     rule: YearlyRule | None
 
 
 @lru_cache(maxsize=1)
 def zone_names() -> frozenset[str]:
-    """Every zone of the pinned database, spelled as IANA spells it."""
+    """Return the IANA names of all zones in the `tzdata` package."""
     return frozenset(files("tzdata").joinpath("zones").read_text(encoding="ascii").split())
 
 
 def read_zone_file(name: str) -> ZoneFile:
-    """Reads a zone of `zone_names()`. A broken installation raises OSError, ValueError or struct.error."""
+    """Read a zone listed in `zone_names()`. Raises OSError, ValueError or struct.error if the package is damaged."""
     content = files("tzdata").joinpath("zoneinfo", *name.split("/")).read_bytes()
     return parse_zone_file(content)
 
 
 def parse_zone_file(content: bytes) -> ZoneFile:
-    """Reads the 64-bit block and the footer of a TZif file."""
+    """Parse the 64-bit block and the footer of a TZif file."""
     start = _block_bytes(content, 0, instant_bytes=4)
     _, _, _, _, leaps, changes, types, _ = _HEADER.unpack_from(content, start)
     if leaps:
-        raise ValueError("zone files with leap seconds are not unix time")
+        raise ValueError("zone files with leap seconds are not supported")
     at = start + _HEADER.size
     instants = struct.unpack_from(f">{changes}q", content, at)
     kinds = content[at + 8 * changes : at + 9 * changes]
     at += 9 * changes
     offsets = [_TYPE.unpack_from(content, at + _TYPE.size * kind)[0] for kind in range(types)]
     footer = content[start + _block_bytes(content, start, instant_bytes=8) :].decode("ascii").strip()
-    moves = _without_renames(offsets[0], zip(instants, (offsets[kind] for kind in kinds), strict=True))
+    offset_changes = _without_renames(offsets[0], zip(instants, (offsets[kind] for kind in kinds), strict=True))
     return ZoneFile(
         first_offset_s=offsets[0],
-        changes=moves,
+        changes=offset_changes,
         listed_until_s=instants[-1] if instants else None,
         rule=parse_posix_rule(footer),
     )
 
 
 def parse_posix_rule(text: str) -> YearlyRule | None:
-    """The rule of a POSIX TZ string such as `EST5EDT,M3.2.0,M11.1.0`; None when the offset never changes again."""
+    """Parse a POSIX TZ string such as `EST5EDT,M3.2.0,M11.1.0`. Return None if the offset is constant."""
     if not text:
         return None
     found = _POSIX.fullmatch(text)
     if found is None:
-        raise ValueError(f"not a POSIX time zone: {text!r}")
+        raise ValueError(f"invalid POSIX TZ string: {text!r}")
     standard, other, to_other, to_standard = found.groups()
     if to_other is None:
         return None
@@ -126,12 +128,12 @@ def parse_posix_rule(text: str) -> YearlyRule | None:
         to_other=_day_rule(to_other),
         to_standard=_day_rule(to_standard),
     )
-    # "EST5EDT,0/0,J365/25" is how a summer time that never ends is written: its changes fall on one instant.
+    # Permanent DST is written as "EST5EDT,0/0,J365/25": each year's end coincides with the next year's start.
     return rule if rule.changes(2001)[-1][0] < rule.changes(2002)[0][0] else None
 
 
 def _block_bytes(content: bytes, at: int, *, instant_bytes: int) -> int:
-    """The length of one header and its data block."""
+    """Return the size in bytes of one header and its data block."""
     magic, _, utc_flags, wall_flags, leaps, changes, types, letters = _HEADER.unpack_from(content, at)
     if magic != b"TZif":
         raise ValueError("not a TZif file")
@@ -140,18 +142,18 @@ def _block_bytes(content: bytes, at: int, *, instant_bytes: int) -> int:
 
 
 def _without_renames(offset_s: int, changes: Iterable[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
-    moves: list[tuple[int, int]] = []
+    offset_changes: list[tuple[int, int]] = []
     for instant_s, after_s in changes:
         if after_s != offset_s:
-            moves.append((instant_s, after_s))
+            offset_changes.append((instant_s, after_s))
         offset_s = after_s
-    return tuple(moves)
+    return tuple(offset_changes)
 
 
 def _day_rule(text: str) -> DayRule:
     found = _DAY.fullmatch(text)
     if found is None:
-        raise ValueError(f"not a day of a POSIX time zone: {text!r}")
+        raise ValueError(f"invalid date in POSIX TZ string: {text!r}")
     month, week, weekday, julian, ordinal, time = found.groups()
     time_s = 7200 if time is None else _seconds(time)
     if month is not None:
@@ -173,7 +175,3 @@ def _weekday(day_number: int) -> int:
 
 def _next_month(year: int, month: int) -> int:
     return date(year + month // 12, month % 12 + 1, 1).toordinal() - EPOCH_ORDINAL
-
-
-def _is_leap(year: int) -> bool:
-    return year % 4 == 0 and (year % 100 != 0 or year % 400 == 0)

@@ -1,4 +1,4 @@
-"""The gate: an expression is inside the grammar and comes at all, or is refused with a text that works instead."""
+"""Expression validation: check the grammar, check that the dates exist, and suggest a correction."""
 
 from __future__ import annotations
 
@@ -6,54 +6,55 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import cast
 
-from node.cron.pattern import Draw, canonical, pattern_of
-from node.cron.syntax.errors import InvalidSchedule
-from node.cron.syntax.fields import DAY, MONTH, FieldKind, Hashed, Refused
+from node.cron.pattern import HashResolver, canonical, pattern_of
+from node.cron.syntax.errors import InvalidSchedule, ParseError
+from node.cron.syntax.fields import DAY, MONTH, FieldKind, Hashed
 from node.cron.syntax.parser import Cron, Every, parse
-from node.cron.syntax.suggestions import remedy
+from node.cron.syntax.suggestions import suggest_expression
 
-EXPRESSIONS_KEPT_MAX = 8192
+EXPRESSION_CACHE_SIZE = 8192
 _MIDNIGHT = cast("Cron", parse("0 0 * * *"))
 
 
-def read_expression(text: str, index: int | None = None) -> Cron | Every:
-    """Reads one expression, `index` being its place in a list. Raises InvalidSchedule."""
+def validate_expression(text: str, index: int | None = None) -> Cron | Every:
+    """Parse and validate one expression. `index` is its position in a list. Raises InvalidSchedule."""
     try:
-        return accept(text)
-    except Refused as refused:
+        return _parse_and_check(text)
+    except ParseError as error:
+        suggestion = suggest_expression(text, _is_valid)
         raise InvalidSchedule(
-            field="schedule", index=index, part=refused.part, reason=refused.reason, remedy=remedy(text, _accepted)
+            field="schedule", index=index, part=error.part, reason=error.reason, suggestion=suggestion
         ) from None
 
 
-@lru_cache(maxsize=EXPRESSIONS_KEPT_MAX)
-def accept(text: str) -> Cron | Every:
-    """Reads an expression that comes, whichever job it belongs to. Raises Refused."""
+@lru_cache(maxsize=EXPRESSION_CACHE_SIZE)
+def _parse_and_check(text: str) -> Cron | Every:
+    """Parse an expression and check that its dates exist for every job ID. Raises ParseError."""
     expression = parse(text)
     if isinstance(expression, Cron):
         dates = expression._replace(minute=_MIDNIGHT.minute, hour=_MIDNIGHT.hour)  # the time of day is irrelevant
-        for draw in _unluckiest_draws(expression):
-            if not pattern_of(canonical(dates, draw)).dates.comes():
-                raise Refused("this date never comes", DAY.name)
+        for resolve in _worst_case_resolvers(expression):
+            if not pattern_of(canonical(dates, resolve)).dates.can_occur():
+                raise ParseError("this date never occurs", DAY.name)
     return expression
 
 
-def _accepted(text: str) -> bool:
+def _is_valid(text: str) -> bool:
     try:
-        accept(text)
-    except Refused:
+        _parse_and_check(text)
+    except ParseError:
         return False
     return True
 
 
-def _unluckiest_draws(cron: Cron) -> Iterator[Draw]:
-    """Draws of the hashed values that make a date the rarest: a template must not work for some job ids only."""
+def _worst_case_resolvers(cron: Cron) -> Iterator[HashResolver]:
+    """Yield the `H` resolvers that make the date rarest, so that validity never depends on the job ID."""
     month_hashed = any(isinstance(item, Hashed) for item in cron.month.items)
     for late in range(MONTH.last if month_hashed else 1):
 
-        def draw(kind: FieldKind, item: Hashed, late: int = late) -> int:
+        def resolve(kind: FieldKind, item: Hashed, late: int = late) -> int:
             if kind is DAY:
                 return item.start_last
             return min(item.first + late, item.start_last)
 
-        yield draw
+        yield resolve

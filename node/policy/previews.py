@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
-from node.cron.schedule import SPECIAL_MS, InvalidSchedule, Schedule, ScheduleSpec, compile_schedule, stable_jitter_ms
+from node.cron.schedule import (
+    CLOCK_CHANGE_HORIZON_MS,
+    InvalidSchedule,
+    Schedule,
+    ScheduleSpec,
+    compile_schedule,
+    stable_jitter_ms,
+)
 from node.cron.zones import LAST_S
 from node.interface import Invalid, Job, Preview
 from node.policy.excluded_days import ExcludedDays
@@ -37,7 +44,7 @@ def preview(
         ticks_ms=ticks_ms,
         excluded_ms=excluded_ms,
         description=schedule.describe(),
-        special=[change.words for change in schedule.special(from_ms, from_ms + SPECIAL_MS)],
+        special=[change.description for change in schedule.clock_changes(from_ms, from_ms + CLOCK_CHANGE_HORIZON_MS)],
         jitter_ms=0 if job is None else stable_jitter_ms(job.job_id, job.jitter_s),
     )
 

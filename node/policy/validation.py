@@ -320,7 +320,7 @@ def _error_at(error: InvalidSchedule | _Rejected) -> ErrorAt:
     if isinstance(error, _Rejected):
         return error.args[0], error.args[1]
     path = error.field if error.index is None else f"{error.field}[{error.index}]"
-    return path, f'{error.reason}; write "{error.remedy}" instead'
+    return path, error.message
 
 
 def field_error(error: InvalidSchedule) -> FieldError:

@@ -1,8 +1,7 @@
-"""Carries the logs of ended attempts to a LogStore, in the background, each at least once, and reads them back.
+"""Background upload of finished run logs to a LogStore, with at-least-once delivery.
 
-What waits is a link in a folder of its own: it outlives a kill of this node, and the removal of the log for want of
-room. So a log is not lost before it was carried, unless more wait than a node may keep waiting: then the oldest is
-given up, and counted.
+The queue is a directory of hard links, so a queued log survives a crash and local eviction. If the queue overflows, the
+oldest log is dropped and counted.
 """
 
 from __future__ import annotations
@@ -15,20 +14,20 @@ from dataclasses import dataclass
 
 from node.runlogs.local import FOLDER_DIGITS, SUFFIX, LogFolder
 from node.runlogs.remote import LogStore, StoreError
-from node.runlogs.truncated import DamagedLog, KeptLog, unpacked
+from node.runlogs.truncated import CorruptLog, TruncatedLog, decode_log
 
-AT_ONCE = 4
-"""Logs on their way."""
-WAITING_MAX = 100_000
-"""Logs that wait; at a hundred a second, what a store that is away for a quarter of an hour leaves behind."""
+UPLOAD_CONCURRENCY = 4
+"""Maximum number of concurrent uploads."""
+QUEUE_LENGTH_MAX = 100_000
+"""Maximum queue length. At 100 logs per second, it covers a store outage of about 15 minutes."""
 RETRY_AFTER_S, RETRY_AFTER_MAX_S = 1.0, 60.0
 
 logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class ArchiveFigures:
-    """Since this process began; `waiting` is what is not carried yet."""
+class ArchiveStats:
+    """Upload counters since process start. `waiting` is the number of queued and in-progress uploads."""
 
     uploaded: int = 0
     failed: int = 0
@@ -37,54 +36,54 @@ class ArchiveFigures:
 
 
 class LogArchive:
-    """Of the event loop's thread only. `run` until cancelled."""
+    """The upload queue and client for a LogStore. Use it only from the event loop thread."""
 
-    def __init__(self, store: LogStore, folder: LogFolder, *, waiting_max: int = WAITING_MAX) -> None:
+    def __init__(self, store: LogStore, folder: LogFolder, *, queue_length_max: int = QUEUE_LENGTH_MAX) -> None:
         self._store = store
         self._folder = folder
-        self._waiting_max = waiting_max
-        self._waiting: deque[str] = deque()
-        self._news = asyncio.Event()
-        self._under_way = 0
+        self._queue_length_max = queue_length_max
+        self._queue: deque[str] = deque()
+        self._changed = asyncio.Event()
+        self._in_progress = 0
         self._uploaded = self._failed = self._dropped = 0
         self._idle = asyncio.Event()
         self._idle.set()
 
     def add(self, run_id: str, attempt: int) -> None:
-        """The log of this attempt has just been kept."""
-        self._on_held(run_id, self._hold(run_id, attempt))
+        """Queue a stored log for upload."""
+        self._on_linked(run_id, self._link(run_id, attempt))
 
-    async def add_all(self, kept: Sequence[tuple[str, int]]) -> None:
-        """The logs of these attempts have just been kept, each a run's id and an attempt."""
-        held = await asyncio.to_thread(lambda: [(run_id, self._hold(run_id, attempt)) for run_id, attempt in kept])
-        for run_id, outcome in held:
-            self._on_held(run_id, outcome)
+    async def add_all(self, attempts: Sequence[tuple[str, int]]) -> None:
+        """Queue stored logs for upload, given as (run ID, attempt) pairs."""
+        queued = await asyncio.to_thread(lambda: [(run_id, self._link(run_id, number)) for run_id, number in attempts])
+        for run_id, outcome in queued:
+            self._on_linked(run_id, outcome)
 
-    def _hold(self, run_id: str, attempt: int) -> str | OSError:
+    def _link(self, run_id: str, attempt: int) -> str | OSError:
         try:
-            return self._folder.make_wait(run_id, attempt)
+            return self._folder.enqueue_upload(run_id, attempt)
         except OSError as error:
             return error
 
-    def _on_held(self, run_id: str, outcome: str | OSError) -> None:
+    def _on_linked(self, run_id: str, outcome: str | OSError) -> None:
         if isinstance(outcome, str):
             self._push(outcome)
         else:
             self._dropped += 1
-            logger.error("the log of run %s will not be uploaded: %s", run_id, outcome, extra={"run_id": run_id})
+            logger.error("failed to queue the log of run %s for upload: %s", run_id, outcome, extra={"run_id": run_id})
 
     async def run(self) -> None:
-        """Carry what waits, also what an earlier process of this node left waiting."""
-        known = set(self._waiting)
-        for name in await asyncio.to_thread(self._folder.waiting):
+        """Upload queued logs until cancelled, including those that a previous process queued."""
+        known = set(self._queue)
+        for name in await asyncio.to_thread(self._folder.queued_uploads):
             if name not in known:
                 self._push(name)
         async with asyncio.TaskGroup() as group:
-            for _ in range(AT_ONCE):
-                group.create_task(self._carry_forever())
+            for _ in range(UPLOAD_CONCURRENCY):
+                group.create_task(self._upload_loop())
 
-    async def wait_carried(self, timeout_s: float) -> bool:
-        """Whether nothing waits any more, in time."""
+    async def wait_drained(self, timeout_s: float) -> bool:
+        """Wait for the queue to drain. Return False on timeout."""
         try:
             async with asyncio.timeout(timeout_s):
                 await self._idle.wait()
@@ -92,75 +91,71 @@ class LogArchive:
             return False
         return True
 
-    async def read(self, run_id: str, attempt: int) -> KeptLog | None:
-        """None when the store has none. Raises StoreError."""
+    async def read(self, run_id: str, attempt: int) -> TruncatedLog | None:
+        """Download a log, or return None if the store does not have it. Raises StoreError."""
         data = await self._store.get(_key(f"{run_id}.{attempt}{SUFFIX}"))
         try:
-            return None if data is None else unpacked(data)
-        except DamagedLog as error:
-            raise StoreError(f"the log of attempt {attempt} of run {run_id} is damaged: {error}") from None
+            return None if data is None else decode_log(data)
+        except CorruptLog as error:
+            raise StoreError(f"the log of attempt {attempt} of run {run_id} is corrupt: {error}") from None
 
-    async def give_up(self, run_id: str, attempts: int) -> None:
-        """What of the run waits is not to be carried any more."""
-        await asyncio.to_thread(self._give_up, run_id, attempts)
+    async def cancel_uploads(self, run_id: str, attempts: int) -> None:
+        """Cancel the queued uploads of a run's attempts."""
+        await asyncio.to_thread(self._cancel_uploads, run_id, attempts)
 
-    def _give_up(self, run_id: str, attempts: int) -> None:
+    def _cancel_uploads(self, run_id: str, attempts: int) -> None:
         for attempt in range(1, attempts + 1):
-            self._folder.end_wait(f"{run_id}.{attempt}{SUFFIX}")
+            self._folder.dequeue_upload(f"{run_id}.{attempt}{SUFFIX}")
 
     async def remove(self, run_id: str, attempts: int) -> None:
-        """Raises StoreError."""
+        """Delete the logs of a run's attempts from the store. Raises StoreError."""
         await self._store.delete([_key(f"{run_id}.{attempt}{SUFFIX}") for attempt in range(1, attempts + 1)])
 
     @property
-    def figures(self) -> ArchiveFigures:
-        waiting = len(self._waiting) + self._under_way
-        return ArchiveFigures(uploaded=self._uploaded, failed=self._failed, dropped=self._dropped, waiting=waiting)
+    def stats(self) -> ArchiveStats:
+        waiting = len(self._queue) + self._in_progress
+        return ArchiveStats(uploaded=self._uploaded, failed=self._failed, dropped=self._dropped, waiting=waiting)
 
     def _push(self, name: str) -> None:
-        self._waiting.append(name)
-        if len(self._waiting) > self._waiting_max:
+        self._queue.append(name)
+        if len(self._queue) > self._queue_length_max:
             self._dropped += 1
-            self._folder.end_wait(self._waiting.popleft())
+            self._folder.dequeue_upload(self._queue.popleft())
         self._idle.clear()
-        self._news.set()
+        self._changed.set()
 
-    async def _carry_forever(self) -> None:
+    async def _upload_loop(self) -> None:
         retry_after_s = RETRY_AFTER_S
         while True:
-            while not self._waiting:
-                self._news.clear()
-                await self._news.wait()
-            name = self._waiting.popleft()
-            self._under_way += 1
-            carried = await self._carry(name)
-            self._under_way -= 1
-            if carried:
+            while not self._queue:
+                self._changed.clear()
+                await self._changed.wait()
+            name = self._queue.popleft()
+            self._in_progress += 1
+            uploaded = await self._upload(name)
+            self._in_progress -= 1
+            if uploaded:
                 retry_after_s = RETRY_AFTER_S
-                if not self._waiting and not self._under_way:
+                if not self._queue and not self._in_progress:
                     self._idle.set()
             else:
-                self._waiting.appendleft(name)
+                self._queue.appendleft(name)
                 await asyncio.sleep(retry_after_s)
                 retry_after_s = min(retry_after_s * 2, RETRY_AFTER_MAX_S)
 
-    async def _carry(self, name: str) -> bool:
+    async def _upload(self, name: str) -> bool:
         try:
-            data = await asyncio.to_thread(self._folder.read_waiting, name)
+            data = await asyncio.to_thread(self._folder.read_upload, name)
             if data is not None:
                 await self._store.put(_key(name), data)
                 self._uploaded += 1
-            await asyncio.to_thread(self._folder.end_wait, name)
+            await asyncio.to_thread(self._folder.dequeue_upload, name)
         except (StoreError, OSError) as error:
             self._failed += 1
-            logger.warning("the log %s was not uploaded and will be tried again: %s", name, error, extra=_fields(name))
+            fields = {"run_id": name.partition(".")[0]}
+            logger.warning("failed to upload run log %s, will retry: %s", name, error, extra=fields)
             return False
         return True
-
-
-def _fields(name: str) -> dict[str, object]:
-    """What a line about it carries: its name begins with the run's id."""
-    return {"run_id": name.partition(".")[0]}
 
 
 def _key(name: str) -> str:

@@ -1,7 +1,4 @@
-"""Small logs of ended attempts on their way to the disk: gathered for a moment, then written together by one thread.
-
-A file for each of them took longer than the call that it was of.
-"""
+"""Batched writes of small run logs. Creating a file for each log costs more than a typical attempt does."""
 
 from __future__ import annotations
 
@@ -13,66 +10,65 @@ from collections.abc import Awaitable, Callable, Sequence
 from node.runlogs.live_log import LiveLog
 
 SMALL_BYTES_MAX = 32 * 1024
-"""A log that keeps no more shares a file with others."""
-GATHER_S = 0.1
-"""What a kill of this node may cost a small log that has just ended, besides the time that a write takes."""
+"""Logs up to this size share a segment file."""
+BATCH_DELAY_S = 0.1
+"""Time to collect a batch. A crash can lose the small logs that finished within this time plus one write."""
 BATCH_BYTES_MAX = 1024 * 1024
-"""Written at once; a log may go beyond it."""
-WAITING_BYTES_MAX = 16 * 1024 * 1024
-"""What may wait for a disk that hangs. Beyond it, logs are lost, and runs are not."""
+"""Target batch size. The last log in a batch may exceed it."""
+QUEUE_BYTES_MAX = 16 * 1024 * 1024
+"""Memory limit for queued logs if the disk stalls. Further logs are dropped so that runs can continue."""
 OVERHEAD_BYTES = 1024
-"""What the smallest of them takes of the memory."""
+"""Estimated memory overhead per queued log."""
 
 
-class SmallLogs:
-    """Of the event loop's thread only. `write` keeps many at once and never raises."""
+class LogBatcher:
+    """A queue that passes small logs to `write` in batches. `write` must not raise. Event loop thread only."""
 
     def __init__(self, write: Callable[[Sequence[LiveLog]], Awaitable[None]]) -> None:
         self._write = write
-        self._waiting: deque[LiveLog] = deque()
-        self._waiting_bytes = 0
-        self._hurry = asyncio.Event()
-        self._is_written = False
-        """Whether `write_all` is under way."""
+        self._queue: deque[LiveLog] = deque()
+        self._queued_bytes = 0
+        self._skip_delay = asyncio.Event()
+        self._is_writing = False
 
     def add(self, live: LiveLog) -> bool:
-        """It has ended. False when it has to be given up: too many wait."""
-        if self._waiting_bytes + _memory_bytes(live) > WAITING_BYTES_MAX:
+        """Queue a finished log. Return False if the queue is full."""
+        if self._queued_bytes + _memory_bytes(live) > QUEUE_BYTES_MAX:
             return False
-        self._waiting.append(live)
-        self._waiting_bytes += _memory_bytes(live)
+        self._queue.append(live)
+        self._queued_bytes += _memory_bytes(live)
         return True
 
-    def begins(self) -> bool:
-        """Whether the caller has to start `write_all` now."""
-        begins = bool(self._waiting) and not self._is_written
-        self._is_written = self._is_written or begins
-        return begins
+    def claim_writer(self) -> bool:
+        """Return True if the caller must start `write_all`: logs are queued and no writer is running."""
+        must_start = bool(self._queue) and not self._is_writing
+        self._is_writing = self._is_writing or must_start
+        return must_start
 
     async def write_all(self) -> None:
-        """What waits, and what comes meanwhile."""
-        while self._waiting:
-            await self._gather()
+        """Write batches until the queue is empty."""
+        while self._queue:
+            await self._wait_for_batch()
             batch = self._batch()
             await self._write(batch)
-            self._waiting_bytes -= sum(map(_memory_bytes, batch))
-        self._is_written = False
+            self._queued_bytes -= sum(map(_memory_bytes, batch))
+        self._is_writing = False
 
-    def hurry(self) -> None:
-        """Gather no more: this node leaves."""
-        self._hurry.set()
+    def skip_delay(self) -> None:
+        """Stop waiting to collect batches. Called at shutdown."""
+        self._skip_delay.set()
 
-    async def _gather(self) -> None:
+    async def _wait_for_batch(self) -> None:
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(GATHER_S):
-                await self._hurry.wait()
+            async with asyncio.timeout(BATCH_DELAY_S):
+                await self._skip_delay.wait()
 
     def _batch(self) -> list[LiveLog]:
-        batch, size = [self._waiting.popleft()], 0
-        while self._waiting and (size := size + batch[-1].kept_bytes) < BATCH_BYTES_MAX:
-            batch.append(self._waiting.popleft())
+        batch, size = [self._queue.popleft()], 0
+        while self._queue and (size := size + batch[-1].retained_bytes) < BATCH_BYTES_MAX:
+            batch.append(self._queue.popleft())
         return batch
 
 
 def _memory_bytes(live: LiveLog) -> int:
-    return live.kept_bytes + OVERHEAD_BYTES
+    return live.retained_bytes + OVERHEAD_BYTES

@@ -1,22 +1,23 @@
-"""The files of an attempt that is running: what it has put out so far, for the case that this node is killed. They are
-not synced: a power cut may cost the last seconds of a log, never a run its result."""
+"""Files that hold a running attempt's output, for recovery after a crash.
+
+They are not fsynced. A power failure may lose the last seconds of a log, but never a run's result.
+"""
 
 from __future__ import annotations
 
 import contextlib
 from pathlib import Path
 
-from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, KeptLog
+from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, TruncatedLog
 
 HEAD, TAIL = ".head", ".tail"
 
 
 class LiveFiles:
-    """`name` is theirs, without what tells them apart. Blocking calls of a file operation or two; all but
-    `remove` may raise OSError."""
+    """The head and tail files of one attempt. Methods block, and all except `remove` may raise OSError."""
 
     def __init__(self, folder: Path, name: str) -> None:
-        # The paths are made when they are asked for: most attempts never do, and making them cost as much as the rest.
+        # Build the paths lazily: most attempts never need them, and they doubled the cost of opening a log.
         self._folder = folder
         self._name = name
 
@@ -34,26 +35,26 @@ class LiveFiles:
             file.write(data)
 
     def save_tail(self, offset: int, data: bytes) -> None:
-        """The last part as it is now; `offset` is where it begins in all that was put out."""
-        fresh = self._folder / (self._name + TAIL + ".new")
+        """Replace the tail file atomically. `offset` is the tail's position in the full output."""
+        temporary = self._folder / (self._name + TAIL + ".new")
         self._folder.mkdir(parents=True, exist_ok=True)
-        fresh.write_bytes(offset.to_bytes(8, "big") + data)
-        fresh.replace(self._tail)
+        temporary.write_bytes(offset.to_bytes(8, "big") + data)
+        temporary.replace(self._tail)
 
     def read_head(self, offset: int, size: int) -> bytes:
         with self._head.open("rb") as file:
             file.seek(offset)
             return file.read(size)
 
-    def left_behind(self) -> KeptLog:
-        """What a node that was killed had written."""
+    def recover(self) -> TruncatedLog:
+        """Read the log that a crashed process left in these files."""
         head, tail, tail_offset = b"", b"", 0
         with contextlib.suppress(FileNotFoundError):
             head = self.read_head(0, HEAD_BYTES_MAX)
         with contextlib.suppress(FileNotFoundError):
             saved = self._tail.read_bytes()
             tail_offset, tail = int.from_bytes(saved[:8], "big"), saved[8 : 8 + TAIL_BYTES_MAX]
-        return KeptLog(head=head, tail=tail, cut_bytes=max(tail_offset - len(head), 0))
+        return TruncatedLog(head=head, tail=tail, cut_bytes=max(tail_offset - len(head), 0))
 
     def remove(self) -> None:
         for path in (self._head, self._tail):

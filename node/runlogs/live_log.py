@@ -1,7 +1,7 @@
-"""What an attempt puts out, while it runs: bounded, written to files by and by, and followed by any number of readers.
+"""The output of a running attempt: bounded in size, flushed to disk periodically and streamed to readers.
 
-The first part goes to a file and leaves the memory; the last part stays in memory and is saved every few seconds. What
-was cut in between is counted. A disk that refuses costs memory, up to the same bounds, and at worst the log.
+The head is moved from memory to a file. The tail stays in memory and is saved every few seconds. Bytes between them are
+dropped and counted. If a disk write fails, the log stays in memory within the same bounds.
 """
 
 from __future__ import annotations
@@ -12,21 +12,20 @@ from collections.abc import AsyncIterator, Callable
 
 from node.interface import LogPiece
 from node.runlogs.live_files import LiveFiles
-from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, KeptLog
+from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, TruncatedLog
 
 FLUSH_BYTES = 64 * 1024
-"""So much of the first part is written at once."""
+"""Amount of buffered head that triggers a flush."""
 FLUSH_AFTER_S = 2.0
-"""Nothing waits longer for the disk: what a kill of this node may cost a log. Most attempts are over by then, and cost
-no file but the one that is kept."""
+"""Maximum flush delay, which bounds the output lost in a crash. Most attempts finish sooner and need no live file."""
 PIECE_BYTES_MAX = 64 * 1024
-"""What a reader gets at once."""
+"""Maximum size of a piece returned to a reader."""
 
 logger = logging.getLogger(__name__)
 
 
 class LiveLog:
-    """An executor's OutputSink. Of the event loop's thread only, as all of it."""
+    """The OutputSink of a running attempt. Use it only from the event loop thread."""
 
     def __init__(self, run_id: str, attempt: int, files: LiveFiles, team: str = "") -> None:
         self.team = team
@@ -34,20 +33,20 @@ class LiveLog:
         self.attempt = attempt
         self.files = files
         self.total_bytes = 0
-        """All that was written."""
+        """Bytes written, including truncated ones."""
         self.ended = False
         self._flushed = 0
-        """How much of the first part is in its file, and no more in memory."""
+        """Bytes of the head that have moved from memory to the file."""
         self._head = bytearray()
-        """The rest of it."""
+        """The unflushed part of the head."""
         self._tail = bytearray()
         self._saved = 0
-        """Up to here the last part has been saved."""
-        self._news = asyncio.Event()
+        """Output offset up to which the tail has been saved."""
+        self._changed = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
         self._writing: asyncio.Future[None] | None = None
-        self._refused = False
-        """The disk did not take something: no more is asked of it until the end."""
+        self._write_failed = False
+        """True after a failed disk write. No more writes are tried until the attempt finishes."""
 
     def write(self, data: bytes) -> None:
         room = HEAD_BYTES_MAX - self._flushed - len(self._head)
@@ -56,50 +55,48 @@ class LiveLog:
             self._head += data[:room]
         if len(data) > room:
             self._tail += data[room:] if len(data) - room <= TAIL_BYTES_MAX else data[-TAIL_BYTES_MAX:]
-            if len(self._tail) > 2 * TAIL_BYTES_MAX:  # not at each write: cutting off costs a copy of what stays
+            if len(self._tail) > 2 * TAIL_BYTES_MAX:  # trim only occasionally, because it copies the rest
                 del self._tail[:-TAIL_BYTES_MAX]
-        self._news.set()
+        self._changed.set()
         if len(self._head) >= FLUSH_BYTES:
             self._flush_head()
         self._flush_later()
 
     def end(self) -> None:
-        """Nothing more is put out."""
+        """Mark the output as complete."""
         self.ended = True
         if len(self._tail) > TAIL_BYTES_MAX:
-            del self._tail[:-TAIL_BYTES_MAX]  # from now on, readers get what will be kept
-        self._news.set()
+            del self._tail[:-TAIL_BYTES_MAX]  # readers now see exactly what will be stored
+        self._changed.set()
         if self._timer is not None:
             self._timer.cancel()
 
-    # --- what is kept
-
     @property
-    def kept_bytes(self) -> int:
+    def retained_bytes(self) -> int:
         return self._flushed + len(self._head) + min(len(self._tail), TAIL_BYTES_MAX)
 
     @property
     def is_in_memory(self) -> bool:
-        """Whether all that is kept of it is there, and nothing is under way."""
-        return self._flushed == 0 and self._writing is None and not self._refused
+        """True if the whole log is in memory and no disk write is in progress or has failed."""
+        return self._flushed == 0 and self._writing is None and not self._write_failed
 
-    async def kept(self) -> KeptLog:
-        """What there is of it by now. Raises OSError."""
+    async def contents(self) -> TruncatedLog:
+        """Return the log so far. Raises OSError."""
         while self._writing is not None:
             await asyncio.wait([self._writing])
         rest, tail, total_bytes = bytes(self._head), bytes(self._tail[-TAIL_BYTES_MAX:]), self.total_bytes
         head = await asyncio.to_thread(self.files.read_head, 0, self._flushed) if self._flushed else b""
-        return _kept(head + rest, tail, total_bytes)
+        return _truncated(head + rest, tail, total_bytes)
 
-    def kept_in_memory(self) -> KeptLog:
-        assert self.is_in_memory, "a part of it is in a file"
-        return _kept(bytes(self._head), bytes(self._tail[-TAIL_BYTES_MAX:]), self.total_bytes)
-
-    # --- readers
+    def contents_in_memory(self) -> TruncatedLog:
+        assert self.is_in_memory, "part of the log is on disk"
+        return _truncated(bytes(self._head), bytes(self._tail[-TAIL_BYTES_MAX:]), self.total_bytes)
 
     async def follow(self, offset: int) -> AsyncIterator[LogPiece]:
-        """What was and is put out from there on, until the end. A reader that is too slow misses what was cut in the
-        meantime. Raises FileNotFoundError when the log is kept elsewhere by now."""
+        """Yield the output from `offset` until the attempt finishes. A slow reader misses truncated bytes.
+
+        Raises FileNotFoundError if the log has moved to permanent storage.
+        """
         while True:
             piece = await self._read(offset)
             if piece.data:
@@ -112,26 +109,24 @@ class LiveLog:
 
     async def _wait_beyond(self, offset: int) -> None:
         while self.total_bytes <= offset and not self.ended:
-            self._news.clear()
-            await self._news.wait()
+            self._changed.clear()
+            await self._changed.wait()
 
     async def _read(self, offset: int) -> LogPiece:
-        """At most PIECE_BYTES_MAX; nothing when there is no more yet."""
+        """Read up to PIECE_BYTES_MAX bytes. The piece is empty if there is no new output."""
         if offset < self._flushed:
             size = min(self._flushed - offset, PIECE_BYTES_MAX)
             return LogPiece(offset=offset, data=await asyncio.to_thread(self.files.read_head, offset, size))
         if not self._tail or offset < self._flushed + len(self._head):
-            begin = offset - self._flushed
-            return LogPiece(offset=offset, data=bytes(self._head[begin : begin + PIECE_BYTES_MAX]))
+            start = offset - self._flushed
+            return LogPiece(offset=offset, data=bytes(self._head[start : start + PIECE_BYTES_MAX]))
         tail_offset = self.total_bytes - len(self._tail)
         offset = max(offset, tail_offset)
-        begin = offset - tail_offset
-        return LogPiece(offset=offset, data=bytes(self._tail[begin : begin + PIECE_BYTES_MAX]))
-
-    # --- to the disk
+        start = offset - tail_offset
+        return LogPiece(offset=offset, data=bytes(self._tail[start : start + PIECE_BYTES_MAX]))
 
     def _flush_later(self) -> None:
-        if self._timer is None and not self._refused and not self.ended:
+        if self._timer is None and not self._write_failed and not self.ended:
             self._timer = asyncio.get_running_loop().call_later(FLUSH_AFTER_S, self._flush)
 
     def _flush(self) -> None:
@@ -144,8 +139,8 @@ class LiveLog:
             self._write(lambda: self.files.save_tail(end - len(tail), tail), lambda: self._on_saved(end))
 
     def _flush_head(self) -> None:
-        """One write at a time: what comes meanwhile goes with the next."""
-        if self._writing is None and not self._refused:
+        """Start flushing the head, unless a write is in progress. Later output goes into the next write."""
+        if self._writing is None and not self._write_failed:
             data = bytes(self._head)
             self._write(lambda: self.files.append_head(data), lambda: self._on_flushed(len(data)))
 
@@ -156,22 +151,22 @@ class LiveLog:
     def _on_saved(self, end: int) -> None:
         self._saved = end
 
-    def _write(self, act: Callable[[], None], then: Callable[[], None]) -> None:
+    def _write(self, operation: Callable[[], None], on_success: Callable[[], None]) -> None:
         def done(writing: asyncio.Future[None]) -> None:
             self._writing = None
             error = None if writing.cancelled() else writing.exception()
             if error is None:
-                then()
+                on_success()
                 if self._head or (self._tail and self._saved < self.total_bytes):
                     self._flush_later()
             else:
-                self._refused = True
-                said = "the log of run %s cannot be written while it runs: %s"
-                logger.error(said, self.run_id, error, extra={"run_id": self.run_id, "attempt": self.attempt})
+                self._write_failed = True
+                fields = {"run_id": self.run_id, "attempt": self.attempt}
+                logger.error("failed to flush the live log of run %s: %s", self.run_id, error, extra=fields)
 
-        self._writing = asyncio.get_running_loop().run_in_executor(None, act)
+        self._writing = asyncio.get_running_loop().run_in_executor(None, operation)
         self._writing.add_done_callback(done)
 
 
-def _kept(head: bytes, tail: bytes, total_bytes: int) -> KeptLog:
-    return KeptLog(head=head, tail=tail, cut_bytes=total_bytes - len(head) - len(tail))
+def _truncated(head: bytes, tail: bytes, total_bytes: int) -> TruncatedLog:
+    return TruncatedLog(head=head, tail=tail, cut_bytes=total_bytes - len(head) - len(tail))

@@ -1,7 +1,6 @@
-"""Where the logs of ended attempts can go besides this node's disk: an interface of three calls.
+"""Interface to remote storage for run logs. s3.py implements it.
 
-s3_store.py is the one for object stores. All calls may be repeated: an object is the whole log of an attempt, and the
-same one whoever puts it.
+All operations are idempotent: an object is the complete log of an attempt, whichever node uploads it.
 """
 
 from __future__ import annotations
@@ -11,20 +10,20 @@ from typing import Protocol
 
 
 class StoreError(Exception):
-    """The store did not do it, or nobody knows whether it did; one line, without secrets."""
+    """A store operation failed or its outcome is unknown. The message is one line and contains no secrets."""
 
 
 class LogStore(Protocol):
-    """Keys are like paths. Every call may raise StoreError, and takes seconds at most."""
+    """An object store with path-like keys. Every call has a timeout and may raise StoreError."""
 
     async def put(self, key: str, data: bytes) -> None:
-        """Keep `data` under the key, in place of what was there."""
+        """Store `data` under the key, replacing any existing object."""
         ...
 
     async def get(self, key: str) -> bytes | None:
-        """None when there is no such object."""
+        """Return the object, or None if it does not exist."""
         ...
 
     async def delete(self, keys: Sequence[str]) -> None:
-        """Forget objects; those that are not there do no harm."""
+        """Delete objects, ignoring keys that do not exist."""
         ...

@@ -1,11 +1,12 @@
-"""A LogStore on S3, or on anything that speaks its protocol. Needs the extra `s3`.
+"""A LogStore for S3 and compatible servers. Requires the `s3` extra.
 
-Credentials come from where object stores' clients look for them: AWS_ACCESS_KEY_ID and the like, web identities, the
-metadata services of containers and machines. They are never logged, and no error repeats what a server says of them.
+Credentials come from the standard AWS sources: environment variables, web identity, and container or instance metadata.
+They never appear in logs or error messages.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
@@ -17,23 +18,23 @@ if TYPE_CHECKING:
     from obstore.store import S3Store
 
 CONNECT_S, REQUEST_S = 3, 20
-"""A log is a megabyte at most: what takes longer is broken."""
+"""Timeouts in seconds. A log is about 1 MiB at most, so a slower request indicates a failure."""
 RETRIES_MAX = 2
-"""Of the client itself, for a server that is busy; what fails after them is tried again later by whoever asked."""
+"""Retries within the S3 client. The upload queue retries again after these fail."""
 REGION_DEFAULT = "us-east-1"
-"""What servers other than AWS expect to be signed for, when AWS_REGION says nothing."""
+"""Signing region for non-AWS servers if the environment sets none."""
 ERROR_LENGTH_MAX = 200
 
 
 def open_store(address: str, endpoint: str | None) -> S3LogStore:
-    """The store at 's3://bucket/prefix', at AWS unless `endpoint` says where. Asks nobody yet. Raises ConfigError."""
+    """Create a client for 's3://bucket/prefix' without connecting. `endpoint` defaults to AWS. Raises ConfigError."""
     check_log_store(address, endpoint)
     found = LOG_STORE.match(address)
-    assert found is not None, "it was checked"
+    assert found is not None, "check_log_store validated the address"
     try:
         from obstore.store import S3Store
     except ImportError:
-        raise ConfigError("log-store: needs the extra 's3'; in a clone of Horae: pip install '.[s3]'") from None
+        raise ConfigError("log-store: requires the 's3' extra; run pip install '.[s3]' in the Horae source") from None
     return S3LogStore(
         S3Store(
             found["bucket"],
@@ -44,23 +45,21 @@ def open_store(address: str, endpoint: str | None) -> S3LogStore:
                 "timeout": timedelta(seconds=REQUEST_S),
             },
             retry_config={"max_retries": RETRIES_MAX, "retry_timeout": timedelta(seconds=REQUEST_S)},
-            **_where(endpoint),
+            **_endpoint_options(endpoint),
         )
     )
 
 
-def _where(endpoint: str | None) -> dict[str, Any]:
+def _endpoint_options(endpoint: str | None) -> dict[str, Any]:
     return {} if endpoint is None else {"endpoint": endpoint.rstrip("/"), "region": _region()}
 
 
 def _region() -> str:
-    import os
-
     return os.environ.get("AWS_REGION") or os.environ.get("AWS_DEFAULT_REGION") or REGION_DEFAULT
 
 
 class S3LogStore:
-    """Implements LogStore."""
+    """A LogStore backed by an obstore S3 client."""
 
     def __init__(self, store: S3Store) -> None:
         self._store = store
@@ -68,7 +67,7 @@ class S3LogStore:
     async def put(self, key: str, data: bytes) -> None:
         try:
             await self._store.put_async(key, data, attributes={"Content-Type": "application/gzip"})
-        except Exception as error:  # the library's tree of errors has no root of its own
+        except Exception as error:  # obstore's exceptions have no common base class
             raise StoreError(_one_line(error)) from None
 
     async def get(self, key: str) -> bytes | None:
@@ -90,6 +89,6 @@ class S3LogStore:
 
 
 def _one_line(error: Exception) -> str:
-    """Its first line, without the server's answer: that repeats what was signed."""
+    """Return the error's first line without the XML response body, which can echo the signed request."""
     line = str(error).partition("\n")[0].partition("<")[0].strip().rstrip(":")
     return line[:ERROR_LENGTH_MAX] or type(error).__name__

@@ -1,7 +1,11 @@
-"""One segment: a file of many small logs, one after another. It is only ever appended to, until it is compacted.
+"""Segment files, each of which stores many small run logs.
 
-Each log is a record with its length and a checksum. A record that was not finished (a kill, a full disk, a power cut)
-is the end of what can be read of its segment: nothing is appended behind it, and nothing before it is lost.
+A segment is a sequence of checksummed records. New records are appended, and deleted ones are marked dead until the
+segment is compacted. A torn record (from a crash, a full disk or a power failure) ends the readable part of a segment:
+earlier records are intact, and nothing more is appended.
+
+A lookup selects segments by the range of names that they hold, then uses each segment's index. Indexes are built on
+demand and only a few are cached, so start-up time and index memory do not grow with the number of logs.
 """
 
 from __future__ import annotations
@@ -18,37 +22,42 @@ from dataclasses import dataclass
 from pathlib import Path
 from threading import Lock
 
-from node.runlogs.truncated import DamagedLog
+from node.runlogs.truncated import CorruptLog
 
 MAGIC = b"horae-log-segment 1\n"
-"""What a segment begins with; the number is the format's version."""
+"""File header. The number is the format version."""
 _HEAD = struct.Struct("<BBLL")
-"""Mark, length of the name, length of the data, checksum of all but the mark."""
+"""Record header: mark, name length, data length, and a checksum of everything except the mark."""
 _LENGTHS = struct.Struct("<BL")
 LIVE, DEAD = 0x4C, 0x44
-"""The marks: 'L', 'D'."""
+"""Record marks: ASCII 'L' and 'D'."""
 BLOCK_BYTES = 4096
-"""What the smallest file takes of a disk."""
-COMPACTED_AT = 0.5
-"""A segment is rewritten when more of it is dead than this: so it never takes more than twice its logs, and rewriting
-costs no more than writing did."""
+"""Assumed file system block size."""
+COMPACTION_THRESHOLD = 0.5
+"""Dead fraction above which a segment is compacted. This bounds both space and write amplification at 2x."""
+SEGMENT_BYTES_MAX = 2 * 1024 * 1024
+"""Size at which a segment is full: a few thousand logs, which take 10-30 ms to index."""
+INDEX_CACHE_SIZE = 6
+"""Number of segment indexes to cache. Each takes 1-2 MB."""
+SUFFIX = ".segment"
+_NAME = re.compile(rf"[0-9a-f]{{12}}\.([0-9]{{6,}})\{SUFFIX}\Z")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Place:
-    """Where a record lies in its file, in bytes."""
+class RecordLocation:
+    """The position of a record in its segment, in bytes."""
 
     offset: int
     size: int
 
 
-def disk_bytes_of(size: int) -> int:
-    """What a file of this size takes of a disk."""
+def disk_usage(size: int) -> int:
+    """Round a file size up to whole disk blocks."""
     return -(-size // BLOCK_BYTES) * BLOCK_BYTES
 
 
-def record_of(name: str, data: bytes) -> bytes:
-    """`name` is short: a byte has its length."""
+def encode_record(name: str, data: bytes) -> bytes:
+    """Encode a live record. The encoded name must be at most 255 bytes."""
     raw = name.encode()
     return _HEAD.pack(LIVE, len(raw), len(data), _checksum(raw, data)) + raw + data
 
@@ -58,20 +67,20 @@ def _checksum(name: bytes, data: bytes) -> int:
 
 
 def _read(data: bytes, offset: int) -> tuple[int, str, bytes, int] | None:
-    """Mark, name, data and end of the record that begins there; None where there is no whole one."""
+    """Decode the record at `offset` as (mark, name, data, end). Return None if it is incomplete or corrupt."""
     if len(data) < offset + _HEAD.size:
         return None
     mark, name_length, data_length, checksum = _HEAD.unpack_from(data, offset)
-    begin = offset + _HEAD.size
-    middle, end = begin + name_length, begin + name_length + data_length
-    name, found = data[begin:middle], data[middle:end]
+    start = offset + _HEAD.size
+    middle, end = start + name_length, start + name_length + data_length
+    name, found = data[start:middle], data[middle:end]
     if end > len(data) or mark not in (LIVE, DEAD) or _checksum(name, found) != checksum:
         return None
     return mark, name.decode(errors="replace"), found, end
 
 
 def _records(data: bytes) -> Iterator[tuple[int, str, int, int]]:
-    """Mark, name, begin and end of each record, up to the first that is not whole."""
+    """Yield (mark, name, start, end) for each record up to the first invalid one."""
     offset = len(MAGIC)
     while data.startswith(MAGIC) and (found := _read(data, offset)) is not None:
         mark, name, _, end = found
@@ -80,80 +89,80 @@ def _records(data: bytes) -> Iterator[tuple[int, str, int, int]]:
 
 
 class Segment:
-    """Blocking calls, of one thread at a time. What it holds is read from the file when it is first asked for."""
+    """One segment file with a lazily loaded index. Methods block and are not thread-safe."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self.size = 0
-        """Up to here it is whole, once it was read."""
+        """Length in bytes of the valid part of the file."""
         self.is_torn = False
-        """Something that is no record follows."""
-        self.is_known = False
-        """Whether it was ever read: `size`, `is_torn` and the names it lies between are true."""
+        """True if invalid data follows the last valid record."""
+        self.is_scanned = False
+        """True once the file has been read, which makes `size`, `is_torn` and the name range valid."""
         self._first = self._last = ""
         self._dead_bytes = 0
-        self._places: dict[str, Place] | None = None
+        self._index: dict[str, RecordLocation] | None = None
 
-    def may_hold(self, name: str) -> bool:
-        """Whether a look is worth while."""
-        return not self.is_known or self._first <= name <= self._last
+    def may_contain(self, name: str) -> bool:
+        """Return False if the name is known to be outside this segment's range."""
+        return not self.is_scanned or self._first <= name <= self._last
 
-    def open(self) -> dict[str, Place]:
-        """Where what is in it. Raises OSError."""
-        if self._places is None:
-            self._places = self._look()
-        return self._places
+    def open(self) -> dict[str, RecordLocation]:
+        """Return the index of live records, loading it if necessary. Raises OSError."""
+        if self._index is None:
+            self._index = self._load_index()
+        return self._index
 
-    def let_go(self) -> None:
-        """Of what it takes of the memory."""
-        self._places = None
+    def unload_index(self) -> None:
+        """Drop the index from memory."""
+        self._index = None
 
-    def _look(self) -> dict[str, Place]:
+    def _load_index(self) -> dict[str, RecordLocation]:
         data = self.path.read_bytes() if self.path.exists() else b""
-        places: dict[str, Place] = {}
+        index: dict[str, RecordLocation] = {}
         self.size, self._dead_bytes = len(MAGIC) if data else 0, 0
-        for mark, name, begin, end in _records(data):
+        for mark, name, start, end in _records(data):
             if mark == LIVE:
-                places[name] = Place(offset=begin, size=end - begin)
+                index[name] = RecordLocation(offset=start, size=end - start)
             else:
-                self._dead_bytes += end - begin
+                self._dead_bytes += end - start
             self.size = end
         self.is_torn = self.size != len(data)
-        self._span(places)
-        self.is_known = True
-        return places
+        self._extend_range(index)
+        self.is_scanned = True
+        return index
 
-    def _span(self, names: Collection[str]) -> None:
+    def _extend_range(self, names: Collection[str]) -> None:
         if names:
             known = (self._first, self._last) if self._last else ()
             self._first, self._last = min((*known, *names)), max((*known, *names))
 
     def append(self, logs: Iterable[tuple[str, bytes]]) -> None:
-        """All or none of them. Raises OSError."""
-        places = self.open()
-        assert not self.is_torn, "nothing is found behind a record that is not whole"
-        piece, added = bytearray(b"" if self.size else MAGIC), dict[str, Place]()
+        """Append (name, data) records, all or nothing. Raises OSError."""
+        index = self.open()
+        assert not self.is_torn, "records after a torn record would be unreadable"
+        piece, added = bytearray(b"" if self.size else MAGIC), dict[str, RecordLocation]()
         for name, data in logs:
-            record = record_of(name, data)
-            added[name] = Place(offset=self.size + len(piece), size=len(record))
+            record = encode_record(name, data)
+            added[name] = RecordLocation(offset=self.size + len(piece), size=len(record))
             piece += record
-        replaced = [places[name] for name in added if name in places]
+        replaced = [index[name] for name in added if name in index]
         self._write(bytes(piece))
         self.size += len(piece)
-        places.update(added)
-        self._span(added)
-        self._bury(replaced)
+        index.update(added)
+        self._extend_range(added)
+        self._mark_dead(replaced)
 
     def _write(self, piece: bytes) -> None:
         try:
             with self.path.open("ab") as file:
                 file.write(piece)
         except OSError:
-            self._cut_off()
+            self._roll_back()
             raise
 
-    def _cut_off(self) -> None:
-        """What was written of a piece that the disk refused."""
+    def _roll_back(self) -> None:
+        """Undo a partial write, or mark the segment as torn if that fails."""
         try:
             if self.path.exists():
                 os.truncate(self.path, self.size)
@@ -161,98 +170,87 @@ class Segment:
             self.is_torn = True
 
     def read(self, name: str) -> bytes | None:
-        """None when it is not here. Raises DamagedLog, and OSError when the disk refuses."""
-        place = self.open().get(name)
-        if place is None:
+        """Return a log's data, or None if it is not in this segment. Raises CorruptLog or OSError."""
+        location = self.open().get(name)
+        if location is None:
             return None
         with self.path.open("rb") as file:
-            file.seek(place.offset)
-            found = _read(file.read(place.size), 0)
+            file.seek(location.offset)
+            found = _read(file.read(location.size), 0)
         if found is None or found[1] != name:
-            raise DamagedLog("it is not what was written")
+            raise CorruptLog("invalid segment record")
         return found[2]
 
     def remove(self, names: Iterable[str]) -> None:
-        """Forget logs, those that are here. Raises OSError."""
-        places = self.open()
-        gone = [name for name in names if name in places]
-        self._bury([places[name] for name in gone])
+        """Delete logs, ignoring unknown names. Raises OSError."""
+        index = self.open()
+        gone = [name for name in names if name in index]
+        self._mark_dead([index[name] for name in gone])
         for name in gone:
-            del places[name]
-        if self._dead_bytes > COMPACTED_AT * self.size:
-            self._compact(places)
+            del index[name]
+        if self._dead_bytes > COMPACTION_THRESHOLD * self.size:
+            self._compact(index)
 
-    def _bury(self, dead: Collection[Place]) -> None:
+    def _mark_dead(self, dead: Collection[RecordLocation]) -> None:
         if not dead:
             return
         with self.path.open("r+b") as file:
-            for place in dead:
-                file.seek(place.offset)
+            for location in dead:
+                file.seek(location.offset)
                 file.write(bytes((DEAD,)))
-        self._dead_bytes += sum(place.size for place in dead)
+        self._dead_bytes += sum(location.size for location in dead)
 
-    def _compact(self, places: dict[str, Place]) -> None:
-        """Write anew what lives; the file goes if nothing does."""
-        data = self.path.read_bytes() if places else b""
-        self.let_go()
-        if not places:
+    def _compact(self, index: dict[str, RecordLocation]) -> None:
+        """Rewrite the segment with only its live records, or delete the file if there are none."""
+        data = self.path.read_bytes() if index else b""
+        self.unload_index()
+        if not index:
             self.path.unlink()
             self.size = 0
             return
-        fresh = self.path.with_name(self.path.name + ".new")
-        living = (data[place.offset : place.offset + place.size] for place in places.values())
+        temporary = self.path.with_name(self.path.name + ".new")
+        records = (data[location.offset : location.offset + location.size] for location in index.values())
         try:
-            fresh.write_bytes(MAGIC + b"".join(living))
-            fresh.replace(self.path)
+            temporary.write_bytes(MAGIC + b"".join(records))
+            temporary.replace(self.path)
         except OSError:
             with contextlib.suppress(OSError):
-                fresh.unlink(missing_ok=True)
+                temporary.unlink(missing_ok=True)
             raise
         self.open()
 
 
-# The small logs of a node: many to a file, in segments beside the files of the larger ones.  Which segment has a log
-# is known by the names that each lies between, and then by a list of what is in it. That list is read from the
-# segment itself when it is needed, and a few of them are kept: neither the start of a node nor its memory grows with
-# its logs.
-
-SEGMENT_BYTES_MAX = 2 * 1024 * 1024
-"""A segment is full beyond: some thousand logs, whose list is read in 10 to 30 ms."""
-OPEN_MAX = 6
-"""Segments whose lists are in memory: a megabyte or two each."""
-SUFFIX = ".segment"
-_NAME = re.compile(rf"[0-9a-f]{{12}}\.([0-9]{{6,}})\{SUFFIX}\Z")
-
-
 class LogSegments:
-    """Blocking calls, safe in threads. A log has a `name` that begins with 12 hex digits, its run's due time; `folder`
-    is that of the runs due at about that time, below `path`."""
+    """All segments under `path`, grouped by folder. Methods block and are thread-safe.
+
+    Each log name starts with its run's due time as 12 hex digits.
+    """
 
     def __init__(self, path: Path, *, segment_bytes_max: int = SEGMENT_BYTES_MAX) -> None:
         self._path = path
         self._segment_bytes_max = segment_bytes_max
         self._lock = Lock()
         self._folders: dict[str, list[Segment]] = {}
-        """Their segments in the order in which they were begun."""
+        """Segments by folder, oldest first."""
         self._open: OrderedDict[Path, Segment] = OrderedDict()
-        """Used last, last."""
+        """Segments with a loaded index, least recently used first."""
 
     def append(self, folder: str, logs: Sequence[tuple[str, bytes]]) -> int:
-        """Keep them all, or none. Returns what that takes of the disk. Raises OSError when it refuses."""
+        """Store logs, all or nothing. Return the increase in disk usage in bytes. Raises OSError."""
         with self._lock:
-            segment = self._last(folder, logs[0][0])
-            before = disk_bytes_of(segment.size)
+            segment = self._writable_segment(folder, logs[0][0])
+            before = disk_usage(segment.size)
             try:
                 segment.append(logs)
             finally:
                 if not segment.size and not segment.is_torn:
                     self._drop(segment)
-            return disk_bytes_of(segment.size) - before
+            return disk_usage(segment.size) - before
 
     def read(self, folder: str, name: str) -> bytes | None:
-        """None when it is not here. Raises DamagedLog, and OSError when the disk refuses."""
+        """Return the newest data stored under the name, or None. Raises CorruptLog or OSError."""
         with self._lock:
-            for segment in reversed(self._holders(folder, name)):
+            for segment in reversed(self._candidates(folder, name)):
                 self._use(segment)
                 data = segment.read(name)
                 if data is not None:
@@ -260,27 +258,27 @@ class LogSegments:
         return None
 
     def remove(self, folder: str, names: Collection[str]) -> int:
-        """Forget logs, those that are here. Returns what that frees of the disk. Raises OSError."""
+        """Delete logs, ignoring unknown names. Return the bytes freed. Raises OSError."""
         freed = 0
         with self._lock:
-            for segment in self._holders(folder, *names):
+            for segment in self._candidates(folder, *names):
                 self._use(segment)
-                before = disk_bytes_of(segment.size)
+                before = disk_usage(segment.size)
                 segment.remove(names)
-                freed += before - disk_bytes_of(segment.size)
+                freed += before - disk_usage(segment.size)
                 if not segment.size:
                     self._drop(segment)
         return freed
 
     def remove_folder(self, folder: str) -> None:
-        """With all that is in it."""
+        """Delete a folder and all its contents."""
         with self._lock:
             shutil.rmtree(self._path / folder, ignore_errors=True)
             for segment in self._folders.pop(folder, ()):
                 self._open.pop(segment.path, None)
 
     def remove_segment(self, path: Path) -> None:
-        """Forget all that is in it."""
+        """Delete a segment file."""
         with self._lock:
             path.unlink(missing_ok=True)
             for segment in self._segments(path.parent.name):
@@ -288,8 +286,8 @@ class LogSegments:
                     self._drop(segment)
                     return
 
-    def _holders(self, folder: str, *names: str) -> list[Segment]:
-        return [segment for segment in self._segments(folder) if any(map(segment.may_hold, names))]
+    def _candidates(self, folder: str, *names: str) -> list[Segment]:
+        return [segment for segment in self._segments(folder) if any(map(segment.may_contain, names))]
 
     def _segments(self, folder: str) -> list[Segment]:
         if folder not in self._folders:
@@ -299,8 +297,8 @@ class LogSegments:
             self._folders[folder] = found
         return self._folders[folder]
 
-    def _last(self, folder: str, name: str) -> Segment:
-        """Where the next logs go."""
+    def _writable_segment(self, folder: str, name: str) -> Segment:
+        """Return the segment to append to, creating one if the last is full, torn or missing."""
         segments = self._segments(folder)
         if segments and segments[-1].path.exists():
             self._use(segments[-1])
@@ -316,8 +314,8 @@ class LogSegments:
     def _use(self, segment: Segment) -> None:
         self._open[segment.path] = segment
         self._open.move_to_end(segment.path)
-        if len(self._open) > OPEN_MAX:
-            self._open.popitem(last=False)[1].let_go()
+        if len(self._open) > INDEX_CACHE_SIZE:
+            self._open.popitem(last=False)[1].unload_index()
         segment.open()
 
     def _drop(self, segment: Segment) -> None:
@@ -335,5 +333,5 @@ def _paths(folder: Path) -> Iterator[Path]:
 
 def _number(path: Path) -> int:
     found = _NAME.match(path.name)
-    assert found is not None, "it is the name of a segment"
+    assert found is not None, "not a segment file name"
     return int(found[1])

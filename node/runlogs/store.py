@@ -1,5 +1,7 @@
-"""The logs of this node's attempts, from their first byte to their removal: live while the attempt runs, then packed on
-this node's disk. What is written takes its time, so a log is read from the live one until it is there."""
+"""The life cycle of a node's run logs: capture, storage, upload and deletion.
+
+Storing a log is asynchronous, so reads use the live log until the stored copy is complete.
+"""
 
 from __future__ import annotations
 
@@ -11,24 +13,24 @@ from dataclasses import dataclass
 from typing import Any
 
 from node.interface import LogPiece, NotFound
-from node.runlogs.archiver import ArchiveFigures, LogArchive
-from node.runlogs.batcher import SMALL_BYTES_MAX, SmallLogs
+from node.runlogs.archiver import ArchiveStats, LogArchive
+from node.runlogs.batcher import SMALL_BYTES_MAX, LogBatcher
 from node.runlogs.live_log import PIECE_BYTES_MAX, LiveLog
 from node.runlogs.local import FOLDER_SHIFT, LogFolder, is_run_id
 from node.runlogs.remote import LogStore, StoreError
-from node.runlogs.truncated import DamagedLog, KeptLog
+from node.runlogs.truncated import CorruptLog, TruncatedLog
 
 logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class LogFigures:
-    """For /metrics. `archive` is None without a store."""
+class RunLogStats:
+    """Run log statistics for /metrics. `archive` is None if no log store is configured."""
 
     disk_bytes: int
     lost: int = 0
-    """Since this process began: the disk refused them."""
-    archive: ArchiveFigures | None = None
+    """Logs that could not be written to disk since process start."""
+    archive: ArchiveStats | None = None
 
     @property
     def waiting(self) -> int:
@@ -36,105 +38,111 @@ class LogFigures:
 
 
 class RunLogs:
-    """Of the event loop's thread only; what takes longer goes to threads."""
+    """The run logs of one node. Use it only from the event loop thread; slow disk I/O runs in other threads."""
 
     def __init__(self, folder: LogFolder, *, node: str, store: LogStore | None = None) -> None:
         self._folder = folder
         self._archive = None if store is None else LogArchive(store, folder)
         self._node = node
-        self._first_kept_ms = 0
+        self._retention_cutoff_ms = 0
         self._live: dict[tuple[str, int], LiveLog] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self._is_shrinking = False
-        self._small = SmallLogs(self._write_small)
+        self._is_evicting = False
+        self._batcher = LogBatcher(self._write_small)
         self._lost = 0
         with contextlib.suppress(OSError):
-            folder.set_live_aside()
+            folder.prepare_recovery()
 
-    # --- an attempt's own
+    # --- writing
 
     def open(self, run_id: str, attempt: int, team: str = "") -> LiveLog:
-        """Where an attempt puts out from now on."""
+        """Create the live log that receives an attempt's output."""
         live = LiveLog(run_id, attempt, self._folder.live_files(run_id, attempt), team)
         self._live[run_id, attempt] = live
         return live
 
     def close(self, live: LiveLog) -> int | None:
-        """The attempt is over: its log is packed and written by and by. Returns how many bytes are to be kept, None for
-        none; a full disk must not cost the run its result."""
+        """Finish a live log and store it in the background.
+
+        Returns the retained size in bytes, or None if the log is empty or was dropped. Disk errors are logged and not
+        raised, so that a full disk cannot lose the run's result.
+        """
         live.end()
         if not live.total_bytes:
-            self._forget(live)
+            self._discard_live(live)
             return None
-        if not live.is_in_memory or live.kept_bytes > SMALL_BYTES_MAX:
-            self._do_in_background(self._pack(live))
-        elif not self._small.add(live):
-            self._forget(live)
-            self._on_lost([live.run_id], "too many wait for the disk")
+        if not live.is_in_memory or live.retained_bytes > SMALL_BYTES_MAX:
+            self._do_in_background(self._write_file(live))
+        elif not self._batcher.add(live):
+            self._discard_live(live)
+            self._on_lost([live.run_id], "the write queue is full")
             return None
-        elif self._small.begins():
-            self._do_in_background(self._small.write_all())
-        return live.kept_bytes
+        elif self._batcher.claim_writer():
+            self._do_in_background(self._batcher.write_all())
+        return live.retained_bytes
 
-    async def _pack(self, live: LiveLog) -> None:
+    async def _write_file(self, live: LiveLog) -> None:
         try:
-            log = await live.kept()
-            await asyncio.to_thread(self._folder.keep, live.run_id, live.attempt, log, live.team)
+            log = await live.contents()
+            await asyncio.to_thread(self._folder.write, live.run_id, live.attempt, log, live.team)
         except OSError as error:
             self._on_lost([live.run_id], error)
         else:
             live.files.remove()
-            self._kept(live.run_id, live.attempt)
-        self._forget(live)
+            self._on_stored(live.run_id, live.attempt)
+        self._discard_live(live)
 
     async def _write_small(self, batch: Sequence[LiveLog]) -> None:
-        """Those that were not removed in the meantime."""
+        """Store a batch of small logs, skipping those that were deleted or replaced while queued."""
         lives = [live for live in batch if self._live.get((live.run_id, live.attempt)) is live]
-        logs = [(live.run_id, live.attempt, live.kept_in_memory()) for live in lives]
+        logs = [(live.run_id, live.attempt, live.contents_in_memory()) for live in lives]
         try:
-            await asyncio.to_thread(self._folder.keep_small, logs)
+            await asyncio.to_thread(self._folder.write_batch, logs)
         except OSError as error:
             self._on_lost([live.run_id for live in lives], error)
         else:
             if self._archive is not None:
                 await self._archive.add_all([(live.run_id, live.attempt) for live in lives])
-            self._maybe_shrink()
+            self._maybe_evict()
         for live in lives:
-            self._forget(live)
+            self._discard_live(live)
 
-    def _on_lost(self, run_ids: Sequence[str], why: object) -> None:
+    def _on_lost(self, run_ids: Sequence[str], reason: object) -> None:
         self._lost += len(run_ids)
-        others = f" and those of {len(run_ids) - 1} others" if len(run_ids) > 1 else ""
-        logger.error("the log of run %s%s cannot be kept: %s", run_ids[0], others, why, extra={"run_id": run_ids[0]})
+        others = f" and {len(run_ids) - 1} more" if len(run_ids) > 1 else ""
+        fields = {"run_id": run_ids[0]}
+        logger.error("failed to store the log of run %s%s: %s", run_ids[0], others, reason, extra=fields)
 
-    def _forget(self, live: LiveLog) -> None:
+    def _discard_live(self, live: LiveLog) -> None:
         if self._live.get((live.run_id, live.attempt)) is live:
             del self._live[live.run_id, live.attempt]
 
-    def _kept(self, run_id: str, attempt: int) -> None:
+    def _on_stored(self, run_id: str, attempt: int) -> None:
         if self._archive is not None:
             self._archive.add(run_id, attempt)
-        self._maybe_shrink()
+        self._maybe_evict()
 
-    # --- readers
+    # --- reading
 
-    async def read(self, run_id: str, attempt: int) -> KeptLog | None:
-        """An attempt's log, as far as it has come; None when it is not here: it was empty, is of another node, or was
-        removed. Raises NotFound for what cannot be the id of a run, and for a log that cannot be read any more."""
+    async def read(self, run_id: str, attempt: int) -> TruncatedLog | None:
+        """Return an attempt's log so far, or None if it is empty, deleted or on another node.
+
+        Raises NotFound if the run ID is malformed or the log is unreadable.
+        """
         if not is_run_id(run_id):
-            raise NotFound(f"There is no run {run_id!r}.")
+            raise NotFound(f"Run {run_id!r} not found.")
         live = self._live.get((run_id, attempt))
         with contextlib.suppress(FileNotFoundError):
             if live is not None:
-                return await live.kept()
+                return await live.contents()
         try:
             return await asyncio.to_thread(self._folder.read, run_id, attempt)
-        except (DamagedLog, OSError) as error:
+        except (CorruptLog, OSError) as error:
             message = f"The log of attempt {attempt} of run {run_id} on node {self._node} cannot be read: {error}."
             raise NotFound(message) from None
 
-    async def read_archived(self, run_id: str, attempt: int) -> KeptLog | None:
-        """What the store has; None without one, too. Raises NotFound when it cannot be asked."""
+    async def read_archived(self, run_id: str, attempt: int) -> TruncatedLog | None:
+        """Return a log from the log store, or None if there is no such log or no store. Raises NotFound on failure."""
         if self._archive is None:
             return None
         try:
@@ -144,7 +152,7 @@ class RunLogs:
             raise NotFound(message) from None
 
     async def follow(self, run_id: str, attempt: int, offset: int) -> AsyncIterator[LogPiece]:
-        """What there is from the offset on, and what comes until the attempt has ended."""
+        """Yield the log from `offset` and stream new output until the attempt finishes."""
         live = self._live.get((run_id, attempt))
         if live is not None:
             try:
@@ -153,64 +161,64 @@ class RunLogs:
                     yield piece
                 return
             except FileNotFoundError:
-                pass  # its first part has been packed in the meantime
+                pass  # the live files were removed; continue from the stored log
         log = await self.read(run_id, attempt)
-        for piece in pieces_of(log, offset) if log is not None else ():
+        for piece in iter_pieces(log, offset) if log is not None else ():
             yield piece
 
-    def check_kept(self, run_id: str, ended_ms: int | None) -> None:
-        """Raises NotFound for a run that is so old that its logs are gone or about to go."""
-        if max(int(run_id[:12], 16), ended_ms or 0) >> FOLDER_SHIFT < self._first_kept_ms >> FOLDER_SHIFT:
-            raise NotFound(f"Run {run_id} is so old that node {self._node} no longer keeps its logs.")
+    def check_not_expired(self, run_id: str, ended_ms: int | None) -> None:
+        """Raise NotFound if the run's logs are past the retention period."""
+        if max(int(run_id[:12], 16), ended_ms or 0) >> FOLDER_SHIFT < self._retention_cutoff_ms >> FOLDER_SHIFT:
+            raise NotFound(f"The logs of run {run_id} have expired on node {self._node}.")
 
-    # --- keeping house
+    # --- maintenance
 
     async def start(self) -> None:
-        """Pack what a killed process of this node left behind, and see how much there is."""
-        for run_id, attempt in await asyncio.to_thread(self._take_over):
-            self._kept(run_id, attempt)
+        """Recover the live logs of a crashed process and measure the disk usage."""
+        for run_id, attempt in await asyncio.to_thread(self._recover):
+            self._on_stored(run_id, attempt)
 
-    def _take_over(self) -> list[tuple[str, int]]:
-        taken = []
-        for run_id, attempt, files in self._folder.left_behind():
+    def _recover(self) -> list[tuple[str, int]]:
+        recovered = []
+        for run_id, attempt, files in self._folder.recoverable():
             try:
-                log = files.left_behind()
+                log = files.recover()
                 if log.total_bytes:
-                    self._folder.keep(run_id, attempt, log)
-                    taken.append((run_id, attempt))
+                    self._folder.write(run_id, attempt, log)
+                    recovered.append((run_id, attempt))
                 files.remove()
             except OSError as error:
-                said = "what run %s had put out before this node was killed stays aside: %s"
-                logger.error(said, run_id, error, extra={"run_id": run_id})
+                logger.error("failed to recover the log of run %s: %s", run_id, error, extra={"run_id": run_id})
         self._folder.measure()
-        return taken
+        return recovered
 
     async def upload(self) -> None:
-        """Carry logs to the store, if there is one, until cancelled."""
+        """Upload logs until cancelled. Return immediately if no log store is configured."""
         if self._archive is not None:
             await self._archive.run()
 
     async def prune(self, before_ms: int) -> None:
-        """Forget the logs of runs that were due and ended before, some at a time."""
-        self._first_kept_ms = max(before_ms, 0)
+        """Delete a batch of logs whose runs were due and finished before `before_ms`."""
+        self._retention_cutoff_ms = max(before_ms, 0)
         await asyncio.to_thread(self._folder.prune, before_ms)
 
     async def remove(self, run_id: str, attempts: int, *, in_store: bool = True) -> None:
-        """Forget the logs of a run that had so many attempts, and what of them waits for the store; those in the store
-        too, if so. Raises StoreError."""
+        """Delete a run's local logs and queued uploads, and its archived logs if `in_store`. Raises StoreError."""
         for attempt in range(1, attempts + 1):
             live = self._live.get((run_id, attempt))
             if live is not None and live.ended:
-                self._forget(live)
+                self._discard_live(live)
         await asyncio.to_thread(self._folder.remove, run_id, attempts)
         if self._archive is not None:
-            await self._archive.give_up(run_id, attempts)
+            await self._archive.cancel_uploads(run_id, attempts)
             if in_store:
                 await self._archive.remove(run_id, attempts)
 
-    def forget(self, runs: Sequence[tuple[str, int]], *, in_store: bool) -> None:
-        """Remove the logs of runs that are gone, each with how many attempts it had; `in_store` is true on one node
-        alone, since the store is the same for all. Takes its time; what a store does not let go of stays there."""
+    def remove_in_background(self, runs: Sequence[tuple[str, int]], *, in_store: bool) -> None:
+        """Delete the logs of deleted runs, given as (run ID, attempt count) pairs.
+
+        The log store is shared, so only one node passes `in_store=True`. Failed store deletions are not retried.
+        """
         self._do_in_background(self._remove_all(runs, in_store))
 
     async def _remove_all(self, runs: Sequence[tuple[str, int]], in_store: bool) -> None:
@@ -219,35 +227,35 @@ class RunLogs:
                 await self.remove(run_id, attempts, in_store=in_store)
 
     @property
-    def figures(self) -> LogFigures:
-        archive = None if self._archive is None else self._archive.figures
-        return LogFigures(disk_bytes=self._folder.disk_bytes, lost=self._lost, archive=archive)
+    def stats(self) -> RunLogStats:
+        archive = None if self._archive is None else self._archive.stats
+        return RunLogStats(disk_bytes=self._folder.disk_bytes, lost=self._lost, archive=archive)
 
-    async def wait_packed(self) -> None:
-        """Until nothing is under way any more."""
-        self._small.hurry()
+    async def flush(self) -> None:
+        """Wait for all background writes and deletions to finish."""
+        self._batcher.skip_delay()
         while self._tasks:
             await asyncio.wait(self._tasks)
 
-    async def leave(self, timeout_s: float) -> None:
-        """This node may never come back: what waits for the store gets so long."""
-        await self.wait_packed()
-        if self._archive is not None and not await self._archive.wait_carried(timeout_s):
-            logger.warning("%d logs wait for the store until this node is started again", self.figures.waiting)
+    async def shutdown(self, timeout_s: float) -> None:
+        """Flush, then wait up to `timeout_s` for queued uploads, since this node may never restart."""
+        await self.flush()
+        if self._archive is not None and not await self._archive.wait_drained(timeout_s):
+            logger.warning("%d run log uploads are pending and will resume after a restart", self.stats.waiting)
 
-    def _maybe_shrink(self) -> None:
-        if self._folder.is_too_large and not self._is_shrinking:
-            self._is_shrinking = True
-            self._do_in_background(self._shrink())
+    def _maybe_evict(self) -> None:
+        if self._folder.is_too_large and not self._is_evicting:
+            self._is_evicting = True
+            self._do_in_background(self._evict())
 
-    async def _shrink(self) -> None:
+    async def _evict(self) -> None:
         try:
-            freed = await asyncio.to_thread(self._folder.shrink)
-            logger.info("the logs of runs took too much room: the oldest %d KiB went", freed // 1024)
+            freed = await asyncio.to_thread(self._folder.evict)
+            logger.info("run logs exceeded the size limit; evicted %d KiB", freed // 1024)
         except OSError as error:
-            logger.error("the logs of runs cannot be removed: %s", error)
+            logger.error("failed to evict run logs: %s", error)
         finally:
-            self._is_shrinking = False
+            self._is_evicting = False
 
     def _do_in_background(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.get_running_loop().create_task(work)
@@ -255,12 +263,12 @@ class RunLogs:
         task.add_done_callback(self._tasks.discard)
 
 
-def pieces_of(log: KeptLog, offset: int) -> Iterator[LogPiece]:
-    """What is kept from the offset on, in pieces."""
+def iter_pieces(log: TruncatedLog, offset: int) -> Iterator[LogPiece]:
+    """Yield the retained output from `offset` in pieces of at most PIECE_BYTES_MAX bytes."""
     while True:
-        begin, data = log.read(offset)
+        start, data = log.read(offset)
         if not data:
             return
         data = data[:PIECE_BYTES_MAX]
-        offset = begin + len(data)
-        yield LogPiece(offset=begin, data=data)
+        offset = start + len(data)
+        yield LogPiece(offset=start, data=data)

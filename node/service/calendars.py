@@ -75,7 +75,7 @@ def calendar_of(name: str, request: CalendarRequest) -> Calendar:
         try:
             known_zone(request.tz)
         except InvalidSchedule as error:
-            errors.append(FieldError(path="tz", message=f'{error.reason}; write "{error.remedy}" instead'))
+            errors.append(FieldError(path="tz", message=error.message))
     spans = [_span_of(text) for text in request.days]
     message = "must be a date such as 2026-12-25, or an ascending range such as 2026-12-24/2027-01-01"
     errors += [FieldError(path=f"days[{index}]", message=message) for index, span in enumerate(spans) if span is None]

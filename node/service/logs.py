@@ -11,8 +11,8 @@ from node.interface import (
     RunLog,
     Unavailable,
 )
-from node.runlogs.store import RunLogs, pieces_of
-from node.runlogs.truncated import KeptLog
+from node.runlogs.store import RunLogs, iter_pieces
+from node.runlogs.truncated import TruncatedLog
 from node.service.core.base import BaseService, Dependencies
 from node.service.runs import read_run
 from statemachine.model.records import (
@@ -47,7 +47,7 @@ class Logs(BaseService):
                 is_live = True
                 yield piece
         log = None if is_live else await self._stored_log(run, attempt, archived=archived)
-        for piece in pieces_of(log, offset) if log is not None else ():
+        for piece in iter_pieces(log, offset) if log is not None else ():
             yield piece
 
     async def _run(self, run_id: str) -> Run:
@@ -57,7 +57,7 @@ class Logs(BaseService):
         except Unavailable:
             return (await read_run(self._reads, run_id, "local"))[0]
 
-    async def _stored_log(self, run: Run, attempt: int, *, archived: bool) -> KeptLog | None:
+    async def _stored_log(self, run: Run, attempt: int, *, archived: bool) -> TruncatedLog | None:
         """Return the log from the local disk or else the log store, or None if there was no output."""
         if not archived:
             log = await self._logs.read(run.run_id, attempt)
@@ -68,7 +68,7 @@ class Logs(BaseService):
         if log is None and archived:
             raise NotFound(f"The log store has no log of attempt {attempt} of run {run.run_id}.")
         if log is None:
-            self._logs.check_kept(run.run_id, run.finished_ms)
+            self._logs.check_not_expired(run.run_id, run.finished_ms)
         return log
 
     def _check_is_local(self, run: Run, attempt: int) -> None:

@@ -129,7 +129,7 @@ def _validated_expiry_ms(request: TokenRequest, now_ms: int) -> int | None:
             elif expires_ms > TIME_MS_MAX:
                 messages["expires_at"] = "is too far in the future; use null for no expiry"
         except InvalidSchedule as error:
-            messages["expires_at"] = f"{error.reason}; write {error.remedy} instead"
+            messages["expires_at"] = error.message
     if errors := [FieldError(path=path, message=message) for path, message in messages.items() if message is not None]:
         raise Invalid(errors=errors)
     return expires_ms

@@ -13,7 +13,7 @@ from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Histogram,
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from node.base.isolation import error_counts
-from node.runlogs.store import LogFigures
+from node.runlogs.store import RunLogStats
 from raftlog.base.interface import LogStatus, Role
 from statemachine.cluster.stuck import Defect
 from statemachine.model.records import Counters
@@ -59,7 +59,7 @@ class Metrics:
         executors_up: Callable[[], Mapping[str, bool]],
         skew_s: Callable[[Collection[str]], float | None],
         loop_lag_s: Callable[[], float],
-        run_log_stats: Callable[[], LogFigures],
+        run_log_stats: Callable[[], RunLogStats],
     ) -> None:
         self._state_gauges = state_gauges
         self._log_status = log_status
@@ -116,7 +116,7 @@ class Metrics:
                 yield GaugeMetricFamily("horae_clock_skew_seconds", text, value=skew_s)
 
 
-def _logs(stats: LogFigures) -> Iterable[Metric]:
+def _logs(stats: RunLogStats) -> Iterable[Metric]:
     text = "Disk space used by run logs on this node."
     yield GaugeMetricFamily("horae_run_log_bytes", text, value=float(stats.disk_bytes))
     text = "Run logs that this node lost because of disk errors."

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any, get_args
 
 from httpapi.openapi.document import described_routes, document
-from node.runlogs.archiver import ArchiveFigures
-from node.runlogs.store import LogFigures
+from node.runlogs.archiver import ArchiveStats
+from node.runlogs.store import RunLogStats
 from node.telemetry.certificate_expiry import CertificateExpiry, CertificateFile
 from node.telemetry.metrics import Metrics, StateGauges
 from raftlog.base.interface import LogStatus, Role
@@ -112,7 +112,7 @@ def sample_exposition() -> str:
         executors_up=lambda: {"http": True},
         skew_s=lambda nodes: 0.0,
         loop_lag_s=lambda: 0.0,
-        run_log_stats=lambda: LogFigures(disk_bytes=0, archive=ArchiveFigures()),
+        run_log_stats=lambda: RunLogStats(disk_bytes=0, archive=ArchiveStats()),
     )
     metrics.observe_start(5, 0.0)
     expiry = CertificateExpiry(lambda: 0)

@@ -14,7 +14,7 @@ from horae.cli.support.output import output_option, show, table
 from node.base.clock import SystemClock
 from node.cron.rfc3339 import known_zone
 from node.cron.schedule import (
-    SPECIAL_MS,
+    CLOCK_CHANGE_HORIZON_MS,
     InvalidSchedule,
     Schedule,
     ScheduleSpec,
@@ -118,17 +118,17 @@ def preview(
     except InvalidSchedule as rejected:
         raise click.ClickException(str(rejected)) from None
     ticks_ms = compiled.between(from_ms, LAST_S * 1000, count)
-    special = [change.words for change in compiled.special(from_ms, from_ms + SPECIAL_MS)]
+    changes = [change.description for change in compiled.clock_changes(from_ms, from_ms + CLOCK_CHANGE_HORIZON_MS)]
     response = {
         "schedule": expressions,
         "tz": tz,
         "job_id": job_id,
         "description": compiled.describe(),
         "ticks": [instant_text(tick_ms) for tick_ms in ticks_ms],
-        "special": special,
+        "special": changes,
         "tzdata": tzdata_version(),
     }
-    show(response, output, lambda _: _as_text(compiled, known_zone(tz), ticks_ms, special))
+    show(response, output, lambda _: _as_text(compiled, known_zone(tz), ticks_ms, changes))
 
 
 def _check_batch_options() -> None:
@@ -177,7 +177,7 @@ def _ticks(line: bytes | None) -> list[str]:
 _REQUEST = msgspec.json.Decoder(PreviewRequest)
 
 
-def _as_text(compiled: Schedule, zone: Zone, ticks_ms: Sequence[int], special: Sequence[str]) -> str:
+def _as_text(compiled: Schedule, zone: Zone, ticks_ms: Sequence[int], changes: Sequence[str]) -> str:
     rows = [(zone.local_text(tick_ms // 1000), instant_text(tick_ms)) for tick_ms in ticks_ms]
     ticks = table((zone.name, "UTC"), rows) if rows else "No upcoming ticks."
-    return "\n".join([compiled.describe(), "", ticks, *(["", *special] if special else [])])
+    return "\n".join([compiled.describe(), "", ticks, *(["", *changes] if changes else [])])

@@ -1,0 +1,1 @@
+"""Schedule grammar: parsing, errors and suggested corrections."""

@@ -1,31 +1,46 @@
-"""The one refusal of everything that makes up a schedule."""
+"""Schedule errors."""
 
 from __future__ import annotations
 
 
 class InvalidSchedule(ValueError):
-    """A schedule that cannot be kept, told so that its author can mend it. Nothing was changed.
+    """An invalid schedule, time zone or timestamp.
 
-    `field` is the user's name for what is wrong ("schedule", "tz", "run_at", …), `index` which expression of a list,
-    `part` the cron field ("hour") if there is one. `remedy` is a value for `field` that works, ready to be pasted."""
+    `field` is the API field ("schedule", "tz", "run_at"), `index` the position in a list of expressions, and `part` the
+    cron field ("hour"), if any. `suggestion` is a valid value for `field`.
+    """
 
     def __init__(
-        self, *, field: str, reason: str, remedy: str, index: int | None = None, part: str | None = None
+        self, *, field: str, reason: str, suggestion: str, index: int | None = None, part: str | None = None
     ) -> None:
-        super().__init__(field, reason, remedy, index, part)
+        super().__init__(field, reason, suggestion, index, part)
         self.field = field
         self.reason = reason
-        self.remedy = remedy
+        self.suggestion = suggestion
         self.index = index
         self.part = part
 
+    @property
+    def message(self) -> str:
+        """The reason and the suggestion, without the field name."""
+        return f'{self.reason}; try "{self.suggestion}"'
+
     def __str__(self) -> str:
-        where = self.field if self.index is None else f"{self.field}[{self.index}]"
-        return f'{where}: {self.reason}; write "{self.remedy}" instead'
+        path = self.field if self.index is None else f"{self.field}[{self.index}]"
+        return f"{path}: {self.message}"
+
+
+class ParseError(Exception):
+    """A rejected expression, before validate.py adds a suggestion. `part` is the cron field, if any."""
+
+    def __init__(self, reason: str, part: str | None = None) -> None:
+        super().__init__(reason)
+        self.reason = reason if part is None else f"{part}: {reason}"
+        self.part = part
 
 
 def quoted(text: str, characters_max: int = 40) -> str:
-    """User text for a message: printable ASCII, cut to a bearable length."""
+    """Quote user input for an error message, truncating it and escaping everything but printable ASCII."""
     shown = text if len(text) <= characters_max else text[: characters_max - 1] + "…"
     visible = (c if c == "…" or " " <= c <= "~" else f"\\u{ord(c):04x}" for c in shown)
     return '"' + "".join(visible) + '"'

@@ -1,4 +1,4 @@
-"""The grammar of schedules: text in, checked values out. Whatever crons read differently is refused, never guessed."""
+"""Schedule expression parser. It rejects any syntax on which cron implementations disagree."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from node.cron.syntax.errors import quoted
-from node.cron.syntax.fields import KINDS, Field, Refused, parse_field
+from node.cron.syntax.errors import ParseError, quoted
+from node.cron.syntax.fields import KINDS, Field, parse_field
 
 EXPRESSION_CHARACTERS_MAX = 512
 EVERY_S_MAX = 3660 * 86_400
@@ -36,23 +36,23 @@ class Cron(NamedTuple):
 
     @property
     def wildcard(self) -> bool:
-        """It runs by elapsed time; otherwise at fixed wall times."""
+        """True if the expression follows elapsed time across clock changes, False if it runs at fixed local times."""
         return self.minute.star or self.hour.star
 
     @property
     def both_days(self) -> bool:
-        """A date must match both day fields; otherwise either is enough."""
+        """True if a date must match both day fields, False if either is enough."""
         return self.day.star or self.weekday.star
 
 
 class Every(NamedTuple):
-    """`@every`: at multiples of this period since the unix epoch, in no time zone."""
+    """An `@every` expression, which ticks at multiples of its period since the Unix epoch in any time zone."""
 
     period_s: int
 
 
 def parse(text: str) -> Cron | Every:
-    """Reads one expression. Raises Refused; dates that never come are not noticed here."""
+    """Parse one expression, without checking that its dates exist. Raises ParseError."""
     check_characters(text)
     text = text.strip(" \t")
     if text.startswith("@"):
@@ -61,45 +61,44 @@ def parse(text: str) -> Cron | Every:
             return _parse_every(text)
         text = NICKNAMES[nickname]
     if _ZONE_PREFIX.match(text):
-        raise Refused("a zone does not belong into the expression; it has its own field, tz")
+        raise ParseError("the time zone belongs in the tz field, not in the expression")
     fields = text.split()
     if len(fields) != len(KINDS):
-        raise Refused(_wrong_count(len(fields)))
+        raise ParseError(_field_count_reason(len(fields)))
     return Cron(*(parse_field(kind, field_text) for kind, field_text in zip(KINDS, fields, strict=True)))
 
 
 def check_characters(text: str) -> None:
-    """Length and alphabet, before anything else looks at the text."""
+    """Check the length and character set of an expression. Raises ParseError."""
     if len(text) > EXPRESSION_CHARACTERS_MAX:
-        raise Refused(f"{len(text)} characters; at most {EXPRESSION_CHARACTERS_MAX} are read")
+        raise ParseError(f"must be at most {EXPRESSION_CHARACTERS_MAX} characters, got {len(text)}")
     if "\n" in text or "\r" in text:
-        raise Refused("an expression is one line")
+        raise ParseError("must be a single line")
     for character in text:
         if not (" " <= character <= "~" or character == "\t"):
-            raise Refused(f"the character {quoted(character)} is not one of ASCII's blanks, digits, letters and signs")
+            raise ParseError(f"the character {quoted(character)} is not printable ASCII")
 
 
 def _parse_every(text: str) -> Every:
     if not text.lower().startswith("@every"):
-        raise Refused(_why_no_nickname(text))
+        raise ParseError(_invalid_nickname_reason(text))
     found = _EVERY.fullmatch(text)
     if found is None:
-        raise Refused(f"{quoted(text)}: a period is whole numbers with s, m, h or d, such as 90s or 1h30m")
+        raise ParseError(f"{quoted(text)} needs an interval in whole s, m, h or d, such as 90s or 1h30m")
     period_s = sum(int(number) * _UNIT_S[unit] for number, unit in re.findall(r"(\d+)([smhd])", found[1].lower()))
     if not 1 <= period_s <= EVERY_S_MAX:
-        raise Refused(f"a period of {period_s} s is not between 1 s and {EVERY_S_MAX // 86_400} days")
+        raise ParseError(f"the interval must be between 1 second and {EVERY_S_MAX // 86_400} days, got {period_s}s")
     return Every(period_s)
 
 
-def _wrong_count(fields: int) -> str:
-    wanted = "an expression has five fields: minute hour day-of-month month day-of-week"
+def _field_count_reason(fields: int) -> str:
+    reason = f"expected 5 fields (minute hour day-of-month month day-of-week), got {fields}"
     if fields in (6, 7):
-        disagreement = "crons disagree whether seconds come first or last"
-        return f"{fields} fields: {disagreement}; {wanted}; for seconds say @every 10s"
-    return f"{fields or 'no'} field{'' if fields == 1 else 's'}; {wanted}"
+        return f"{reason}; for intervals in seconds, use @every"
+    return reason
 
 
-def _why_no_nickname(text: str) -> str:
+def _invalid_nickname_reason(text: str) -> str:
     if text.lower() == "@reboot":
-        return '"@reboot" has no meaning in a cluster, which does not start with any one machine'
-    return f"{quoted(text)} is not a nickname ({' '.join(NICKNAMES)} @every)"
+        return '"@reboot" is not supported because a cluster has no boot event'
+    return f"{quoted(text)} is not a known nickname ({' '.join(NICKNAMES)} @every)"

@@ -1,6 +1,7 @@
-"""What to write instead of an expression that was refused: guesses at what was meant, the likeliest first.
+"""Suggested corrections for invalid expressions.
 
-A guess is only a guess until the gate has accepted it, so every remedy works by construction.
+Candidates are generated in order of likelihood. The first one that passes validation is returned, so a suggestion is
+always valid.
 """
 
 from __future__ import annotations
@@ -10,180 +11,14 @@ import unicodedata
 from collections.abc import Callable, Iterator
 from difflib import get_close_matches
 
-from node.cron.syntax.fields import HOUR, KINDS, MINUTE, WEEKDAY, WEEKDAYS, FieldKind, Refused, parse_field, parse_item
+from node.cron.syntax.errors import ParseError
+from node.cron.syntax.fields import HOUR, KINDS, MINUTE, WEEKDAY, WEEKDAYS, FieldKind, parse_field, parse_item
 from node.cron.syntax.parser import EVERY_S_MAX, EXPRESSION_CHARACTERS_MAX, NICKNAMES
-
-_NUMBER = r"\d{1,9}"
-_SPAN = re.compile(rf"(\*|{_NUMBER}|[a-z]{{3}})(?:-({_NUMBER}|[a-z]{{3}}))?(?:/({_NUMBER}))?")
-_SLIPS = [
-    (re.compile(r"\.\d*|_"), ""),
-    (re.compile(r"^(\d+)(?:st|nd|rd|th)$"), r"\1"),
-    (re.compile(r"(?<=[0-9a-z*])[^-0-9a-z*?,/#()~]+(?=[0-9a-z*])"), ","),  # 1;2 is two values and never 12
-    (re.compile(r"[^-0-9a-z*?,/#()~]"), ""),
-    (re.compile(r"/{2,}"), "/"),
-    (re.compile(r"/-"), "/"),
-    (re.compile(r"(/\d+)\D.*$"), r"\1"),
-    (re.compile(r"/[a-z].*$"), ""),
-    (re.compile(r"-{2,}"), "-"),
-    (re.compile(r"^([^-]+)-.*-([^-]+)$"), r"\1-\2"),
-    (re.compile(r"^-|[-/]$"), ""),
-    (re.compile(r"\*{2,}"), "*"),
-    (re.compile(r"^[/?]"), "*/"),
-]
-_SPELLINGS = [
-    (re.compile(r"^r(?=$|[/(])"), "h"),
-    (re.compile(r"^w(\d+)$"), r"\1w"),
-    (re.compile(r"^wl$"), "lw"),
-    (re.compile(r"^l(\d)$"), r"\1l"),
-    (re.compile(r"^l(\d+)$"), r"l-\1"),
-    (re.compile(r"^(l(?:-\d+)?)[^-\d].*$"), r"\1"),
-    (re.compile(r"^l-\d+$"), "l"),
-    (re.compile(r"^(\d+)w.+$"), r"\1w"),
-    (re.compile(r"^(\w+)#0*$"), r"\1#1"),
-    (re.compile(r"^(\w+)#.*$"), r"\1l"),
-    (re.compile(r"^(?:.*-)?l$"), "6l"),
-    (re.compile(r"^(.+)-l$"), r"\1-31"),
-    (re.compile(r"^h.*$|^.*~.*$"), "h"),
-    (re.compile(r"^\?.*$"), "*"),
-]
-
-
-def mended_field(kind: FieldKind, text: str) -> str:
-    """A text that this field accepts: the given one if it is right, else one like it, else a plain value."""
-    if _accepted(kind, text):
-        return text
-    items = dict.fromkeys(_mended_item(kind, item) for item in text.split(","))
-    mended = ",".join(item for item in items if item)
-    if mended and _accepted(kind, mended):
-        return mended
-    return "0" if kind in (MINUTE, HOUR) else "*"
-
-
-def _mended_item(kind: FieldKind, text: str) -> str:
-    """An item of one or more values, or nothing when it cannot be told what was meant."""
-    for guess in _item_guesses(kind, text):
-        if guess and all(_reads(kind, item) for item in guess.split(",")):
-            return _as_written(guess)
-    return ""
-
-
-def _item_guesses(kind: FieldKind, text: str) -> Iterator[str]:
-    yield text
-    plain = text.lower()
-    for slip, right in _SLIPS:
-        plain = slip.sub(right, plain)
-    plain = re.sub(r"[a-z]{4,}", lambda word: word[0][:3] if word[0][:3] in kind.names else word[0], plain)
-    yield plain
-    yield _weekdays_of_month(kind, plain)
-    yield from _hashed(kind, plain)
-    for spelling, right in _SPELLINGS:
-        if spelling.search(plain):
-            yield spelling.sub(right, plain)
-    yield _span(kind, plain)
-
-
-def _hashed(kind: FieldKind, text: str) -> Iterator[str]:
-    """`a~b` of cronie is a random value of a range, `a~b/n` a random start; `H(a-b)` and `H(a-b)/n` are stable ones."""
-    ends = re.fullmatch(r"(\w*)~(\w*)(/\d+)?(?:/.*)?", text)
-    if ends is None:
-        return
-    span = f"({ends[1] or kind.first}-{ends[2] or kind.last})" if ends[1] or ends[2] else ""
-    yield f"h{span}{ends[3] or ''}"
-    yield f"h{span}"
-
-
-def _weekdays_of_month(kind: FieldKind, text: str) -> str:
-    """`1-3#2`: each weekday of the range needs its own `#`."""
-    found = re.fullmatch(r"(.*-.*)#(\d)", text)
-    if kind is not WEEKDAY or found is None:
-        return ""
-    days = _numbers(kind, _span(kind, found[1]))
-    return ",".join(f"{day}#{found[2]}" for day in days)
-
-
-def _numbers(kind: FieldKind, text: str) -> list[int]:
-    span = re.fullmatch(r"(\d)-(\d)", text)
-    return list(range(int(span[1]), int(span[2]) + 1)) if span else []
-
-
-def _span(kind: FieldKind, text: str) -> str:
-    """A value, range or step whose numbers were wrong, with numbers that are right."""
-    found = _SPAN.fullmatch(text)
-    if found is None or not all(_known(kind, end) for end in found.groups()[:2]):
-        return ""
-    if found[1] == "*":
-        return _stepped(kind, kind.first, kind.last, found[3], bare="*")
-    first = _number(kind, found[1], alone=found[2] is None)
-    last = _number(kind, found[2] or found[1], alone=found[2] is None)
-    if found[2] is None and found[3] is not None:
-        last = kind.last
-    if kind is WEEKDAY and last == 0 and first > 0:
-        last = 7
-    if last < first:
-        return _wrapped(kind, first, last, int(found[3] or 1) or 1)
-    return _stepped(kind, first, last, found[3], bare=str(first) if first == last else f"{first}-{last}")
-
-
-def _stepped(kind: FieldKind, first: int, last: int, step: str | None, *, bare: str) -> str:
-    if step is None or int(step) == 0:
-        return bare
-    # A step beyond the range leaves its first value: that is what crons do which accept it.
-    return f"{bare}/{int(step)}" if int(step) <= last - first else str(first)
-
-
-def _wrapped(kind: FieldKind, first: int, last: int, step: int) -> str:
-    """A range that runs over the end of its field, as the two ranges or the values that it means."""
-    end = 6 if kind is WEEKDAY else kind.last
-    if step == 1:
-        return f"{_range(first, end)},{_range(kind.first, last)}" if first <= end else _range(kind.first, last)
-    size = end - kind.first + 1
-    values = {(value - kind.first) % size + kind.first for value in range(first, last + size + 1, step)}
-    return ",".join(map(str, sorted(values)))
-
-
-def _range(first: int, last: int) -> str:
-    return str(first) if first == last else f"{first}-{last}"
-
-
-def _known(kind: FieldKind, text: str | None) -> bool:
-    return text is None or text == "*" or text.isdigit() or text in kind.names
-
-
-def _number(kind: FieldKind, text: str, *, alone: bool) -> int:
-    if text in kind.names:
-        return kind.names[text]
-    number = int(text)
-    if alone and number == kind.last + 1 and kind in (MINUTE, HOUR):
-        return 0  # 24 o'clock, minute 60
-    return min(max(number, kind.first), kind.last)
-
-
-def _as_written(text: str) -> str:
-    """Letters that are no names in the case in which they are usually written: 15W, L, 5L, friL, H/15."""
-    text = re.sub(r"^([a-z]{3})l$", r"\1L", text)
-    return re.sub(r"(?<![a-z])[hlw]+(?![a-z])", lambda letters: letters[0].upper(), text)
-
-
-def _reads(kind: FieldKind, item: str) -> bool:
-    try:
-        parse_item(kind, item)
-    except Refused:
-        return False
-    return True
-
-
-def _accepted(kind: FieldKind, text: str) -> bool:
-    try:
-        parse_field(kind, text)
-    except Refused:
-        return False
-    return True
-
 
 EXAMPLE = "0 2 * * *"
 GUESSES_MAX = 16
-Accepts = Callable[[str], bool]
-_SAYINGS = {
+Validator = Callable[[str], bool]
+_NICKNAME_ALIASES = {
     "@reboot": "@hourly",
     "@secondly": "@every 1s",
     "@minutely": "* * * * *",
@@ -205,32 +40,70 @@ _CRON_ITEM = r"(?:[-0-9*?/#()~LWHR]+|[A-Za-z]{3}(?:-[A-Za-z]{3})?(?:#\d|L)?)"
 _CRON_LIKE = re.compile(rf"{_CRON_ITEM}(?:,{_CRON_ITEM})*")
 _YEARS = re.compile(r"(?:19|20)\d\d\S*")
 _CLOCK = re.compile(r"(\d{1,2})(?::(\d\d))?(?::\d\d)?([ap]m)?", re.IGNORECASE)
-_IN_WORDS = re.compile(r"every (?:\d+ ?)?[a-z]+", re.IGNORECASE)
+_ENGLISH_INTERVAL = re.compile(r"every (?:\d+ ?)?[a-z]+", re.IGNORECASE)
 _AMOUNT = re.compile(r"(\d{1,9}(?:\.\d{1,3})?)\s*([a-z]*)")
 _DAY_S = 86_400.0
 _AMOUNT_S = {"ms": 0.001, "mo": 30 * _DAY_S, "": 60.0, "s": 1.0, "m": 60.0, "h": 3600.0}
 _AMOUNT_S |= {"d": _DAY_S, "w": 7 * _DAY_S, "y": 365 * _DAY_S}
+_NUMBER = r"\d{1,9}"
+_SPAN = re.compile(rf"(\*|{_NUMBER}|[a-z]{{3}})(?:-({_NUMBER}|[a-z]{{3}}))?(?:/({_NUMBER}))?")
+# Applied cumulatively, in order.
+_TYPO_FIXES = [
+    (re.compile(r"\.\d*|_"), ""),
+    (re.compile(r"^(\d+)(?:st|nd|rd|th)$"), r"\1"),
+    (re.compile(r"(?<=[0-9a-z*])[^-0-9a-z*?,/#()~]+(?=[0-9a-z*])"), ","),  # 1;2 means 1,2 and never 12
+    (re.compile(r"[^-0-9a-z*?,/#()~]"), ""),
+    (re.compile(r"/{2,}"), "/"),
+    (re.compile(r"/-"), "/"),
+    (re.compile(r"(/\d+)\D.*$"), r"\1"),
+    (re.compile(r"/[a-z].*$"), ""),
+    (re.compile(r"-{2,}"), "-"),
+    (re.compile(r"^([^-]+)-.*-([^-]+)$"), r"\1-\2"),
+    (re.compile(r"^-|[-/]$"), ""),
+    (re.compile(r"\*{2,}"), "*"),
+    (re.compile(r"^[/?]"), "*/"),
+]
+# Each is tried separately.
+_SYNTAX_FIXES = [
+    (re.compile(r"^r(?=$|[/(])"), "h"),
+    (re.compile(r"^w(\d+)$"), r"\1w"),
+    (re.compile(r"^wl$"), "lw"),
+    (re.compile(r"^l(\d)$"), r"\1l"),
+    (re.compile(r"^l(\d+)$"), r"l-\1"),
+    (re.compile(r"^(l(?:-\d+)?)[^-\d].*$"), r"\1"),
+    (re.compile(r"^l-\d+$"), "l"),
+    (re.compile(r"^(\d+)w.+$"), r"\1w"),
+    (re.compile(r"^(\w+)#0*$"), r"\1#1"),
+    (re.compile(r"^(\w+)#.*$"), r"\1l"),
+    (re.compile(r"^(?:.*-)?l$"), "6l"),
+    (re.compile(r"^(.+)-l$"), r"\1-31"),
+    (re.compile(r"^h.*$|^.*~.*$"), "h"),
+    (re.compile(r"^\?.*$"), "*"),
+]
 
 
-def remedy(text: str, accepts: Accepts) -> str:
-    """An expression that `accepts` says works, as near to the refused text as we can tell what was meant."""
-    for _, guess in zip(range(GUESSES_MAX), _guesses(text, accepts), strict=False):
-        if accepts(guess):
+def suggest_expression(text: str, is_valid: Validator) -> str:
+    """Return the most likely correction of `text` that `is_valid` accepts, or EXAMPLE."""
+    for _, guess in zip(range(GUESSES_MAX), _guesses(text, is_valid), strict=False):
+        if is_valid(guess):
             return guess
     return EXAMPLE
 
 
-def _guesses(text: str, accepts: Accepts) -> Iterator[str]:
+def _guesses(text: str, is_valid: Validator) -> Iterator[str]:
     lines = [line for line in map(_plain, re.split(r"[\r\n]+", text[:EXPRESSION_CHARACTERS_MAX])) if line]
     joined = " ".join(lines)
     if len(lines) > 1 and len(joined.split()) == len(KINDS):
-        yield from _line_guesses(joined, accepts)
+        yield from _line_guesses(joined, is_valid)
     for line in lines:
-        yield from _line_guesses(line, accepts)
+        yield from _line_guesses(line, is_valid)
 
 
 def _plain(line: str) -> str:
-    """One line in ASCII. A strange sign stays a (wrong) sign, so that the fields after it keep their places."""
+    """Convert a line to ASCII and strip any zone prefix and comment.
+
+    Unknown symbols become a placeholder, so that the following fields keep their positions.
+    """
     return _COMMENT.sub("", _ZONE_PREFIX.sub("", "".join(map(_ascii, line)).strip())).strip()
 
 
@@ -242,26 +115,26 @@ def _ascii(character: str) -> str:
         return "-"
     digit = unicodedata.decimal(character, None)
     plain = str(digit) if digit is not None else unicodedata.normalize("NFKC", character)
-    if len(plain) == 1 and " " <= plain <= "~" and category != "No":  # a raised 2 is no digit of the number before it
+    if len(plain) == 1 and " " <= plain <= "~" and category != "No":  # "No" excludes superscript digits
         return plain
     if category == "Cf":
         return ""
     return "!" if character.isprintable() else " "
 
 
-def _line_guesses(line: str, accepts: Accepts) -> Iterator[str]:
+def _line_guesses(line: str, is_valid: Validator) -> Iterator[str]:
     yield line
     fields = line.split()
     if line.startswith("@"):
         yield from _nickname_guesses(line.lower())
         return
-    if _IN_WORDS.fullmatch(line):
+    if _ENGLISH_INTERVAL.fullmatch(line):
         yield from _nickname_guesses("@" + line.lower())
     if len(fields) == 1:
         yield "@" + line.lower()
         yield from _clock_guesses(line, ["*"] * 3)
     if len(fields) > len(KINDS):
-        yield from _many_fields_guesses(fields, accepts)
+        yield from _many_fields_guesses(fields, is_valid)
     elif len(fields) == len(KINDS):
         yield from _five_fields_guesses(fields)
     elif fields:
@@ -274,13 +147,13 @@ def _five_fields_guesses(fields: list[str]) -> Iterator[str]:
         yield from _clock_guesses(fields[0], fields[2:])
     else:
         yield from _clock_guesses(fields[1], fields[2:], minute=fields[0])
-    minute, hour, day, month, weekday = (mended_field(kind, field) for kind, field in zip(KINDS, fields, strict=True))
+    minute, hour, day, month, weekday = (_correct_field(kind, field) for kind, field in zip(KINDS, fields, strict=True))
     for days in (f"{day} {month} {weekday}", f"{day} {month} *", f"L {month} {weekday}", f"* {month} {weekday}"):
         yield f"{minute} {hour} {days}"
 
 
 def _period_guesses(fields: list[str]) -> Iterator[str]:
-    """A step beyond its field: "every 90 minutes", "every 36 hours", "every 45 days" are periods."""
+    """Suggest `@every` for a step that exceeds its field, such as 90 minutes, 36 hours or 45 days."""
     for index, (most, unit) in enumerate([(60, "m"), (24, "h"), (31, "d")]):
         step = re.fullmatch(r"\*/(\d{2,4})", fields[index])
         alone = all(field.isdigit() for field in fields[:index]) and fields[index + 1 :] == ["*"] * (4 - index)
@@ -289,7 +162,7 @@ def _period_guesses(fields: list[str]) -> Iterator[str]:
 
 
 def _clock_guesses(text: str, days: list[str], minute: str = "*") -> Iterator[str]:
-    """A time of day where a number belongs: 8:00, 9pm, 17:30."""
+    """Convert a time of day (8:00, 9pm, 17:30) to minute and hour fields."""
     clock = _CLOCK.fullmatch(text)
     if clock is None or not (clock[2] or clock[3]):
         return
@@ -298,8 +171,8 @@ def _clock_guesses(text: str, days: list[str], minute: str = "*") -> Iterator[st
     yield " ".join([str(int(clock[2] or 0)) if minute == "*" else minute, str(hour), *days])
 
 
-def _many_fields_guesses(fields: list[str], accepts: Accepts) -> Iterator[str]:
-    if not _CRON_LIKE.fullmatch(fields[5]):  # a line of a crontab, with its command
+def _many_fields_guesses(fields: list[str], is_valid: Validator) -> Iterator[str]:
+    if not _CRON_LIKE.fullmatch(fields[5]):  # a crontab line that includes its command
         yield " ".join(fields[:5])
         return
     if len(fields) > 7:
@@ -310,36 +183,28 @@ def _many_fields_guesses(fields: list[str], accepts: Accepts) -> Iterator[str]:
     if len(fields) == 7:
         if fields[0] in ("0", "00") and (fields[6] in ("*", "?") or _YEARS.fullmatch(fields[6])):
             yield " ".join(fields[1:6])
-    elif _YEARS.fullmatch(fields[5]):  # neither end can be the seconds
+    elif _YEARS.fullmatch(fields[5]):  # the sixth field is a year, so there is no seconds field
         yield " ".join(fields[:5])
     else:
-        yield from _unambiguous_reading(fields, accepts)
+        yield from _without_seconds(fields, is_valid)
     yield "@every 10s"
 
 
-def _unambiguous_reading(fields: list[str], accepts: Accepts) -> Iterator[str]:
-    """The five fields that remain if only one end can be the seconds, and they are a plain 0."""
+def _without_seconds(fields: list[str], is_valid: Validator) -> Iterator[str]:
+    """Drop the seconds field if its position is unambiguous and its value is 0."""
     readings = [(fields[0], " ".join(fields[1:])), (fields[5], " ".join(fields[:5]))]
-    possible = [reading for reading in readings if _are_seconds(reading[0]) and accepts(reading[1])]
+    possible = [reading for reading in readings if _is_valid_field(MINUTE, reading[0]) and is_valid(reading[1])]
     if len(possible) == 1 and possible[0][0] in ("0", "00"):
         yield possible[0][1]
 
 
-def _are_seconds(text: str) -> bool:
-    try:
-        parse_field(KINDS[0], text)
-    except Refused:
-        return False
-    return True
-
-
 def _nickname_guesses(line: str) -> Iterator[str]:
     if line.startswith("@every"):
-        yield _SAYINGS.get(line, "")
+        yield _NICKNAME_ALIASES.get(line, "")
         yield _every_guess(line.removeprefix("@every"))
         return
     word = line.split()[0]
-    yield _SAYINGS.get(word, word)
+    yield _NICKNAME_ALIASES.get(word, word)
     yield from get_close_matches(word, NICKNAMES, n=1)
     yield "@daily"
 
@@ -367,3 +232,138 @@ def _period_text(period_s: int) -> str:
         if count:
             parts.append(f"{count}{unit}")
     return "".join(parts)
+
+
+# --- corrections within one field
+
+
+def _correct_field(kind: FieldKind, text: str) -> str:
+    """Return the field unchanged if it is valid, otherwise the closest valid field or a default."""
+    if _is_valid_field(kind, text):
+        return text
+    items = dict.fromkeys(_correct_item(kind, item) for item in text.split(","))
+    corrected = ",".join(item for item in items if item)
+    if corrected and _is_valid_field(kind, corrected):
+        return corrected
+    return "0" if kind in (MINUTE, HOUR) else "*"
+
+
+def _correct_item(kind: FieldKind, text: str) -> str:
+    """Return a valid replacement for one list item, or "" if there is none."""
+    for guess in _item_guesses(kind, text):
+        if guess and all(_is_valid_item(kind, item) for item in guess.split(",")):
+            return _restore_case(guess)
+    return ""
+
+
+def _item_guesses(kind: FieldKind, text: str) -> Iterator[str]:
+    yield text
+    plain = text.lower()
+    for typo, replacement in _TYPO_FIXES:
+        plain = typo.sub(replacement, plain)
+    plain = re.sub(r"[a-z]{4,}", lambda word: word[0][:3] if word[0][:3] in kind.names else word[0], plain)
+    yield plain
+    yield _weekdays_of_month(kind, plain)
+    yield from _hashed(kind, plain)
+    for spelling, replacement in _SYNTAX_FIXES:
+        if spelling.search(plain):
+            yield spelling.sub(replacement, plain)
+    yield _span(kind, plain)
+
+
+def _hashed(kind: FieldKind, text: str) -> Iterator[str]:
+    """Convert cronie's random `a~b` and `a~b/n` to the stable `H(a-b)` and `H(a-b)/n`."""
+    ends = re.fullmatch(r"(\w*)~(\w*)(/\d+)?(?:/.*)?", text)
+    if ends is None:
+        return
+    span = f"({ends[1] or kind.first}-{ends[2] or kind.last})" if ends[1] or ends[2] else ""
+    yield f"h{span}{ends[3] or ''}"
+    yield f"h{span}"
+
+
+def _weekdays_of_month(kind: FieldKind, text: str) -> str:
+    """Expand `1-3#2` to `1#2,2#2,3#2`."""
+    found = re.fullmatch(r"(.*-.*)#(\d)", text)
+    if kind is not WEEKDAY or found is None:
+        return ""
+    days = _numbers(kind, _span(kind, found[1]))
+    return ",".join(f"{day}#{found[2]}" for day in days)
+
+
+def _numbers(kind: FieldKind, text: str) -> list[int]:
+    span = re.fullmatch(r"(\d)-(\d)", text)
+    return list(range(int(span[1]), int(span[2]) + 1)) if span else []
+
+
+def _span(kind: FieldKind, text: str) -> str:
+    """Correct out-of-range numbers in a value, range or step."""
+    found = _SPAN.fullmatch(text)
+    if found is None or not all(_known(kind, end) for end in found.groups()[:2]):
+        return ""
+    if found[1] == "*":
+        return _stepped(kind, kind.first, kind.last, found[3], bare="*")
+    first = _number(kind, found[1], alone=found[2] is None)
+    last = _number(kind, found[2] or found[1], alone=found[2] is None)
+    if found[2] is None and found[3] is not None:
+        last = kind.last
+    if kind is WEEKDAY and last == 0 and first > 0:
+        last = 7
+    if last < first:
+        return _wrapped(kind, first, last, int(found[3] or 1) or 1)
+    return _stepped(kind, first, last, found[3], bare=str(first) if first == last else f"{first}-{last}")
+
+
+def _stepped(kind: FieldKind, first: int, last: int, step: str | None, *, bare: str) -> str:
+    if step is None or int(step) == 0:
+        return bare
+    # Implementations that accept an oversized step match only the first value.
+    return f"{bare}/{int(step)}" if int(step) <= last - first else str(first)
+
+
+def _wrapped(kind: FieldKind, first: int, last: int, step: int) -> str:
+    """Rewrite a range that wraps around the end of its field as two ranges or a list of values."""
+    end = 6 if kind is WEEKDAY else kind.last
+    if step == 1:
+        return f"{_range(first, end)},{_range(kind.first, last)}" if first <= end else _range(kind.first, last)
+    size = end - kind.first + 1
+    values = {(value - kind.first) % size + kind.first for value in range(first, last + size + 1, step)}
+    return ",".join(map(str, sorted(values)))
+
+
+def _range(first: int, last: int) -> str:
+    return str(first) if first == last else f"{first}-{last}"
+
+
+def _known(kind: FieldKind, text: str | None) -> bool:
+    return text is None or text == "*" or text.isdigit() or text in kind.names
+
+
+def _number(kind: FieldKind, text: str, *, alone: bool) -> int:
+    if text in kind.names:
+        return kind.names[text]
+    number = int(text)
+    if alone and number == kind.last + 1 and kind in (MINUTE, HOUR):
+        return 0  # hour 24 or minute 60
+    return min(max(number, kind.first), kind.last)
+
+
+def _restore_case(text: str) -> str:
+    """Restore the conventional upper case of H, L and W: 15W, L, 5L, friL, H/15."""
+    text = re.sub(r"^([a-z]{3})l$", r"\1L", text)
+    return re.sub(r"(?<![a-z])[hlw]+(?![a-z])", lambda letters: letters[0].upper(), text)
+
+
+def _is_valid_item(kind: FieldKind, item: str) -> bool:
+    try:
+        parse_item(kind, item)
+    except ParseError:
+        return False
+    return True
+
+
+def _is_valid_field(kind: FieldKind, text: str) -> bool:
+    try:
+        parse_field(kind, text)
+    except ParseError:
+        return False
+    return True

@@ -1,6 +1,6 @@
-"""The work of finding a tick does not grow with the distance to it.
+"""The cost of finding a tick, in executed lines, does not grow with the distance to the tick.
 
-Each bound is about three times the measured number of lines with cold caches, so only a change of algorithm exceeds it.
+Each bound is about three times the count measured with cold caches, so only a change of algorithm exceeds it.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ TICKS = 1000
         ("@every 90s", 60),
     ],
 )
-def test_the_cost_of_a_tick_is_bounded(expression: str, lines_max: int) -> None:
+def test_cost_per_tick_is_bounded(expression: str, lines_max: int) -> None:
     schedule = compile_schedule(ScheduleSpec(expressions=(expression,), tz="Europe/Berlin"), "job")
 
     def walk() -> None:
@@ -46,7 +46,7 @@ def test_the_cost_of_a_tick_is_bounded(expression: str, lines_max: int) -> None:
 
 
 @pytest.mark.parametrize("count", [1, 16])
-def test_the_search_for_a_tick_that_never_comes_is_bounded(count: int) -> None:
+def test_search_is_bounded_when_there_is_no_next_tick(count: int) -> None:
     """Each year, the DST change removes the only hour that these expressions match."""
     expressions = tuple(f"*/{number} 2 * 3 0#2" for number in range(1, count + 1))
     schedule = compile_schedule(ScheduleSpec(expressions=expressions, tz="America/New_York"), "job")
@@ -60,7 +60,7 @@ def test_jobs_with_the_same_schedule_share_its_work() -> None:
     assert lines_executed(lambda: compile_schedule(spec, "second").next(START_MS)) < 35
 
 
-def test_a_year_of_ticks_is_counted_without_visiting_each() -> None:
+def test_year_of_ticks_is_counted_without_enumeration() -> None:
     schedule = compile_schedule(ScheduleSpec(expressions=("* * * * *",), tz="Europe/Berlin"), "job")
     assert lines_executed(lambda: schedule.count_between(START_MS, START_MS + YEAR_MS)) < 35_000
     assert lines_executed(lambda: schedule.last_between(START_MS, START_MS + YEAR_MS)) < 5_000

@@ -1,4 +1,4 @@
-"""Schedules in words."""
+"""Human-readable schedule descriptions."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ def described(*expressions: str, tz: str = "Europe/Berlin", **choices: str) -> s
 
 
 @pytest.mark.parametrize(
-    ("expression", "words"),
+    ("expression", "description"),
     [
         ("0 2 * * 1-5", "at 02:00 on weekdays"),
         ("0 2 * * *", "at 02:00 every day"),
@@ -43,13 +43,13 @@ def described(*expressions: str, tz: str = "Europe/Berlin", **choices: str) -> s
         ("*/5 * * 12 *", "every 5 minutes in December"),
     ],
 )
-def test_an_expression_in_words(expression: str, words: str) -> None:
-    assert words in described(expression)
+def test_cron_expression_is_described(expression: str, description: str) -> None:
+    assert description in described(expression)
     assert described(expression).endswith(", Europe/Berlin")
 
 
 @pytest.mark.parametrize(
-    ("period", "words"),
+    ("period", "description"),
     [
         ("@every 1s", "every second"),
         ("@every 90s", "every 1 minute 30 seconds"),
@@ -57,17 +57,17 @@ def test_an_expression_in_words(expression: str, words: str) -> None:
         ("@every 1d", "every day"),
     ],
 )
-def test_a_period_in_words_has_no_zone(period: str, words: str) -> None:
-    assert described(period) == words
+def test_interval_description_has_no_zone(period: str, description: str) -> None:
+    assert described(period) == description
 
 
-def test_a_union_in_words() -> None:
+def test_union_describes_each_expression() -> None:
     assert described("0 2 * * *", "0 12 * * 0", "@every 3h") == (
         "at 02:00 every day; at 12:00 on Sundays, Europe/Berlin; every 3 hours"
     )
 
 
-def test_choices_that_are_not_the_default_are_told() -> None:
+def test_description_includes_non_default_dst_policies() -> None:
     assert described("30 2 * * *", dst_gap="skip", dst_fold="last") == (
         "at 02:30 every day, Europe/Berlin; left out when a clock change removes the time; "
         "the last time only when clocks go back"

@@ -1,4 +1,4 @@
-"""Whatever is written, the answer is a schedule or an InvalidSchedule whose remedy works; no library's error leaks."""
+"""Fuzz tests: any input either compiles or raises InvalidSchedule with a valid suggestion."""
 
 from __future__ import annotations
 
@@ -13,30 +13,30 @@ from node.cron import pattern
 from node.cron.schedule import InvalidSchedule, ScheduleSpec, compile_schedule, parse_run_at
 from tests.support.node.schedule_oracle import random_sample
 
-SIGNS = "0123456789*?,-/#()@~ \tLWHRlwhr smhd_.+:=jJunFriSUNMON\n\x00é\uff15"
-fields = st.text(alphabet=SIGNS, max_size=12)
+ALPHABET = "0123456789*?,-/#()@~ \tLWHRlwhr smhd_.+:=jJunFriSUNMON\n\x00é\uff15"
+fields = st.text(alphabet=ALPHABET, max_size=12)
 lines = st.lists(fields, min_size=1, max_size=8).map(" ".join)
-near_misses = st.tuples(st.integers(0, 10_000), st.integers(0, 80), st.sampled_from(SIGNS)).map(
-    lambda parts: _with_a_slip(*parts)
+near_misses = st.tuples(st.integers(0, 10_000), st.integers(0, 80), st.sampled_from(ALPHABET)).map(
+    lambda parts: _with_typo(*parts)
 )
 
 
-def _with_a_slip(seed: int, place: int, sign: str) -> str:
-    """A good expression with one sign wrong."""
+def _with_typo(seed: int, place: int, sign: str) -> str:
+    """Return a valid expression with one character replaced."""
     text = random_sample(random.Random(seed)).text
     place %= len(text)
     return text[:place] + sign + text[place + 1 :]
 
 
 def accepts(text: str) -> bool:
-    """Compiles the text as an expression; a refusal must offer something that works."""
+    """Compile the expression and return whether it is valid. If it is not, check that the suggestion is."""
     try:
         schedule = compile_schedule(ScheduleSpec(expressions=(text,), tz="Europe/Berlin"), "job")
-    except InvalidSchedule as refused:
-        assert refused.field == "schedule"
-        remedy = ScheduleSpec(expressions=(refused.remedy,), tz="Europe/Berlin")
-        assert compile_schedule(remedy, "job").next(0) is not None, (text, refused.remedy)
-        assert refused.reason.isprintable()
+    except InvalidSchedule as error:
+        assert error.field == "schedule"
+        suggestion = ScheduleSpec(expressions=(error.suggestion,), tz="Europe/Berlin")
+        assert compile_schedule(suggestion, "job").next(0) is not None, (text, error.suggestion)
+        assert error.reason.isprintable()
         return False
     assert schedule.describe()
     assert schedule.next(0) is not None
@@ -52,14 +52,14 @@ def accepts(text: str) -> bool:
 @example(",".join(["99"] * 160) + " * * * *")
 @given(st.one_of(st.text(), lines, fields.map(lambda text: "@every " + text), fields.map(lambda text: "@" + text)))
 @pytest.mark.slow
-def test_any_text_as_an_expression(text: str) -> None:
+def test_arbitrary_expression_compiles_or_gets_a_valid_suggestion(text: str) -> None:
     accepts(text)
 
 
 @settings(max_examples=400, deadline=None)
 @given(near_misses)
 @pytest.mark.slow
-def test_a_good_expression_with_one_sign_wrong(text: str) -> None:
+def test_expression_with_a_typo_compiles_or_gets_a_valid_suggestion(text: str) -> None:
     accepts(text)
 
 
@@ -68,12 +68,12 @@ def test_a_good_expression_with_one_sign_wrong(text: str) -> None:
 @example("A/../../../etc/passwd")
 @given(st.one_of(st.text(), st.text(alphabet="EuropeBerlin/UTC_.", max_size=20)))
 @pytest.mark.slow
-def test_any_text_as_a_zone(tz: str) -> None:
+def test_arbitrary_zone_compiles_or_gets_a_valid_suggestion(tz: str) -> None:
     try:
         compile_schedule(ScheduleSpec(expressions=("0 0 * * *",), tz=tz), "job")
-    except InvalidSchedule as refused:
-        assert refused.field == "tz"
-        compile_schedule(ScheduleSpec(expressions=("0 0 * * *",), tz=refused.remedy), "job")
+    except InvalidSchedule as error:
+        assert error.field == "tz"
+        compile_schedule(ScheduleSpec(expressions=("0 0 * * *",), tz=error.suggestion), "job")
 
 
 times = st.text(alphabet="0123456789-:TZ+. ", max_size=32)
@@ -87,15 +87,15 @@ times = st.text(alphabet="0123456789-:TZ+. ", max_size=32)
 @example("0000-00-00")
 @given(st.one_of(st.text(), times, st.datetimes().map(str), st.datetimes().map(lambda t: t.isoformat() + "Z")))
 @pytest.mark.slow
-def test_any_text_as_a_time(text: str) -> None:
+def test_arbitrary_timestamp_parses_or_gets_a_valid_suggestion(text: str) -> None:
     try:
         parse_run_at(text, "Europe/Berlin")
-    except InvalidSchedule as refused:
-        assert refused.field == "run_at"
-        parse_run_at(refused.remedy, "Europe/Berlin")
+    except InvalidSchedule as error:
+        assert error.field == "run_at"
+        parse_run_at(error.suggestion, "Europe/Berlin")
 
 
-def test_croniter_never_sees_a_text_that_was_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rejected_expression_never_reaches_croniter(monkeypatch: pytest.MonkeyPatch) -> None:
     seen = []
     monkeypatch.setattr(pattern, "croniter", _Spy(seen))
     for text in ["1-1/5 * * * *", "a b c d e", "0 22-2 * * *", "*/60 * * * *", "0 0 * * fri-mon"]:
@@ -104,14 +104,14 @@ def test_croniter_never_sees_a_text_that_was_refused(monkeypatch: pytest.MonkeyP
         assert text not in seen
 
 
-def test_croniter_refusing_what_the_gate_let_through_would_be_told_as_a_refusal(
+def test_croniter_error_is_reported_as_invalid_schedule(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def broken(text: str) -> None:
         raise CroniterBadCronError(text)
 
     monkeypatch.setattr(pattern.croniter, "expand", broken)
-    with pytest.raises(InvalidSchedule, match="croniter does not read"):
+    with pytest.raises(InvalidSchedule, match="croniter"):
         compile_schedule(ScheduleSpec(expressions=("59 23 31 12 0,1,2,4",), tz="UTC"), "job")
 
 

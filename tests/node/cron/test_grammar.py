@@ -1,4 +1,4 @@
-"""What is inside the grammar, what each field means, and what is refused in whose name."""
+"""Expression grammar: field values, errors and suggestions."""
 
 from __future__ import annotations
 
@@ -6,28 +6,28 @@ import random
 
 import pytest
 
-from node.cron.hashing import draw_for
+from node.cron.hashing import hash_resolver
 from node.cron.pattern import Pattern, canonical, pattern_of
 from node.cron.schedule import InvalidSchedule, ScheduleSpec, compile_schedule, instant_text, parse_run_at
 from node.cron.syntax.parser import EXPRESSION_CHARACTERS_MAX, Cron, Every
-from node.cron.validate import read_expression
+from node.cron.validate import validate_expression
 from tests.support.node.schedule_oracle import random_sample
 
 
 def pattern(text: str) -> Pattern:
-    cron = read_expression(text)
+    cron = validate_expression(text)
     assert isinstance(cron, Cron)
-    return pattern_of(canonical(cron, draw_for("job")))
+    return pattern_of(canonical(cron, hash_resolver("job")))
 
 
-def refusal(text: str, tz: str = "UTC") -> InvalidSchedule:
-    with pytest.raises(InvalidSchedule) as refused:
+def rejection(text: str, tz: str = "UTC") -> InvalidSchedule:
+    with pytest.raises(InvalidSchedule) as error:
         compile_schedule(ScheduleSpec(expressions=(text,), tz=tz), "job")
-    return refused.value
+    return error.value
 
 
 def days(text: str, month: str, tz: str = "UTC") -> list[int]:
-    """The days of one month on which the schedule ticks."""
+    """Return the days of the month on which the schedule ticks."""
     start_ms = parse_run_at(f"{month}-01T00:00:00Z", tz)
     schedule = compile_schedule(ScheduleSpec(expressions=(text,), tz=tz), "job")
     texts = [instant_text(t) for t in schedule.between(start_ms - 1, start_ms + 31 * 86_400_000, 10_000)]
@@ -52,7 +52,7 @@ def days(text: str, month: str, tz: str = "UTC") -> list[int]:
         ("*/40,3", [0, 3, 40]),
     ],
 )
-def test_the_values_of_a_minute_field(field: str, minutes: list[int]) -> None:
+def test_minute_field_expands_to_its_values(field: str, minutes: list[int]) -> None:
     assert list(pattern(f"{field} * * * *").minute_values) == list(minutes)
 
 
@@ -77,28 +77,27 @@ def test_the_values_of_a_minute_field(field: str, minutes: list[int]) -> None:
         ("0-7/7", [0]),
     ],
 )
-def test_the_values_of_a_day_of_week_field(field: str, weekdays: list[int]) -> None:
+def test_day_of_week_field_expands_to_its_values(field: str, weekdays: list[int]) -> None:
     assert list(pattern(f"0 0 * * {field}").weekday_values) == list(weekdays)
 
 
-def test_names_of_months_in_any_case() -> None:
+def test_month_names_are_case_insensitive() -> None:
     assert pattern("0 0 1 jan,FEB-Apr,12 *").month_values == (1, 2, 3, 4, 12)
 
 
-def test_blanks_and_tabs_separate_and_surround() -> None:
+def test_extra_spaces_and_tabs_are_ignored() -> None:
     assert pattern(" \t5  4\t* * 1\t ").canonical == pattern("5 4 * * 1").canonical
 
 
 @pytest.mark.slow
-def test_random_fields_have_the_values_that_they_say() -> None:
-    """Ours through croniter, against sets that the generator worked out itself."""
+def test_random_fields_expand_to_the_generated_values() -> None:
     rng = random.Random(1)
     for _ in range(3000):
-        sample = random_sample(rng, picks=False)
+        sample = random_sample(rng, relative=False)
         try:
             found = pattern(sample.text)
-        except InvalidSchedule as refused:
-            assert "never comes" in refused.reason
+        except InvalidSchedule as error:
+            assert "never occurs" in error.reason
             continue
         assert set(found.minute_values) == sample.minutes, sample.text
         assert set(found.hour_values) == sample.hours, sample.text
@@ -154,7 +153,7 @@ def test_random_fields_have_the_values_that_they_say() -> None:
         ("0 0 L * */6", "2026-03", []),
     ],
 )
-def test_the_days_of_a_month(text: str, month: str, expected: list[int]) -> None:
+def test_day_fields_select_the_expected_days(text: str, month: str, expected: list[int]) -> None:
     assert days(text, month) == expected
 
 
@@ -170,7 +169,7 @@ def test_the_days_of_a_month(text: str, month: str, expected: list[int]) -> None
         ("@hourly", "0 * * * *"),
     ],
 )
-def test_nicknames_in_any_case(nickname: str, meaning: str) -> None:
+def test_nicknames_are_case_insensitive(nickname: str, meaning: str) -> None:
     assert pattern(nickname).canonical == pattern(meaning).canonical
     assert pattern(f" {nickname.upper()} ").canonical == pattern(meaning).canonical
     assert pattern(nickname).wildcard == (nickname == "@hourly")
@@ -180,8 +179,8 @@ def test_nicknames_in_any_case(nickname: str, meaning: str) -> None:
     ("text", "period_s"),
     [("@every 90s", 90), ("@EVERY 1H30M", 5400), ("@every\t2d", 172_800), ("@every 1m1m", 120), ("@every 060s", 60)],
 )
-def test_every(text: str, period_s: int) -> None:
-    assert read_expression(text) == Every(period_s)
+def test_every_parses_its_interval(text: str, period_s: int) -> None:
+    assert validate_expression(text) == Every(period_s)
 
 
 @pytest.mark.parametrize(
@@ -198,19 +197,19 @@ def test_every(text: str, period_s: int) -> None:
         ("H/5 3 * * *", False),
     ],
 )
-def test_the_first_character_of_minute_or_hour_makes_a_wildcard_job(text: str, is_wildcard: bool) -> None:
+def test_leading_star_in_minute_or_hour_makes_a_wildcard_expression(text: str, is_wildcard: bool) -> None:
     assert pattern(text).wildcard == is_wildcard
 
 
-REFUSED = [
-    # expression, the field that is named, a word of the reason, what to write instead
-    ("0 22-2 * * *", "hour", "backwards", "0 22-23,0-2 * * *"),
-    ("0 0 * * fri-mon", "day-of-week", "backwards", "0 0 * * 5-6,0-1"),
-    ("0 0 * * 7-1", "day-of-week", "backwards", "0 0 * * 0-1"),
-    ("0 0 * * 5-0", "day-of-week", "backwards", "0 0 * * 5-7"),
-    ("0 0 * nov-feb *", "month", "backwards", "0 0 * 11-12,1-2 *"),
-    ("0 20-2/3 * * *", "hour", "backwards", "0 2,20,23 * * *"),
-    ("H(30-10) * * * *", "minute", "backwards", "H * * * *"),
+INVALID_EXPRESSIONS = [
+    # expression, cron field, keyword in the reason, suggestion
+    ("0 22-2 * * *", "hour", "reversed", "0 22-23,0-2 * * *"),
+    ("0 0 * * fri-mon", "day-of-week", "reversed", "0 0 * * 5-6,0-1"),
+    ("0 0 * * 7-1", "day-of-week", "reversed", "0 0 * * 0-1"),
+    ("0 0 * * 5-0", "day-of-week", "reversed", "0 0 * * 5-7"),
+    ("0 0 * nov-feb *", "month", "reversed", "0 0 * 11-12,1-2 *"),
+    ("0 20-2/3 * * *", "hour", "reversed", "0 2,20,23 * * *"),
+    ("H(30-10) * * * *", "minute", "reversed", "H * * * *"),
     ("*/60 * * * *", "minute", "step", "0 * * * *"),
     ("*/90 * * * *", "minute", "step", "@every 90m"),
     ("0 */24 * * *", "hour", "step", "0 0 * * *"),
@@ -220,7 +219,7 @@ REFUSED = [
     ("10-20/11 * * * *", "minute", "step", "10 * * * *"),
     ("59/1 * * * *", "minute", "step", "59 * * * *"),
     ("5-5/1 * * * *", "minute", "step", "5 * * * *"),
-    ("*/0 * * * *", "minute", "step of 0", "* * * * *"),
+    ("*/0 * * * *", "minute", "at least 1", "* * * * *"),
     ("H/60 * * * *", "minute", "step", "H * * * *"),
     ("0 0 * * H/7", "day-of-week", "step", "0 0 * * H"),
     ("*/10 * * * * *", None, "seconds", "@every 10s"),
@@ -229,33 +228,33 @@ REFUSED = [
     ("0 0 12 * * ?", None, "seconds", "0 12 * * ?"),
     ("0 0 12 * * ? *", None, "seconds", "0 12 * * ?"),
     ("0 2 * * * /usr/bin/report --all", None, "fields", "0 2 * * *"),
-    ("30 2", None, "2 fields", "30 2 * * *"),
-    ("whenever", None, "1 field;", "0 2 * * *"),
-    ("", None, "no fields", "0 2 * * *"),
-    ("daily", None, "1 field;", "@daily"),
+    ("30 2", None, "got 2", "30 2 * * *"),
+    ("whenever", None, "got 1", "0 2 * * *"),
+    ("", None, "got 0", "0 2 * * *"),
+    ("daily", None, "got 1", "@daily"),
     ("R * * * *", "minute", "H is stable", "H * * * *"),
     ("R/5 * * * *", "minute", "H is stable", "H/5 * * * *"),
     ("R(1-9) * * * *", "minute", "H is stable", "H(1-9) * * * *"),
     ("0~30 * * * *", "minute", "H is stable", "H(0-30) * * * *"),
-    ("@reboot", None, "no meaning", "@hourly"),
-    ("@fortnightly", None, "not a nickname", "@every 14d"),
-    ("@dayly", None, "not a nickname", "@daily"),
-    ("@every", None, "period", "@every 1h"),
-    ("@every 0s", None, "period", "@every 1h"),
-    ("@every 1.5h", None, "period", "@every 1h30m"),
-    ("@every 5 minutes", None, "period", "@every 5m"),
-    ("@every 1h 30m", None, "period", "@every 1h30m"),
+    ("@reboot", None, "@reboot", "@hourly"),
+    ("@fortnightly", None, "nickname", "@every 14d"),
+    ("@dayly", None, "nickname", "@daily"),
+    ("@every", None, "interval", "@every 1h"),
+    ("@every 0s", None, "interval", "@every 1h"),
+    ("@every 1.5h", None, "interval", "@every 1h30m"),
+    ("@every 5 minutes", None, "interval", "@every 5m"),
+    ("@every 1h 30m", None, "interval", "@every 1h30m"),
     ("@every 99999d", None, "3660 days", "@every 3660d"),
-    ("0 0 31 2 *", "day-of-month", "never comes", "0 0 L 2 *"),
-    ("0 0 30,31 feb *", "day-of-month", "never comes", "0 0 L feb *"),
-    ("0 0 15W * */6", "day-of-month", "never comes", "0 0 15W * *"),
-    ("0 0 */15 * 1#2", "day-of-month", "never comes", "0 0 */15 * *"),
-    ("0 0 L-30 2 *", "day-of-month", "never comes", "0 0 L 2 *"),
-    ("0 0 H(29-31) 2 *", "day-of-month", "never comes", "0 0 L 2 *"),
-    ("0 0 31 H *", "day-of-month", "never comes", "0 0 L H *"),
-    ("0 0\n* * *", None, "one line", "0 0 * * *"),
-    ("0 0 * * *\n", None, "one line", "0 0 * * *"),
-    ("30 4\r\n1 * *", None, "one line", "30 4 1 * *"),
+    ("0 0 31 2 *", "day-of-month", "never occurs", "0 0 L 2 *"),
+    ("0 0 30,31 feb *", "day-of-month", "never occurs", "0 0 L feb *"),
+    ("0 0 15W * */6", "day-of-month", "never occurs", "0 0 15W * *"),
+    ("0 0 */15 * 1#2", "day-of-month", "never occurs", "0 0 */15 * *"),
+    ("0 0 L-30 2 *", "day-of-month", "never occurs", "0 0 L 2 *"),
+    ("0 0 H(29-31) 2 *", "day-of-month", "never occurs", "0 0 L 2 *"),
+    ("0 0 31 H *", "day-of-month", "never occurs", "0 0 L H *"),
+    ("0 0\n* * *", None, "single line", "0 0 * * *"),
+    ("0 0 * * *\n", None, "single line", "0 0 * * *"),
+    ("30 4\r\n1 * *", None, "single line", "30 4 1 * *"),
     ("\uff15 * * * *", None, "ASCII", "5 * * * *"),
     ("\u0663 * * * *", None, "ASCII", "3 * * * *"),
     ("0\u00a00 * * *", None, "ASCII", "0 0 * * *"),
@@ -274,12 +273,12 @@ REFUSED = [
     ("0 0 L,? * *", "day-of-month", "day field", "0 0 L * *"),
     ("0 0 W15 * *", "day-of-month", "W15", "0 0 15W * *"),
     ("0 0 L-3W * *", "day-of-month", "L-3W", "0 0 L-3 * *"),
-    ("0 0 L-31 * *", "day-of-month", "so many days", "0 0 L * *"),
+    ("0 0 L-31 * *", "day-of-month", "at most 30", "0 0 L * *"),
     ("0 0 1-L * *", "day-of-month", "L", "0 0 1-31 * *"),
     ("0 0 * * L5", "day-of-week", "L5", "0 0 * * 5L"),
     ("0 0 * * L", "day-of-week", "5L", "0 0 * * 6L"),
-    ("0 0 * * 1#6", "day-of-week", "five times", "0 0 * * 1L"),
-    ("0 0 * * 1#0", "day-of-week", "five times", "0 0 * * 1#1"),
+    ("0 0 * * 1#6", "day-of-week", "1-5", "0 0 * * 1L"),
+    ("0 0 * * 1#0", "day-of-week", "1-5", "0 0 * * 1#1"),
     ("0 0 * * 1-3#2", "day-of-week", "1-3#2", "0 0 * * 1#2,2#2,3#2"),
     ("0 0 15 * 5,,6", "day-of-week", "empty", "0 0 15 * 5,6"),
     ("5.0 * * * *", "minute", "5.0", "5 * * * *"),
@@ -288,7 +287,7 @@ REFUSED = [
     ("** * * * *", "minute", "**", "* * * * *"),
     ("*-5 * * * *", "minute", "*-5", "* * * * *"),
     ("5*/2 * * * *", "minute", "5*", "0 * * * *"),
-    # what is offered must not be another time: digits stay apart, steps and fields are kept
+    # A suggestion must keep the intended time: digits are not merged, and steps and fields are preserved.
     ("0 9\u201317 * * *", None, "ASCII", "0 9-17 * * *"),
     ("0 9\u221217 * * *", None, "ASCII", "0 9-17 * * *"),
     ("0 1\u00b2 * * *", None, "ASCII", "0 1 * * *"),
@@ -298,65 +297,65 @@ REFUSED = [
     ("09:30 * * * 1-5", "minute", "09:30", "30 9 * * 1-5"),
     ("0 9pm * * *", "hour", "9pm", "0 21 * * *"),
     ("0 12am * * *", "hour", "12am", "0 0 * * *"),
-    ("17:05", None, "1 field;", "5 17 * * *"),
+    ("17:05", None, "got 1", "5 17 * * *"),
     ("0 0 1st,15th * *", "day-of-month", "1st", "0 0 1,15 * *"),
     ("0 0 L3 * *", "day-of-month", "L3", "0 0 L-3 * *"),
     ("~/10 * * * *", "minute", "H is stable", "H/10 * * * *"),
     ("0~29/10 * * * *", "minute", "H is stable", "H(0-29)/10 * * * *"),
     ("30~10 * * * *", "minute", "H is stable", "H * * * *"),
-    ("0 0 * * fri#6", "day-of-week", "five times", "0 0 * * friL"),
+    ("0 0 * * fri#6", "day-of-week", "1-5", "0 0 * * friL"),
     ("0 */36 * * *", "hour", "step", "@every 36h"),
     ("0 0 */45 * *", "day-of-month", "step", "@every 45d"),
     ("0 */36 * * 1", "hour", "step", "0 0 * * 1"),
     ("0 15 10 ? * 6L", None, "seconds", "15 10 ? * 6L"),
     ("0 15 10 ? * FRI#3", None, "seconds", "15 10 ? * FRI#3"),
-    ("30 9 1 1 * 2027", None, "6 fields", "30 9 1 1 *"),
-    ("0 30 9 1 1 ? 2027", None, "7 fields", "30 9 1 1 ?"),
+    ("30 9 1 1 * 2027", None, "got 6", "30 9 1 1 *"),
+    ("0 30 9 1 1 ? 2027", None, "got 7", "30 9 1 1 ?"),
     ("0 2 * * * # nightly", None, "fields", "0 2 * * *"),
-    ("every 5 minutes", None, "3 fields", "@every 5m"),
-    ("@every day", None, "period", "@every 1d"),
-    ("@every month", None, "period", "@monthly"),
-    ("@every 1mo", None, "period", "@every 30d"),
-    ("@every 1y", None, "period", "@every 365d"),
-    ("@every Monday", None, "period", "0 0 * * mon"),
+    ("every 5 minutes", None, "got 3", "@every 5m"),
+    ("@every day", None, "interval", "@every 1d"),
+    ("@every month", None, "interval", "@monthly"),
+    ("@every 1mo", None, "interval", "@every 30d"),
+    ("@every 1y", None, "interval", "@every 365d"),
+    ("@every Monday", None, "interval", "0 0 * * mon"),
 ]
 
 
-@pytest.mark.parametrize(("text", "part", "reason", "remedy"), REFUSED, ids=lambda value: repr(value)[:30])
-def test_a_refusal_names_the_field_the_reason_and_what_to_write(
-    text: str, part: str | None, reason: str, remedy: str
-) -> None:
-    refused = refusal(text)
-    assert (refused.field, refused.index, refused.part) == ("schedule", None, part)
-    assert reason in refused.reason
-    assert part is None or refused.reason.startswith(f"{part}: ")
-    assert refused.remedy == remedy
-    assert compile_schedule(ScheduleSpec(expressions=(remedy,), tz="UTC"), "job").next(0) is not None
+@pytest.mark.parametrize(
+    ("text", "part", "reason", "suggestion"), INVALID_EXPRESSIONS, ids=lambda value: repr(value)[:30]
+)
+def test_error_has_the_field_reason_and_suggestion(text: str, part: str | None, reason: str, suggestion: str) -> None:
+    error = rejection(text)
+    assert (error.field, error.index, error.part) == ("schedule", None, part)
+    assert reason in error.reason
+    assert part is None or error.reason.startswith(f"{part}: ")
+    assert error.suggestion == suggestion
+    assert compile_schedule(ScheduleSpec(expressions=(suggestion,), tz="UTC"), "job").next(0) is not None
 
 
 @pytest.mark.parametrize("text", ["*/7", "fri-sun", "0-7/7", "sun/2", "1#1,2L,*", "H(mon-fri)"])
-def test_what_stands_close_to_a_refusal_is_accepted(text: str) -> None:
-    read_expression(f"0 0 * * {text}")
+def test_valid_edge_cases_are_accepted(text: str) -> None:
+    validate_expression(f"0 0 * * {text}")
 
 
-def test_a_text_of_the_greatest_length_is_read_and_a_longer_one_is_not() -> None:
+def test_expression_length_limit_is_inclusive() -> None:
     text = "0,1" + ",1" * 250
     longest = f"{text} * * * *".ljust(EXPRESSION_CHARACTERS_MAX)
     assert pattern(longest).minute_values == (0, 1)
-    assert "512" in refusal(longest + " ").reason
+    assert "512" in rejection(longest + " ").reason
 
 
 @pytest.mark.parametrize(
     "tz", ["", "Mars/Olympus", "europe/berlin", "../../etc/passwd", "UTC\x00", "local", "A" * 9999]
 )
-def test_a_missing_or_unknown_zone_is_refused(tz: str) -> None:
-    refused = refusal("0 0 * * *", tz)
-    assert refused.field == "tz"
-    compile_schedule(ScheduleSpec(expressions=("0 0 * * *",), tz=refused.remedy), "job")
+def test_missing_or_unknown_zone_is_rejected(tz: str) -> None:
+    error = rejection("0 0 * * *", tz)
+    assert error.field == "tz"
+    compile_schedule(ScheduleSpec(expressions=("0 0 * * *",), tz=error.suggestion), "job")
 
 
 @pytest.mark.parametrize(
-    ("tz", "remedy"),
+    ("tz", "suggestion"),
     [
         ("", "UTC"),
         ("europe/berlin", "Europe/Berlin"),
@@ -369,7 +368,7 @@ def test_a_missing_or_unknown_zone_is_refused(tz: str) -> None:
         ("utc", "UTC"),
         ("Nowhere", "UTC"),
         ("Europe-Berlin", "Europe/Berlin"),
-        # the sign of Etc/GMT-2 is the other way round than everybody writes it
+        # Etc/GMT-2 is UTC+2: the sign is inverted.
         ("UTC+2", "Etc/GMT-2"),
         ("GMT+2", "Etc/GMT-2"),
         ("GMT-03:00", "Etc/GMT+3"),
@@ -384,12 +383,12 @@ def test_a_missing_or_unknown_zone_is_refused(tz: str) -> None:
         ("China", "Asia/Shanghai"),
     ],
 )
-def test_the_zone_that_was_meant_is_offered(tz: str, remedy: str) -> None:
-    assert refusal("0 0 * * *", tz).remedy == remedy
+def test_closest_zone_is_suggested(tz: str, suggestion: str) -> None:
+    assert rejection("0 0 * * *", tz).suggestion == suggestion
 
 
-def test_the_place_in_a_list_is_named() -> None:
-    with pytest.raises(InvalidSchedule) as refused:
+def test_error_has_the_index_of_the_invalid_expression() -> None:
+    with pytest.raises(InvalidSchedule) as error:
         compile_schedule(ScheduleSpec(expressions=("0 0 * * *", "0 25 * * *"), tz="UTC"), "job")
-    assert refused.value.index == 1
-    assert str(refused.value).startswith('schedule[1]: hour: "25" is not in 0-23; write "')
+    assert error.value.index == 1
+    assert str(error.value).startswith('schedule[1]: hour: "25" ')

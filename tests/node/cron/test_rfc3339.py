@@ -1,4 +1,4 @@
-"""Instants as text: RFC 3339 in, and wall times of a zone."""
+"""Parsing and formatting of RFC 3339 timestamps."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ from node.cron.zones import FIRST_S, LAST_S
         ("9999-12-31T23:59:59", "9999-12-31T22:59:59Z"),
     ],
 )
-def test_a_time_without_an_offset_is_a_wall_time_of_the_zone(text: str, instant: str) -> None:
+def test_timestamp_uses_its_offset_or_else_the_zone(text: str, instant: str) -> None:
     assert instant_text(parse_run_at(text, "Europe/Berlin")) == instant
 
 
 @pytest.mark.parametrize(
-    ("text", "remedy"),
+    ("text", "suggestion"),
     [
         ("2026-07-01", "2026-07-01T00:00:00"),
         ("20260701", "2026-07-01T00:00:00"),
@@ -77,28 +77,28 @@ def test_a_time_without_an_offset_is_a_wall_time_of_the_zone(text: str, instant:
         ("2026-07-01T12:00:00Z" + " " * 99, "2026-07-01T12:00:00Z"),
     ],
 )
-def test_any_other_time_is_refused_with_one_that_works(text: str, remedy: str) -> None:
-    with pytest.raises(InvalidSchedule) as refused:
+def test_invalid_timestamp_is_rejected_with_a_valid_suggestion(text: str, suggestion: str) -> None:
+    with pytest.raises(InvalidSchedule) as error:
         parse_run_at(text, "Europe/Berlin")
-    assert (refused.value.field, refused.value.remedy) == ("run_at", remedy)
-    parse_run_at(remedy, "Europe/Berlin")
+    assert (error.value.field, error.value.suggestion) == ("run_at", suggestion)
+    parse_run_at(suggestion, "Europe/Berlin")
 
 
-def test_the_caller_names_the_field() -> None:
-    with pytest.raises(InvalidSchedule) as refused:
+def test_timestamp_error_uses_the_given_field_name() -> None:
+    with pytest.raises(InvalidSchedule) as error:
         parse_run_at("soon", "UTC", field="starts_at")
-    assert refused.value.field == "starts_at"
+    assert error.value.field == "starts_at"
 
 
 @pytest.mark.parametrize("text", ["2026-07-01T12:00:00Z", "2026-07-01T12:00:00"])
-def test_an_unknown_zone_is_refused_even_if_the_time_needs_none(text: str) -> None:
-    with pytest.raises(InvalidSchedule) as refused:
+def test_unknown_zone_is_rejected_even_if_the_timestamp_has_an_offset(text: str) -> None:
+    with pytest.raises(InvalidSchedule) as error:
         parse_run_at(text, "Europe/Atlantis")
-    assert refused.value.field == "tz"
+    assert error.value.field == "tz"
 
 
 @given(st.integers(FIRST_S * 1000, LAST_S * 1000))
-def test_what_is_written_is_read_back(at_ms: int) -> None:
+def test_timestamps_round_trip(at_ms: int) -> None:
     text = instant_text(at_ms)
     assert parse_run_at(text, "America/St_Johns") == at_ms
     assert len(text) in (20, 24)

@@ -1,4 +1,4 @@
-"""The public surface: unions, `@every`, counting, bounds, caches, and what never happens to the order of ticks."""
+"""The Schedule API: tick order, unions, `@every`, counting, bounds and caches."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from hypothesis import strategies as st
 
 from node.cron import schedule as schedule_module
 from node.cron.dates import SEARCH_YEARS_MAX
-from node.cron.hashing import draw_for
+from node.cron.hashing import hash_resolver
 from node.cron.pattern import canonical, pattern_of
 from node.cron.schedule import InvalidSchedule, Schedule, ScheduleSpec, compile_schedule, instant_text, parse_run_at
 from node.cron.search import CronTicks
 from node.cron.syntax.parser import Cron
-from node.cron.validate import read_expression
+from node.cron.validate import validate_expression
 from node.cron.zones import LAST_S, zone, zone_names
 from node.interface import SCHEDULES_MAX
 from tests.support.node.schedule_oracle import EPOCH, random_sample
@@ -41,10 +41,10 @@ def listed(ticks: Schedule, after: str, count: int) -> list[str]:
     return [instant_text(t) for t in ticks.between(at(after), FAR_MS, count)]
 
 
-# --- one tick an instant, strictly after ------------------------------------------------------------------------------
+# --- tick order and unions
 
 
-def test_the_next_tick_is_strictly_after_by_a_millisecond() -> None:
+def test_next_tick_is_strictly_later() -> None:
     daily = schedule("0 0 * * *")
     midnight = at("2026-01-02T00:00:00Z")
     assert daily.next(midnight - 1) == midnight
@@ -62,15 +62,15 @@ def test_between_excludes_its_start_and_includes_its_end() -> None:
     assert list(hourly.between(end, start, 9)) == []
 
 
-def test_a_list_is_a_union_with_one_tick_an_instant() -> None:
+def test_union_has_one_tick_per_instant() -> None:
     both = schedule("*/30 * * * *", "0 */6 * * *", "@every 45m")
     assert [t[11:16] for t in listed(both, "2026-01-01T05:00:00Z", 6)] == [
         "05:15", "05:30", "06:00", "06:30", "06:45", "07:00"
     ]  # fmt: skip
 
 
-def test_members_of_a_union_keep_their_own_kind_at_a_change() -> None:
-    """The fixed-time member fires once at the gap's end, at which the wildcard member ticks anyway."""
+def test_union_members_keep_their_own_dst_behaviour() -> None:
+    """The fixed-time member's catch-up tick coincides with a tick of the wildcard member."""
     both = schedule("30 2 * * *", "*/30 * * * *", tz="Europe/Berlin")
     assert listed(both, "2026-03-29T00:31:00Z", 2) == ["2026-03-29T01:00:00Z", "2026-03-29T01:30:00Z"]
     assert both.count_between(at("2026-03-29T00:31:00Z"), at("2026-03-29T01:30:00Z")) == 2
@@ -79,7 +79,7 @@ def test_members_of_a_union_keep_their_own_kind_at_a_change() -> None:
 @settings(max_examples=120, deadline=None)
 @given(seed=st.integers(0, 10**9), members=st.integers(1, 4))
 @pytest.mark.slow
-def test_ticks_increase_and_every_way_of_asking_agrees(seed: int, members: int) -> None:
+def test_ticks_increase_and_all_query_methods_agree(seed: int, members: int) -> None:
     rng = random.Random(seed)
     ticks = _random_union(rng, members)
     after_ms = rng.randint(at("1890-01-01T00:00:00Z"), at("2060-01-01T00:00:00Z"))
@@ -120,7 +120,7 @@ def _random_union(rng: random.Random, members: int) -> Schedule:
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 10**9))
 @pytest.mark.slow
-def test_each_tick_matches_its_fields_where_no_clock_changes(seed: int) -> None:
+def test_ticks_match_their_fields_in_utc(seed: int) -> None:
     rng = random.Random(seed)
     sample = random_sample(rng)
     try:
@@ -134,7 +134,7 @@ def test_each_tick_matches_its_fields_where_no_clock_changes(seed: int) -> None:
         assert sample.has_minute(minute)
 
 
-# --- @every -----------------------------------------------------------------------------------------------------------
+# --- @every
 
 
 def test_every_is_aligned_to_the_epoch_in_every_zone() -> None:
@@ -146,8 +146,7 @@ def test_every_is_aligned_to_the_epoch_in_every_zone() -> None:
     assert schedule("@every 7s").next(-8000) == -7000
 
 
-def test_a_year_of_seconds_is_one_decision() -> None:
-    """Not one tick is made: the whole year is a range, a count and a last tick."""
+def test_year_of_seconds_is_not_enumerated() -> None:
     each_second = schedule("@every 1s")
     start = at("2025-01-01T00:00:00Z")
     ticks = each_second.between(start, start + YEAR_MS, 10**9)
@@ -156,25 +155,25 @@ def test_a_year_of_seconds_is_one_decision() -> None:
     assert each_second.last_between(start, start + YEAR_MS) == start + YEAR_MS == ticks[-1]
 
 
-def test_a_year_of_minutes_is_counted_by_days() -> None:
+def test_year_of_minutes_is_counted_across_clock_changes() -> None:
     start = at("2025-01-01T00:00:00Z")
     each_minute = schedule("* * * * *", tz="Europe/Berlin")
     assert each_minute.count_between(start, start + YEAR_MS) == 365 * 1440
     fixed = schedule("0-59 0-23 * * *", tz="Europe/Berlin")
-    assert fixed.count_between(start, start + YEAR_MS) == 365 * 1440 - 60  # the fold's second pass is not run again
+    assert fixed.count_between(start, start + YEAR_MS) == 365 * 1440 - 60  # the repeated hour runs only once
 
 
 @pytest.mark.parametrize(
     "periods",
     [("@every 6s", "@every 4s"), ("@every 90s", "@every 60s", "@every 45s"), ("@every 7s", "@every 14s", "@every 11s")],
 )
-def test_the_union_of_periods_is_counted_without_listing_it(periods: tuple[str, ...]) -> None:
+def test_union_of_intervals_counts_shared_ticks_once(periods: tuple[str, ...]) -> None:
     union = schedule(*periods)
     start = at("2026-01-01T00:00:03Z")
     assert union.count_between(start, start + DAY_MS) == len(union.between(start, start + DAY_MS, 10**6))
 
 
-def test_many_unlike_periods_are_counted_cheaply() -> None:
+def test_many_coprime_intervals_are_counted_cheaply() -> None:
     periods = [f"@every {seconds}s" for seconds in (32, 33, 35, 37, 39, 41, 43, 47, 49, 51, 53, 55, 58, 59, 61, 62)]
     union = schedule(*periods)
     start = at("2026-01-01T00:00:03Z")
@@ -182,11 +181,10 @@ def test_many_unlike_periods_are_counted_cheaply() -> None:
     assert union.count_between(start, start + 40 * YEAR_MS) > 40 * 365 * 86_400 // 4
 
 
-# --- one-offs, starts_at, ends_at -------------------------------------------------------------------------------------
+# --- one-off jobs and bounds
 
 
-def test_a_one_off_ticks_once_to_the_millisecond() -> None:
-    """(M1)"""
+def test_one_off_ticks_once_with_millisecond_precision() -> None:
     once = compile_schedule(ScheduleSpec(run_at_ms=1234567, tz="UTC"), "job")
     assert once.next(1234566) == 1234567
     assert once.next(1234567) is None
@@ -194,11 +192,11 @@ def test_a_one_off_ticks_once_to_the_millisecond() -> None:
     assert list(once.between(0, 1234566, 5)) == []
     assert list(once.between(0, 1234567, 0)) == []
     assert (once.count_between(0, 1234567), once.last_between(0, 9**9)) == (1, 1234567)
-    assert once.special(0, FAR_MS) == []
+    assert once.clock_changes(0, FAR_MS) == []
     assert once.describe() == "once at 1970-01-01 00:20:34, UTC"
 
 
-def test_starts_at_and_ends_at_are_both_part_of_the_stretch() -> None:
+def test_starts_at_and_ends_at_are_inclusive() -> None:
     bounded = schedule("@hourly", starts_at_ms=at("2026-01-01T10:00:00Z"), ends_at_ms=at("2026-01-01T12:00:00Z"))
     ticks = ["2026-01-01T10:00:00Z", "2026-01-01T11:00:00Z", "2026-01-01T12:00:00Z"]
     assert listed(bounded, "2020-01-01T00:00:00Z", 9) == ticks
@@ -209,7 +207,7 @@ def test_starts_at_and_ends_at_are_both_part_of_the_stretch() -> None:
     assert bounded.describe().endswith("; not before 2026-01-01T10:00:00Z; not after 2026-01-01T12:00:00Z")
 
 
-def test_an_end_at_the_end_of_written_time_is_no_end() -> None:
+def test_ends_at_accepts_the_latest_rfc3339_timestamp() -> None:
     ends_ms = parse_run_at("9999-12-31T23:59:59Z", "UTC")
     ticks = schedule("@daily", tz="Pacific/Kiritimati", ends_at_ms=ends_ms)
     assert ticks.next(0) is not None
@@ -231,21 +229,21 @@ def test_an_end_at_the_end_of_written_time_is_no_end() -> None:
         (ScheduleSpec(tz="UTC", expressions=("@daily",), dst_fold="never"), "dst_fold"),  # type: ignore[arg-type]
     ],
 )
-def test_a_spec_that_contradicts_itself_is_refused(spec: ScheduleSpec, field: str) -> None:
-    with pytest.raises(InvalidSchedule) as refused:
+def test_invalid_spec_is_rejected(spec: ScheduleSpec, field: str) -> None:
+    with pytest.raises(InvalidSchedule) as error:
         compile_schedule(spec, "job")
-    assert refused.value.field == field
-    assert refused.value.remedy
+    assert error.value.field == field
+    assert error.value.suggestion
 
 
-# --- sparse schedules and the end of time -----------------------------------------------------------------------------
+# --- sparse schedules and time limits
 
 
 def test_sparse_schedules_find_their_rare_dates() -> None:
     assert listed(schedule("0 0 * 2 1#5"), "2026-01-01T00:00:00Z", 3) == [
         "2044-02-29T00:00:00Z",
         "2072-02-29T00:00:00Z",
-        "2112-02-29T00:00:00Z",  # forty years: 2100 is no leap year
+        "2112-02-29T00:00:00Z",  # 40 years later, because 2100 is not a leap year
     ]
 
 
@@ -253,8 +251,8 @@ def test_sparse_schedules_find_their_rare_dates() -> None:
     ("text", "choices"),
     [("*/30 2 * 3 0#2", {}), ("30 2 * 3 *,0#2", {}), ("30 2 ? 3 0#2", {"dst_gap": "skip"})],
 )
-def test_a_time_that_every_clock_change_removes_ends_the_search(text: str, choices: dict[str, object]) -> None:
-    """02:30 on the second Sunday of March has not existed in New York since 2007, and the search says so."""
+def test_search_ends_if_every_match_falls_in_a_gap(text: str, choices: dict[str, object]) -> None:
+    """02:30 on the second Sunday of March has not existed in New York since 2007."""
     ticks = schedule(text, tz="America/New_York", **choices)
     if "*,0#2" in text:
         assert ticks.next(at("2026-01-01T00:00:00Z")) is not None
@@ -264,8 +262,8 @@ def test_a_time_that_every_clock_change_removes_ends_the_search(text: str, choic
     assert ticks.next(at("2000-01-01T00:00:00Z")) == at("2000-03-12T07:30:00Z") - (30 * 60_000 if text[0] == "*" else 0)
 
 
-def test_every_kind_of_year_comes_again_within_the_search() -> None:
-    """With any neighbours that it can have: what the search's bound stands on."""
+def test_every_calendar_layout_recurs_within_the_search_limit() -> None:
+    """The limit relies on each layout recurring with every possible pair of neighbouring years."""
     kinds = {year: (date(year, 1, 1).weekday(), isleap(year)) for year in range(1999, 2403)}
     last_seen: dict[object, int] = {}
     for year in range(2000, 2402):
@@ -276,7 +274,7 @@ def test_every_kind_of_year_comes_again_within_the_search() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("tz", ["America/New_York", "Africa/Casablanca", "Australia/Lord_Howe", "Asia/Kathmandu"])
-def test_a_bounded_search_finds_what_an_endless_one_finds(tz: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bounded_search_matches_unbounded_search(tz: str, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(tz)
     zone_read = zone(tz)
     assert zone_read is not None
@@ -284,9 +282,9 @@ def test_a_bounded_search_finds_what_an_endless_one_finds(tz: str, monkeypatch: 
         day, month, weekday = rng.choice(["?", "29", "8-14"]), rng.randint(2, 4), f"0#{rng.randint(1, 5)}"
         text = f"*/{rng.randint(1, 59)} {rng.randint(1, 3)} {day} {month} {weekday}"
         from_s = rng.randrange(0, 6_000_000_000)
-        expression = read_expression(text)
+        expression = validate_expression(text)
         assert isinstance(expression, Cron)
-        ticks = CronTicks(pattern_of(canonical(expression, draw_for(""))), zone_read, gap="after", fold="default")
+        ticks = CronTicks(pattern_of(canonical(expression, hash_resolver(""))), zone_read, gap="after", fold="default")
         bounded = ticks.next(from_s), ticks.between(from_s, from_s * 3, 3)
         with monkeypatch.context() as patched:
             patched.setattr("node.cron.search.SEARCH_S_MAX", 10**11)
@@ -294,7 +292,7 @@ def test_a_bounded_search_finds_what_an_endless_one_finds(tz: str, monkeypatch: 
 
 
 @pytest.mark.parametrize("text", ["* * * * *", "0 0 1 1 *", "@every 1h", "0 0 29 2 1"])
-def test_time_has_two_ends(text: str) -> None:
+def test_ticks_stay_within_the_supported_years(text: str) -> None:
     ticks = schedule(text, tz="Pacific/Kiritimati")
     assert ticks.next(10**18) is None
     assert ticks.next(FAR_MS) is None
@@ -303,20 +301,20 @@ def test_time_has_two_ends(text: str) -> None:
     assert instant_text(first) < "0030"
     assert list(ticks.between(10**18, 2 * 10**18, 5)) == []
     assert ticks.count_between(FAR_MS, 10**18) == 0
-    assert ticks.special(10**17, 10**18) == []
+    assert ticks.clock_changes(10**17, 10**18) == []
 
 
-# --- caches -----------------------------------------------------------------------------------------------------------
+# --- caches
 
 
-def test_jobs_share_what_they_have_in_common() -> None:
+def test_equal_specs_share_a_compiled_schedule() -> None:
     spec = ScheduleSpec(expressions=("*/5 * * * *",), tz="Europe/Berlin")
     assert compile_schedule(spec, "a") is compile_schedule(replace(spec), "b")
     ours = compile_schedule(replace(spec, starts_at_ms=5), "a")
     assert ours._ticks is compile_schedule(spec, "b")._ticks
 
 
-def test_a_shared_schedule_is_searched_once_for_many_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_shared_schedule_is_searched_once_for_many_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
     ticks = schedule("17 3 * * 2", tz="Asia/Tokyo")
     first = ticks.next(0)
     calls = []
@@ -327,13 +325,13 @@ def test_a_shared_schedule_is_searched_once_for_many_jobs(monkeypatch: pytest.Mo
     assert calls == []
 
 
-def test_a_refusal_is_not_remembered_as_something_else() -> None:
+def test_invalid_expression_is_rejected_on_every_call() -> None:
     for _ in range(2):
         with pytest.raises(InvalidSchedule):
             schedule("61 * * * *")
 
 
-def test_the_surface_that_others_rely_on() -> None:
+def test_public_api_is_exported() -> None:
     assert set(schedule_module.__all__) >= {
         "InvalidSchedule", "Schedule", "ScheduleSpec", "compile_schedule", "parse_run_at", "pin_tzdata",
         "stable_jitter_ms",

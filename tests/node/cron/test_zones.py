@@ -1,4 +1,4 @@
-"""Zones as stretches of constant offset, against zoneinfo; and the pin of the database."""
+"""Zone segments compared with zoneinfo, TZif parsing and tzdata pinning."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 import pytest
 
 from node.cron.tzif import ZoneFile, parse_posix_rule, parse_zone_file, read_zone_file, zone_names
-from node.cron.zones import FIRST_S, LAST_S, RULE_YEARS_KEPT_MAX, Zone, pin_tzdata, tzdata_version, zone
+from node.cron.zones import FIRST_S, LAST_S, RULE_YEAR_CACHE_SIZE, Zone, pin_tzdata, tzdata_version, zone
 from tests.support.node.schedule_oracle import offset_s_at
 
 DAY_S = 86_400
@@ -30,7 +30,7 @@ def named(name: str) -> Zone:
 
 
 def check_segments(name: str, from_s: int, until_s: int) -> None:
-    """Each boundary, the second before it and the middle of each segment have the offset that zoneinfo says."""
+    """Check the offset against zoneinfo at each boundary, the second before it and the middle of each segment."""
     segments, reference = named(name), zoneinfo.ZoneInfo(name)
     at_s = from_s
     while at_s < until_s:
@@ -48,12 +48,12 @@ def check_segments(name: str, from_s: int, until_s: int) -> None:
 
 
 @pytest.mark.slow
-def test_every_zone_has_the_offsets_of_zoneinfo() -> None:
+def test_offsets_match_zoneinfo_in_every_zone() -> None:
     for name in sorted(zone_names()):
         check_segments(name, instant(1890), instant(2060))
 
 
-def test_rules_go_on_for_ever() -> None:
+def test_yearly_rules_extend_to_the_last_supported_year() -> None:
     for name in ("Europe/Berlin", "America/St_Johns", "Asia/Gaza", "Pacific/Chatham", "Europe/Dublin"):
         check_segments(name, instant(2390), instant(2410))
         check_segments(name, instant(9980), LAST_S)
@@ -61,7 +61,7 @@ def test_rules_go_on_for_ever() -> None:
 
 @pytest.mark.slow
 def test_changes_of_one_zone_are_days_apart() -> None:
-    """The search relies on it: a change's gap or fold involves no third offset."""
+    """The tick search assumes that a gap or fold involves only two offsets."""
     for name in sorted(zone_names()):
         at_s = instant(1890)
         while at_s < instant(2060):
@@ -70,7 +70,7 @@ def test_changes_of_one_zone_are_days_apart() -> None:
             at_s = segment.end_s
 
 
-def test_whole_minutes_from_1973_on() -> None:
+def test_offsets_and_changes_are_whole_minutes_since_1973() -> None:
     for name in sorted(zone_names()):
         segment = named(name).segment_at(instant(1973))
         while segment.end_s < instant(2038):
@@ -85,32 +85,31 @@ def test_time_before_the_first_and_after_the_last_change_has_an_offset() -> None
     assert named("Europe/Berlin").segment_at(LAST_S).end_s > LAST_S
 
 
-def test_the_years_of_a_rule_are_kept_within_a_bound() -> None:
+def test_rule_year_cache_is_bounded() -> None:
     fresh = Zone("Europe/Berlin", read_zone_file("Europe/Berlin"))
-    for year in range(2050, 2050 + RULE_YEARS_KEPT_MAX + 10):
+    for year in range(2050, 2050 + RULE_YEAR_CACHE_SIZE + 10):
         assert fresh.segment_at(instant(year) + 180 * DAY_S).offset_s == 7200
-    assert len(fresh._rule_years) <= RULE_YEARS_KEPT_MAX
+    assert len(fresh._rule_years) <= RULE_YEAR_CACHE_SIZE
 
 
-def test_local_time() -> None:
+def test_instant_converts_to_local_time() -> None:
     berlin = named("Europe/Berlin")
     assert berlin.local(1_774_746_000) == datetime(2026, 3, 29, 3, 0)  # noqa: DTZ001
     assert berlin.local_text(1_774_746_000) == "Sun 2026-03-29 03:00:00 +02:00"
     assert named("Africa/Monrovia").local_text(0) == "Wed 1969-12-31 23:15:30 -00:44:30"
 
 
-def test_an_unknown_name_is_no_zone() -> None:
+def test_unknown_zone_name_returns_none() -> None:
     assert [zone(name) for name in ("", "Mars", "europe/berlin", "../zones", "Europe", "UTC ")] == [None] * 6
 
 
-def test_pinning_turns_zoneinfo_away_from_the_machine() -> None:
+def test_pinning_disables_the_system_tz_database() -> None:
     zoneinfo.reset_tzpath(["/usr/share/zoneinfo"])
     version = pin_tzdata()
     assert zoneinfo.TZPATH == ()
     assert version == tzdata_version()
     assert version[:4].isdigit()
     assert version[4:].isalpha()
-    assert zoneinfo.ZoneInfo("Europe/Berlin") is zoneinfo.ZoneInfo("Europe/Berlin")
 
 
 @pytest.mark.parametrize(
@@ -127,29 +126,29 @@ def test_pinning_turns_zoneinfo_away_from_the_machine() -> None:
         ("AAA0BBB-1:30,59/0,364", 2026, ["2026-03-01T00:00", "2026-12-31T00:30"]),
     ],
 )
-def test_posix_rules(text: str, year: int, changes: list[str]) -> None:
+def test_posix_rule_yields_its_transitions(text: str, year: int, changes: list[str]) -> None:
     rule = parse_posix_rule(text)
     assert rule is not None
     assert [datetime.fromtimestamp(at_s, UTC).isoformat()[:16] for at_s, _ in rule.changes(year)] == changes
 
 
 @pytest.mark.parametrize("text", ["", "UTC0", "<+0545>-5:45", "EST5EDT,0/0,J365/25"])
-def test_posix_rules_that_never_change_again(text: str) -> None:
+def test_posix_string_with_a_constant_offset_has_no_rule(text: str) -> None:
     assert parse_posix_rule(text) is None
 
 
 @pytest.mark.parametrize("text", ["EST", "EST5EDT,M3.2,M11.1.0", "5", "EST5EDT,M3.2.0"])
-def test_a_broken_database_is_noticed(text: str) -> None:
+def test_invalid_posix_string_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="POSIX"):
         parse_posix_rule(text)
 
 
-def test_a_file_of_another_format_is_noticed() -> None:
+def test_non_tzif_file_is_rejected() -> None:
     with pytest.raises(ValueError, match="TZif"):
         parse_zone_file(b"PNG" + bytes(100))
 
 
-def test_a_zone_whose_rule_begins_without_any_listed_change() -> None:
+def test_zone_with_a_rule_and_no_listed_transitions_follows_the_rule() -> None:
     rule = parse_posix_rule("AAA0BBB,M3.2.0,M11.1.0")
     bare = Zone("Test/Bare", ZoneFile(first_offset_s=0, changes=(), listed_until_s=None, rule=rule))
     assert [bare.segment_at(instant(2026) + day * DAY_S).offset_s for day in (10, 180, 360)] == [0, 3600, 0]

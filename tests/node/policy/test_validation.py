@@ -60,7 +60,7 @@ def test_schedule_list_is_stored_in_order() -> None:
     ],
 )
 def test_wall_clock_time_requires_a_time_zone(fields: dict[str, Any]) -> None:
-    assert rejected(tz=None, **fields) == {"tz": 'a time zone is needed; write "UTC" instead'}
+    assert rejected(tz=None, **fields) == {"tz": 'a time zone is required; try "UTC"'}
 
 
 @pytest.mark.parametrize(
@@ -154,7 +154,7 @@ def test_past_run_at_is_accepted_only_within_the_misfire_grace() -> None:
         (once("2027-01-01T00:00:00Z", starts_at="2026-12-01T00:00:00Z"), "starts_at", "recurring"),
         (once("9999-12-31T00:00:00Z"), "run_at", ""),
         ({"ends_at": "2026-11-01T00:00:00Z"}, "ends_at", "no tick"),
-        ({"starts_at": "2026-12-02T00:00:00Z", "ends_at": "2026-12-01T00:00:00Z"}, "ends_at", "before it starts"),
+        ({"starts_at": "2026-12-02T00:00:00Z", "ends_at": "2026-12-01T00:00:00Z"}, "ends_at", "before starts_at"),
         ({"starts_at": "soon"}, "starts_at", "RFC 3339"),
         ({"starts_at": "7000-01-01T00:00:00Z"}, "starts_at", "too far away"),
         ({"ends_at": "7000-01-01T00:00:00Z"}, "ends_at", "too far away"),

@@ -1,4 +1,4 @@
-"""Logs on their way to a store: each arrives at least once, through failures, kills and want of room (M20)."""
+"""At-least-once upload of run logs despite store failures, crashes and eviction."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ import pytest
 
 from node.interface import NotFound
 from node.runlogs import archiver
-from node.runlogs.archiver import ArchiveFigures, LogArchive
+from node.runlogs.archiver import ArchiveStats, LogArchive
 from node.runlogs.local import FOLDER_SHIFT, LogFolder
 from node.runlogs.segments import BLOCK_BYTES
 from node.runlogs.store import RunLogs
-from node.runlogs.truncated import KeptLog, packed
+from node.runlogs.truncated import TruncatedLog, encode_log
 from statemachine.protocol.codec import encode_event
 from statemachine.protocol.events import RunsPruned
 from tests.support.node.fixtures import made_node
 from tests.support.node.object_stores import MemoryStore
 
-ONE = KeptLog(head=b"one")
+ONE = TruncatedLog(head=b"one")
 WAIT_S = 10.0
 
 
@@ -34,7 +34,7 @@ def key(number: int, attempt: int = 1) -> str:
 
 
 @pytest.fixture(autouse=True)
-def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+def no_retry_delay(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(archiver, "RETRY_AFTER_S", 0.0)
 
 
@@ -47,7 +47,7 @@ def opened(tmp_path: Path, store: MemoryStore, *, bytes_max: int = 10**9) -> Run
     return RunLogs(LogFolder(tmp_path / "logs", bytes_max=bytes_max), node="n1", store=store)
 
 
-def put_out(logs: RunLogs, number: int, output: bytes = b"one") -> None:
+def write_log(logs: RunLogs, number: int, output: bytes = b"one") -> None:
     live = logs.open(run_id(number), 1)
     live.write(output)
     logs.close(live)
@@ -55,139 +55,137 @@ def put_out(logs: RunLogs, number: int, output: bytes = b"one") -> None:
 
 @contextlib.asynccontextmanager
 async def uploading(logs: RunLogs) -> AsyncIterator[None]:
-    """Until all has arrived."""
+    """Run the uploader, and wait on exit until the queue is empty."""
     task = asyncio.create_task(logs.upload())
     yield
     async with asyncio.timeout(WAIT_S):
-        await logs.leave(WAIT_S)
+        await logs.shutdown(WAIT_S)
     task.cancel()
     with contextlib.suppress(asyncio.CancelledError):
         await task
 
 
-async def test_a_log_is_uploaded_when_its_attempt_has_ended(tmp_path: Path, store: MemoryStore) -> None:
+async def test_log_is_uploaded_when_its_attempt_finishes(tmp_path: Path, store: MemoryStore) -> None:
     logs = opened(tmp_path, store)
     async with uploading(logs):
-        put_out(logs, 1)
-        put_out(logs, 2, b"x" * 100_000)
-    assert store.objects == {key(1): packed(ONE), key(2): packed(KeptLog(head=b"x" * 100_000))}
-    assert logs.figures.archive == ArchiveFigures(uploaded=2)
+        write_log(logs, 1)
+        write_log(logs, 2, b"x" * 100_000)
+    assert store.objects == {key(1): encode_log(ONE), key(2): encode_log(TruncatedLog(head=b"x" * 100_000))}
+    assert logs.stats.archive == ArchiveStats(uploaded=2)
     assert list((tmp_path / "logs" / "to-upload").iterdir()) == []
 
 
-async def test_what_fails_is_tried_again_until_it_has_arrived(tmp_path: Path, store: MemoryStore) -> None:
+async def test_failed_uploads_are_retried(tmp_path: Path, store: MemoryStore) -> None:
     logs = opened(tmp_path, store)
     store.failures = 5
     async with uploading(logs):
         for number in range(3):
-            put_out(logs, number)
+            write_log(logs, number)
     assert set(store.objects) == {key(number) for number in range(3)}
-    assert logs.figures.archive == ArchiveFigures(uploaded=3, failed=5)
+    assert logs.stats.archive == ArchiveStats(uploaded=3, failed=5)
 
 
-async def test_what_a_killed_node_had_not_uploaded_is_uploaded_at_its_next_start(
-    tmp_path: Path, store: MemoryStore
-) -> None:
+async def test_uploads_resume_after_a_crash(tmp_path: Path, store: MemoryStore) -> None:
     killed = opened(tmp_path, store)
-    put_out(killed, 1)
-    await killed.wait_packed()
+    write_log(killed, 1)
+    await killed.flush()
     half = opened(tmp_path, store).open(run_id(2), 1)
     half.write(b"x" * 100_000)
-    await half.kept()
+    await half.contents()
     again = opened(tmp_path, store)
     async with uploading(again):
         await again.start()
     assert set(store.objects) == {key(1), key(2)}
 
 
-async def test_a_log_that_waits_outlives_its_removal_for_want_of_room(tmp_path: Path, store: MemoryStore) -> None:
+async def test_queued_upload_survives_eviction(tmp_path: Path, store: MemoryStore) -> None:
     logs = opened(tmp_path, store, bytes_max=4 * BLOCK_BYTES)
     for number in range(10):
-        put_out(logs, number)
-        await logs.wait_packed()
+        write_log(logs, number)
+        await logs.flush()
     assert await logs.read(run_id(0), 1) is None
     async with uploading(logs):
-        assert logs.figures.waiting == 10
+        assert logs.stats.waiting == 10
     assert len(store.objects) == 10
     assert await logs.read_archived(run_id(0), 1) == ONE
 
 
-async def test_when_too_many_wait_the_oldest_is_given_up_and_counted(tmp_path: Path, store: MemoryStore) -> None:
+async def test_queue_overflow_drops_and_counts_the_oldest_upload(tmp_path: Path, store: MemoryStore) -> None:
     folder = LogFolder(tmp_path / "logs", bytes_max=10**9)
-    archive = LogArchive(store, folder, waiting_max=2)
+    archive = LogArchive(store, folder, queue_length_max=2)
     for number in range(3):
-        folder.keep(run_id(number), 1, ONE)
+        folder.write(run_id(number), 1, ONE)
         archive.add(run_id(number), 1)
-    assert archive.figures == ArchiveFigures(dropped=1, waiting=2)
-    assert folder.waiting() == [f"{run_id(number)}.1.log.gz" for number in (1, 2)]
+    assert archive.stats == ArchiveStats(dropped=1, waiting=2)
+    assert folder.queued_uploads() == [f"{run_id(number)}.1.log.gz" for number in (1, 2)]
 
 
-async def test_the_store_is_read_and_forgets_with_the_run(tmp_path: Path, store: MemoryStore) -> None:
+async def test_archived_log_is_readable_and_deleted_with_its_run(tmp_path: Path, store: MemoryStore) -> None:
     logs = opened(tmp_path, store)
     async with uploading(logs):
-        put_out(logs, 1)
+        write_log(logs, 1)
     assert await logs.read_archived(run_id(1), 1) == ONE
     assert await logs.read_archived(run_id(1), 2) is None
     await logs.remove(run_id(1), 2)
     assert (store.objects, await logs.read(run_id(1), 1)) == ({}, None)
 
 
-async def test_of_all_nodes_that_forget_a_run_one_asks_the_store(tmp_path: Path, store: MemoryStore) -> None:
+async def test_archived_log_is_deleted_only_if_in_store_is_set(tmp_path: Path, store: MemoryStore) -> None:
     logs, other = opened(tmp_path / "a", store), opened(tmp_path / "b", store)
     async with uploading(logs):
-        put_out(logs, 1)
-    other.forget([(run_id(1), 1)], in_store=False)
-    await other.wait_packed()
+        write_log(logs, 1)
+    other.remove_in_background([(run_id(1), 1)], in_store=False)
+    await other.flush()
     assert list(store.objects) == [key(1)]
-    logs.forget([(run_id(1), 1)], in_store=True)
-    await logs.wait_packed()
+    logs.remove_in_background([(run_id(1), 1)], in_store=True)
+    await logs.flush()
     assert store.objects == {}
 
 
-async def test_it_is_the_node_that_asked_for_the_runs_to_go(tmp_path: Path, store: MemoryStore) -> None:
+async def test_only_the_node_that_pruned_a_run_deletes_its_archived_log(tmp_path: Path, store: MemoryStore) -> None:
     async with made_node(tmp_path, log_store=store) as idle:
         for node, left in (("n2", [key(1)]), ("n1", [])):
-            store.objects[key(1)] = packed(ONE)
+            store.objects[key(1)] = encode_log(ONE)
             idle.node.runtime._on_events(1, [encode_event(RunsPruned(runs=((run_id(1), 1),), by=node))])
-            await idle.node.service.logs._logs.wait_packed()
+            await idle.node.service.logs._logs.flush()
             assert list(store.objects) == left
 
 
-async def test_a_log_of_a_run_that_is_gone_is_not_carried_any_more(tmp_path: Path, store: MemoryStore) -> None:
-    """Nobody would remove it again: the store was asked already, by another node."""
+async def test_deleting_a_run_cancels_its_queued_upload(tmp_path: Path, store: MemoryStore) -> None:
+    """A late upload would never be deleted, because another node has already deleted the run's objects."""
     logs = opened(tmp_path, store)
-    put_out(logs, 1)
-    await logs.wait_packed()
-    logs.forget([(run_id(1), 1)], in_store=False)
-    await logs.wait_packed()
+    write_log(logs, 1)
+    await logs.flush()
+    logs.remove_in_background([(run_id(1), 1)], in_store=False)
+    await logs.flush()
     async with uploading(logs):
-        put_out(logs, 2)
+        write_log(logs, 2)
     assert list(store.objects) == [key(2)]
 
 
-async def test_a_store_that_is_away_or_has_something_else_is_said(tmp_path: Path, store: MemoryStore) -> None:
+async def test_unavailable_store_and_corrupt_object_are_reported(tmp_path: Path, store: MemoryStore) -> None:
     logs = opened(tmp_path, store)
     store.failures = 1
-    with pytest.raises(NotFound, match="cannot be read from the log store: the store is away"):
+    with pytest.raises(NotFound, match="store unavailable"):
         await logs.read_archived(run_id(1), 1)
     store.objects[key(1)] = b"no log"
-    with pytest.raises(NotFound, match="is damaged"):
+    with pytest.raises(NotFound, match="corrupt"):
         await logs.read_archived(run_id(1), 1)
 
 
-async def test_leaving_waits_for_the_store_but_not_for_long(
+async def test_shutdown_warns_about_pending_uploads_after_its_timeout(
     tmp_path: Path, store: MemoryStore, caplog: pytest.LogCaptureFixture
 ) -> None:
     logs = opened(tmp_path, store)
-    put_out(logs, 1)
-    await logs.leave(0.0)
-    assert "1 logs wait for the store" in caplog.text
+    write_log(logs, 1)
+    await logs.shutdown(0.0)
+    assert [(record.levelname, record.args) for record in caplog.records] == [("WARNING", (1,))]
 
 
-async def test_without_a_store_nothing_waits(tmp_path: Path) -> None:
+async def test_nothing_is_queued_without_a_store(tmp_path: Path) -> None:
     logs = RunLogs(LogFolder(tmp_path / "logs", bytes_max=10**9), node="n1")
-    put_out(logs, 1)
+    write_log(logs, 1)
     await logs.upload()
-    await logs.leave(0.0)
+    await logs.shutdown(0.0)
     assert await logs.read_archived(run_id(1), 1) is None
-    assert logs.figures.archive is None and logs.figures.waiting == 0
+    assert logs.stats.archive is None and logs.stats.waiting == 0

@@ -1,4 +1,4 @@
-"""Small logs on their way to the disk: together, in order, and never more than the memory has room for."""
+"""Batching of small logs: order, batch size and memory limit."""
 
 from __future__ import annotations
 
@@ -9,34 +9,34 @@ from pathlib import Path
 import pytest
 
 from node.runlogs import batcher
-from node.runlogs.batcher import SmallLogs
+from node.runlogs.batcher import LogBatcher
 from node.runlogs.live_files import LiveFiles
 from node.runlogs.live_log import LiveLog
 
 
-class Slow:
-    """A disk that writes when it is let."""
+class BlockingDisk:
+    """A fake disk whose writes block until `unblock` is set."""
 
     def __init__(self) -> None:
         self.batches: list[list[str]] = []
-        self.begun = asyncio.Event()
-        self.let = asyncio.Event()
+        self.started = asyncio.Event()
+        self.unblock = asyncio.Event()
 
     async def write(self, batch: Sequence[LiveLog]) -> None:
         self.batches.append([live.run_id for live in batch])
-        self.begun.set()
-        await self.let.wait()
+        self.started.set()
+        await self.unblock.wait()
 
 
 @pytest.fixture
-def disk() -> Slow:
-    return Slow()
+def disk() -> BlockingDisk:
+    return BlockingDisk()
 
 
 @pytest.fixture
-def small(disk: Slow) -> SmallLogs:
-    made = SmallLogs(disk.write)
-    made.hurry()
+def small(disk: BlockingDisk) -> LogBatcher:
+    made = LogBatcher(disk.write)
+    made.skip_delay()
     return made
 
 
@@ -47,50 +47,48 @@ def ended(run_id: str, output: bytes = b"x") -> LiveLog:
     return live
 
 
-async def test_what_comes_while_one_batch_is_written_is_the_next(small: SmallLogs, disk: Slow) -> None:
-    assert not small.begins()
+async def test_logs_added_during_a_write_form_the_next_batch(small: LogBatcher, disk: BlockingDisk) -> None:
+    assert not small.claim_writer()
     assert small.add(ended("a")) and small.add(ended("b"))
-    assert small.begins() and not small.begins()
+    assert small.claim_writer() and not small.claim_writer()
     writing = asyncio.create_task(small.write_all())
-    await disk.begun.wait()
+    await disk.started.wait()
     for run_id in "cd":
-        assert small.add(ended(run_id)) and not small.begins()
-    disk.let.set()
+        assert small.add(ended(run_id)) and not small.claim_writer()
+    disk.unblock.set()
     await writing
     assert disk.batches == [["a", "b"], ["c", "d"]]
-    assert small.add(ended("e")) and small.begins()
+    assert small.add(ended("e")) and small.claim_writer()
 
 
-async def test_they_are_gathered_for_a_moment_unless_there_is_hurry(
-    disk: Slow, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(batcher, "GATHER_S", 3600.0)
-    small = SmallLogs(disk.write)
+async def test_batch_is_delayed_until_the_delay_is_skipped(disk: BlockingDisk, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(batcher, "BATCH_DELAY_S", 3600.0)
+    small = LogBatcher(disk.write)
     small.add(ended("a"))
-    disk.let.set()
+    disk.unblock.set()
     writing = asyncio.create_task(small.write_all())
     await asyncio.sleep(0)
     assert not disk.batches
     small.add(ended("b"))
-    small.hurry()
+    small.skip_delay()
     await writing
     assert disk.batches == [["a", "b"]]
 
 
-async def test_a_batch_is_bounded(small: SmallLogs, disk: Slow, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_batch_size_is_bounded(small: LogBatcher, disk: BlockingDisk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batcher, "BATCH_BYTES_MAX", 25)
-    disk.let.set()
+    disk.unblock.set()
     for run_id in "abcde":
         small.add(ended(run_id, b"x" * 10))
     await small.write_all()
     assert disk.batches == [["a", "b", "c"], ["d", "e"]]
 
 
-async def test_beyond_what_may_wait_they_are_given_up_until_there_is_room(
-    small: SmallLogs, disk: Slow, monkeypatch: pytest.MonkeyPatch
+async def test_full_queue_rejects_logs_until_it_drains(
+    small: LogBatcher, disk: BlockingDisk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(batcher, "WAITING_BYTES_MAX", 2 * (batcher.OVERHEAD_BYTES + 1))
+    monkeypatch.setattr(batcher, "QUEUE_BYTES_MAX", 2 * (batcher.OVERHEAD_BYTES + 1))
     assert [small.add(ended(run_id)) for run_id in "abc"] == [True, True, False]
-    disk.let.set()
+    disk.unblock.set()
     await small.write_all()
     assert small.add(ended("d"))

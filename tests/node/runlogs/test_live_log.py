@@ -1,4 +1,4 @@
-"""What an attempt puts out, while it runs: bounded, spilled to files, followed by readers."""
+"""Live logs: truncation, flushing to disk and following."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from node.interface import LogPiece
 from node.runlogs import live_log
 from node.runlogs.live_files import LiveFiles
 from node.runlogs.live_log import FLUSH_BYTES, LiveLog
-from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, KeptLog
+from node.runlogs.truncated import HEAD_BYTES_MAX, TAIL_BYTES_MAX, TruncatedLog
 
-KEPT_BYTES_MAX = HEAD_BYTES_MAX + TAIL_BYTES_MAX
+RETAINED_BYTES_MAX = HEAD_BYTES_MAX + TAIL_BYTES_MAX
 PIECE = bytes(range(256)) * 256
 
 
-def expected(whole: bytes) -> KeptLog:
-    """By the definition: the first part, and the last of the rest."""
+def expected(whole: bytes) -> TruncatedLog:
+    """Truncate the output with a reference implementation."""
     rest = whole[HEAD_BYTES_MAX:]
     tail = rest[-TAIL_BYTES_MAX:]
-    return KeptLog(head=whole[:HEAD_BYTES_MAX], tail=tail, cut_bytes=len(rest) - len(tail))
+    return TruncatedLog(head=whole[:HEAD_BYTES_MAX], tail=tail, cut_bytes=len(rest) - len(tail))
 
 
 @pytest.fixture
@@ -38,26 +38,26 @@ async def followed(live: LiveLog, offset: int = 0) -> list[tuple[int, bytes]]:
     return [(piece.offset, piece.data) async for piece in live.follow(offset)]
 
 
-def left_by_a_kill(tmp_path: Path) -> KeptLog:
-    return LiveFiles(tmp_path / "live", "r.1").left_behind()
+def recovered_log(tmp_path: Path) -> TruncatedLog:
+    return LiveFiles(tmp_path / "live", "r.1").recover()
 
 
-async def turns_until(holds: Callable[[], bool]) -> None:
+async def wait_until(holds: Callable[[], bool]) -> None:
     async with asyncio.timeout(10):
-        while not holds():  # noqa: ASYNC110 - threads write files: there is nothing to be told by
+        while not holds():  # noqa: ASYNC110 - file writes in other threads have no event to await
             await asyncio.sleep(0)
 
 
-async def test_a_short_output_touches_no_file(live: LiveLog, tmp_path: Path) -> None:
+async def test_short_output_creates_no_file(live: LiveLog, tmp_path: Path) -> None:
     for piece in (b"one\n", b"", b"two\n"):
         live.write(piece)
     live.end()
-    assert live.kept_in_memory() == await live.kept() == KeptLog(head=b"one\ntwo\n")
-    assert left_by_a_kill(tmp_path) == KeptLog(head=b"") and not (tmp_path / "live").exists()
+    assert live.contents_in_memory() == await live.contents() == TruncatedLog(head=b"one\ntwo\n")
+    assert recovered_log(tmp_path) == TruncatedLog(head=b"") and not (tmp_path / "live").exists()
 
 
-@given(sizes=st.lists(st.integers(0, KEPT_BYTES_MAX), min_size=1, max_size=6))
-def test_beginning_and_end_are_kept_and_what_is_missing_is_counted(
+@given(sizes=st.lists(st.integers(0, RETAINED_BYTES_MAX), min_size=1, max_size=6))
+def test_head_and_tail_are_retained_and_omitted_bytes_counted(
     tmp_path_factory: pytest.TempPathFactory, sizes: list[int]
 ) -> None:
     async def check() -> None:
@@ -69,21 +69,21 @@ def test_beginning_and_end_are_kept_and_what_is_missing_is_counted(
             await asyncio.sleep(0)
         live.end()
         assert live.total_bytes == len(whole)
-        assert await live.kept() == expected(whole)
-        assert live.kept_bytes == expected(whole).kept_bytes
+        assert await live.contents() == expected(whole)
+        assert live.retained_bytes == expected(whole).retained_bytes
 
     asyncio.run(check())
 
 
-async def test_a_gigabyte_costs_what_is_kept(live: LiveLog) -> None:
+async def test_gigabyte_of_output_is_truncated_to_the_limit(live: LiveLog) -> None:
     live.write(b"the beginning")
     for _ in range(16):
         live.write(bytes(64 * 1024 * 1024))
     live.write(b"the end")
     live.end()
-    kept = await live.kept()
+    kept = await live.contents()
     assert kept.head.startswith(b"the beginning") and kept.tail.endswith(b"the end")
-    assert kept.kept_bytes == KEPT_BYTES_MAX
+    assert kept.retained_bytes == RETAINED_BYTES_MAX
     assert kept.total_bytes == 13 + 1024**3 + 7
 
 
@@ -91,7 +91,7 @@ async def one_more(reader: AsyncIterator[LogPiece]) -> LogPiece:
     return await anext(reader)
 
 
-async def test_a_reader_gets_what_was_put_out_and_then_what_comes(live: LiveLog) -> None:
+async def test_reader_receives_existing_and_then_new_output(live: LiveLog) -> None:
     live.write(b"before ")
     reader = live.follow(0)
     assert (await anext(reader)).data == b"before "
@@ -106,11 +106,11 @@ async def test_a_reader_gets_what_was_put_out_and_then_what_comes(live: LiveLog)
     assert [piece async for piece in reader] == []
 
 
-async def test_a_reader_goes_on_from_any_place_in_memory_or_in_the_file(live: LiveLog) -> None:
+async def test_reader_resumes_from_any_offset_in_memory_or_on_disk(live: LiveLog) -> None:
     whole = PIECE * 3
-    for begin in range(0, len(whole), 10_000):
-        live.write(whole[begin : begin + 10_000])
-    await live.kept()
+    for start in range(0, len(whole), 10_000):
+        live.write(whole[start : start + 10_000])
+    await live.contents()
     live.write(b"more")
     live.end()
     assert b"".join(data for _, data in await followed(live)) == whole + b"more"
@@ -118,42 +118,42 @@ async def test_a_reader_goes_on_from_any_place_in_memory_or_in_the_file(live: Li
         assert b"".join(data for _, data in await followed(live, offset)) == (whole + b"more")[offset:]
 
 
-async def test_a_reader_that_is_too_slow_misses_what_was_cut_and_sees_where(live: LiveLog) -> None:
+async def test_slow_reader_skips_truncated_bytes_with_correct_offsets(live: LiveLog) -> None:
     live.write(b"h" * HEAD_BYTES_MAX)
     live.write(b"lost" * TAIL_BYTES_MAX)
     live.write(b"t" * TAIL_BYTES_MAX)
     live.end()
     pieces = await followed(live)
-    kept = await live.kept()
-    jumps = [(begin, end) for (begin, data), (end, _) in pairwise(pieces) if begin + len(data) != end]
+    kept = await live.contents()
+    jumps = [(start, end) for (start, data), (end, _) in pairwise(pieces) if start + len(data) != end]
     assert len(jumps) == 1
     assert b"".join(data for _, data in pieces) == kept.head + kept.tail
     assert pieces[-1][0] + len(pieces[-1][1]) == live.total_bytes == kept.total_bytes
 
 
-async def test_what_was_put_out_so_far_is_on_the_disk_when_the_node_is_killed(
+async def test_flushed_output_is_recoverable_after_a_crash(
     live: LiveLog, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(live_log, "FLUSH_AFTER_S", 0.0)
     live.write(b"h" * (HEAD_BYTES_MAX + 5))
-    await turns_until(lambda: left_by_a_kill(tmp_path).kept_bytes == HEAD_BYTES_MAX + 5)
-    assert left_by_a_kill(tmp_path) == KeptLog(head=b"h" * HEAD_BYTES_MAX, tail=b"h" * 5)
+    await wait_until(lambda: recovered_log(tmp_path).retained_bytes == HEAD_BYTES_MAX + 5)
+    assert recovered_log(tmp_path) == TruncatedLog(head=b"h" * HEAD_BYTES_MAX, tail=b"h" * 5)
     live.write(b"t" * (TAIL_BYTES_MAX + 5))
-    await turns_until(lambda: left_by_a_kill(tmp_path).total_bytes == live.total_bytes)
+    await wait_until(lambda: recovered_log(tmp_path).total_bytes == live.total_bytes)
     live.end()
-    assert left_by_a_kill(tmp_path) == await live.kept()
+    assert recovered_log(tmp_path) == await live.contents()
 
 
-async def test_a_disk_that_refuses_costs_memory_but_no_output(
+async def test_output_stays_in_memory_after_a_disk_error(
     live: LiveLog, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    def refuse(data: bytes) -> None:
+    def disk_full(data: bytes) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(live.files, "append_head", refuse)
+    monkeypatch.setattr(live.files, "append_head", disk_full)
     live.write(PIECE * 2)
-    await live.kept()
+    await live.contents()
     live.write(PIECE)
     live.end()
-    assert await live.kept() == KeptLog(head=PIECE * 3)
-    assert caplog.text.count("cannot be written while it runs") == 1
+    assert await live.contents() == TruncatedLog(head=PIECE * 3)
+    assert [record.levelname for record in caplog.records if record.name == live_log.__name__] == ["ERROR"]

@@ -1,4 +1,4 @@
-"""Every LogStore keeps the same promises, the one in memory and the one on a real S3 server (M20)."""
+"""LogStore contract tests, run against the in-memory fake and a real S3 server."""
 
 from __future__ import annotations
 
@@ -33,20 +33,20 @@ def store(request: pytest.FixtureRequest, credentials: None) -> LogStore:
     return open_store(f"s3://{BUCKET}/{request.node.name.partition('[')[0]}/", request.getfixturevalue("endpoint"))
 
 
-async def test_what_was_put_is_got_back_byte_for_byte(store: LogStore) -> None:
+async def test_objects_round_trip(store: LogStore) -> None:
     await store.put("0193f2/a.1.log.gz", LARGE)
     await store.put("0193f2/a.2.log.gz", b"")
     assert await store.get("0193f2/a.1.log.gz") == LARGE
     assert await store.get("0193f2/a.2.log.gz") == b""
 
 
-async def test_putting_again_takes_the_place_of_what_was_there(store: LogStore) -> None:
+async def test_put_overwrites_an_existing_object(store: LogStore) -> None:
     await store.put("k", b"one")
     await store.put("k", b"two")
     assert await store.get("k") == b"two"
 
 
-async def test_what_is_not_there_is_none_and_deleting_it_does_no_harm(store: LogStore) -> None:
+async def test_missing_object_reads_as_none_and_delete_is_idempotent(store: LogStore) -> None:
     assert await store.get("never") is None
     await store.put("k", b"one")
     await store.delete(["k", "never"])
@@ -54,20 +54,20 @@ async def test_what_is_not_there_is_none_and_deleting_it_does_no_harm(store: Log
     assert await store.get("k") is None
 
 
-async def test_prefixes_keep_stores_in_one_bucket_apart(endpoint: str, credentials: None) -> None:
+async def test_prefixes_isolate_stores_in_one_bucket(endpoint: str, credentials: None) -> None:
     ones, others = (open_store(f"s3://{BUCKET}/{prefix}", endpoint) for prefix in ("ones", "others"))
     await ones.put("k", b"x")
     assert (await others.get("k"), await open_store(f"s3://{BUCKET}", endpoint).get("ones/k")) == (None, b"x")
 
 
-@pytest.mark.parametrize("trouble", ["wrong secret", "no such bucket", "nobody there"])
-async def test_a_store_that_does_not_work_says_so_in_one_line_without_secrets(
+@pytest.mark.parametrize("trouble", ["wrong secret", "no such bucket", "unreachable"])
+async def test_store_error_is_one_line_without_secrets(
     endpoint: str, credentials: None, monkeypatch: pytest.MonkeyPatch, trouble: str
 ) -> None:
     if trouble == "wrong secret":
         monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET_KEY + "x")
     bucket = "another-bucket" if trouble == "no such bucket" else BUCKET
-    store = open_store(f"s3://{bucket}", "http://127.0.0.1:1" if trouble == "nobody there" else endpoint)
+    store = open_store(f"s3://{bucket}", "http://127.0.0.1:1" if trouble == "unreachable" else endpoint)
     with pytest.raises(StoreError) as error:
         await store.put("k", b"x")
     message = str(error.value)
@@ -90,7 +90,7 @@ async def test_a_store_that_does_not_work_says_so_in_one_line_without_secrets(
         ("s3://bucket", "ftp://host"),
     ],
 )
-def test_what_is_no_address_of_a_store_is_refused(address: str, endpoint: str | None) -> None:
-    with pytest.raises(ConfigError, match="must be like") as refused:
+def test_invalid_store_address_is_rejected(address: str, endpoint: str | None) -> None:
+    with pytest.raises(ConfigError, match="log-store") as error:
         check_log_store(address, endpoint)
-    assert "secret" not in str(refused.value)
+    assert "secret" not in str(error.value)

@@ -126,7 +126,7 @@ async def test_completion_succeeds_when_the_log_disk_is_full(
         raise OSError(28, "No space left on device")
 
     run_id = await detached(live, taken)
-    monkeypatch.setattr(LogFolder, "keep", refuse)
+    monkeypatch.setattr(LogFolder, "write", refuse)
     done = Completion(outcome="succeeded", output=b"312 rows")
     assert (await live.service.runs.complete(run_id, token=1, completion=done)).state is RunState.SUCCEEDED
 

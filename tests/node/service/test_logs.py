@@ -17,7 +17,7 @@ from node.interface import (
     RunLog,
 )
 from node.runlogs.local import LogFolder
-from node.runlogs.truncated import KeptLog
+from node.runlogs.truncated import TruncatedLog
 from raftlog.base import errors as log_errors
 from tests.support.node.fixtures import LiveNode
 from tests.support.node.jobs import draft
@@ -40,7 +40,7 @@ async def test_log_read_uses_a_read_index(idle: LiveNode, monkeypatch: pytest.Mo
 async def test_log_is_readable_without_a_quorum(idle: LiveNode, tmp_path: Path) -> None:
     created = await idle.service.jobs.create(draft())
     run = await idle.service.jobs.run_now(created.job_id)
-    LogFolder(tmp_path / "logs", bytes_max=10**9).keep(run.run_id, 1, KeptLog(head=b"hello"))
+    LogFolder(tmp_path / "logs", bytes_max=10**9).write(run.run_id, 1, TruncatedLog(head=b"hello"))
     idle.log.cut = log_errors.OutcomeUnknown()
     assert (await idle.service.logs.read(run.run_id, attempt=1)).output == b"hello"
 

@@ -309,7 +309,7 @@ class Backend:
     async def archive_logs(self) -> None:
         """Upload this node's run logs to the log store that all nodes share."""
         upload = asyncio.create_task(self.logs.upload())
-        await self.logs.leave(timeout_s=10)
+        await self.logs.shutdown(timeout_s=10)
         upload.cancel()
         await asyncio.wait([upload])
 

@@ -1,4 +1,4 @@
-"""A LogStore in memory, and a real S3 server for the one that speaks to such: versitygw, from the Go module proxy."""
+"""Log stores for tests: an in-memory fake and a real S3 server (versitygw)."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ STARTED_S = 20.0
 
 @dataclass
 class MemoryStore:
-    """Implements LogStore. `failures` counts down: so many calls fail."""
+    """An in-memory LogStore. The next `failures` calls raise StoreError."""
 
     objects: dict[str, bytes] = field(default_factory=dict)
     failures: int = 0
@@ -46,12 +46,12 @@ class MemoryStore:
     def _maybe_fail(self) -> None:
         if self.failures > 0:
             self.failures -= 1
-            raise StoreError("the store is away")
+            raise StoreError("store unavailable")
 
 
 @contextlib.contextmanager
 def s3_server(directory: Path) -> Iterator[str]:
-    """The URL of an S3 server with an empty BUCKET. Skips the test where the server is not installed; not in CI."""
+    """Start an S3 server with an empty BUCKET and yield its URL. If it is not installed, skip the test (fail in CI)."""
     program = shutil.which("versitygw", path=f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}")
     if program is None and "CI" in os.environ:
         pytest.fail("versitygw is missing: `make test-tools` installs it")
@@ -80,5 +80,5 @@ def _wait_listening(process: subprocess.Popen[bytes], port: int) -> None:
             return
         with contextlib.suppress(subprocess.TimeoutExpired):
             process.wait(0.05)
-            pytest.fail("versitygw ended at its start")
-    pytest.fail("versitygw does not listen")
+            pytest.fail("versitygw exited during start-up")
+    pytest.fail("versitygw did not start listening in time")

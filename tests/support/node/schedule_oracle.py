@@ -1,5 +1,7 @@
-"""A second, naive way to compute ticks, which shares no code with node/: dates by the calendar, zones by zoneinfo, and
-a walk over every real minute. And random schedules that know their own value sets."""
+"""A brute-force tick oracle and a generator of random schedules with known value sets.
+
+The oracle shares no code with node/. It uses `calendar` and `zoneinfo`, and checks every real minute.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ WEEKDAYS = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"]
 
 @dataclass(frozen=True, kw_only=True)
 class Sample:
-    """A schedule and what its fields mean, said twice."""
+    """An expression and the independently generated values of its fields."""
 
     text: str
     minutes: frozenset[int]
@@ -70,8 +72,8 @@ def _month(day: date) -> list[date]:
     return [day.replace(day=d) for d in range(1, calendar.monthrange(day.year, day.month)[1] + 1)]
 
 
-def random_sample(rng: random.Random, *, picks: bool = True) -> Sample:
-    """A schedule of random fields; `picks`: with L, W and # too. It may name a date that never comes."""
+def random_sample(rng: random.Random, *, relative: bool = True) -> Sample:
+    """Generate a random expression, with L, W and # if `relative`. Its date may never occur."""
     minute, minutes = _field(rng, 0, 59)
     hour, hours = _field(rng, 0, 23)
     day, days = _field(rng, 1, 31, star=0.55)
@@ -79,9 +81,9 @@ def random_sample(rng: random.Random, *, picks: bool = True) -> Sample:
     weekday, weekdays = _field(rng, 0, 7, star=0.55, names=WEEKDAYS)
     day_values: set[object] = set(days)
     weekday_values: set[object] = {value % 7 for value in weekdays}
-    if picks and rng.random() < 0.15:
+    if relative and rng.random() < 0.15:
         day, day_values = _picked(rng, day, day_values, _day_pick(rng))
-    if picks and rng.random() < 0.15:
+    if relative and rng.random() < 0.15:
         weekday, weekday_values = _picked(rng, weekday, weekday_values, _weekday_pick(rng))
     return Sample(
         text=f"{minute} {hour} {day} {month} {weekday}",
@@ -145,18 +147,18 @@ def _name(rng: random.Random, value: int, low: int, names: list[str] | None) -> 
 
 @dataclass(frozen=True, kw_only=True)
 class Walk:
-    """Every real minute of a stretch with the wall minute that the zone's clock shows."""
+    """Every real minute of a time range, with its wall minute."""
 
     instants: list[int]
     walls: list[int]
     shown_before: list[bool]
-    """Whether an earlier minute of the stretch showed the same wall minute; and whether a later one will."""
+    """For each minute, True if its wall minute occurred earlier. `shown_again` is True if it occurs later."""
     shown_again: list[bool]
     removed: dict[int, list[int]]
-    """Index of the first minute after a gap: the wall minutes that never came."""
+    """The wall minutes that each gap skips, keyed by the index of the first minute after the gap."""
 
     def ticks(self, sample: Sample, *, gap: str = "after", fold: str = "default") -> list[int]:
-        """Unix seconds of the ticks, by the letter of the rule. The first two days only say what was already shown."""
+        """Return the ticks in Unix seconds. Ticks near either end of the range are unreliable within a fold."""
         fold = {"default": "both" if sample.wildcard else "first"}.get(fold, fold)
         not_counted = {"both": [False] * len(self.walls), "first": self.shown_before, "last": self.shown_again}[fold]
         minutes = [sample.has_minute(of_day) for of_day in range(DAY_MINUTES)]
@@ -179,7 +181,7 @@ class Walk:
 
 
 def walk(zone: ZoneInfo, from_s: int, until_s: int) -> Walk:
-    """All minutes of from_s <= t < until_s; both are whole minutes."""
+    """Scan the minutes in from_s <= t < until_s. Both bounds must be whole minutes."""
     instants = list(range(from_s, until_s, 60))
     walls = [(instant + int(offset_s_at(zone, instant))) // 60 for instant in instants]
     last_shown = {wall: index for index, wall in enumerate(walls)}
@@ -196,7 +198,7 @@ def walk(zone: ZoneInfo, from_s: int, until_s: int) -> Walk:
 
 
 def changes_of(zone: ZoneInfo, from_year: int, until_year: int) -> list[int]:
-    """Unix seconds at which the zone's offset changes, found by asking twice a day and then halving."""
+    """Return the zone's offset changes in Unix seconds, found by sampling twice a day and bisecting."""
     start = int(datetime(from_year, 1, 1, tzinfo=UTC).timestamp())
     end = int(datetime(until_year, 1, 1, tzinfo=UTC).timestamp())
     found = []

@@ -1,4 +1,4 @@
-"""The collected cases: public bug reports of other crons, and vectors on which two independent computations agreed."""
+"""Test vectors: bug reports against other cron implementations, and cases confirmed by two implementations."""
 
 from __future__ import annotations
 
@@ -39,23 +39,23 @@ def ticks(expression: str, tz: str, start_ms: int, count: int) -> list[str]:
 
 
 @pytest.mark.parametrize("case", [c for c in CASES if "reject" not in c], ids=lambda c: c["id"])
-def test_a_reported_case_ticks_as_expected(case: dict[str, Any]) -> None:
+def test_reported_case_has_the_expected_ticks(case: dict[str, Any]) -> None:
     start_ms = parse_run_at(case["start_utc"], "UTC")
     assert ticks(case["expr"], case["tz"], start_ms, len(case["expect_utc"])) == case["expect_utc"], case["why"]
 
 
 @pytest.mark.parametrize("case", [c for c in CASES if "reject" in c], ids=lambda c: c["id"])
-def test_a_reported_case_is_refused_with_a_remedy_that_works(case: dict[str, Any]) -> None:
-    with pytest.raises(InvalidSchedule) as refused:
+def test_reported_invalid_case_is_rejected_with_a_valid_suggestion(case: dict[str, Any]) -> None:
+    with pytest.raises(InvalidSchedule) as error:
         schedule(case["expr"], case["tz"])
-    assert refused.value.field == "schedule"
-    assert schedule(refused.value.remedy, case["tz"]).next(0) is not None
-    assert refused.value.remedy in str(refused.value)
-    assert len(str(refused.value)) < 1000
+    assert error.value.field == "schedule"
+    assert schedule(error.value.suggestion, case["tz"]).next(0) is not None
+    assert error.value.suggestion in str(error.value)
+    assert len(str(error.value)) < 1000
 
 
 @pytest.mark.slow
-def test_the_vectors_tick_as_expected() -> None:
+def test_vectors_have_the_expected_ticks() -> None:
     rows = lines("vectors.jsonl")
     assert len(rows) == 2848
     wrong = [

@@ -1,4 +1,4 @@
-"""A node whose logs go to a real S3 server, and are read back from there when the node has gone (M20)."""
+"""End-to-end upload of a node's run logs to a real S3 server."""
 
 from __future__ import annotations
 
@@ -37,9 +37,7 @@ async def archiving(tmp_path: Path, endpoint: str) -> AsyncIterator[LiveNode]:
         await task
 
 
-async def test_what_a_run_put_out_is_read_from_the_store_when_the_nodes_own_copy_has_gone(
-    archiving: LiveNode, tmp_path: Path
-) -> None:
+async def test_log_is_read_from_s3_after_the_local_copy_is_deleted(archiving: LiveNode, tmp_path: Path) -> None:
     async def answer(request: web.Request) -> web.Response:
         return web.Response(body=OUTPUT)
 

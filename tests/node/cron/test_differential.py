@@ -1,4 +1,4 @@
-"""Differential tests: against croniter on naive time, and against cronsim where cronsim is right."""
+"""Differential tests against croniter (naive time) and cronsim (zones with simple DST rules)."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from node.cron.zones import pin_tzdata
 from tests.support.node.schedule_oracle import random_sample
 
 TICKS = 8
-EASY_ZONES = ["UTC", "Asia/Kolkata", "Europe/Berlin", "America/New_York", "Australia/Sydney", "Asia/Tokyo"]
-"""Changes of one hour, not at midnight; cronsim goes wrong at the others and after a start in a second pass."""
+SIMPLE_ZONES = ["UTC", "Asia/Kolkata", "Europe/Berlin", "America/New_York", "Australia/Sydney", "Asia/Tokyo"]
+"""Zones with one-hour changes away from midnight. cronsim is wrong elsewhere, and from a fold's second pass."""
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -27,8 +27,8 @@ def _pinned() -> None:
 def compiled(text: str, tz: str) -> Schedule | None:
     try:
         return compile_schedule(ScheduleSpec(expressions=(text,), tz=tz), "job")
-    except InvalidSchedule as refused:
-        assert "never comes" in refused.reason
+    except InvalidSchedule as error:
+        assert "never occurs" in error.reason
         return None
 
 
@@ -42,13 +42,13 @@ def random_start(rng: random.Random) -> datetime:
 
 
 @pytest.mark.slow
-def test_on_naive_time_croniter_agrees() -> None:
+def test_ticks_match_croniter_on_naive_time() -> None:
     rng = random.Random(7)
     compared = 0
     while compared < 400:
-        sample = random_sample(rng, picks=False)
+        sample = random_sample(rng, relative=False)
         schedule = compiled(sample.text, "UTC")
-        if schedule is None or _is_read_otherwise(sample.text):
+        if schedule is None or _croniter_differs(sample.text):
             continue
         start = random_start(rng)
         iterator = croniter(sample.text, start.replace(tzinfo=None), ret_type=datetime, implement_cron_bug=True)
@@ -60,19 +60,19 @@ def test_on_naive_time_croniter_agrees() -> None:
         compared += 1
 
 
-def _is_read_otherwise(text: str) -> bool:
-    """croniter keeps `*` beside the numbers of a list, and its week ends on Saturday for `5/1`."""
+def _croniter_differs(text: str) -> bool:
+    """Return whether croniter differs on the expression: it mishandles `*` in lists and ends `5/1` on Saturday."""
     fields = text.split()
     return any("*" in field and "," in field for field in fields) or "/" in fields[4]
 
 
 @pytest.mark.slow
-def test_in_easy_zones_cronsim_agrees() -> None:
+def test_ticks_match_cronsim_in_simple_zones() -> None:
     rng = random.Random(8)
     compared = 0
     while compared < 400:
-        sample = random_sample(rng, picks=False)
-        tz = rng.choice(EASY_ZONES)
+        sample = random_sample(rng, relative=False)
+        tz = rng.choice(SIMPLE_ZONES)
         start = random_start(rng).astimezone(ZoneInfo(tz))
         schedule = compiled(sample.text, tz)
         if schedule is None or start.fold:
@@ -86,8 +86,8 @@ def test_in_easy_zones_cronsim_agrees() -> None:
         compared += 1
 
 
-def test_the_differences_from_croniter_are_the_ones_that_we_want() -> None:
-    """If one of these fails, croniter changed its mind, and our rewriting for it may be needless."""
+def test_known_croniter_quirks_still_exist() -> None:
+    """If this fails, croniter has changed and a workaround in pattern.py may be obsolete."""
     assert croniter.expand("5-5 * * * *")[0][0] == ["*"]
     assert croniter.expand("0 0 * * 5,*")[0][4] != ["*"]
     assert croniter.expand("0 22-2 * * *")[0][1] == [0, 1, 2, 22, 23]

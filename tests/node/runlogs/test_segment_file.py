@@ -1,4 +1,4 @@
-"""One segment of small logs: what a kill, a full disk or damage at any byte costs, and what removing frees (M20)."""
+"""A single segment file: torn writes, corruption, full disks and compaction."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.runlogs.segments import BLOCK_BYTES, MAGIC, Segment, disk_bytes_of, record_of
-from node.runlogs.truncated import DamagedLog
+from node.runlogs.segments import BLOCK_BYTES, MAGIC, Segment, disk_usage, encode_record
+from node.runlogs.truncated import CorruptLog
 
 LOGS = [("a.1", b"one"), ("b.1", b""), ("b.2", b"\x00L\xff" * 5), ("c.1", b"three")]
-WHOLE = MAGIC + b"".join(record_of(name, data) for name, data in LOGS)
-ENDS = [len(MAGIC) + sum(len(record_of(*log)) for log in LOGS[:count]) for count in range(len(LOGS) + 1)]
+WHOLE = MAGIC + b"".join(encode_record(name, data) for name, data in LOGS)
+ENDS = [len(MAGIC) + sum(len(encode_record(*log)) for log in LOGS[:count]) for count in range(len(LOGS) + 1)]
 
 
 @pytest.fixture
@@ -30,7 +30,7 @@ def content(segment: Segment) -> dict[str, bytes | None]:
     return {name: segment.read(name) for name in segment.open()}
 
 
-def test_what_was_appended_is_read_back_also_by_another_process(path: Path) -> None:
+def test_appended_logs_are_readable_after_reopening(path: Path) -> None:
     segment = Segment(path)
     segment.append(LOGS[:1])
     segment.append(LOGS[1:])
@@ -40,7 +40,7 @@ def test_what_was_appended_is_read_back_also_by_another_process(path: Path) -> N
 
 
 @pytest.mark.parametrize("length", range(len(WHOLE) + 1))
-def test_a_crash_at_any_byte_costs_the_unfinished_log_and_no_other(path: Path, length: int) -> None:
+def test_crash_at_any_byte_loses_only_the_incomplete_record(path: Path, length: int) -> None:
     path.write_bytes(WHOLE[:length])
     segment = Segment(path)
     whole = sum(end <= length for end in ENDS[1:])
@@ -52,7 +52,7 @@ def test_a_crash_at_any_byte_costs_the_unfinished_log_and_no_other(path: Path, l
 
 
 @given(offset=st.integers(0, len(WHOLE) - 1), value=st.integers(0, 255))
-def test_damage_at_any_byte_never_makes_another_log_of_it(
+def test_corruption_at_any_byte_never_returns_wrong_data(
     tmp_path_factory: pytest.TempPathFactory, offset: int, value: int
 ) -> None:
     path = tmp_path_factory.mktemp("damaged") / "x.segment"
@@ -64,28 +64,28 @@ def test_damage_at_any_byte_never_makes_another_log_of_it(
         assert found.items() >= dict(before).items()
 
 
-def test_what_is_damaged_after_it_was_looked_at_is_said_so(path: Path) -> None:
+def test_corruption_after_indexing_is_detected(path: Path) -> None:
     segment = Segment(path)
     segment.append(LOGS)
     path.write_bytes(WHOLE[:-1] + b"X")
-    with pytest.raises(DamagedLog):
+    with pytest.raises(CorruptLog):
         segment.read("c.1")
 
 
-def test_nothing_is_appended_behind_what_is_torn(path: Path) -> None:
+def test_torn_segment_rejects_appends(path: Path) -> None:
     path.write_bytes(WHOLE[:-1])
     with pytest.raises(AssertionError):
         Segment(path).append([("z.1", b"more")])
 
 
-def test_the_last_log_of_a_name_counts(path: Path) -> None:
+def test_latest_record_of_a_name_wins(path: Path) -> None:
     segment = Segment(path)
     segment.append(LOGS)
     segment.append([("b.1", b"again")])
     assert content(segment) == content(Segment(path)) == {**dict(LOGS), "b.1": b"again"}
 
 
-def test_removed_logs_stay_away_and_the_file_shrinks_when_half_of_it_is_dead(path: Path) -> None:
+def test_segment_is_compacted_when_more_than_half_is_dead(path: Path) -> None:
     many = [(f"{number:04}.1", b"x" * 100) for number in range(200)]
     segment = Segment(path)
     segment.append(many)
@@ -101,7 +101,7 @@ def test_removed_logs_stay_away_and_the_file_shrinks_when_half_of_it_is_dead(pat
     assert content(Segment(path)) == dict([*many[110:], ("z.1", b"more")])
 
 
-def test_a_segment_of_which_all_was_removed_has_no_file(path: Path) -> None:
+def test_empty_segment_file_is_deleted(path: Path) -> None:
     segment = Segment(path)
     segment.append(LOGS)
     segment.remove([name for name, _ in LOGS])
@@ -110,47 +110,47 @@ def test_a_segment_of_which_all_was_removed_has_no_file(path: Path) -> None:
     assert content(segment) == content(Segment(path)) == dict(LOGS[:1])
 
 
-def test_a_full_disk_leaves_nothing_half_written(path: Path) -> None:
+def test_full_disk_leaves_no_partial_record(path: Path) -> None:
     segment = Segment(path)
     segment.append(LOGS[:1])
-    with no_file_beyond(segment.size + 12), pytest.raises(OSError, match="too large"):
+    with file_size_limit(segment.size + 12), pytest.raises(OSError, match="too large"):
         segment.append(LOGS[1:])
     assert content(segment) == content(Segment(path)) == dict(LOGS[:1])
     segment.append(LOGS[1:])
     assert path.read_bytes() == WHOLE
 
 
-def test_what_cannot_even_be_cut_off_is_never_appended_to(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_rollback_marks_the_segment_as_torn(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     segment = Segment(path)
     segment.append(LOGS[:1])
-    monkeypatch.setattr("node.runlogs.segments.os.truncate", refuse)
-    with no_file_beyond(segment.size + 12), pytest.raises(OSError, match="too large"):
+    monkeypatch.setattr("node.runlogs.segments.os.truncate", disk_full)
+    with file_size_limit(segment.size + 12), pytest.raises(OSError, match="too large"):
         segment.append(LOGS[1:])
     assert segment.is_torn
     assert content(segment) == content(Segment(path)) == dict(LOGS[:1])
 
 
-def test_compacting_on_a_full_disk_costs_no_log(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_compaction_on_a_full_disk_loses_no_log(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     segment = Segment(path)
     segment.append(LOGS)
-    monkeypatch.setattr(Path, "write_bytes", refuse)
+    monkeypatch.setattr(Path, "write_bytes", disk_full)
     with pytest.raises(OSError, match="No space left"):
         segment.remove(["b.2", "a.1", "b.1"])
     assert content(segment) == content(Segment(path)) == {"c.1": b"three"}
     assert [found.name for found in path.parent.iterdir()] == [path.name]
 
 
-def test_what_a_file_takes_of_a_disk_is_whole_blocks() -> None:
-    assert [disk_bytes_of(size) // BLOCK_BYTES for size in (0, 1, BLOCK_BYTES, BLOCK_BYTES + 1)] == [0, 1, 1, 2]
+def test_disk_usage_is_rounded_up_to_whole_blocks() -> None:
+    assert [disk_usage(size) // BLOCK_BYTES for size in (0, 1, BLOCK_BYTES, BLOCK_BYTES + 1)] == [0, 1, 1, 2]
 
 
-def refuse(*_: Any) -> None:
+def disk_full(*_: Any) -> None:
     raise OSError(errno.ENOSPC, "No space left on device")
 
 
 @contextmanager
-def no_file_beyond(size: int) -> Iterator[None]:
-    """The kernel itself writes up to there and then refuses, as a full disk does."""
+def file_size_limit(size: int) -> Iterator[None]:
+    """Limit the file size, so that the kernel performs a partial write and then fails, as on a full disk."""
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (size, before[1]))
     try:

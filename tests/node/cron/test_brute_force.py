@@ -1,4 +1,4 @@
-"""No tick is missed, none invented, none doubled: against a walk over every minute around the changes of the zones."""
+"""Ticks around clock changes match a brute-force scan of every minute."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from node.cron.zones import pin_tzdata, zone
 from tests.support.node.schedule_oracle import Sample, Walk, changes_of, random_sample, ticks_after, walk
 
 DAY_S = 86_400
-ODD_CHANGES = [
-    ("Africa/Casablanca", 2025, "Ramadan, and a standard time that is the summer time"),
+UNUSUAL_CHANGES = [
+    ("Africa/Casablanca", 2025, "Ramadan, with summer as standard time"),
     ("Africa/Cairo", 2023, "24:00 to 23:00"),
     ("America/Caracas", 2007, "30 minutes back"),
     ("America/Santiago", 2026, "24:00 to 23:00"),
     ("America/Sao_Paulo", 2018, "a day without midnight"),
-    ("America/Scoresbysund", 2024, "two hours' worth of changes at one moment"),
+    ("America/Scoresbysund", 2024, "standard offset and DST change together"),
     ("America/St_Johns", 1988, "two hours, at 00:01"),
     ("America/St_Johns", 2006, "at 00:01, over midnight"),
     ("Antarctica/Casey", 2022, "three hours back over midnight"),
@@ -30,15 +30,15 @@ ODD_CHANGES = [
     ("Asia/Pyongyang", 2018, "half an hour before midnight"),
     ("Asia/Singapore", 1981, "30 minutes at midnight"),
     ("Australia/Lord_Howe", 2026, "30 minutes"),
-    ("Europe/Berlin", 2026, "the usual"),
+    ("Europe/Berlin", 2026, "ordinary DST"),
     ("Europe/Dublin", 2026, "negative daylight saving time"),
-    ("Pacific/Apia", 2011, "a Friday that never was"),
+    ("Pacific/Apia", 2011, "skipped Friday"),
     ("Pacific/Chatham", 2026, "off the hour"),
-    ("Pacific/Kwajalein", 1993, "a Saturday that never was"),
-    ("Pacific/Norfolk", 2015, "half an hour back for good"),
-    ("America/Guyana", 1975, "45 minutes or so"),
+    ("Pacific/Kwajalein", 1993, "skipped Saturday"),
+    ("Pacific/Norfolk", 2015, "30 minutes back permanently"),
+    ("America/Guyana", 1975, "45 minutes"),
     ("Pacific/Kiritimati", 1994, "24 hours at New Year"),
-    ("Africa/Juba", 2021, "back for good"),
+    ("Africa/Juba", 2021, "back permanently"),
 ]
 
 
@@ -50,8 +50,8 @@ def _pinned() -> None:
 def compiled(sample: Sample, tz: str, gap: GapPolicy, fold: FoldPolicy) -> Schedule | None:
     try:
         return compile_schedule(ScheduleSpec(expressions=(sample.text,), tz=tz, dst_gap=gap, dst_fold=fold), "job")
-    except InvalidSchedule as refused:
-        assert "never comes" in refused.reason
+    except InvalidSchedule as error:
+        assert "never occurs" in error.reason
         return None
 
 
@@ -73,18 +73,18 @@ def check(
     if schedule is None:
         return
     expected = [tick_s * 1000 for tick_s in ticks_after(minutes.ticks(sample, gap=gap, fold=fold), start_s, end_s)]
-    told = f"{sample.text!r} {tz} from {start_s} {gap} {fold}"
-    assert list(schedule.between(start_s * 1000, end_s * 1000, 10_000)) == expected, told
-    assert schedule.count_between(start_s * 1000, end_s * 1000) == len(expected), told
-    assert schedule.last_between(start_s * 1000, end_s * 1000) == (expected[-1] if expected else None), told
+    context = f"{sample.text!r} {tz} from {start_s} {gap} {fold}"
+    assert list(schedule.between(start_s * 1000, end_s * 1000, 10_000)) == expected, context
+    assert schedule.count_between(start_s * 1000, end_s * 1000) == len(expected), context
+    assert schedule.last_between(start_s * 1000, end_s * 1000) == (expected[-1] if expected else None), context
     after_ms = start_s * 1000
     for tick_ms in expected[:50]:
-        assert schedule.next(after_ms) == tick_ms, told
+        assert schedule.next(after_ms) == tick_ms, context
         after_ms = tick_ms
 
 
 def near_the_change(rng: random.Random, minutes: Walk) -> Sample:
-    """A fixed time within a few minutes of the wall clock's jump, every day: the samples that hurt."""
+    """Return a daily schedule within 90 minutes of the clock change, where errors are most likely."""
     jump = next(i for i in range(1, len(minutes.walls)) if minutes.walls[i] != minutes.walls[i - 1] + 1)
     wall = rng.choice([minutes.walls[jump], minutes.walls[jump - 1] + 1]) + rng.randint(-90, 90)
     minute, hour = wall % 60, wall // 60 % 24
@@ -113,9 +113,9 @@ def check_change(rng: random.Random, tz: str, change_s: int, samples: int) -> No
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("tz", "year", "why"), ODD_CHANGES, ids=lambda value: str(value).replace("/", "-"))
-def test_no_tick_is_missed_around_odd_changes(tz: str, year: int, why: str) -> None:
-    """(nomad#5410, celery#6438)"""
+@pytest.mark.parametrize(("tz", "year", "why"), UNUSUAL_CHANGES, ids=lambda value: str(value).replace("/", "-"))
+def test_ticks_match_brute_force_around_unusual_changes(tz: str, year: int, why: str) -> None:
+    """Covers nomad#5410 and celery#6438."""
     rng = random.Random(f"{tz} {year}")
     changes = changes_of(ZoneInfo(tz), year, year + 1)
     assert changes, why
@@ -124,7 +124,7 @@ def test_no_tick_is_missed_around_odd_changes(tz: str, year: int, why: str) -> N
 
 
 @pytest.mark.slow
-def test_no_tick_is_missed_around_changes_picked_at_random() -> None:
+def test_ticks_match_brute_force_around_random_changes() -> None:
     rng = random.Random(20_26)
     for _ in range(12):
         tz = rng.choice(sorted(zone_names()))
@@ -133,8 +133,8 @@ def test_no_tick_is_missed_around_changes_picked_at_random() -> None:
             check_change(rng, tz, change_s, samples=2)
 
 
-def zones_that_differ() -> list[str]:
-    """One name for each distinct history; the other names of the database are its aliases."""
+def distinct_zones() -> list[str]:
+    """Return one name per distinct zone, omitting aliases."""
     by_history: dict[object, str] = {}
     for name in sorted(zone_names()):
         by_history.setdefault(read_zone_file(name), name)
@@ -143,8 +143,8 @@ def zones_that_differ() -> list[str]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("part", range(24))
-def test_no_tick_is_missed_around_any_change_of_any_zone(part: int) -> None:
-    for tz in zones_that_differ()[part::24]:
+def test_ticks_match_brute_force_around_every_change(part: int) -> None:
+    for tz in distinct_zones()[part::24]:
         rng = random.Random(tz)
         segments = zone(tz)
         assert segments is not None

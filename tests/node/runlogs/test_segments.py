@@ -1,4 +1,4 @@
-"""The segments of a node: which one has a log, when the next begins, and what that takes of the memory (M20)."""
+"""A node's set of segments: lookup, rotation and index caching."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from node.runlogs.segments import BLOCK_BYTES, OPEN_MAX, LogSegments, Segment
+from node.runlogs.segments import BLOCK_BYTES, INDEX_CACHE_SIZE, LogSegments, Segment
 
 FOLDER = "0193f2"
 
@@ -27,7 +27,7 @@ def files_in(tmp_path: Path) -> list[str]:
     return sorted(path.name for path in tmp_path.rglob("*") if path.is_file())
 
 
-def test_a_full_segment_is_followed_by_another_that_says_from_when_it_is(segments: LogSegments, tmp_path: Path) -> None:
+def test_full_segment_rotates_to_one_named_after_its_first_log(segments: LogSegments, tmp_path: Path) -> None:
     taken = [segments.append(FOLDER, [(name(number), b"x" * 600)]) for number in range(5)]
     assert files_in(tmp_path) == [f"{FOLDER}{2 * number:06x}.{number + 1:06d}.segment" for number in range(3)]
     assert taken == [BLOCK_BYTES, 0, BLOCK_BYTES, 0, BLOCK_BYTES]
@@ -37,16 +37,14 @@ def test_a_full_segment_is_followed_by_another_that_says_from_when_it_is(segment
     assert segments.read(FOLDER, name(5)) is again.read(FOLDER, name(5)) is again.read("000000", name(0)) is None
 
 
-def test_after_a_restart_the_last_segment_is_filled_up(segments: LogSegments, tmp_path: Path) -> None:
+def test_last_segment_is_reused_after_a_restart(segments: LogSegments, tmp_path: Path) -> None:
     segments.append(FOLDER, [(name(1), b"one")])
     LogSegments(tmp_path, segment_bytes_max=1000).append(FOLDER, [(name(2), b"two")])
     assert len(files_in(tmp_path)) == 1
     assert LogSegments(tmp_path).read(FOLDER, name(1)) == b"one"
 
 
-def test_after_a_crash_in_the_middle_of_a_log_the_next_goes_to_a_new_segment(
-    segments: LogSegments, tmp_path: Path
-) -> None:
+def test_torn_segment_rotates_to_a_new_one(segments: LogSegments, tmp_path: Path) -> None:
     segments.append(FOLDER, [(name(1), b"one"), (name(2), b"two")])
     (path,) = (tmp_path / FOLDER).iterdir()
     path.write_bytes(path.read_bytes()[:-1])
@@ -56,7 +54,7 @@ def test_after_a_crash_in_the_middle_of_a_log_the_next_goes_to_a_new_segment(
     assert len(files_in(tmp_path)) == 2
 
 
-def test_of_two_logs_of_a_name_the_later_counts_and_removing_takes_both(segments: LogSegments, tmp_path: Path) -> None:
+def test_duplicate_name_reads_the_latest_and_removes_both(segments: LogSegments, tmp_path: Path) -> None:
     segments.append(FOLDER, [(name(1), b"first")])
     segments.append(FOLDER, [(name(2), b"x" * 1000)])
     segments.append(FOLDER, [(name(1), b"second")])
@@ -65,23 +63,23 @@ def test_of_two_logs_of_a_name_the_later_counts_and_removing_takes_both(segments
     assert segments.read(FOLDER, name(1)) is LogSegments(tmp_path).read(FOLDER, name(1)) is None
 
 
-def test_only_a_few_lists_are_in_memory_and_only_likely_segments_are_looked_at(
+def test_index_cache_is_bounded_and_only_candidate_segments_are_loaded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    looked: list[str] = []
-    look = Segment._look
-    monkeypatch.setattr(Segment, "_look", lambda segment: looked.append(segment.path.name) or look(segment))
+    loaded: list[str] = []
+    load_index = Segment._load_index
+    monkeypatch.setattr(Segment, "_load_index", lambda segment: loaded.append(segment.path.name) or load_index(segment))
     segments = LogSegments(tmp_path, segment_bytes_max=1)
-    for number in range(3 * OPEN_MAX):
+    for number in range(3 * INDEX_CACHE_SIZE):
         segments.append(FOLDER, [(name(2 * number), b"x")])
-    assert sum(segment._places is not None for segment in segments._folders[FOLDER]) == OPEN_MAX
-    looked.clear()
+    assert sum(segment._index is not None for segment in segments._folders[FOLDER]) == INDEX_CACHE_SIZE
+    loaded.clear()
     assert segments.read(FOLDER, name(2)) == b"x"
     assert segments.read(FOLDER, name(3)) is None
-    assert looked == [f"{FOLDER}{2:06x}.{2:06d}.segment"]
+    assert loaded == [f"{FOLDER}{2:06x}.{2:06d}.segment"]
 
 
-def test_files_that_somebody_took_away_are_not_missed(segments: LogSegments, tmp_path: Path) -> None:
+def test_append_succeeds_after_a_segment_is_deleted_externally(segments: LogSegments, tmp_path: Path) -> None:
     segments.append(FOLDER, [(name(1), b"one")])
     (path,) = (tmp_path / FOLDER).iterdir()
     path.unlink()
@@ -89,7 +87,7 @@ def test_files_that_somebody_took_away_are_not_missed(segments: LogSegments, tmp
     assert segments.read(FOLDER, name(2)) == LogSegments(tmp_path).read(FOLDER, name(2)) == b"two"
 
 
-def test_folders_and_segments_go_as_a_whole(segments: LogSegments, tmp_path: Path) -> None:
+def test_whole_segments_and_folders_can_be_removed(segments: LogSegments, tmp_path: Path) -> None:
     for number in range(3):
         segments.append(FOLDER, [(name(number), b"x" * 1000)])
     segments.remove_segment(min((tmp_path / FOLDER).iterdir()))
@@ -100,7 +98,7 @@ def test_folders_and_segments_go_as_a_whole(segments: LogSegments, tmp_path: Pat
     assert segments.read(FOLDER, name(4)) == b"four"
 
 
-def test_a_disk_that_refuses_the_first_log_of_a_folder_leaves_it_as_if_never_asked(tmp_path: Path) -> None:
+def test_failed_first_append_leaves_no_state(tmp_path: Path) -> None:
     (tmp_path / FOLDER).write_bytes(b"in the way")
     segments = LogSegments(tmp_path)
     for _ in range(2):
@@ -111,8 +109,8 @@ def test_a_disk_that_refuses_the_first_log_of_a_folder_leaves_it_as_if_never_ask
     assert segments.read(FOLDER, name(1)) == b"one"
 
 
-class SegmentsAgainstADict(RuleBasedStateMachine):
-    """Any order of appending, removing, restarting and shrinking, with segments so small that all happens."""
+class SegmentsModel(RuleBasedStateMachine):
+    """A model that compares LogSegments with a dict. Tiny segments force rotation and compaction."""
 
     directory: Path
 
@@ -149,8 +147,8 @@ class SegmentsAgainstADict(RuleBasedStateMachine):
         assert {key: data for key, data in found.items() if data is not None} == self._expected
 
 
-def test_segments_are_a_dict(tmp_path: Path) -> None:
-    class Machine(SegmentsAgainstADict):
+def test_segments_behave_like_a_dict(tmp_path: Path) -> None:
+    class Machine(SegmentsModel):
         directory = tmp_path
 
     case = Machine.TestCase
