@@ -36,6 +36,12 @@ class TeamUse(msgspec.Struct, array_like=True):
     turn_claims: int = 0
     """Claims made in the current turn."""
 
+    def __post_init__(self) -> None:
+        # The record may have been written before a target type was added.
+        for due, ahead in self.claims.values():
+            due += _NO_CLAIMS[len(due) :]
+            ahead += _NO_CLAIMS[len(ahead) :]
+
     def claims_on(self, node: str, ahead: bool) -> Sequence[int]:
         """Return the team's claims in one pool of a node, indexed like TARGET_TYPES."""
         counts = self.claims.get(node)

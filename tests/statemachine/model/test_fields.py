@@ -1,0 +1,41 @@
+"""Limits declared on struct fields."""
+
+import math
+from typing import Annotated, Any
+
+import msgspec
+import pytest
+
+from statemachine.model.fields import doc, limit_errors
+
+
+class Inner(msgspec.Struct):
+    ratio: Annotated[float, doc("Ratio.", gt=0, le=1)] = 1.0
+
+
+class Outer(msgspec.Struct):
+    count: Annotated[int | str | None, doc("Count, or a named count.", ge=1, le=3)] = None
+    text: Annotated[str, doc("Text.", min_length=2, max_length=3)] = "ab"
+    texts: Annotated[str | list[str], doc("One text or several.", max_items=1, item_length=2)] = ""
+    pairs: Annotated[dict[str, str], doc("Pairs.", max_entries=1, item_length=2)] = {}
+    inner: Annotated[Inner | None, doc("Nested struct.")] = None
+    unlimited: Annotated[str, doc("No limits.")] = ""
+    undocumented: int = 0
+
+
+@pytest.mark.parametrize(
+    ("fields", "paths"),
+    [
+        ({"count": 3, "text": "abc", "texts": ["ab"], "pairs": {"ab": "cd"}, "inner": Inner(ratio=0.1)}, []),
+        ({"count": "many", "texts": "a single text", "unlimited": "x" * 99, "undocumented": -1}, []),
+        ({"count": 0, "text": "a"}, ["count", "text"]),
+        ({"count": 4, "text": "abcd"}, ["count", "text"]),
+        ({"texts": ["a", "b"], "pairs": {"a": "", "b": ""}}, ["texts", "pairs"]),
+        ({"texts": ["abc"], "pairs": {"a": "abc"}}, ["texts[0]", "pairs.a"]),
+        ({"pairs": {"abc": ""}}, ["pairs.abc"]),
+        ({"inner": Inner(ratio=0.0)}, ["inner.ratio"]),
+        ({"inner": Inner(ratio=math.nan)}, ["inner.ratio"]),
+    ],
+)
+def test_every_value_outside_its_limits_is_reported(fields: dict[str, Any], paths: list[str]) -> None:
+    assert [path for path, _ in limit_errors(Outer(**fields))] == paths
