@@ -167,8 +167,8 @@ def _spellings() -> dict[str, str]:
 
 
 def _normalize(text: str) -> str:
-    kept = "".join(c for c in text.lower() if c.isalnum() or c in "+-")
-    return re.sub("(?<=[a-z])[+-](?=[a-z])", "", kept)
+    retained = "".join(c for c in text.lower() if c.isalnum() or c in "+-")
+    return re.sub("(?<=[a-z])[+-](?=[a-z])", "", retained)
 
 
 def _typo_variants(text: str) -> list[str]:

@@ -12,7 +12,7 @@ from datetime import UTC, datetime, timedelta, timezone
 from functools import lru_cache
 from typing import NamedTuple
 
-import tzdata  # only IANA_VERSION is used
+import tzdata  # type: ignore[import-untyped]  # only IANA_VERSION is used
 
 from node.cron.tzif import DAY_S, YearlyRule, ZoneFile, read_zone_file, zone_names
 

@@ -49,7 +49,7 @@ class LogFolder:
         self._path = path
         self._live = path / LIVE
         self._bytes_max = bytes_max
-        self._make_files = files_factory
+        self._files_factory = files_factory
         segment_bytes_max = max(min(SEGMENT_BYTES_MAX, bytes_max // SEGMENTS_MIN), BLOCK_BYTES)
         self._segments = LogSegments(path, segment_bytes_max=segment_bytes_max)
         self._lock = Lock()
@@ -61,7 +61,7 @@ class LogFolder:
     # --- running attempts
 
     def live_files(self, run_id: str, attempt: int) -> LiveFiles:
-        return self._make_files(self._live, _name(run_id, attempt))
+        return self._files_factory(self._live, _name(run_id, attempt))
 
     def prepare_recovery(self) -> None:
         """Move a crashed process's live files aside for recovery. Call before any attempt starts. Raises OSError."""
@@ -75,7 +75,7 @@ class LogFolder:
         recovery = self._path / RECOVERY
         names = {path.name for path in recovery.iterdir()} if recovery.is_dir() else set()
         for run_id, attempt in sorted({(found[1], int(found[2])) for found in map(_LIVE_NAME.match, names) if found}):
-            yield run_id, attempt, self._make_files(recovery, _name(run_id, attempt))
+            yield run_id, attempt, self._files_factory(recovery, _name(run_id, attempt))
 
     # --- finished attempts
 

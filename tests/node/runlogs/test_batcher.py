@@ -35,9 +35,9 @@ def disk() -> BlockingDisk:
 
 @pytest.fixture
 def small(disk: BlockingDisk) -> LogBatcher:
-    made = LogBatcher(disk.write)
-    made.skip_delay()
-    return made
+    log_batcher = LogBatcher(disk.write)
+    log_batcher.skip_delay()
+    return log_batcher
 
 
 def ended(run_id: str, output: bytes = b"x") -> LiveLog:

@@ -81,10 +81,10 @@ async def test_gigabyte_of_output_is_truncated_to_the_limit(live: LiveLog) -> No
         live.write(bytes(64 * 1024 * 1024))
     live.write(b"the end")
     live.end()
-    kept = await live.contents()
-    assert kept.head.startswith(b"the beginning") and kept.tail.endswith(b"the end")
-    assert kept.retained_bytes == RETAINED_BYTES_MAX
-    assert kept.total_bytes == 13 + 1024**3 + 7
+    retained = await live.contents()
+    assert retained.head.startswith(b"the beginning") and retained.tail.endswith(b"the end")
+    assert retained.retained_bytes == RETAINED_BYTES_MAX
+    assert retained.total_bytes == 13 + 1024**3 + 7
 
 
 async def one_more(reader: AsyncIterator[LogPiece]) -> LogPiece:
@@ -124,11 +124,11 @@ async def test_slow_reader_skips_truncated_bytes_with_correct_offsets(live: Live
     live.write(b"t" * TAIL_BYTES_MAX)
     live.end()
     pieces = await followed(live)
-    kept = await live.contents()
+    retained = await live.contents()
     jumps = [(start, end) for (start, data), (end, _) in pairwise(pieces) if start + len(data) != end]
     assert len(jumps) == 1
-    assert b"".join(data for _, data in pieces) == kept.head + kept.tail
-    assert pieces[-1][0] + len(pieces[-1][1]) == live.total_bytes == kept.total_bytes
+    assert b"".join(data for _, data in pieces) == retained.head + retained.tail
+    assert pieces[-1][0] + len(pieces[-1][1]) == live.total_bytes == retained.total_bytes
 
 
 async def test_flushed_output_is_recoverable_after_a_crash(

@@ -69,13 +69,13 @@ def test_prune_deletes_a_bounded_number_of_expired_folders(folder: LogFolder, tm
     assert folder.prune(10**13) == 0
     for number in range(FOLDERS_PRUNED_MAX + 3):
         folder.write(run_id(number * SPAN_MS), 1, ONE)
-    kept = tmp_path / "logs" / "not-a-folder-of-ours"
-    kept.mkdir()
+    retained = tmp_path / "logs" / "not-a-folder-of-ours"
+    retained.mkdir()
     set_mtime(tmp_path / "logs", 0)
     assert folder.prune((FOLDERS_PRUNED_MAX + 1) * SPAN_MS + 5) == FOLDERS_PRUNED_MAX
     assert folder.prune((FOLDERS_PRUNED_MAX + 1) * SPAN_MS + 5) == 1
     assert len(list((tmp_path / "logs").iterdir())) == 2 + 1
-    assert kept.is_dir()
+    assert retained.is_dir()
     assert folder.disk_bytes == 2 * BLOCK_BYTES
 
 

@@ -38,14 +38,14 @@ async def archiving(tmp_path: Path, endpoint: str) -> AsyncIterator[LiveNode]:
 
 
 async def test_log_is_read_from_s3_after_the_local_copy_is_deleted(archiving: LiveNode, tmp_path: Path) -> None:
-    async def answer(request: web.Request) -> web.Response:
+    async def handle(request: web.Request) -> web.Response:
         return web.Response(body=OUTPUT)
 
     app = web.Application()
-    app.router.add_post("/", answer)
+    app.router.add_post("/", handle)
     async with TestServer(app) as target:
-        draft = JobRequest(name="a", schedule="@every 1h", target=HttpTarget(url=str(target.make_url("/"))))
-        job_id = (await archiving.service.jobs.create(draft)).job_id
+        job = JobRequest(name="a", schedule="@every 1h", target=HttpTarget(url=str(target.make_url("/"))))
+        job_id = (await archiving.service.jobs.create(job)).job_id
         run = await archiving.wait_for_run(await archiving.service.jobs.run_now(job_id), RunState.SUCCEEDED)
     assert run.log_bytes == len(OUTPUT)
     await archiving.wait_until(

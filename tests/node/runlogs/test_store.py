@@ -159,9 +159,9 @@ async def test_small_logs_are_written_in_one_batch(logs: RunLogs, tmp_path: Path
     await logs.remove(f"{2:012x}-j", 1)
     await logs.flush()
     for number in range(20):
-        kept = {1: TruncatedLog(head=b"again"), 2: None}.get(number, TruncatedLog(head=b"%d" % number))
-        assert await logs.read(f"{number:012x}-j", 1) == kept
-        assert await opened(tmp_path).read(f"{number:012x}-j", 1) == kept
+        retained = {1: TruncatedLog(head=b"again"), 2: None}.get(number, TruncatedLog(head=b"%d" % number))
+        assert await logs.read(f"{number:012x}-j", 1) == retained
+        assert await opened(tmp_path).read(f"{number:012x}-j", 1) == retained
     assert len(files_in(tmp_path)) == 1
 
 
@@ -214,11 +214,11 @@ async def test_runs_pruned_event_deletes_their_logs(idle: LiveNode) -> None:
     live = logs.open(RUN_ID, 2)
     live.write(b"once")
     logs.close(live)
-    kept = logs.open(RUN_ID[:-1] + "B", 1)
-    kept.write(b"still")
-    logs.close(kept)
+    retained = logs.open(RUN_ID[:-1] + "B", 1)
+    retained.write(b"still")
+    logs.close(retained)
     await logs.flush()
     idle.node.runtime._on_events(1, [encode_event(RunsPruned(runs=((RUN_ID, 2),)))])
     await logs.flush()
     assert await logs.read(RUN_ID, 2) is None
-    assert await logs.read(kept.run_id, 1) == TruncatedLog(head=b"still")
+    assert await logs.read(retained.run_id, 1) == TruncatedLog(head=b"still")

@@ -82,9 +82,9 @@ def random_sample(rng: random.Random, *, relative: bool = True) -> Sample:
     day_values: set[object] = set(days)
     weekday_values: set[object] = {value % 7 for value in weekdays}
     if relative and rng.random() < 0.15:
-        day, day_values = _picked(rng, day, day_values, _day_pick(rng))
+        day, day_values = _with_relative(rng, day, day_values, _relative_day(rng))
     if relative and rng.random() < 0.15:
-        weekday, weekday_values = _picked(rng, weekday, weekday_values, _weekday_pick(rng))
+        weekday, weekday_values = _with_relative(rng, weekday, weekday_values, _relative_weekday(rng))
     return Sample(
         text=f"{minute} {hour} {day} {month} {weekday}",
         minutes=frozenset(minutes),
@@ -95,19 +95,21 @@ def random_sample(rng: random.Random, *, relative: bool = True) -> Sample:
     )
 
 
-def _picked(rng: random.Random, text: str, values: set[object], pick: tuple[str, object]) -> tuple[str, set[object]]:
+def _with_relative(
+    rng: random.Random, text: str, values: set[object], relative_item: tuple[str, object]
+) -> tuple[str, set[object]]:
     if rng.random() < 0.5:
-        return pick[0], {pick[1]}
-    return f"{text},{pick[0]}", values | {pick[1]}
+        return relative_item[0], {relative_item[1]}
+    return f"{text},{relative_item[0]}", values | {relative_item[1]}
 
 
-def _day_pick(rng: random.Random) -> tuple[str, object]:
+def _relative_day(rng: random.Random) -> tuple[str, object]:
     number = rng.randint(1, 31)
     back = rng.randint(1, 9)
     return rng.choice([("L", ("L", 0)), ("LW", ("LW", 0)), (f"L-{back}", ("L", back)), (f"{number}W", ("W", number))])
 
 
-def _weekday_pick(rng: random.Random) -> tuple[str, object]:
+def _relative_weekday(rng: random.Random) -> tuple[str, object]:
     weekday, nth = rng.randint(0, 6), rng.randint(1, 5)
     name = rng.choice([str(weekday), WEEKDAYS[weekday].upper()])
     return rng.choice([(f"{name}#{nth}", ("#", weekday, nth)), (f"{name}L", ("L", weekday, 0))])
@@ -165,8 +167,8 @@ class Walk:
         days = {day: sample.has_date(EPOCH + timedelta(days=day)) for day in self._days()}
         matching = {
             index
-            for index, (wall, is_left_out) in enumerate(zip(self.walls, not_counted, strict=True))
-            if minutes[wall % DAY_MINUTES] and days[wall // DAY_MINUTES] and not is_left_out
+            for index, (wall, is_excluded) in enumerate(zip(self.walls, not_counted, strict=True))
+            if minutes[wall % DAY_MINUTES] and days[wall // DAY_MINUTES] and not is_excluded
         }
         if gap == "after" and not sample.wildcard:
             matching |= {
