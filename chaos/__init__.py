@@ -1,1 +1,1 @@
-"""Chaos: simulator, faults, workloads, checkers (grows with the chaos suite)."""
+"""Fault-injection testing: a deterministic simulator, live nemeses, an API fuzzer, and history checkers."""

@@ -1,4 +1,4 @@
-"""Play a scenario against a cluster, and record in a Model what was asked and acknowledged."""
+"""Play a scenario against a cluster, and record the acknowledged requests in a Model."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from node.interface import JobRequest
 
 SHUTDOWN_MS = 10_000
 RECOVERY_MS = 10_000
-"""After a node is back: its old session expires, and buckets move."""
+"""Time after a restart for the node's old session to expire and its buckets to move."""
 HISTORY_EVERY_S = 25.0
 """Retention keeps a finished run for at least a minute, so the client sees the final state of every record."""
 COMMIT_LATENCIES = 16
@@ -182,7 +182,7 @@ class Client:
     def _send(
         self, verb: str, path: str, body: Json | None = None, headers: Mapping[str, str] | None = None
     ) -> tuple[Response, Span]:
-        """The response, and the span in which a write was committed."""
+        """Return the response, and the span in which a write was committed."""
         cluster = self._cluster
         while cluster.leader is None or len(cluster.serving) < 2 or cluster.now_s < cluster.quorum_since_s + WARM_UP_S:
             cluster.run(0.05)
@@ -203,7 +203,7 @@ class Client:
 
 
 def _verified(shown: Json, requested: Json) -> Json:
-    """The definition in a response, which adds the defaults. Raises Failed if it contradicts the request."""
+    """Return the definition in a response, with its defaults. Raises Failed if it contradicts the request."""
     definition = {name: shown[name] for name in JobRequest.__struct_fields__ if name != "idempotency_key"}
     for name, value in definition.items():
         if not _contains(value, requested.get(name)):

@@ -1,7 +1,7 @@
-"""Three real nodes (ticker, timers, worker, duties, service) that share one state machine, on virtual time.
+"""Three real nodes that share one state machine, on virtual time.
 
-The log applies each proposal once, after a short delay, while there is a leader. Leaving out Raft, networks and disks
-(chaos/sim/cluster.py has them) makes a minute of cluster time take a fraction of a second.
+A fake log applies each proposal once, after a short delay, while there is a leader. Without Raft, networks and disks
+(chaos/sim has those), a minute of cluster time takes a fraction of a second.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from statemachine.reader import StateReader
 NAMES = ("n1", "n2", "n3")
 CLUSTER_SECRET = b"in-memory cluster"
 ELECTION_S = 1.0
-"""Without a leader after the death of one."""
+"""Time without a leader after the leader dies."""
 POLL_S = 0.05
 CALL_S = 30.0
 """Client request timeout, in virtual seconds."""
@@ -42,14 +42,14 @@ T = TypeVar("T")
 
 
 class MemoryCluster:
-    """Between two calls nothing moves; `run` lets time pass. `close` it afterwards."""
+    """An in-memory cluster. Time passes only in `run` and `wait_for`. Call `close` when done."""
 
     def __init__(self, root: Path, executors: Callable[[str], Mapping[str, Executor]], *, epoch_ms: int) -> None:
         """`executors` returns the executors of a node by target type. `epoch_ms` is the wall clock at time 0."""
         self.executors = executors
         self.epoch_ms = epoch_ms
         self.latency_s = 0.002
-        """From a proposal to its commit, and from there back to its proposer."""
+        """Delay from a proposal to its commit, and again from the commit to the reply."""
         self.loop = VirtualLoop()  # type: ignore[abstract]  # no sockets, signals or child processes
         self.root = root
         self.disk = LmdbDisk(root / "db", synchronous=False)
@@ -86,11 +86,11 @@ class MemoryCluster:
         self.loop.run_until(self.now_s + seconds)
 
     def crash(self, name: str, away_s: float) -> None:
-        """kill -9; it is started again after a while."""
+        """Kill a node, as with SIGKILL, and restart it after `downtime_s`."""
         self.nodes[name].crash(away_s)
 
     def stop(self, name: str, away_s: float) -> None:
-        """SIGTERM; the node drains, and is started again `away_s` after it has exited."""
+        """Drain a node, as with SIGTERM, and restart it `downtime_s` after it exits."""
         self.nodes[name].stop(away_s)
 
     def wait_for(self, request: Coroutine[Any, Any, T]) -> T | None:
@@ -105,7 +105,7 @@ class MemoryCluster:
         return self.reader.read_view()
 
     def table(self, name: str) -> dict[bytes, bytes]:
-        """The raw rows of a table."""
+        """Return the raw rows of a table."""
         with self.disk.environment.begin() as transaction:
             return dict(transaction.cursor(db=getattr(self.machine.tables(transaction), name)))
 
@@ -118,7 +118,7 @@ class MemoryCluster:
             node.tell_status()
 
     def apply(self, node: MemoryNode, command: bytes) -> bytes:
-        """Once, for all of them; whoever hears of it does so in its own time."""
+        """Apply a command to the shared state, queue its events for the subscribed nodes, and return the reply."""
         self.index += 1
         node.seq += 1
         proposal = Proposal(
@@ -146,7 +146,7 @@ class MemoryCluster:
 
 
 class MemoryNode:
-    """One node, through all its lives. Also its Log."""
+    """A node across all its restarts. It also implements the Log interface for that node."""
 
     def __init__(self, name: str, cluster: MemoryCluster) -> None:
         self.name = name
@@ -207,7 +207,7 @@ class MemoryNode:
 
     def _exited(self, runtime: asyncio.Task[None]) -> None:
         runtime.result()
-        assert self.restart_after_s is not None, "a node must not exit unless it is told to"
+        assert self.restart_after_s is not None, "a node must not exit unless it was stopped"
         self._cluster.loop.call_soon(self.crash, self.restart_after_s, context=WORLD)
 
     def crash(self, away_s: float) -> None:
@@ -234,7 +234,7 @@ class MemoryNode:
         for listener in self._status_listeners:
             self._process.context.run(self._cluster.loop.call_soon, listener, self.status)
 
-    # --- Log ---------------------------------------------------------------------------------------------------------
+    # The Log interface
 
     @property
     def status(self) -> LogStatus:
@@ -288,4 +288,4 @@ class MemoryNode:
         self._status_listeners.append(listener)
 
     async def close(self) -> None:
-        """There is nothing to release."""
+        """Do nothing; there are no resources to release."""

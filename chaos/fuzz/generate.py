@@ -43,7 +43,7 @@ def _one_of(*values: Any) -> Callable[[Draw], Any]:
 
 
 def _args(draw: Draw) -> Json:
-    """Args script the target (see target.py). `n` lets the oracle tell definitions apart."""
+    """Return args that script the target (see target.py). `n` lets the oracle tell definitions apart."""
     outcome = draw.pick("succeeded", "succeeded", "failed", "failed", "flaky", "accepted")
     return {"takes_s": draw.pick(0, 0.02, 0.9, 2.5, 7), "outcome": outcome, "n": draw.randrange(100)}
 
@@ -137,7 +137,7 @@ Action = tuple[str, str, Any]
 
 
 def generate(seed: int) -> list[Step]:
-    """The scenario of a seed: always the same."""
+    """Return the scenario of a seed. Deterministic."""
     return _Generator(seed).steps()
 
 
@@ -175,7 +175,7 @@ class _Generator:
         return {field: value for field, value in body.items() if value is not None} | {"name": name}
 
     def values(self, fields: list[str]) -> Json:
-        """Values for these fields, and null for the fields that they exclude."""
+        """Return values for these fields, and null for the fields that they exclude."""
         body = {field: JOB_FIELDS[field](self.draw) for field in fields}
         if "run_at" in body:
             return body | {"schedule": None, "starts_at": None, "ends_at": None}

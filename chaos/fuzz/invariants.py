@@ -1,4 +1,4 @@
-"""What must hold of the tables after every apply, read from the tables alone."""
+"""Invariants of the state machine's tables, which must hold after every apply."""
 
 from __future__ import annotations
 
@@ -44,12 +44,13 @@ class Driver(Protocol):
 
 
 def is_held(run: Run) -> bool:
-    """Whether a session holds it: it was handed out, is not over, and no target has taken the attempt over."""
+    """Return True if a session holds the run: it is claimed or running, and not awaiting asynchronous completion."""
     assert run.lease is None or (run.state is RunState.RUNNING and run.session is None)
     return run.state in (RunState.CLAIMED, RunState.RUNNING) and run.lease is None
 
 
 def check(driver: Driver) -> None:
+    """Check all invariants. Raises AssertionError."""
     runs = {key.decode(): decode_run(value) for key, value in driver.table("runs").items()}
     each_run_stands_in_its_one_place(driver, runs)
     counts_equal_what_they_count(driver, runs)
@@ -61,7 +62,7 @@ def check(driver: Driver) -> None:
 
 
 def each_run_stands_in_its_one_place(driver: Driver, runs: dict[str, Run]) -> None:
-    """I4: every run that is not final stands in exactly one place, where its next mover looks; final ones in none."""
+    """Check that each unfinished run is in exactly the index that advances it, and finished runs are in none."""
     waiting = {split_waiting_key(key)[3] for key in driver.table("waiting")}
     timers = {split_due_key(key)[2]: value for key, value in driver.table("timers").items()}
     claims = {key.split(b"\0", 1)[1][8:].decode(): value for key, value in driver.table("claims").items()}
@@ -78,7 +79,7 @@ def each_run_stands_in_its_one_place(driver: Driver, runs: dict[str, Run]) -> No
     for run_id, value in claims.items():
         assert U64.unpack(value)[0] == runs[run_id].token
     stopping = {run_id for run_id, run in runs.items() if run.stop is not None}
-    assert stopping <= set(claims), "I8: what is to be stopped is held, or has ended"
+    assert stopping <= set(claims), "a run with a stop request must be claimed"
     stops = {key for key in driver.table("claims") if key.split(b"\0", 1)[1][8:].decode() in stopping}
     assert driver.table("stops") == {key: driver.table("claims")[key] for key in stops}
     for key, value in driver.table("timers").items():
@@ -101,7 +102,7 @@ def each_run_stands_in_its_one_place(driver: Driver, runs: dict[str, Run]) -> No
 
 
 def counts_equal_what_they_count(driver: Driver, runs: dict[str, Run]) -> None:
-    """C8: rooms and queues are counted where they change; each count equals a recount, and none is exceeded."""
+    """Check that session and queue counters match a recount and stay within capacity."""
     claims = Counter((run.node, run.session, run.ahead) for run in runs.values() if is_held(run))
     for value in driver.table("sessions").values():
         session = decode_session(value)
@@ -121,8 +122,7 @@ def counts_equal_what_they_count(driver: Driver, runs: dict[str, Run]) -> None:
 
 
 def uses_equal_a_recount(driver: Driver, runs: dict[str, Run]) -> None:
-    """I7: what each team is counted to have and hold, and what each session holds of the kinds that it limits, by a
-    recount of `jobs`, `claims` and detached runs."""
+    """Check that team usage and per-target-type session usage match a recount of jobs, claims and detached runs."""
     jobs = Counter(decode_job(value).team for value in driver.table("jobs").values())
     claimed = [runs[key.split(b"\0", 1)[1][8:].decode()] for key in driver.table("claims")]
     held = Counter(run.team for run in [*claimed, *(run for run in runs.values() if run.lease is not None)])
@@ -150,7 +150,7 @@ def uses_equal_a_recount(driver: Driver, runs: dict[str, Run]) -> None:
 
 
 def each_job_stands_at_one_tick(driver: Driver) -> None:
-    """The due index has at most one entry a job, at the tick that the job's rows say comes next."""
+    """Check that the due index has at most one entry per job, at the job's next tick."""
     places = [split_due_key(key) for key in driver.table("due")]
     ticks = {job_id: due_ms for due_ms, _, job_id in places}
     assert len(ticks) == len(places)
@@ -164,7 +164,7 @@ def each_job_stands_at_one_tick(driver: Driver) -> None:
 
 
 def lists_are_complete(driver: Driver, runs: dict[str, Run]) -> None:
-    """Every index row has its record, and every record its rows."""
+    """Check that every index row has a record and every record has its index rows."""
     rows = {run_id: row_key(key) for run_id in runs if (key := parse_run_id(run_id))}
     assert set(rows) == set(runs)
     assert set(driver.table("job_runs")) == set(rows.values())
@@ -197,7 +197,7 @@ def lists_are_complete(driver: Driver, runs: dict[str, Run]) -> None:
 
 
 def histories_add_up(driver: Driver, runs: dict[str, Run]) -> None:
-    """Each job's history, with what is not settled yet, equals a recount over all of its runs."""
+    """Check that each job's statistics, plus pending rollup entries, match a recount of its runs."""
     stats = {key.decode(): decode_stats(value) for key, value in driver.table("job_stats").items()}
     for value in driver.table("ended").values():
         ending = decode_rollup_entry(value)
@@ -214,14 +214,14 @@ def histories_add_up(driver: Driver, runs: dict[str, Run]) -> None:
 
 
 def nothing_is_parked_for_ever(runs: dict[str, Run]) -> None:
-    """I4: what is parked has an active run of its job before it, whose end promotes it (dkron#349)."""
+    """Check that each parked run's job has an active run whose end will promote it (dkron#349)."""
     parked = {run.job_id for run in runs.values() if run.parked and run.state is RunState.QUEUED}
     active = {run.job_id for run in runs.values() if run.exclusive and run.state not in FINAL_STATES}
     assert parked <= active
 
 
 def deadlines_stand_where_they_are_looked_for(driver: Driver, runs: dict[str, Run]) -> None:
-    """I4: of every run that is not final, the time at which it is ended; of others none."""
+    """Check that the deadline index holds exactly the current deadlines of unfinished runs."""
     expected = set()
     for run_id, run in runs.items():
         begun = run.state not in (RunState.SCHEDULED, RunState.QUEUED) or run.has_started

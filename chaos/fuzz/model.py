@@ -40,21 +40,21 @@ class Revision:
     """The job's fields, after the client has verified them against its request."""
     jitter_ms: int
     began: Span
-    """The change was committed at some time in this span."""
+    """The span in which the change was committed."""
     ticks_after: Span
     """Its ticks begin after some time in this span."""
     paused: Span | None = None
-    """When the pause began."""
+    """The span in which the pause started."""
     ended: Span = Span(inf, inf)  # noqa: RUF009 (immutable)
     fenced_ms: float = inf
-    """When a later change was acknowledged as effective."""
+    """The time at which a later change was acknowledged as effective."""
     resumed_from: str | None = None
 
     def __getitem__(self, name: str) -> Any:
         return self.definition[name]
 
     def ticks(self, first_ms: float, last_ms: float) -> set[int]:
-        """The ticks of the definition in a closed interval, computed without the product's schedule code."""
+        """Return the definition's ticks in a closed interval, computed without the product's schedule code."""
         if self["run_at"] is not None:
             return {at_ms for at_ms in [unix_ms(self["run_at"])] if first_ms <= at_ms <= last_ms}
         if self["starts_at"] is not None:
@@ -84,13 +84,16 @@ class JobModel:
         return self.revisions[-1]
 
     def ever(self, name: str) -> list[Any]:
-        """Every value other than null that the client has given to a field."""
+        """Return every non-null value that the client has given to a field."""
         bodies = [*(revision.definition for revision in self.revisions), *self.overrides]
         return [body[name] for body in bodies if body.get(name) is not None]
 
     def define(self, definition: Json, when: Span) -> None:
-        """Record a create or an update. An update takes over the ticks that are not yet released; for a paused job,
-        those that were not released when the pause began."""
+        """Record a create or an update.
+
+        An update takes over the ticks that are not yet released; for a paused job, those not released when the pause
+        started.
+        """
         jitter_ms = stable_jitter_ms(self.job_id, definition["jitter_s"])
         before = self.current if self.revisions else None
         after = when
@@ -137,28 +140,28 @@ class Model:
     jobs: dict[str, JobModel] = field(default_factory=dict)
     calls: list[Call] = field(default_factory=list)
     faults: list[Span] = field(default_factory=list)
-    """From the loss of a node until the cluster must have recovered."""
+    """Spans from the loss of a node until the cluster must have recovered."""
     writes: list[tuple[int, str, Json]] = field(default_factory=list)
     """Time, path and body of each successful write."""
     cancelled_ms: dict[str, int] = field(default_factory=dict)
-    """When the cancellation of a run was acknowledged as effective, by run ID."""
+    """The time at which each run's cancellation was acknowledged as effective, by run ID."""
     end_ms: int = 0
 
     def has_fault(self, first_ms: float, last_ms: float) -> bool:
         return any(fault.meets(first_ms, last_ms) for fault in self.faults)
 
     def requested(self, path: str) -> list[Json]:
-        """The bodies of the successful writes to a path."""
+        """Return the bodies of the successful writes to a path."""
         return [body for _, written, body in self.writes if written == path]
 
     def values(self, path: str, first_ms: float, last_ms: float) -> list[Json]:
-        """Every value that a resource had during an interval; `{}` while it did not exist."""
+        """Return every value that a resource had during an interval; `{}` stands for not existing."""
         writes = [(at_ms, body) for at_ms, written, body in self.writes if written == path and at_ms <= last_ms]
         earlier = [body for at_ms, body in writes if at_ms < first_ms]
         return (earlier[-1:] or [{}]) + [body for at_ms, body in writes if at_ms >= first_ms]
 
     def exclusions(self, revision: Revision, tick_ms: int, first_ms: float, last_ms: float) -> set[bool]:
-        """Whether the job's calendar excluded the tick, for each version of the calendar during an interval."""
+        """Return whether the tick was excluded, for each version of the job's calendars during an interval."""
         return {
             datetime.fromtimestamp(tick_ms / 1000, ZoneInfo(calendar.get("tz") or revision["tz"])).date().isoformat()
             in calendar.get("days", ())

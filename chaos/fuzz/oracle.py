@@ -1,7 +1,7 @@
-"""Compare each job's history with what the client asked for and what the target saw.
+"""Compare each job's history with the client's requests and the recorded target calls.
 
-The history is the claim under test: a state or a skip reason counts only if the client's requests, the injected faults
-or the target's calls justify it.
+The history is under test: a state or a skip reason is accepted only if the requests, the injected faults or the target
+calls justify it.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ AHEAD_MS = 10_000
 """Ticks are recorded at most this long before they are due."""
 
 
-def judge(model: Model) -> Iterator[Finding]:
-    """Every violated expectation of a finished scenario."""
+def check_model(model: Model) -> Iterator[Finding]:
+    """Yield every violated expectation of a finished scenario."""
     for job in model.jobs.values():
         for check, detail in _JobOracle(model, job).findings():
             yield Finding(check, f"job {job.name}: {detail}")
@@ -54,7 +54,7 @@ class _JobOracle:
             for check, detail in (*self._check_calls(run), *self._check_state(run)):
                 yield Finding(check, f"{run['kind']} run due at {second(unix_ms(run['due_at']))} {detail}")
 
-    # Every tick has exactly one record (I1, I2).
+    # Every tick has exactly one record.
 
     def _check_ticks(self) -> Iterator[Finding]:
         covered: Counter[int] = Counter()
@@ -79,7 +79,7 @@ class _JobOracle:
         return self.job.revisions[int(run["job_version"]) - 1]
 
     def _ticks_of(self, run: Json) -> set[int]:
-        """The ticks that a record stands for. A range leaves out those with a record of their own."""
+        """Return the ticks that a record stands for. A range omits those with their own record."""
         due_ms = unix_ms(run["due_at"])
         if "until_at" not in run:
             return {due_ms}
@@ -89,12 +89,12 @@ class _JobOracle:
         return revision.ticks(revision.ticks_after.first_ms, min(revision.ended.last_ms, self.model.end_ms) + AHEAD_MS)
 
     def _due_ticks(self, revision: Revision) -> set[int]:
-        """The ticks that were certainly released before the revision ended."""
+        """Return the ticks that were certainly released before the revision ended."""
         end_ms = min(revision.ended.first_ms, self.model.end_ms)
         return revision.ticks(revision.ticks_after.last_ms + 1, end_ms - revision.jitter_ms - 1)
 
     def _had_time_to_record(self, revision: Revision, tick: int) -> bool:
-        """False if the job was deleted, or paused for good, while the ticker was legitimately behind."""
+        """Return False if the job was deleted or permanently paused while the ticker was legitimately behind."""
         return any(
             later.ended.first_ms > max(later.began.last_ms, tick) + 2 * PROMPT_MS
             and not self.model.has_fault(later.ended.first_ms, later.ended.first_ms)
@@ -110,7 +110,7 @@ class _JobOracle:
     # max_runs is exact.
 
     def _limited_since(self, revision: Revision) -> Revision:
-        """The revision that gave the job its limit. The count begins there."""
+        """Return the revision that set max_runs. Counting starts there."""
         while revision.version > 1 and self.job.revisions[revision.version - 2]["max_runs"] is not None:
             revision = self.job.revisions[revision.version - 2]
         return revision
@@ -123,7 +123,8 @@ class _JobOracle:
                     yield Finding("max-runs", f"{executed} ticks executed with max_runs {revision['max_runs']}")
 
     def _executed(self, first: Revision, last: Revision) -> int:
-        """How many ticks these revisions certainly started. Older ticks redelivered from a lost node are not theirs."""
+        """Count the ticks that these revisions certainly started, excluding older ticks redelivered from a lost node.
+        """
         since_ms = 0 if first.version == 1 else self.job.revisions[first.version - 2].fenced_ms
         return sum(
             since_ms < call.at_ms < last.ended.first_ms
@@ -133,7 +134,7 @@ class _JobOracle:
         )
 
     def _may_be_exhausted(self, revision: Revision, tick: int) -> bool:
-        """Whether max_runs may have stopped the schedule at this tick: enough others executed, or waited to."""
+        """Return True if enough other ticks executed or were waiting for max_runs to stop the schedule at this tick."""
         at_ms = max(tick + revision.jitter_ms, revision.began.last_ms)
         others = [run for due_ms, run in self.records.items() if due_ms != tick]
         for limited in self.job.revisions:
@@ -165,12 +166,12 @@ class _JobOracle:
                 if tick not in ticks or (tick not in made) not in self.model.exclusions(
                     revision, tick, at_ms, until_ms
                 ):
-                    yield Finding("backfill", f"the backfill of {second(at_ms)} is wrong about tick {second(tick)}")
+                    yield Finding("backfill", f"the backfill of {second(at_ms)} wrongly included or omitted tick {second(tick)}")
 
-    # The target saw only calls that the client asked for (I3, I8).
+    # The target received only calls that the client requested.
 
     def _first_attempt(self, run: Json) -> list[Call]:
-        """The first call of a run, if any, unless it may be a retry of an attempt that never reached the target."""
+        """Return a run's first call, if any, unless it may retry an attempt that never reached the target."""
         calls = self.calls[run["run_id"]][:1]
         is_retry = calls and self.needs_secret and calls[0].assignment.attempt > 1
         return [] if is_retry or self._redrives(run) else calls
@@ -212,7 +213,7 @@ class _JobOracle:
         )
         return is_due and revision.paused is None and json.loads(seen.args) == revision["args"]
 
-    # Every run was delivered, or ended for a reason that the client gave (I4).
+    # Every run was delivered, or ended for a reason that the client gave.
 
     def _check_state(self, run: Json) -> Iterator[Finding]:
         state, reason = run["state"], (run["reason"] or "").partition(":")[0]
@@ -271,7 +272,7 @@ class _JobOracle:
         return is_withdrawn and not any(self._owes(one, tick, end_ms) for one in self.active)
 
     def _is_lost_during_pause(self, run: Json) -> bool:
-        """Whether every call may have been lost with its node, and a later pause prevented the redelivery (I8)."""
+        """Return True if every call may have been lost with its node, and a later pause prevented the redelivery."""
         calls = self.calls[run["run_id"]]
         return (
             bool(calls)
@@ -283,7 +284,7 @@ class _JobOracle:
         )
 
     def _owes(self, revision: Revision, tick: int, skipped_ms: int) -> bool:
-        """Whether the revision had to run a tick that was skipped at `skipped_ms`."""
+        """Return True if the revision had to run a tick that was skipped at `skipped_ms`."""
         release_ms = tick + revision.jitter_ms
         if tick <= revision.ticks_after.last_ms or not revision.ticks(tick, tick):
             return False
@@ -309,7 +310,8 @@ class _JobOracle:
         return has_quota or revision["run_on"] == {"host": "missing"} or self._has_overlap_limit()
 
     def _may_be_unfinished(self, run: Json) -> bool:
-        """At the end there are no quotas and no faults: a run may only wait for its time, its target or another run."""
+        """Return True if the run waits for its time, its target or another run. No quota or fault remains at the end.
+        """
         recent_ms = self.model.end_ms - 2 * PROMPT_MS
         if run.get("parked"):
             return any(other["state"] not in FINAL and not other.get("parked") for other in self.job.runs.values())
@@ -324,7 +326,7 @@ class _JobOracle:
         return has_policy or bool(job.ever("max_concurrent")) or "catch_up" in job.ever("misfire_policy")
 
     def _has_rival(self, run: Json) -> bool:
-        """Whether another run of the job was unfinished at some time during this one."""
+        """Return True if another run of the job was unfinished at some time during this one."""
         return any(
             unix_ms(other["due_at"]) <= self._end_ms(run) and unix_ms(run["due_at"]) <= self._end_ms(other) + PROMPT_MS
             for other in self.job.runs.values()
@@ -333,7 +335,9 @@ class _JobOracle:
         ) or self._is_disturbed(run)
 
     def _origins(self, run: Json) -> list[Revision]:
-        """The revisions that may have set a run's limits. A retry that outlives its definition shows a later one."""
+        """Return the revisions that may have set a run's limits. A retry that outlives its definition shows a later
+        one.
+        """
         shown = self._revision_of(run)
         return [
             one
@@ -351,7 +355,7 @@ class _JobOracle:
         return [body["outcome"] for body in self.model.requested(f"/v1/runs/{run['run_id']}:complete")]
 
     def _redrives(self, run: Json) -> bool:
-        """Whether the client may have redriven the run."""
+        """Return True if the client may have redriven the run."""
         paths = ("/v1/runs:redrive", f"/v1/runs/{run['run_id']}:redrive")
         return run["attempt"] > 1 and any(self.model.requested(path) for path in paths)
 

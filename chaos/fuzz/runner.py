@@ -18,7 +18,7 @@ from chaos.fuzz.client import Client, Failed
 from chaos.fuzz.cluster import MemoryCluster
 from chaos.fuzz.generate import generate
 from chaos.fuzz.model import Finding, Model
-from chaos.fuzz.oracle import judge
+from chaos.fuzz.oracle import check_model
 from chaos.fuzz.scenario import EPOCH_MS, Step
 from chaos.fuzz.target import scripted_executors
 from chaos.sim.campaign import MEMORY_DISK
@@ -49,7 +49,7 @@ def run_scenario(steps: Sequence[Step]) -> list[Finding]:
                 if findings:
                     return findings
             client.finish()
-            findings += [*_check_state(cluster), *judge(model)]
+            findings += [*_check_state(cluster), *check_model(model)]
         except Failed as failure:
             findings.append(failure.finding)
         except Exception as error:
@@ -111,14 +111,14 @@ def _check_state(cluster: MemoryCluster) -> Iterator[Finding]:
         yield Finding("tables", _describe(error))
     with cluster.read_view() as snapshot:
         counters = snapshot.counters()
-        # The healer starts after ten minutes, later than most scenarios end, so ask what it would repair.
+        # Repair starts after ten minutes, later than most scenarios end, so query what it would fix.
         broken = [
             place
             for place in get_args(RepairTable)
             if snapshot.find_stuck(place, None, rows_max=10**6, keys_max=1).keys
         ]
     if counters.healed or broken:
-        yield Finding("healer", f"repaired {counters.healed}, would repair {broken}")
+        yield Finding("repair", f"repaired {counters.healed}, would repair {broken}")
     if counters.commands_failed:
         yield Finding("failed-command", "a command raised an exception and was rolled back")
 

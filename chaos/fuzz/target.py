@@ -22,11 +22,11 @@ class Call:
     at_ms: int
     outcome: OutcomeKind | None = None
     duration_ms: float = 0
-    """How long the call takes unless it is aborted."""
+    """Duration of the call unless it is aborted."""
 
 
 def scripted_executors(calls: list[Call], now_ms: Callable[[], int]) -> dict[str, Executor]:
-    """An executor for each target type. All of them append to `calls`."""
+    """Return an executor for each target type. All of them append to `calls`."""
     target = _Target(calls, now_ms)
     return {"http": target, "command": target, "container": target, "noop": _InstantTarget(calls, now_ms)}
 
@@ -54,7 +54,7 @@ class _Target:
         return Outcome(kind=call.outcome)
 
     async def close(self) -> None:
-        """There is nothing to release."""
+        """Do nothing; there are no resources to release."""
 
 
 class _InstantTarget(_Target):
@@ -64,7 +64,7 @@ class _InstantTarget(_Target):
 
 
 class Receiver:
-    """Accepts every notification, except at URLs that end in /down."""
+    """A notification sender that succeeds, except for URLs that end in /down."""
 
     async def send(self, url: str, body: bytes, headers: Mapping[str, str]) -> str | None:
         return "connection refused" if url.endswith("/down") else None

@@ -1,5 +1,4 @@
-"""The way into a live cluster, as its owner has it: the cluster's secret makes a token for minutes, and that one which
-lasts."""
+"""Admin login for a live cluster: exchange a short-lived bootstrap token for a permanent one."""
 
 from __future__ import annotations
 
@@ -15,11 +14,11 @@ ANSWERS_S = 10.0
 
 
 class NotLetIn(OSError):
-    """The nodes made no token: nothing can be asked of them."""
+    """No admin token could be created."""
 
 
 async def let_in(session: aiohttp.ClientSession, url: str, secret_file: Path) -> None:
-    """Have all that `session` asks from now on show a token that lasts, made by the node at `url`. Raises NotLetIn."""
+    """Create an admin token on the node at `url` and use it for all requests of `session`. Raises LoginFailed."""
     session.headers["Authorization"] = f"Bearer {await _bootstrap_token(secret_file)}"
     try:
         async with (
@@ -28,9 +27,9 @@ async def let_in(session: aiohttp.ClientSession, url: str, secret_file: Path) ->
         ):
             body = await response.json()
     except (aiohttp.ClientError, TimeoutError) as error:
-        raise NotLetIn(f"{url} made no token: {type(error).__name__} {error}") from None
+        raise NotLetIn(f"cannot create a token at {url}: {type(error).__name__} {error}") from None
     if response.status != 201:
-        raise NotLetIn(f"{url} made no token: {response.status} {body.get('detail')}")
+        raise NotLetIn(f"cannot create a token at {url}: {response.status} {body.get('detail')}")
     session.headers["Authorization"] = f"Bearer {body['token']}"
 
 

@@ -1,4 +1,4 @@
-"""The library that gives a live node a wall clock of its own, and what that library leaves behind."""
+"""Per-node wall clocks through libfaketime."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ _ITS_FILE = re.compile(r"(?:sem\.faketime_sem|faketime_shm)_(\d+)")
 
 
 def libfaketime() -> Path | None:
-    """The library that gives a process another wall clock; None if it is not installed."""
+    """Return the path of libfaketime, or None if it is not installed."""
     return next((path for path in FAKETIME if path.exists()), None)
 
 
 def forget_dead_clocks(shared: Path = SHARED_MEMORY, processes: Path = Path("/proc")) -> None:
-    """A process that is killed leaves the library's shared memory and semaphore; those of the living are theirs."""
+    """Delete the shared memory and semaphores that libfaketime left behind in killed processes."""
     for path in shared.iterdir():
         its = _ITS_FILE.fullmatch(path.name)
         if its is not None and not (processes / its[1]).exists():

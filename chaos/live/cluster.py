@@ -1,5 +1,7 @@
-"""A real cluster to be broken: `horae serve` processes, each in its own network namespace (or all on loopback), with a
-target that witnesses, and eyes on all of it from outside."""
+"""A live cluster: `horae serve` processes, a recording target, and the monitors that observe them.
+
+Each node runs in its own network namespace, or all run on loopback.
+"""
 
 from __future__ import annotations
 
@@ -27,9 +29,9 @@ from chaos.live.node import LiveNode, before_exec
 from chaos.truth.replica_log import Replica, SharedLog
 
 RAFT_LOG_MIB = 1
-"""As little as can be: whoever was away for long gets a copy of the state, which is where most can go wrong."""
+"""The minimum, so that a node that was down for long needs a snapshot, which is the riskiest path."""
 LOOK_EVERY_S = 0.2
-"""How late an applied entry may be noticed: every check of an instant against the log is so lenient."""
+"""Poll interval for the Raft logs. Checks that compare a time with the log have this much tolerance."""
 STATUS_EVERY_S = 0.3
 STATUS_S = 1.0
 ORDER_S = 10.0
@@ -41,9 +43,11 @@ SINK_STARTS_S = 15.0
 
 
 class LiveCluster:
-    """`isolated`: namespaces, else loopback. `small_disks` and `own_clocks` need root and libfaketime. `entry` is what
-    each node process runs: Python that serves with the arguments that follow. Enter it as an async context manager:
-    all nodes are started (not necessarily ready); everything is gone when it is left."""
+    """An async context manager that starts the nodes on entry, without waiting for readiness, and cleans up on exit.
+
+    `isolated` selects network namespaces. `small_disks` needs root, and `own_clocks` needs libfaketime. `entry` is the
+    Python source that each node process runs.
+    """
 
     def __init__(
         self,
@@ -67,7 +71,7 @@ class LiveCluster:
         self.leaders: list[LeaderObserved] = []
         self.samples: list[Sample] = []
         self.handovers = 0
-        """Requests to hand the leadership over after which another led."""
+        """Number of successful leadership transfers."""
         self.say = say
         self.sink_file = root / "sink.jsonl"
         self.sink_url = ""
@@ -90,7 +94,7 @@ class LiveCluster:
 
     @property
     def origin_s(self) -> float:
-        """The monotonic clock at time 0 of the experiment."""
+        """The monotonic clock's value at time 0 of the run."""
         return self._origin_s
 
     def now(self) -> float:
@@ -206,16 +210,16 @@ class LiveCluster:
             )
         self._stack.push_async_callback(_end, process)
         async with asyncio.timeout(SINK_STARTS_S):
-            while not await _listens(host, int(port)):  # noqa: ASYNC110  (no event tells it)
+            while not await _listens(host, int(port)):  # noqa: ASYNC110  (no event to wait for)
                 await asyncio.sleep(POLL_EVERY_S)
 
     async def let_in(self) -> aiohttp.ClientSession:
-        """For whoever asks the nodes; from now on as an admin. Not before a node is ready. Raises NotLetIn."""
+        """Return an HTTP session with an admin token. A node must be ready. Raises LoginFailed."""
         assert self._session is not None
         await let_in(self._session, next(iter(self.nodes.values())).place.url, self._secret)
         return self._session
 
-    # What nemeses do to it.
+    # Operations for nemeses.
 
     async def cut(self, cuts: Iterable[Cut]) -> None:
         assert self._network is not None
@@ -226,7 +230,7 @@ class LiveCluster:
         await self._network.mend(cuts)
 
     def set_clock(self, name: str, offset_s: float) -> None:
-        """Of both processes of a node, within a second."""
+        """Set the wall clock offset of both processes of a node. It takes effect within a second."""
         path = self._clock_file(name)
         fresh = path.with_suffix(".fresh")
         fresh.write_text(f"{offset_s:+.3f}\n")
@@ -236,24 +240,24 @@ class LiveCluster:
             self.clocks_off[name] = offset_s
 
     def wipe(self, name: str) -> None:
-        """The data directory of a node that is down."""
+        """Empty the data directory of a stopped node."""
         self._replicas[name].close()
         for entry in self.nodes[name].place.data_dir.iterdir():
             shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
 
     def excuse(self, name: str, seconds: float) -> None:
-        """So long, a node that ends by itself is no finding."""
+        """Do not report an exit of this node during the next `seconds`."""
         self._excused_until_s[name] = max(self._excused_until_s.get(name, 0.0), self.now() + seconds)
 
     def failed(self, error: BaseException | None) -> None:
-        """The harness itself failed: the run proves nothing."""
+        """Record an error in the harness itself, which fails the run."""
         self.broken.append(f"the harness failed: {type(error).__name__}: {error}")
 
     def _watcher_ended(self, watcher: asyncio.Task[None]) -> None:
         if not watcher.cancelled():
             self.failed(watcher.exception())
 
-    # What is seen of it.
+    # Monitoring.
 
     @property
     def leader(self) -> str | None:
@@ -261,12 +265,12 @@ class LiveCluster:
 
     @property
     def agreed(self) -> bool:
-        """Whether all nodes answer, and name one leader."""
+        """True if all nodes respond and report the same leader."""
         named = {None if status is None else status["leader"] for status in self._statuses.values()}
         return len(self._statuses) == len(self.nodes) and len(named) == 1 and None not in named
 
     def applied(self, name: str) -> int:
-        """What the node's state on its disk stands at."""
+        """Return the applied index on the node's disk, or 0 if it has no state."""
         reader = self._replicas[name].state()
         if reader is None:
             return 0
@@ -280,16 +284,16 @@ class LiveCluster:
         return self._replicas[name]
 
     def look(self) -> None:
-        """Read on in every log."""
+        """Read the newly committed entries of every node."""
         for replica in self._replicas.values():
             replica.look(self.shared, self.now())
 
     async def wait_ready(self, timeout_s: float) -> bool:
-        """Until every node says on /readyz that it works."""
+        """Wait until /readyz succeeds on every node. Returns False on timeout."""
         return await self._until(lambda: self._all_say_yes("/readyz"), timeout_s)
 
     async def wait_answering(self, timeout_s: float) -> bool:
-        """Until every node's API is up, whatever it says of the cluster."""
+        """Wait until /healthz succeeds on every node. Returns False on timeout."""
         return await self._until(lambda: self._all_say_yes("/healthz"), timeout_s)
 
     async def wait_applied(self, name: str, index: int, timeout_s: float) -> bool:
@@ -318,8 +322,8 @@ class LiveCluster:
         except (aiohttp.ClientError, OSError, TimeoutError):
             return None
 
-    async def order(self, name: str, method: str, path: str, body: dict[str, str] | None = None) -> bool:
-        """Ask a node for something that operators do to a cluster; whether it was done."""
+    async def admin_request(self, name: str, method: str, path: str, body: dict[str, str] | None = None) -> bool:
+        """Send an administrative request to a node and return True if it succeeded."""
         assert self._session is not None
         url = self.nodes[name].place.url + path
         try:
@@ -345,7 +349,7 @@ class LiveCluster:
         for answer in answers:
             leader, term = answer["leader"], answer["term"]
             if leader is not None and self._led.setdefault(term, leader) != leader:
-                self.broken.append(f"{answer['node']} says that {leader} leads term {term}, not {self._led[term]}")
+                self.broken.append(f"{answer['node']} reports leader {leader} in term {term}, not {self._led[term]}")
         term = max((answer["term"] for answer in answers), default=0)
         named = [answer["leader"] for answer in answers if answer["term"] == term]
         known = max(set(named), key=named.count, default=None)
@@ -362,11 +366,11 @@ class LiveCluster:
                 self.judge_ends()
 
     def judge_ends(self) -> None:
-        """A node that ended by itself, of which nothing was the cause that was done to it, is a finding."""
+        """Report each new node exit that no injected fault explains."""
         for name, node in self.nodes.items():
             for end in node.ends[self._ends_seen.get(name, 0) :]:
                 if end.code not in (0, -9) and end.at_s > self._excused_until_s.get(name, 0.0):
-                    self.broken.append(f"{name} ended by itself with {end.code} at {end.at_s:.1f} s; see its log")
+                    self.broken.append(f"{name} exited unexpectedly with code {end.code} at {end.at_s:.1f} s; see its log")
             self._ends_seen[name] = len(node.ends)
 
     def _clock_file(self, name: str) -> Path:

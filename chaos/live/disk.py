@@ -1,4 +1,4 @@
-"""A small disk of its own for a node, so that it can be full: an ext4 image, mounted on the data directory (root)."""
+"""A small ext4 image mounted on a node's data directory, for the disk-full nemesis. It needs root."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from pathlib import Path
 from chaos.live.network import command
 
 DISK_BYTES = 256 * 1024 * 1024
-"""Much more than a node of a chaos run needs, until it is filled."""
+"""Far more than a node needs during a run."""
 FILLER = "filler"
 PIECE_BYTES = 8 * 1024 * 1024
 PIECE_BYTES_MIN = 4096
 
 
 class SmallDisk:
-    """Mounted at `place`; `close` unmounts it."""
+    """A loop-mounted disk image. `close` unmounts it."""
 
     def __init__(self, image: Path, place: Path) -> None:
         self._image = image
@@ -23,7 +23,7 @@ class SmallDisk:
         self._mounted = False
 
     async def open(self) -> None:
-        """Raises NetworkFailed when it cannot be mounted here."""
+        """Create and mount the image. Raises CommandFailed."""
         self._place.mkdir(parents=True, exist_ok=True)
         self._image.touch()
         os.truncate(self._image, DISK_BYTES)
@@ -32,7 +32,7 @@ class SmallDisk:
         self._mounted = True
 
     def fill(self) -> None:
-        """Take all that is free."""
+        """Allocate all free space."""
         descriptor = os.open(self._place / FILLER, os.O_RDWR | os.O_CREAT)
         try:
             end, piece = 0, PIECE_BYTES

@@ -1,4 +1,4 @@
-"""One node's API over HTTP, as far as all calls are alike: what is asked, what is answered, and what refusals mean."""
+"""HTTP requests to one node, with failures classified as definite or indefinite."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Json = dict[str, Any]
 
 
 class Answered(HoraeError):
-    """A node's refusal, as its problem document says it."""
+    """An error response from a node, built from its problem document."""
 
     def __init__(self, status: int, problem: Mapping[str, Any]) -> None:
         super().__init__(str(problem.get("detail") or problem.get("title") or status))
@@ -26,15 +26,15 @@ class Answered(HoraeError):
 
 
 class NodeHttp:
-    """Where a node is asked. `ask` may raise NodeUnreachable or a HoraeError."""
+    """An HTTP client for one node. Requests raise NodeUnreachable or a HoraeError."""
 
     def __init__(self, session: aiohttp.ClientSession, url: str, token: str | None = None) -> None:
-        """`token` overrides the session's own."""
+        """Use `token`, if given, instead of the session's."""
         self._token = token
         self._session = session
         self._url = url
 
-    async def ask(
+    async def request(
         self, method: str, path: str, *, key: str | None = None, body: object = None
     ) -> tuple[Any, Mapping[str, str]]:
         sent = {"Content-Type": "application/json"} if body is not None else {}
@@ -62,15 +62,18 @@ class NodeHttp:
 
 
 def open_session() -> aiohttp.ClientSession:
-    """What NodeHttp asks with: a connection a request, and each time that one leaves is noted. aiohttp repeats a PUT or
-    DELETE whose connection broke by itself, and would hide that the first may have been done."""
+    """Return a session that uses one connection per request and counts each send.
 
-    async def note(session: aiohttp.ClientSession, context: Any, sent: aiohttp.TraceRequestHeadersSentParams) -> None:
+    aiohttp silently retries a PUT or DELETE whose connection broke. The count shows that the first may have been
+    applied.
+    """
+
+    async def count_send(session: aiohttp.ClientSession, context: Any, sent: aiohttp.TraceRequestHeadersSentParams) -> None:
         if context.trace_request_ctx is not None:
             context.trace_request_ctx.append(None)
 
     trace = aiohttp.TraceConfig()
-    trace.on_request_headers_sent.append(note)
+    trace.on_request_headers_sent.append(count_send)
     return aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(force_close=True, limit=0),
         timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_S),
@@ -79,7 +82,7 @@ def open_session() -> aiohttp.ClientSession:
 
 
 def unix_ms(text: str | None) -> int | None:
-    """RFC 3339 as the API writes it."""
+    """Convert an RFC 3339 timestamp to Unix milliseconds."""
     return None if text is None else round(msgspec.convert(text, datetime).timestamp() * 1000)
 
 
@@ -91,5 +94,5 @@ def _decoded(content: bytes) -> Any:
 
 
 def instant_text(at_ms: int) -> str:
-    """As the API reads it."""
+    """Convert Unix milliseconds to an RFC 3339 timestamp."""
     return datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")

@@ -1,4 +1,7 @@
-"""The faults of a live run: each is injected when it is entered, and healed when it is left, however that happens."""
+"""The nemeses of a live run.
+
+Each is an async context manager that injects its fault on entry, yields a description, and heals the fault on exit.
+"""
 
 from __future__ import annotations
 
@@ -18,17 +21,17 @@ if TYPE_CHECKING:
     from chaos.live.cluster import LiveCluster
 
 AT_ONCE_MAX = 2
-"""Faults that last at the same time."""
+"""Maximum number of concurrent faults."""
 READY_S = 30.0
-"""From a start until a node is ready, when nothing else is wrong."""
+"""Time allowed for a node to become ready in a healthy cluster."""
 REJOIN_S = 60.0
 ASK_AGAIN_S = 0.5
 EXCUSED_S = 5.0
-"""So long after a fault of this kind a node may end by itself, because of it."""
+"""Time after a kill or a full disk during which a node's exit is expected."""
 
 
 class Nemeses:
-    """Carries a schedule out. Each fault's further draws come from the seed and its number."""
+    """The executor of a fault schedule. Each fault has its own generator, seeded from the seed and its number."""
 
     def __init__(self, cluster: LiveCluster, schedule: Iterable[Planned], seed: int) -> None:
         self.injected: list[Fault] = []
@@ -38,7 +41,7 @@ class Nemeses:
         self._lasting: set[asyncio.Task[None]] = set()
 
     async def run(self, until_s: float) -> None:
-        """Until the time of the experiment is `until_s`; whatever lasts then is healed."""
+        """Inject the scheduled faults until run time `until_s`, then heal those still active."""
         begin_s = self._cluster.now()
         try:
             async with asyncio.timeout(until_s - begin_s):
@@ -82,7 +85,7 @@ class Nemeses:
                 self._cluster.say(f"{from_s:7.1f} s  {planned.kind} {what}")
                 await asyncio.sleep(planned.lasts_s)
         finally:
-            what = told[0] if told else "cut short by the end"
+            what = told[0] if told else "interrupted by the end of the run"
             node = what.split()[0]
             self.injected.append(
                 Fault(
@@ -95,7 +98,7 @@ class Nemeses:
 
 
 def victims_of(cluster: LiveCluster, planned: Planned, dice: random.Random) -> list[LiveNode]:
-    """Whom it hits now."""
+    """Resolve a fault's role ("leader", "minority", ...) to nodes."""
     nodes = list(cluster.nodes.values())
     if planned.who == "all":
         return nodes
@@ -113,7 +116,7 @@ def _names(nodes: Iterable[LiveNode]) -> str:
 
 @asynccontextmanager
 async def kill(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
-    """SIGKILL; the supervisor starts it again at once, or when the fault is over."""
+    """Send SIGKILL. The supervisor restarts the node immediately or when the fault ends."""
     victims = victims_of(cluster, planned, dice)
     for node in victims:
         if planned.lasts_s > 0:
@@ -129,7 +132,7 @@ async def kill(cluster: LiveCluster, planned: Planned, dice: random.Random) -> A
 
 @asynccontextmanager
 async def pause(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
-    """SIGSTOP."""
+    """Send SIGSTOP, and SIGCONT when the fault ends."""
     victims = victims_of(cluster, planned, dice)
     for node in victims:
         node.pause(planned.part)
@@ -142,7 +145,7 @@ async def pause(cluster: LiveCluster, planned: Planned, dice: random.Random) -> 
 
 @asynccontextmanager
 async def restart(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
-    """SIGTERM; on a coin, SIGKILL while it drains."""
+    """Send SIGTERM. In the variant, send SIGKILL while the node drains."""
     victims = victims_of(cluster, planned, dice)
     for node in victims:
         node.terminate()
@@ -150,18 +153,18 @@ async def restart(cluster: LiveCluster, planned: Planned, dice: random.Random) -
         await asyncio.sleep(dice.uniform(0.05, 2.0))
         for node in victims:
             node.kill()
-    yield f"{_names(victims)}{' killed while leaving' if planned.coin else ''}"
+    yield f"{_names(victims)}{' killed while draining' if planned.coin else ''}"
 
 
 @asynccontextmanager
 async def rolling(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
-    """Every node in turn, as an upgrade does it: the next one when the last is ready."""
+    """Restart each node after the previous one is ready, as in an upgrade."""
     order = dice.sample(list(cluster.nodes.values()), len(cluster.nodes))
     for node in order:
         await cluster.wait_ready(READY_S)
         node.terminate()
         if not await node.wait_down():
-            cluster.broken.append(f"{node.name} did not leave in time during a rolling restart")
+            cluster.broken.append(f"{node.name} did not exit in time during a rolling restart")
             node.kill()
     if not await cluster.wait_ready(READY_S):
         cluster.broken.append(f"not all nodes were ready {READY_S:g} s after a rolling restart")
@@ -170,11 +173,13 @@ async def rolling(cluster: LiveCluster, planned: Planned, dice: random.Random) -
 
 @asynccontextmanager
 async def wipe(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
-    """A disk is lost; the node comes back empty under its id. Nothing else begins before it has what the others had
-    then: until then it is a vote less, and the copies of what was acknowledged are one fewer."""
+    """Wipe a node's disk and restart it under the same ID.
+
+    No other fault starts until it has caught up, because the cluster lacks a vote and a replica until then.
+    """
     node = dice.choice(list(cluster.nodes.values()))
     if not await cluster.wait_ready(READY_S):
-        yield "of nobody: not all were ready"
+        yield "skipped: not all nodes were ready"
         return
     target = cluster.applied_max()
     node.wanted.clear()
@@ -186,13 +191,13 @@ async def wipe(cluster: LiveCluster, planned: Planned, dice: random.Random) -> A
         node.up()
     caught_up = await cluster.wait_applied(node.name, target, REJOIN_S) and await cluster.wait_ready(READY_S)
     if not caught_up:
-        cluster.broken.append(f"{node.name} was wiped and had not caught up with {target} after {REJOIN_S:g} s")
+        cluster.broken.append(f"{node.name} was wiped and had not reached index {target} after {REJOIN_S:g} s")
     yield f"{node.name}"
 
 
 @asynccontextmanager
 async def disk_full(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
-    """Every byte of the disks is taken."""
+    """Fill the disks of the victims."""
     victims = victims_of(cluster, planned, dice)
     for node in victims:
         cluster.excuse(node.name, planned.lasts_s + EXCUSED_S)
@@ -206,14 +211,14 @@ async def disk_full(cluster: LiveCluster, planned: Planned, dice: random.Random)
 
 @asynccontextmanager
 async def clock(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
-    """Wall clocks jump, of a minority at most: what most clocks say is right by definition."""
+    """Offset the wall clocks of at most a minority, because the cluster follows the majority's time."""
     free = (len(cluster.nodes) - 1) // 2 - len(cluster.clocks_off)
     candidates = [node for node in victims_of(cluster, planned, dice) if node.name not in cluster.clocks_off]
     victims = candidates[: max(free, 0)]
     for node in victims:
         cluster.set_clock(node.name, planned.amount)
     try:
-        yield f"{_names(victims) or 'of nobody'} {planned.amount:+g} s"
+        yield f"{_names(victims) or 'no node'} {planned.amount:+g} s"
     finally:
         for node in victims:
             cluster.set_clock(node.name, 0.0)
@@ -229,7 +234,7 @@ async def _cut(cluster: LiveCluster, cuts: list[Cut], what: str) -> AsyncIterato
 
 
 def _apart(cluster: LiveCluster, dice: random.Random, alone: str | None = None) -> tuple[list[str], list[str]]:
-    """One node and the rest; without a name, two halves."""
+    """Split the nodes into `alone` and the rest, or into two random halves."""
     names = list(cluster.nodes)
     if alone is not None:
         return [alone], [name for name in names if name != alone]
@@ -239,6 +244,7 @@ def _apart(cluster: LiveCluster, dice: random.Random, alone: str | None = None) 
 
 @asynccontextmanager
 async def partition(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+    """Cut off one node or, in the variant, half of the cluster."""
     one = None if planned.coin else dice.choice(list(cluster.nodes))
     left, right = _apart(cluster, dice, one)
     what = f"{'+'.join(left)} | {'+'.join(right)} {planned.lasts_s:.1f} s"
@@ -248,6 +254,7 @@ async def partition(cluster: LiveCluster, planned: Planned, dice: random.Random)
 
 @asynccontextmanager
 async def isolate_leader(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+    """Cut off the leader."""
     leader = cluster.leader or dice.choice(list(cluster.nodes))
     left, right = _apart(cluster, dice, leader)
     async with _cut(cluster, both_ways(left, right), f"{leader} {planned.lasts_s:.1f} s") as told:
@@ -256,7 +263,7 @@ async def isolate_leader(cluster: LiveCluster, planned: Planned, dice: random.Ra
 
 @asynccontextmanager
 async def one_way(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
-    """A node is deaf, or mute; the rule stands at its end or at the others'."""
+    """Drop a node's outbound traffic or, in the variant, its inbound traffic, at either end of the link."""
     [node] = victims_of(cluster, planned, dice)[:1]
     far = [name for name in cluster.nodes if name != node.name]
     dice.shuffle(far)
@@ -272,6 +279,7 @@ async def one_way(cluster: LiveCluster, planned: Planned, dice: random.Random) -
 
 @asynccontextmanager
 async def majority_ring(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+    """Partition the nodes so that each sees a different majority."""
     order = list(cluster.nodes)
     dice.shuffle(order)
     async with _cut(cluster, ring_cuts(order), f"{'-'.join(order)} {planned.lasts_s:.1f} s") as told:
@@ -280,7 +288,7 @@ async def majority_ring(cluster: LiveCluster, planned: Planned, dice: random.Ran
 
 @asynccontextmanager
 async def flap(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
-    """A node's cable, in and out."""
+    """Cut off and reconnect a node repeatedly."""
     [node] = victims_of(cluster, planned, dice)[:1]
     left, right = _apart(cluster, dice, node.name)
     flapping = asyncio.create_task(_flapping(cluster, both_ways(left, right), planned.amount))
@@ -301,7 +309,7 @@ async def _flapping(cluster: LiveCluster, cuts: list[Cut], period_s: float) -> N
 
 @asynccontextmanager
 async def reset(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
-    """Connections to a node are answered with resets."""
+    """Reject traffic to a node with TCP resets."""
     [node] = victims_of(cluster, planned, dice)[:1]
     cuts = [Cut(source=name, target=node.name, at="target", how="reset") for name in cluster.nodes if name != node.name]
     async with _cut(cluster, cuts, f"{node.name} {planned.lasts_s:.1f} s") as told:
@@ -310,7 +318,7 @@ async def reset(cluster: LiveCluster, planned: Planned, dice: random.Random) -> 
 
 @asynccontextmanager
 async def transfer(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
-    """Whoever leads is asked to hand over, again and again, through any node."""
+    """Request leadership transfers repeatedly, through random nodes."""
     handing = asyncio.create_task(_handing_over(cluster, planned, dice))
     try:
         yield f"every {planned.amount:g} s for {planned.lasts_s:.1f} s"
@@ -324,23 +332,26 @@ async def _handing_over(cluster: LiveCluster, planned: Planned, dice: random.Ran
     names = list(cluster.nodes)
     while True:
         asked, to = dice.choice(names), dice.choice(names) if planned.coin else None
-        if await cluster.order(asked, "POST", "/v1/cluster:transfer", {} if to is None else {"to": to}):
+        if await cluster.admin_request(asked, "POST", "/v1/cluster:transfer", {} if to is None else {"to": to}):
             cluster.handovers += 1
         await asyncio.sleep(planned.amount)
 
 
 @asynccontextmanager
 async def members(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
-    """A node loses its vote, and is given it again. The fault lasts until then, so no disk is wiped meanwhile; if the
-    end comes first, the cluster is judged with the members that it has."""
+    """Remove a voter and add it back.
+
+    The fault lasts until the node is back, so no disk is wiped meanwhile. If the run ends first, the cluster is checked
+    with its remaining members.
+    """
     [node] = victims_of(cluster, planned, dice)[:1]
     names, path = list(cluster.nodes), "/v1/cluster/members"
-    removed = await cluster.order(dice.choice(names), "DELETE", f"{path}?node={node.name}")
-    yield f"{node.name} {'out' if removed else 'perhaps out'} for {planned.lasts_s:.1f} s"
+    removed = await cluster.admin_request(dice.choice(names), "DELETE", f"{path}?node={node.name}")
+    yield f"{node.name} {'removed' if removed else 'possibly removed'} for {planned.lasts_s:.1f} s"
     until_s = cluster.now() + REJOIN_S
-    while not await cluster.order(dice.choice(names), "POST", path, {"node": node.name, "raft": node.place.raft}):
+    while not await cluster.admin_request(dice.choice(names), "POST", path, {"node": node.name, "raft": node.place.raft}):
         if cluster.now() > until_s:
-            cluster.broken.append(f"{node.name} could not be made a member again within {REJOIN_S:g} s")
+            cluster.broken.append(f"{node.name} could not be added back as a member within {REJOIN_S:g} s")
             return
         await asyncio.sleep(ASK_AGAIN_S)
 

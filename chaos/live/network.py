@@ -1,7 +1,7 @@
-"""A network namespace for each node on a bridge of this machine (iproute2), and its cables, cut with iptables.
+"""One network namespace per node, joined by a bridge (iproute2) and partitioned with iptables.
 
-Names carry the harness' process id, so two runs never meet. Nodes are cut off from nodes only: a node that nobody
-hears still reaches the targets and its clients, which is what a lease must withstand.
+Names include the harness's process ID, so concurrent runs do not collide. Only links between nodes are cut: an isolated
+node still reaches its targets and clients, which is the case that leases must handle.
 """
 
 from __future__ import annotations
@@ -25,13 +25,12 @@ COMMAND_S = 20.0
 
 
 class NetworkFailed(Exception):
-    """A command of iproute2 or iptables failed; the message is what it said."""
+    """A system command such as `ip`, `iptables` or `mount` failed or timed out."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True, order=True)
 class Cut:
-    """What `source` sends to `target` does not arrive: it is dropped where it leaves or where it would come in, or
-    (how="reset") answered with a reset."""
+    """A block on traffic from `source` to `target`. `at` is the end that has the rule; `how` drops or resets."""
 
     source: str
     target: str
@@ -40,13 +39,16 @@ class Cut:
 
 
 def both_ways(left: Iterable[str], right: Iterable[str]) -> list[Cut]:
+    """Return the cuts that separate two groups of nodes in both directions."""
     rights = tuple(right)
     return [cut for a in left for b in rights for cut in (Cut(source=a, target=b), Cut(source=b, target=a))]
 
 
 def ring_cuts(order: Sequence[str]) -> list[Cut]:
-    """Each node reaches only its neighbours: of five every one sees another majority; of three the middle one sees
-    all, and the outer ones do not see each other."""
+    """Return the cuts that leave each node only its neighbours.
+
+    With five nodes each sees a different majority. With three, only the middle node sees both others.
+    """
     size = len(order)
     if size <= 3:
         return both_ways(order[:1], order[-1:])
@@ -55,7 +57,7 @@ def ring_cuts(order: Sequence[str]) -> list[Cut]:
 
 
 def rules_of(cuts: Iterable[Cut], addresses: dict[str, str]) -> Iterator[tuple[str, list[str]]]:
-    """(in whose namespace, what follows `iptables -A` or `-D`), one for each way of cutting there."""
+    """Yield (namespace owner, arguments for `iptables -A` or `-D`), one per namespace, chain and action."""
     groups: dict[tuple[str, str, str], list[str]] = {}
     for cut in sorted(cuts):
         place, chain, far = (
@@ -68,7 +70,7 @@ def rules_of(cuts: Iterable[Cut], addresses: dict[str, str]) -> Iterator[tuple[s
 
 
 def missing_tools() -> list[str]:
-    """What keeps namespaces from being made here; empty if nothing does."""
+    """Return the reasons why namespaces cannot be created on this machine; empty if they can."""
     missing = [f"`{tool}` is not installed" for tool in NEEDED if shutil.which(tool) is None]
     if os.geteuid() != 0:
         return ["not root", *missing]
@@ -76,12 +78,12 @@ def missing_tools() -> list[str]:
         not missing
         and subprocess.run(["unshare", "--net", "--mount", "true"], capture_output=True, check=False).returncode != 0
     ):
-        return ["root, but not allowed to make namespaces"]
+        return ["root, but not allowed to create namespaces"]
     return missing
 
 
 class BridgedNetwork:
-    """The stations' namespaces. `open` first; `close` takes everything away, also what was half made."""
+    """The namespaces and their bridge. `close` also cleans up after a failed `open`."""
 
     def __init__(self, stations: Sequence[str]) -> None:
         self._stations = tuple(stations)
@@ -90,7 +92,7 @@ class BridgedNetwork:
         self._in_order = asyncio.Lock()
 
     async def open(self) -> None:
-        """Raises NetworkFailed."""
+        """Create the bridge and the namespaces. Raises CommandFailed."""
         prefix = await _free_prefix()
         bridge = f"{self._tag}b"
         await command("ip", "link", "add", bridge, "type", "bridge")
@@ -113,7 +115,7 @@ class BridgedNetwork:
         return f"{self._tag}-{station}"
 
     def entrance(self, station: str) -> Callable[[], None]:
-        """For a child's preexec_fn: it moves into the station's namespace."""
+        """Return a preexec_fn that moves a child process into the host's namespace."""
         library = ctypes.CDLL(None, use_errno=True)
         path = str(NAMESPACES / self.namespace(station))
 
@@ -126,15 +128,14 @@ class BridgedNetwork:
         return enter
 
     async def cut(self, cuts: Iterable[Cut]) -> None:
-        """All of them, also if the caller is cancelled meanwhile; and so is `mend`: half of either would leave a rule
-        that nobody takes away."""
+        """Add the rules for `cuts`. Like `heal`, it finishes even if cancelled; a partial change would leak a rule."""
         await asyncio.shield(self._change("-A", cuts))
 
     async def mend(self, cuts: Iterable[Cut]) -> None:
         await asyncio.shield(self._change("-D", cuts))
 
     async def close(self) -> None:
-        """Only what this run made: by its tag."""
+        """Delete the namespaces and the bridge that this run created."""
         async with self._in_order:
             for station in self._stations:
                 if (NAMESPACES / self.namespace(station)).exists():
@@ -148,7 +149,7 @@ class BridgedNetwork:
 
 
 async def command(*words: str, check: bool = True) -> str:
-    """Run it; returns what it printed. Raises NetworkFailed if it fails (unless `check` is False) or hangs."""
+    """Run a command and return its output. Raises CommandFailed on timeout, or on failure if `check` is true."""
     process = await asyncio.create_subprocess_exec(
         *words, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE
     )
@@ -157,7 +158,7 @@ async def command(*words: str, check: bool = True) -> str:
             printed, complained = await process.communicate()
     except TimeoutError:
         process.kill()
-        raise NetworkFailed(f"{' '.join(words)}: not done within {COMMAND_S:g} s") from None
+        raise NetworkFailed(f"{' '.join(words)}: timed out after {COMMAND_S:g} s") from None
     if check and process.returncode != 0:
         raise NetworkFailed(f"{' '.join(words)}: {complained.decode(errors='replace').strip()}")
     return printed.decode(errors="replace")

@@ -1,4 +1,4 @@
-"""One `horae serve` under a supervisor, as systemd would have it: started again when it ends, and each end noted."""
+"""A supervised `horae serve` process. Like systemd, the supervisor restarts it whenever it exits."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from chaos.history.events import Outage, Sample
 from chaos.live.disk import FILLER
 
 RESTART_S = 0.3
-"""From the end of a process until it is started again."""
+"""Delay between an exit and the restart."""
 STOP_S = 15.0
-"""A node leaves within ten seconds; after these it is killed, and that is a finding."""
+"""Time allowed for a graceful exit, which should take ten seconds at most. Exceeding it is a violation."""
 Part = Literal["both", "node", "log"]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Ended:
-    """A node process ended; `code` as Python has it: negative for a signal."""
+    """The exit of a node process. `code` is negative if a signal killed it."""
 
     at_s: float
     node: str
@@ -32,8 +32,11 @@ class Ended:
 
 
 class LiveNode:
-    """`argv(first)` is its command line; `first` is True for the very first start. `enter` moves the child into its
-    surroundings before it begins."""
+    """A node process and its supervisor.
+
+    `argv(first)` returns the command line; `first` is True only for the first start. `enter` runs in the child before
+    exec and moves it into its network namespace.
+    """
 
     def __init__(
         self,
@@ -48,7 +51,7 @@ class LiveNode:
         self.ends: list[Ended] = []
         self.absences: list[Outage] = []
         self.wanted = asyncio.Event()
-        """Whether the supervisor keeps it up."""
+        """Set while the supervisor should keep the node running."""
         self._argv = argv
         self._environment = environment
         self._enter = enter
@@ -64,7 +67,7 @@ class LiveNode:
 
     @property
     def pid(self) -> int | None:
-        """Of the node process, while it runs."""
+        """The PID of the node process, or None if it is not running."""
         return None if self._process is None or self._process.returncode is not None else self._process.pid
 
     def log_pid(self) -> int | None:
@@ -77,11 +80,11 @@ class LiveNode:
             self._supervisor = asyncio.create_task(self._supervise())
 
     def kill(self, part: Part = "both") -> None:
-        """SIGKILL."""
+        """Send SIGKILL to one or both processes."""
         self._signal(part, signal.SIGKILL)
 
     def terminate(self) -> None:
-        """SIGTERM, to the node process: it drains and leaves."""
+        """Send SIGTERM to the node process, which drains and exits."""
         if self.pid is not None:
             os.kill(self.pid, signal.SIGTERM)
 
@@ -95,7 +98,7 @@ class LiveNode:
         self._resumed()
 
     async def wait_down(self, timeout_s: float = STOP_S) -> bool:
-        """Whether the process ended in time."""
+        """Wait for the process to exit. Returns False on timeout."""
         process = self._process
         if process is None:
             return True
@@ -107,7 +110,7 @@ class LiveNode:
         return True
 
     async def stop(self) -> bool:
-        """SIGTERM, and no more starts. Whether it left in time; else it is killed."""
+        """Stop the node permanently with SIGTERM. Returns False if it had to be killed."""
         self.wanted.clear()
         self.resume()
         self.terminate()
@@ -116,7 +119,7 @@ class LiveNode:
         return left
 
     async def close(self) -> None:
-        """Kill whatever runs, and wait until it is gone."""
+        """Stop the supervisor, kill both processes, and wait for the exit."""
         self.wanted.clear()
         if self._supervisor is not None:
             self._supervisor.cancel()
@@ -127,7 +130,7 @@ class LiveNode:
             await self._process.wait()
 
     def samples(self) -> list[Sample]:
-        """What its processes hold now."""
+        """Return the current resource usage of each process."""
         disk = sum(_size(path) for path in self.place.data_dir.rglob("*") if path.name != FILLER)
         found: tuple[tuple[int | None, Literal["node", "log"]], ...] = ((self.pid, "node"), (self.log_pid(), "log"))
         return [
@@ -147,7 +150,7 @@ class LiveNode:
             down_s = self._now()
             self._resumed()
             self.ends.append(Ended(at_s=down_s, node=self.name, code=code))
-            self._signal("both", signal.SIGKILL)  # a log process that was stopped may have been left behind
+            self._signal("both", signal.SIGKILL)  # A paused Raft process may have been left behind.
             await asyncio.sleep(RESTART_S)
 
     async def _start(self) -> asyncio.subprocess.Process:
@@ -172,7 +175,7 @@ class LiveNode:
         self._paused.clear()
 
     def _signal(self, part: Part, number: signal.Signals) -> None:
-        """To the process, or to the group, which has the same number."""
+        """Signal one process, or the process group, whose ID is the node process's PID."""
         process = self._process
         if process is None:
             return
@@ -188,7 +191,7 @@ class LiveNode:
 
 
 def before_exec(enter: Callable[[], None] | None) -> Callable[[], None]:
-    """For a child's preexec_fn: it enters its surroundings, and dies with this process."""
+    """Return a preexec_fn that calls `enter` and makes the child die with this process."""
     die_with_us = death_signal()
 
     def prepare() -> None:
@@ -214,7 +217,7 @@ def _children(pid: int) -> list[int]:
 
 
 def _held(pid: int) -> dict[str, int] | None:
-    """Descriptors, threads and memory of a process; None if it has just gone."""
+    """Return a process's descriptor count, thread count and memory, or None if it has exited."""
     root = Path("/proc") / str(pid)
     try:
         status = dict(line.split(":", 1) for line in (root / "status").read_text().splitlines() if ":" in line)
@@ -228,7 +231,7 @@ def _held(pid: int) -> dict[str, int] | None:
 
 
 def _size(path: Path) -> int:
-    """Bytes on the disk: the database is sparse."""
+    """Return a file's allocated bytes; the database file is sparse."""
     try:
         return path.stat(follow_symlinks=False).st_blocks * 512
     except OSError:

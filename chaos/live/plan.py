@@ -1,6 +1,6 @@
-"""Which faults a live run has, when, and how long: drawn from its seed before it begins, and from nothing else.
+"""The fault schedule of a live run, drawn in advance from the seed alone.
 
-Whom a fault hits is drawn too, as a role ("leader", "any"): who leads then is only known at that time.
+Victims are drawn as roles ("leader", "any") and resolved when the fault starts, because the leader is not known before.
 """
 
 from __future__ import annotations
@@ -32,26 +32,27 @@ KINDS = (
     "members",
 )
 ALONE = ("wipe", "rolling")
-"""Nothing else goes wrong meanwhile: a wiped disk is only survived while a majority has its own, and what a rolling
-restart must not do (take the majority away) could not be seen beside another fault."""
+"""Faults that never overlap another. A wipe is only safe while a majority keeps its data, and another fault would hide
+whether a rolling restart loses quorum.
+"""
 
 PAUSES_S = (0.2, 1.0, 3.0, 5.0, 7.0, 12.0)
-"""Around the heartbeat, the election, the suspicion, the fence, the kill and the TTL of a session."""
+"""Pause lengths around the heartbeat and election timeouts and the session's suspect, fence, kill and TTL limits."""
 AWAY_S = (0.0, 0.0, 2.0, 8.0)
 CUTS_S = (0.5, 2.0, 5.0, 8.0, 15.0)
-"""Around a heartbeat, an election, a connection's silence, and a session's end."""
+"""Cut lengths around the heartbeat, election and connection timeouts and the session TTL."""
 OFFSETS_S = (1.0, 3.0, 30.0, 300.0, 3600.0)
 PERIODS_S = (0.2, 0.7, 2.0)
 GAPS_S = (0.3, 1.0, 3.0)
 FIRST_S = 3.0
-"""After the beginning: there must be something to lose."""
+"""Time of the first fault, so that the cluster already has data to lose."""
 SHORT_RUN_S = 120.0
 LASTS_IN_SHORT_RUN_S = 8.0
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Planned:
-    """A fault to be injected at `at_s` (or as soon as what it must not meet is over) and healed `lasts_s` later."""
+    """A fault that starts at `at_s`, or once conflicting faults have ended, and is healed `lasts_s` later."""
 
     number: int
     at_s: float
@@ -60,15 +61,18 @@ class Planned:
     who: Who
     part: Part
     amount: float
-    """clock: seconds off; flap, transfer: its period."""
+    """The offset in seconds for `clock`; the period for `flap` and `transfer`."""
     coin: bool
-    """partition: halves; one-way: it is heard but hears nothing; restart: a kill follows the signal; transfer: to a
-    node that is named, which may be down or behind, or lead already."""
+    """Selects a variant. `partition`: split in halves. `one-way`: cut inbound traffic. `restart`: kill during the
+    drain. `transfer`: name a successor, which may be down, behind or already the leader.
+    """
 
 
 def draw_schedule(seed: int, *, duration_s: float, kinds: Sequence[str]) -> list[Planned]:
-    """Faults one after another, some while others last. Every kind comes as often as every other, as far as there is
-    time; how dense they are is drawn too, since runs that are all alike find the same."""
+    """Return a schedule of faults, some overlapping.
+
+    All kinds occur about equally often. The density is also drawn, because similar runs find the same bugs.
+    """
     dice = random.Random(f"live {seed}")
     gap_s = dice.choice(GAPS_S)
     at_s, planned, deck = FIRST_S, list[Planned](), list[str]()

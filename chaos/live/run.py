@@ -1,5 +1,4 @@
-"""A live run from its seed to its verdict: everything fails, then everything is healed and must come together again;
-what was recorded is judged by the checkers that judge simulated runs."""
+"""A live run: inject faults, heal them, wait for convergence, and check the history with the simulator's checkers."""
 
 from __future__ import annotations
 
@@ -44,12 +43,13 @@ CLIENTS = 3
 JOBS_A_CLIENT = 4
 CALL_EVERY_S = (0.2, 0.5, 1.5)
 SETTLES_S_MIN = 25.0
-"""From the healing until the run may end: what is late after the recovery must have time to show."""
+"""Minimum time from healing to the end, so that delays after recovery can show."""
 SETTLES_S_MAX = 45.0
-"""From the healing until it ends anyway. Whether what is left by then may be, as the queue of a job that allows no
-overlap may, the checkers say."""
+"""Maximum time from healing to the end. The checkers decide whether any remaining work is legitimate, such as the queue
+of a job that forbids overlap.
+"""
 CLIENT_HOME_S = 40.0
-"""A client's last request: all its retries."""
+"""Time allowed for a client's last request, including retries."""
 POLL_EVERY_S = 0.2
 HISTORY_NAME = "history.jsonl"
 
@@ -59,10 +59,10 @@ class LivePlan:
     seed: int
     nodes: int
     duration_s: float
-    """Of the faults; settling and judging come on top."""
+    """Duration of the fault phase, excluding recovery and checking."""
     nemeses: tuple[str, ...] = KINDS
     isolated: bool = True
-    """Namespaces; without them there are only kills and pauses."""
+    """Use network namespaces. Without them, only kills and pauses are available."""
     hostile: bool = False
     """Run the hostile-tenant workload instead of the ordinary one."""
     entry: str = ENTRY
@@ -84,8 +84,7 @@ class LiveVerdict:
 
 
 class LiveRun:
-    """`root` is a directory that exists; data, logs and history stay in it. `wall_ms` and `monotonic` are clocks of
-    this machine; `say` is told in lines what goes on."""
+    """One live run. Node data, logs and the history are kept in `root`, which must exist. `progress` prints a line."""
 
     def __init__(
         self,
@@ -122,7 +121,7 @@ class LiveRun:
         self._end_s = 0.0
 
     async def run(self) -> LiveVerdict:
-        """Raises NetworkFailed, NotLetIn, OSError or TimeoutError when the cluster could not even be started."""
+        """Run and check. Raises CommandFailed, LoginFailed, OSError or TimeoutError if the cluster cannot start."""
         schedule = draw_schedule(self._plan.seed, duration_s=self._plan.duration_s, kinds=self._plan.nemeses)
         async with self._cluster as cluster:
             nemeses = Nemeses(cluster, schedule, self._plan.seed)
@@ -132,13 +131,11 @@ class LiveRun:
             work = await self._begin_attack(session) if self._plan.hostile else self._begin_work(session)
             await nemeses.run(cluster.now() + self._plan.duration_s)
             if cluster.handovers:
-                self._say(
-                    f"{cluster.now():7.1f} s  on request the leadership was handed over {cluster.handovers} times"
-                )
+                self._say(f"{cluster.now():7.1f} s  completed {cluster.handovers} leadership transfers")
             await self._heal(work)
             await self._settle()
             states = await self._stop()
-        self._say("replaying and judging")
+        self._say("replaying and checking")
         history = self._history(nemeses, states)
         write_history(self._root / HISTORY_NAME, history)
         return LiveVerdict(
@@ -157,7 +154,7 @@ class LiveRun:
         return [task]
 
     def _begin_work(self, session: aiohttp.ClientSession) -> list[asyncio.Task[None]]:
-        """Clients that ask any node."""
+        """Start the ordinary workload, whose clients use all nodes."""
         cluster = self._cluster
         schedulers = {name: HttpScheduler(session, node.place.url) for name, node in cluster.nodes.items()}
 
@@ -177,14 +174,16 @@ class LiveRun:
         return [asyncio.create_task(client.work(every_s, JOBS_A_CLIENT)) for client in clients]
 
     async def _heal(self, work: Sequence[asyncio.Task[None]]) -> None:
-        """The nemeses have healed their faults; once every process is up again, nothing more goes wrong: how long this
-        machine takes to start Python is no promise of the product's. Clients go home."""
+        """Restart all nodes, record the healing time, and stop the clients.
+
+        The cluster counts as healed once every process responds, because Python's start-up time is not under test.
+        """
         cluster = self._cluster
         for node in cluster.nodes.values():
             node.resume()
             node.up()
         if not await cluster.wait_answering(READY_S):
-            cluster.broken.append(f"not all nodes answered {READY_S:g} s after everything was healed")
+            cluster.broken.append(f"not all nodes responded {READY_S:g} s after everything was healed")
         self._healed_s = cluster.now()
         self._say(f"{self._healed_s:7.1f} s  healed")
         self._target = cluster.applied_max()
@@ -193,7 +192,7 @@ class LiveRun:
         self._work = work
 
     async def _settle(self) -> None:
-        """Until what was due is done, and at least for a while."""
+        """Wait for the cluster to recover and drain its backlog, then for the clients to stop."""
         cluster = self._cluster
         while True:
             since_s = cluster.now() - self._healed_s
@@ -207,7 +206,7 @@ class LiveRun:
             await asyncio.wait(pending, timeout=CLIENT_HOME_S)
         for task in self._work:
             if not task.done() or task.exception() is not None:
-                cluster.failed(task.exception() if task.done() else TimeoutError("a client did not go home"))
+                cluster.failed(task.exception() if task.done() else TimeoutError("a client did not stop"))
                 task.cancel()
         self._end_s = cluster.now()
 
@@ -234,14 +233,14 @@ class LiveRun:
         return {one.subject for one in operations if one.kind == "create" and one.subject}
 
     async def _stop(self) -> list[FinalState]:
-        """All nodes leave, and what is on their disks is read."""
+        """Stop all nodes and return the state on their disks."""
         cluster = self._cluster
         cluster.judge_ends()
         self._say(f"{cluster.now():7.1f} s  stopping")
         left = await asyncio.gather(*(node.stop() for node in cluster.nodes.values()))
         for name, in_time in zip(cluster.nodes, left, strict=True):
             if not in_time:
-                cluster.broken.append(f"{name} did not leave in time at the end")
+                cluster.broken.append(f"{name} did not exit in time at the end")
         cluster.look()
         job_ids = self._job_ids()
         states = []
@@ -275,7 +274,7 @@ class LiveRun:
             end_s=self._end_s,
             epoch_ms=self._epoch_ms,
             errors=[*cluster.broken, *cluster.shared.parted, *self._unlike(replayed, states), *self._contained_errors()]
-            + ([] if effects else ["no target was ever called: the run proves nothing"]),
+            + ([] if effects else ["no target was called, so the run checked nothing"]),
             outages=sorted(self._absences(), key=lambda absence: absence.from_s),
             leaders=cluster.leaders,
             notifications=self._told(),
@@ -298,17 +297,17 @@ class LiveRun:
         return [absence for node in self._cluster.nodes.values() for absence in node.absences]
 
     def _unlike(self, replayed: Replayed, states: list[FinalState]) -> list[str]:
-        """I6 at the end: each node's state is what the log says, whatever index it stands at."""
+        """Compare each node's final state with the replayed log at the same index, and describe the differences."""
         found = []
         holes = self._cluster.shared.holes()
         if holes:
-            found.append(f"the truth has holes: {len(holes)} entries from {holes[0]} on were never seen")
+            found.append(f"the recorded log has gaps: {len(holes)} entries from {holes[0]} on were never seen")
         for state in states:
             digest = replayed.digests.get(state.applied_index)
             if digest is None:
-                found.append(f"{state.node} stands at {state.applied_index}; the log is known to {replayed.last_index}")
+                found.append(f"{state.node} is at index {state.applied_index}, but replay ended at {replayed.last_index}")
             elif digest != state.digest:
-                found.append(f"the state of {state.node} at {state.applied_index} is not what the log comes to")
+                found.append(f"the state of {state.node} at index {state.applied_index} differs from the replayed log")
         return found
 
     def _told(self) -> list[Notification]:
@@ -327,7 +326,7 @@ class LiveRun:
         ]
 
     def _witnessed(self, truth: Sequence[Truth]) -> tuple[list[TargetCall], list[TargetCallEnd]]:
-        """Who called is told by the address; on loopback, where all have one, by the claim."""
+        """Return the recorded calls and their ends. The caller is found by address or, on loopback, by its claim."""
         cluster = self._cluster
         holders = {(one.run_id, one.token): one.node for one in truth if isinstance(one, Claimed)}
         effects, ends = list[TargetCall](), list[TargetCallEnd]()

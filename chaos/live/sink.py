@@ -1,7 +1,7 @@
-"""The witness of a live run: an HTTP target in a process of its own, which writes each call down, and has it on the
-disk, before it answers. Its paths are the scripts of the workload.
+"""The recording target of a live run: an HTTP server in its own process.
 
-Run as `python -c "from chaos.live.sink import main; main()" HOST PORT FILE SEED`.
+It writes each call to disk before it responds. The URL path selects the behaviour, as in the simulator. Run it as
+`python -c "from chaos.live.sink import main; main()" HOST PORT FILE SEED`.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ from node.base.clock import SystemClock
 
 ENTRY = "from chaos.live.sink import main; main()"
 HANGS_S = 60.0
-"""Longer than any attempt of the workload may take."""
+"""Longer than any attempt timeout in the workload."""
 SUCCEEDED, FAILED = 200, 500
 BACKLOG = 1024
 RECEIVERS = ("/bell", "/flaky")
 
 
 class Call(msgspec.Struct, frozen=True, kw_only=True, tag_field="what", tag="call"):
-    """A target was called; times are seconds of the machine's monotonic clock."""
+    """The start of a target call. `at` is in seconds of the machine's monotonic clock."""
 
     at: float
     peer: str
@@ -53,7 +53,7 @@ class CallEnd(msgspec.Struct, frozen=True, kw_only=True, tag_field="what", tag="
 
 
 class Heard(msgspec.Struct, frozen=True, kw_only=True, tag_field="what", tag="heard"):
-    """A notification came."""
+    """A received notification."""
 
     at: float
     peer: str
@@ -67,7 +67,7 @@ Line = Call | CallEnd | Heard
 
 
 class Record:
-    """The file that outlives everything: a line an event."""
+    """An append-only file with one JSON line per event."""
 
     def __init__(self, path: Path) -> None:
         self._descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
@@ -79,8 +79,11 @@ class Record:
         self._written += 1
 
     async def wait_on_disk(self) -> None:
-        """All that was written. Beside the loop, and once for all who wait: a witness that waits for its disk stamps
-        the calls of a burst a second after they came."""
+        """Wait until all written lines are on disk.
+
+        One sync in a thread serves all waiters. Blocking the loop would delay the timestamps of a burst by up to a
+        second.
+        """
         wanted = self._written
         async with self._syncing:
             if self._synced < wanted:
@@ -90,7 +93,7 @@ class Record:
 
 
 def read_record(path: Path) -> Iterator[Line]:
-    """Every whole line; the last may have been cut off."""
+    """Yield the complete lines of a record file; the last line may be truncated."""
     if not path.exists():
         return
     for line in path.read_bytes().split(b"\n")[:-1]:
@@ -98,6 +101,7 @@ def read_record(path: Path) -> Iterator[Line]:
 
 
 def takes_s(script: str, dice: random.Random) -> float:
+    """Return the duration of a call to the given script."""
     if script == LASTING:
         return LASTING_S
     if script == "slow":
@@ -108,7 +112,8 @@ def takes_s(script: str, dice: random.Random) -> float:
 
 
 class Sink:
-    """Each call's dice come from the seed and from what is called, so it does not matter in which order they come."""
+    """The request handlers. Each call's generator is seeded from the call's identity, so arrival order is irrelevant.
+    """
 
     def __init__(self, record: Record, seed: str) -> None:
         self._record = record
@@ -117,7 +122,7 @@ class Sink:
         self._tries: Counter[str] = Counter()
 
     async def hear(self, request: web.Request) -> web.Response:
-        """A notification: taken, refused, or taken and answered as if it were not."""
+        """Record a notification, then accept it, reject it, or accept it but respond with an error."""
         message_id, body = request.headers[MESSAGE_ID], await request.text()
         self._tries[message_id] += 1
         refusable = may_fail(request.path, self._tries[message_id])
@@ -161,24 +166,24 @@ class Sink:
 
     async def _act(self, request: web.Request, dice: random.Random) -> Literal["succeeded", "failed"]:
         script = request.match_info["script"]
-        while script == INTERIM:  # until the caller hangs up
+        while script == INTERIM:  # Until the caller disconnects.
             await request.writer.write(b"HTTP/1.1 102 Processing\r\n\r\n" * 2000)
             await asyncio.sleep(0.01)
         await asyncio.sleep(takes_s(script, dice))
         if script == "deadly" and dice.random() < 0.1 and request.transport is not None:
-            request.transport.abort()  # the effect stands, the report of it is lost
+            request.transport.abort()  # The call took effect, but its response is lost.
             return "failed"
         return "failed" if script == "broken" or (script == "failing" and dice.random() < 0.7) else "succeeded"
 
 
 async def serve(host: str, port: int, record: Record, seed: str) -> None:
-    """Until it is killed."""
+    """Serve until the process is killed."""
     app = web.Application()
     sink = Sink(record, seed)
     for path in RECEIVERS:
         app.router.add_post(path, sink.hear)
     app.router.add_post("/{script}", sink.handle)
-    # A handler ends when its caller hangs up: that is how it shows that an attempt was killed.
+    # Cancel a handler when its caller disconnects; that is how a killed attempt is detected.
     runner = web.AppRunner(app, access_log=None, handler_cancellation=True)
     await runner.setup()
     await web.TCPSite(runner, host, port, backlog=BACKLOG).start()

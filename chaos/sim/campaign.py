@@ -1,4 +1,4 @@
-"""Many simulated runs, each judged; a run is its seed, and can be had again from it."""
+"""Campaigns: run the simulation of a seed and check its history."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ from chaos.sim.plan import Plan
 MEMORY_DISK = Path("/dev/shm")
 FAULT_KINDS = tuple(KINDS)
 STEPS = 12
-"""Faults per seed, by default."""
-NOT_JUDGED = "broken"
-"""The promise under which a seed fails whose simulation did not come to an end."""
+"""Default number of faults per seed."""
+CRASH_GUARANTEE = "no-errors"
+"""The guarantee reported as violated when the simulation itself crashes."""
 COLLECTED_AFTER = 50_000
-"""Objects more, at which garbage is looked for while a seed runs."""
+"""Allocations between young-generation garbage collections while a seed runs."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Campaign:
-    """Some seeds, and what each is run with."""
+    """A range of seeds and the options that they share."""
 
     first_seed: int
     seeds: int
@@ -37,10 +37,10 @@ class Campaign:
     steps: int
     faults: tuple[str, ...] = FAULT_KINDS
     commit: str = ""
-    """Of the build that is tried."""
+    """Git commit of the build under test."""
     keep_history: bool = False
     only: tuple[int, ...] | None = None
-    """Numbers of the faults that are injected, of 1 to `steps`; None: all."""
+    """Numbers of the faults to inject, from 1 to `steps`, or None for all."""
     brief: bool = False
     """See `Plan.brief`."""
     hostile: bool = False
@@ -50,12 +50,12 @@ class Campaign:
 
     @property
     def numbers(self) -> tuple[int, ...]:
-        """Of the faults that are injected."""
-        everyone = range(1, self.steps + 1)
-        return tuple(everyone) if self.only is None else tuple(number for number in everyone if number in self.only)
+        """The numbers of the faults to inject."""
+        numbers = range(1, self.steps + 1)
+        return tuple(number for number in numbers if self.only is None or number in self.only)
 
     def command(self, seed: int) -> str:
-        """What runs one of its seeds again."""
+        """Return the command line that reproduces a seed."""
         return f"horae chaos sim --seed {seed} --nodes {self.nodes} --steps {self.steps}{self.options}"
 
     @property
@@ -69,7 +69,7 @@ class Campaign:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class SeedVerdict:
-    """What became of one seed. `virtual_s` of simulated time took `real_s`."""
+    """The result of one seed. Simulating `virtual_s` seconds took `real_s` seconds."""
 
     seed: int
     trace: str
@@ -80,17 +80,17 @@ class SeedVerdict:
     effects: int
     entries: int
     healthy_lateness: StartDelay
-    """Of the runs released after the recovery."""
+    """Start delay of the runs released after recovery."""
     faults: Sequence[str]
-    """What was injected, with number and time."""
+    """The injected faults, each with its number and time."""
     replay: str
-    """The command that runs this seed again."""
+    """The command line that reproduces this seed."""
     history: History | None = None
-    """If the campaign keeps it: it is large."""
+    """Set only if the campaign has `keep_history`, because a history is large."""
 
 
 def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> SeedVerdict:
-    """`monotonic` is seconds of real time, to say how fast it went."""
+    """Simulate one seed and check its history. `monotonic` returns real seconds and only measures the speed."""
     began_s = monotonic()
     plan = Plan.draw(
         seed, nodes=campaign.nodes, steps=campaign.steps, faults=campaign.faults, only=frozenset(campaign.numbers)
@@ -133,7 +133,7 @@ def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> S
 
 @contextmanager
 def _rarely_collecting() -> Iterator[None]:
-    """A run keeps most of what it makes, as its history: to look for garbage among it takes a twentieth of the time."""
+    """Collect garbage less often. Most objects survive as history, and scanning them costs 5% of the run time."""
     usual = gc.get_threshold()
     gc.set_threshold(COLLECTED_AFTER, *usual[1:])
     try:
@@ -142,12 +142,12 @@ def _rarely_collecting() -> Iterator[None]:
         gc.set_threshold(*usual)
 
 
-def failed_seed(seed: int, campaign: Campaign, why: str) -> SeedVerdict:
-    """The verdict of a seed whose simulation broke down: that is a finding, too."""
+def failed_seed(seed: int, campaign: Campaign, message: str) -> SeedVerdict:
+    """Return a failing verdict for a seed whose simulation crashed."""
     return SeedVerdict(
         seed=seed,
         trace="",
-        violations=[Violation(guarantee=NOT_JUDGED, message=why)],
+        violations=[Violation(guarantee=NOT_JUDGED, message=message)],
         virtual_s=0.0,
         real_s=0.0,
         operations=0,
@@ -162,5 +162,6 @@ def failed_seed(seed: int, campaign: Campaign, why: str) -> SeedVerdict:
 def _schedule(campaign: Campaign, history: History) -> list[str]:
     return [
         f"{number} at {fault.at_s:.3f} s: {fault.description}"
-        for number, fault in zip(campaign.numbers, history.faults, strict=False)  # a run that broke ended early
+        # A crashed simulation injects fewer faults.
+        for number, fault in zip(campaign.numbers, history.faults, strict=False)
     ]

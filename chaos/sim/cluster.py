@@ -1,6 +1,6 @@
-"""A whole cluster in one process on virtual time: first everything fails, then everything is healed and must agree.
+"""A whole cluster simulated in one process on virtual time.
 
-The same seed gives the same trace, byte for byte.
+A simulation injects faults, heals them, and waits for the cluster to converge. A seed always gives the same trace.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any
 
 from chaos.checkers.timing import RECOVERED_S
 from chaos.history.events import History, LeaderObserved, Pruned
-from chaos.sim.downtime import Absences
+from chaos.sim.outages import Absences
 from chaos.sim.executor import Witness
 from chaos.sim.faults import WORKER, Faults, tags_of
 from chaos.sim.network import WORLD, Network
@@ -44,18 +44,18 @@ HOSTILE_SELECTORS = 100
 FAULTS_S_MAX = 600.0
 LEADER_POLL_S = 0.05
 JOINS_S = (0.5, 8.0)
-"""When the worker joins."""
+"""Earliest and latest time at which the worker joins."""
 SETTLED_POLL_S = 0.1
 SPINNING = 20_000
-"""Callbacks within LEADER_POLL_S: some loop never sleeps (the usual is a hundred)."""
+"""Callbacks per LEADER_POLL_S that indicate a busy loop. About 100 is normal."""
 
 
 class Spinning(Exception):
-    """A process is busy with nothing; simulating on would take for ever."""
+    """A process is in a busy loop, so the simulation would never finish."""
 
 
 class SimulatedCluster:
-    """`run` returns the history; `close` must be called afterwards. The nodes keep their data under `root`."""
+    """One simulation, with node data under `root`. Call `run` to get the history, then `close`."""
 
     def __init__(self, seed: int, plan: Plan, root: Path) -> None:
         self.seed = seed
@@ -78,10 +78,10 @@ class SimulatedCluster:
         self.network.stations.update(self.nodes)
         self.clients: list[Client | HostileWorkload] = []
         self.targets: list[CompletingTarget] = []
-        """Those that took an attempt over."""
+        """Targets that accepted an attempt for asynchronous completion."""
         self.faults = Faults(self)
         self.happened: Counter[str] = Counter()
-        """How often each kind of thing did."""
+        """Number of trace events of each kind."""
         self._trace = blake2b(digest_size=16)
         self._user = Process("clients")
         self._broken: list[str] = []
@@ -98,21 +98,22 @@ class SimulatedCluster:
 
     @property
     def trace(self) -> str:
-        """Fingerprint of everything that was noted."""
+        """A hash of all trace events and their times."""
         return self._trace.hexdigest()
 
     @property
     def healing(self) -> bool:
-        """Nothing more goes wrong."""
+        """True once fault injection has ended."""
         return self._healed_s is not None
 
     def note(self, *facts: object) -> None:
-        """What happened: its kind first."""
+        """Add an event to the trace. The first value is its kind."""
         self.happened[str(facts[0])] += 1
-        self._absences.heard(self.loop.time(), *facts)
+        self._absences.on_event(self.loop.time(), *facts)
         self._trace.update(repr((round(self.loop.time(), 9), facts)).encode())
 
     def run(self) -> History:
+        """Run the simulation and return its history."""
         for name in self.members:
             self.nodes[name].boot()
         for name in self.workers:
@@ -131,8 +132,8 @@ class SimulatedCluster:
         try:
             self._run_both_phases()
         except Exception as error:
-            # Nothing can be simulated on from here; what there is is judged all the same.
-            self._broken.append(f"the run ended early: {type(error).__name__}: {error}")
+            # The simulation cannot continue, but the partial history is still checked.
+            self._broken.append(f"the simulation ended early: {type(error).__name__}: {error}")
         return self._history(self._healed_s or self.loop.time())
 
     def _run_both_phases(self) -> None:
@@ -146,9 +147,11 @@ class SimulatedCluster:
             self.loop.run_until(self.loop.time() + SETTLED_POLL_S)
 
     def _is_settled(self) -> bool:
-        """Nothing is left to wait for: every request has ended, all replicas stand at the same index, and no run rests
-        that was to start while everything failed, or while that was worked off. What never gets there is the
-        checkers' business."""
+        """Return True if all requests have ended, the replicas are at the same index, and the backlog has drained.
+
+        The backlog is every run released before the end of recovery. If the cluster never settles, the checkers report
+        it.
+        """
         present = self._present()
         if self._leader_again_s is None or any(node.node is None for node in present):
             return False
@@ -160,13 +163,13 @@ class SimulatedCluster:
         return len(set(states)) == 1 and present[0].look(are_gone)
 
     def _present(self) -> list[SimulatedNode]:
-        """The nodes that are there, or come back."""
+        """Return the nodes that have not been removed permanently."""
         return [node for node in self.nodes.values() if not node.is_gone]
 
     def close(self) -> None:
         self._user.alive = False
         for node in self.nodes.values():
-            node.crash("the end", away_s=1e9)
+            node.crash("shutdown", away_s=1e9)
             for process in node.dead:
                 process.bury()
         self._user.bury()
@@ -210,7 +213,7 @@ class SimulatedCluster:
         return await self.nodes[node].call(call)
 
     def _on_accepted(self, call: Assignment) -> None:
-        """A target works on by itself, whatever becomes of the node that called it."""
+        """Start a target that completes the attempt later, even if the calling node crashes."""
         dice = random.Random(f"target {self.seed} {call.run_id} {call.fence_token}")
         name = f"target {len(self.targets)}"
         target = CompletingTarget(Requests(name, tuple(self.nodes), self._reach, self.loop.time, dice))
@@ -220,7 +223,7 @@ class SimulatedCluster:
         self.loop.call_soon(self.loop.create_task, work, context=self._user.context)
 
     def _heal(self) -> None:
-        """Everything works again, clients go home, and nothing more goes wrong."""
+        """Heal all faults and stop the clients."""
         self.note("heal")
         self._healed_s = self.loop.time()
         known = [node.status.applied_index for node in self.nodes.values() if node.status is not None]
@@ -232,9 +235,9 @@ class SimulatedCluster:
             node.repair()
 
     def _watch(self) -> None:
-        """Looks at the cluster from above, a few times a second."""
+        """Poll all nodes for leadership, recovery and busy loops."""
         if self.loop.callbacks - self._callbacks > SPINNING:
-            raise Spinning(f"{self.loop.busiest()} spins at {self.loop.time():.3f}")
+            raise Spinning(f"{self.loop.busiest()} is in a busy loop at {self.loop.time():.3f}")
         self._callbacks = self.loop.callbacks
         statuses = [node.status for node in self.nodes.values() if node.status is not None]
         for status in statuses:
@@ -264,20 +267,19 @@ class SimulatedCluster:
             self._caught_up_s = self.loop.time()
 
     def _on_unhandled(self, process: Process, error: BaseException) -> None:
-        """The node ends then, as horae/server/serve.py and raftlog/process.py have it; and it is what was
-        looked for."""
+        """Record an unhandled exception and crash its node, as the real processes would exit."""
         self._broken.append(f"{process.name}: {type(error).__name__}: {error}")
-        self.note("broken", process.name, type(error).__name__)
+        self.note("unhandled error", process.name, type(error).__name__)
         for node in self.nodes.values():
             if node.consists_of(process):
-                self.loop.call_soon(node.crash, "broke", context=WORLD)
+                self.loop.call_soon(node.crash, "unhandled error", context=WORLD)
 
     def _contained_errors(self) -> list[str]:
         errors = error_counts - self._errors_before
         return [f"{count} internal errors in {component}" for component, count in errors.items()]
 
     def _job_ids(self) -> set[str]:
-        """Of the jobs that a client was told of, deleted ones too."""
+        """Return the IDs of all jobs whose creation was acknowledged, including deleted jobs."""
         operations = (operation for client in self.clients for operation in client.operations)
         return {operation.subject for operation in operations if operation.kind == "create" and operation.subject}
 
@@ -291,12 +293,12 @@ class SimulatedCluster:
             ],
             truth=self.truth.truth,
             calls=list(self.witness.effects),
-            call_ends=list(self.witness.ends),  # more come when the processes are buried
+            call_ends=list(self.witness.ends),  # Copied, because `close` appends more.
             faults=self.faults.injected,
             states=[
                 self.truth.forgotten.with_all(node.look(partial(final_state, node.name, job_ids=job_ids)), pruned)
                 for node in self.nodes.values()
-                if node.log is not None
+                if node.raft is not None
             ],
             healed_s=healed_s,
             leader_agreed_s=self._leader_again_s,

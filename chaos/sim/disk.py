@@ -1,5 +1,7 @@
-"""The disk of a simulated machine: LMDB itself on a directory that outlives the processes, and the ways in which a disk
-lets them down. Where LMDB can be brought to the fault it is LMDB's own (a full map, a damaged file)."""
+"""Simulated disks: real LMDB files that survive a crash, plus injected disk faults.
+
+Where possible the error comes from LMDB itself, as with a full map or a corrupt file.
+"""
 
 from __future__ import annotations
 
@@ -21,44 +23,44 @@ MAP_BYTES = 256 * 1024 * 1024
 PAGE_BYTES = 4096
 DATA_NAME = "data.mdb"
 LOG_BYTES_MAX = 8 * 1024 * 1024
-"""Of the logs of attempts: some simulated runs reach it."""
+"""Size limit for run logs. Small enough that some simulations reach it."""
 
 FULL, ERRORS, FULL_MAP = "full", "errors", "full map"
 TROUBLES = (FULL, ERRORS, FULL_MAP)
-HEADER, CUT_OFF = "header", "cut off"
+HEADER, CUT_OFF = "header", "truncated"
 DAMAGES = (HEADER, CUT_OFF)
 
 
 class SimulatedMachine:
-    """What a node's processes find when they are started again."""
+    """A node's data directory and disk fault state, which outlive its processes."""
 
     def __init__(self, directory: Path, dice: random.Random, note: Callable[..., None]) -> None:
         self.directory = directory
         self.trouble: str | None = None
-        """One of TROUBLES while the disk refuses."""
+        """One of DISK_FAULTS while writes fail."""
         self.is_narrow = False
-        """The open map has no room to grow."""
+        """True while the open LMDB map cannot grow."""
         self.damaged = False
         self.wiped = False
-        """Its first start is forgotten: it is not part of the cluster's any more."""
+        """True once the disk has been replaced. The node must then rejoin instead of bootstrapping."""
         self.is_to_be_lost = False
-        """A fault under way will wipe it."""
+        """True if a fault in progress is about to wipe the disk."""
         self._dice = dice
         self._note = note
 
     def open(self) -> SimulatedDisk:
-        """As the log process opens it. Raises what LMDB says of a damaged store."""
+        """Open the database. Raises an LMDB error if it is corrupt."""
         map_bytes = PAGE_BYTES if self.trouble == FULL_MAP else MAP_BYTES
         return SimulatedDisk(LmdbDisk(database_path(self.directory), map_bytes=map_bytes, synchronous=False), self)
 
     def wipe(self) -> None:
-        """An empty disk in its place. Not while it is open."""
+        """Delete all data. The database must be closed."""
         shutil.rmtree(self.directory, ignore_errors=True)
         self.wiped, self.damaged, self.is_to_be_lost = True, False, False
         self._note("wiped")
 
     def damage(self, how: str) -> None:
-        """Not while it is open."""
+        """Corrupt the database file in one of the CORRUPTIONS ways. The database must be closed."""
         path = database_path(self.directory) / DATA_NAME
         with path.open("r+b") as file:
             if how == HEADER:
@@ -69,17 +71,19 @@ class SimulatedMachine:
         self._note("damaged", how)
 
     def excuses(self) -> bool:
-        """Whether an error of a process that uses the disk now is none of its own."""
+        """Return True if an injected fault explains an exception from a process that uses this disk."""
         return self.damaged or self.is_narrow or self.trouble is not None
 
     def maybe_refuse_log(self) -> None:
-        """Raises OSError while the disk is in trouble."""
+        """Raise OSError for a run log write if a disk fault is active."""
         if self.trouble is not None:
             self._note("disk error", "log")
             raise OSError(errno.ENOSPC, "No space left on device")
 
     def refuse_commit(self, disk: LmdbDisk) -> None:
-        """A full disk has nothing written; after an error of the device nobody knows, and LMDB neither."""
+        """Raise OSError if a disk fault is active. A full disk writes nothing; after an I/O error the commit may or may
+        not be durable.
+        """
         if self.trouble == FULL:
             disk.abort()
             self._note("disk error", FULL)
@@ -93,14 +97,14 @@ class SimulatedMachine:
 
 
 class SimulatedDisk:
-    """A raftlog Disk."""
+    """A raftlog Disk that injects its machine's faults."""
 
     def __init__(self, disk: LmdbDisk, machine: SimulatedMachine) -> None:
         self._disk = disk
         self._machine = machine
         machine.is_narrow = machine.trouble == FULL_MAP
         self._used = False
-        """Since the last commit."""
+        """True if the transaction was accessed since the last commit."""
 
     @property
     def environment(self) -> Any:
@@ -121,14 +125,14 @@ class SimulatedDisk:
         committed = self._disk.commit()
         narrow = self._machine.trouble == FULL_MAP
         if narrow != self._machine.is_narrow and not self._is_read():
-            # From the next transaction on LMDB itself says that its map is full: it never goes below what is used.
-            # Whoever reads a copy of the state meanwhile would lose it, which no full disk does to anybody.
+            # Shrinking the map makes LMDB report it full from the next transaction on; it never goes below the used
+            # size. Resizing would invalidate an open snapshot reader, which a real full disk does not do.
             self.environment.set_mapsize(PAGE_BYTES if narrow else MAP_BYTES)
             self._machine.is_narrow = narrow
         return committed
 
     def _is_read(self) -> bool:
-        """Whether a transaction reads at this moment: LMDB lists them as (process, thread, transaction)."""
+        """Return True if a read transaction is open. LMDB lists readers as (process, thread, transaction)."""
         _, *readers = self.environment.readers().splitlines()
         return any(not reader.endswith("-") for reader in map(str.strip, readers))
 
@@ -141,7 +145,7 @@ class SimulatedDisk:
 
 
 class SimulatedLogFolder(LogFolder):
-    """The logs of attempts, on the same disk."""
+    """A run log folder that injects its machine's disk faults."""
 
     def __init__(self, machine: SimulatedMachine) -> None:
         super().__init__(

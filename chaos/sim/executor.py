@@ -1,4 +1,4 @@
-"""Scripted targets: they write to the witness, as a recording sink would, and then do what the script says."""
+"""Scripted executors for the simulator. They record each target call, then behave as the job's URL says."""
 
 from __future__ import annotations
 
@@ -16,26 +16,26 @@ from executor.base.interface import Assignment, Outcome, OutcomeKind, OutputSink
 SUCCEEDED = Outcome(kind=OutcomeKind.SUCCEEDED, status=200)
 FAILED = Outcome(kind=OutcomeKind.FAILED, status=500)
 LONG_OUTPUT = b"more\n" * 300_000
-"""More than is kept of an attempt."""
+"""Exceeds the run log limit of one attempt."""
 ACCEPTED = Outcome(kind=OutcomeKind.ACCEPTED, status=202)
-TIMED_OUT = Outcome(kind=OutcomeKind.TIMED_OUT, detail="no answer in time")
+TIMED_OUT = Outcome(kind=OutcomeKind.TIMED_OUT, detail="no response before the timeout")
 
-BEFORE_EFFECT = "before its effect"
-AFTER_EFFECT = "after its effect"
-BEFORE_REPORT = "before its report"
+BEFORE_EFFECT = "before the target call"
+AFTER_EFFECT = "after the target call"
+BEFORE_REPORT = "before reporting the result"
 TARGET_EDGES = (BEFORE_EFFECT, AFTER_EFFECT, BEFORE_REPORT)
 DEADLY = 0.1
-"""Part of the calls of a deadly target that kill their node."""
+"""Fraction of calls to /deadly that kill the calling node."""
 
 
 class Witness:
-    """Outside of the system: what targets saw, whatever became of the nodes that called them."""
+    """A record of all target calls. It is outside the cluster, so it survives node crashes."""
 
     def __init__(self, now: Callable[[], float], note: Callable[..., None]) -> None:
         self.effects: list[TargetCall] = []
         self.ends: list[TargetCallEnd] = []
         self.on_accepted: Callable[[Assignment], None] = lambda assignment: None
-        """Told of each attempt that a target takes over when it is called: it may be done before its 202 has left."""
+        """Called when a target accepts an attempt. The target may complete it before its 202 response arrives."""
         self._now = now
         self._note = note
 
@@ -63,7 +63,7 @@ class Witness:
 
 
 class ScriptedNoop:
-    """The instant target, witnessed."""
+    """A noop executor that records its calls."""
 
     def __init__(self, node: str, witness: Witness) -> None:
         self._node = node
@@ -78,7 +78,7 @@ class ScriptedNoop:
         return self.run_instantly(assignment)
 
     async def close(self) -> None:
-        """There is nothing to release."""
+        """Do nothing; there are no resources to release."""
 
 
 class Caller(Protocol):
@@ -88,16 +88,19 @@ class Caller(Protocol):
     def name(self) -> str: ...
 
     targets_slower: float
-    """How many times as long they take for this node at present."""
+    """Current multiplier for the duration of this node's target calls."""
     dies_at_target: str | None
-    """Where in a call it is to be killed: one of TARGET_EDGES."""
+    """One of TARGET_CRASH_POINTS at which the next call kills the node, or None."""
 
     def die_by_target(self) -> None: ...
 
 
 class ScriptedHttp:
-    """Its url's path is the script: /quick, /slow, /hang, /failing, /broken (always fails), /deadly (kills the node
-    between the effect and its report), /long, /later (takes the attempt over, and completes it itself)."""
+    """An HTTP executor whose behaviour is selected by the URL path.
+
+    The paths are /quick, /slow, /hang, /failing (usually fails), /broken (always fails), /deadly (may kill the node
+    before it reports the result), /long (large output) and /later (completes asynchronously).
+    """
 
     def __init__(self, caller: Caller, witness: Witness, dice: random.Random, *, failing: float) -> None:
         self._caller = caller
@@ -142,7 +145,7 @@ class ScriptedHttp:
         if self._caller.dies_at_target == edge:
             self._caller.dies_at_target = None
             self._caller.die_by_target()
-            await asyncio.sleep(0)  # never returns, unless all is healed: this process is dead
+            await asyncio.sleep(0)  # The process is dead, so this never returns unless the faults were healed.
 
     def _takes_s(self, script: str) -> float:
         if script == LASTING:
@@ -157,4 +160,4 @@ class ScriptedHttp:
         return {"failing": 0.7, "broken": 1.0}.get(script, self._failing)
 
     async def close(self) -> None:
-        """There is nothing to release."""
+        """Do nothing; there are no resources to release."""

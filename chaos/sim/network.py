@@ -1,6 +1,8 @@
-"""The simulated network between the logs of the nodes: connections that are in order while they last, and ways to break
-them. What a cut holds back is sent again when it heals, as TCP does; what a lost connection held is lost, or arrives
-when a newer one has taken its place."""
+"""The simulated Raft network, with TCP-like ordered connections.
+
+Messages blocked by a cut are retransmitted when it heals. Messages on a lost connection are dropped or delivered late,
+possibly after a new connection has replaced it.
+"""
 
 from __future__ import annotations
 
@@ -19,25 +21,25 @@ from chaos.sim.virtual_loop import VirtualHandle, VirtualLoop
 from raftlog.base.wire import Message
 
 Link = tuple[str, str]
-"""From one node to another: a cut is one-way."""
+"""A directed link: (source, target)."""
 SILENCE_S = 4.0
-"""A connection on which nothing was heard for so long is given up (RaftConfig.connection_timeout_s)."""
+"""Idle time after which a connection is dropped (RaftConfig.connection_timeout_s)."""
 NOTICED_S = (0.0, 0.01, 0.3, 2.0, SILENCE_S)
-"""How soon an end notices that its connection is lost; until then it is half open."""
+"""Delays before an end notices a lost connection. Until then the connection is half-open."""
 SWALLOWED = 0.5
-"""Part of the lost connections that lose what was under way, too; from the others it still arrives."""
+"""Fraction of lost connections that also drop their in-flight messages."""
 RECENT = 32
-"""Messages that an old socket may deliver once more."""
+"""Number of messages that an old socket may deliver again."""
 VOTES = ("request_vote", "response_vote", "pre_vote", "pre_vote_answer")
 BACKLOG_BYTES_MAX = 16 * 1024 * 1024
-"""Waiting for a slow link: more, and the connection is dropped, as raftlog/transport/connection.py has it."""
+"""Send queue size at which a connection is dropped, as in raftlog/transport/connection.py."""
 
 WORLD = Context()
-"""What is in flight belongs to no process: it arrives although its sender has died."""
+"""Context for callbacks that belong to no process, so they run even if the process that scheduled them has died."""
 
 
 class Station(Protocol):
-    """A node as the network sees it. `life` changes with each start; 0 while it is down."""
+    """A node as seen by the network. `incarnation` changes at each start and is 0 while the node is down."""
 
     life: int
 
@@ -49,7 +51,7 @@ class Station(Protocol):
 
 
 class Queued(NamedTuple):
-    """A message on a narrow link. Once that is wide again, it arrives at `unhindered_s`, or at once."""
+    """A message on a throttled link. If the throttle ends, it arrives at `unthrottled_s` or immediately."""
 
     handle: VirtualHandle
     arrival_s: float
@@ -59,34 +61,35 @@ class Queued(NamedTuple):
 
 @dataclass(kw_only=True)
 class Connection:
-    """Each end knows it by a number of its own; an end that has noticed its loss has None."""
+    """A connection between two nodes. Each end has its own number for it, or None after noticing its loss."""
 
     ends: tuple[str, str]
     lives: dict[str, int]
     numbers: dict[str, int | None]
     arrival: dict[str, float] = field(default_factory=dict)
-    """When the last message to each end arrives: what is sent later arrives later."""
+    """Arrival time of the last message to each end. Later messages never arrive earlier."""
     stalled: dict[str, list[Message]]
-    """Messages to each end that a cut holds back."""
+    """Messages to each end that are blocked by a cut."""
     former: dict[str, int]
-    """The numbers that the ends once knew it by."""
+    """The original `numbers`, for late deliveries."""
     recent: deque[tuple[str, Message]] = field(default_factory=lambda: deque(maxlen=RECENT))
-    """What it carried last, and to whom."""
+    """The last messages sent, each with its destination."""
     busy_until_s: dict[str, float] = field(default_factory=dict)
-    """When the last byte to each end has left."""
+    """Time at which the last byte to each end is sent."""
     unhindered_s: dict[str, float] = field(default_factory=dict)
-    """When the last message to each end would arrive if no link had ever been narrow."""
+    """Like `arrival`, but ignoring bandwidth limits."""
     queued: dict[str, deque[Queued]] = field(default_factory=dict)
-    """What waits, or waited, on a narrow link to each end."""
+    """Messages to each end that were sent while the link was throttled."""
     alive: bool = True
     swallows: bool = False
-    """What is under way does not arrive."""
+    """True if in-flight messages are dropped."""
 
     def other(self, end: str) -> str:
         return self.ends[0] if self.ends[1] == end else self.ends[1]
 
 
 class Network:
+    """All connections between the nodes, and the faults that currently affect them."""
     def __init__(self, loop: VirtualLoop, plan: Plan, seed: int, note: Callable[..., None]) -> None:
         self._loop = loop
         self._plan = plan
@@ -96,11 +99,11 @@ class Network:
         self.connections: dict[Link, Connection] = {}
         self.votes: list[VoteSent] = []
         self._cuts: Counter[Link] = Counter()
-        """How many faults cut each link: they may overlap."""
+        """Number of active cuts on each link; faults may overlap."""
         self._lag_s: Counter[Link] = Counter()
-        """What a message takes longer at present."""
+        """Current extra latency of each link."""
         self._bytes_per_s: dict[Link, float] = {}
-        """Links that are narrow at present."""
+        """Bandwidth of each throttled link."""
 
     @property
     def cut(self) -> set[Link]:
@@ -109,15 +112,16 @@ class Network:
     def _after(self, delay_s: float, action: Callable[..., object], *args: Any) -> None:
         self._loop.call_later(delay_s, action, *args, context=WORLD)
 
-    # --- stations come and go ----------------------------------------------------------------------------------------
+    # Connections
 
     def up(self, name: str) -> None:
-        """It dials the others."""
+        """Connect a node that has started to all others."""
         for other in self.stations:
             if other != name:
                 self._after(self._dice.uniform(0.0, 0.2), self._dial, name, other)
 
     def down(self, name: str) -> None:
+        """Drop the connections of a node that has stopped."""
         for connection in list(self.connections.values()):
             if name in connection.ends:
                 connection.numbers[name] = None
@@ -143,7 +147,7 @@ class Network:
         )
         self._note("connected", *pair)
 
-    # --- messages ----------------------------------------------------------------------------------------------------
+    # Messages
 
     def send(self, source: str, messages: Iterable[tuple[str, Message]]) -> None:
         for peer, message in messages:
@@ -175,7 +179,7 @@ class Network:
             connection.queued.setdefault(target, deque()).append(Queued(handle, arrival_s, unhindered_s, message))
 
     def _queued_s(self, connection: Connection, link: Link, size: int) -> float:
-        """How long it takes until the last byte is on its way."""
+        """Return the seconds until the last byte of a message has been sent."""
         rate = self._bytes_per_s.get(link)
         if rate is None:
             return 0.0
@@ -193,28 +197,27 @@ class Network:
         if station.life != connection.lives[target] or number is None:
             return
         if connection.swallows:
-            self._note("swallowed")
+            self._note("dropped")
             return
         if (connection.other(target), target) in self._cuts:
             connection.stalled[target].append(message)
             return
         station.deliver(connection.other(target), number, message)
 
-    # --- faults ------------------------------------------------------------------------------------------------------
+    # Faults
 
     def lose_one(self, dice: random.Random) -> None:
-        """Some connection breaks."""
+        """Reset a random connection."""
         self.lose(dice.random())
 
     def lose(self, which: float) -> None:
-        """One of the connections breaks: `which` of 0 to 1 says which."""
+        """Reset the connection at position `which`, from 0 to 1, in sorted order."""
         if self.connections:
             pairs = sorted(self.connections)
             self._lose(self.connections[pairs[int(which * len(pairs))]])
 
     def haunt_one(self, dice: random.Random) -> None:
-        """Some connection breaks, a new one takes its place, and then the old sockets still deliver what they carried,
-        what had arrived already included."""
+        """Replace a random connection, then deliver its recent messages late, including some already delivered."""
         which, waits_s = dice.random(), [dice.uniform(0.1, 2.0) for _ in range(RECENT)]
         if not self.connections:
             return
@@ -234,7 +237,7 @@ class Network:
         self.stations[target].deliver(connection.other(target), connection.former[target], message)
 
     def _lose(self, connection: Connection) -> None:
-        """It carries nothing any more; its ends notice sooner or later."""
+        """Break a connection. Each end notices after a random delay."""
         if connection.alive:
             connection.alive = False
             connection.swallows = self._dice.random() < SWALLOWED
@@ -249,7 +252,7 @@ class Network:
             self._after(self._dice.uniform(0.05, 0.5), self._dial, end, connection.other(end))
 
     def cut_links(self, links: set[Link], seconds: float) -> None:
-        """Nothing passes; what is sent waits. Cuts may overlap."""
+        """Block the links for `seconds`. Messages wait until then. Cuts may overlap."""
         self._note("cut", *sorted(links))
         self._cuts.update(links)
         self._after(seconds, self._uncut, links)
@@ -261,7 +264,7 @@ class Network:
         self._go_on()
 
     def mend(self) -> None:
-        """All links are as good as on the first day."""
+        """Remove all cuts, delays and bandwidth limits."""
         self._cuts.clear()
         self._lag_s.clear()
         self._widen(set(self._bytes_per_s))
@@ -278,7 +281,7 @@ class Network:
                         self._transmit(connection, end, message)
 
     def delay_links(self, links: set[Link], by_s: float, seconds: float) -> None:
-        """Each message takes so much longer."""
+        """Add `by_s` of latency to the links for `seconds`."""
         self._note("lag", by_s, *sorted(links))
         self._change_lag(links, by_s)
         self._after(seconds, self._change_lag, links, -by_s)
@@ -288,7 +291,7 @@ class Network:
             self._lag_s[link] = max(self._lag_s[link] + by_s, 0.0)  # type: ignore[assignment]  # seconds
 
     def narrow_links(self, links: set[Link], bytes_per_s: float, seconds: float) -> None:
-        """Each link carries no more than that."""
+        """Limit the bandwidth of the links for `seconds`."""
         self._bytes_per_s |= dict.fromkeys(links, bytes_per_s)
         self._after(seconds, self._widen, links)
 
@@ -302,7 +305,7 @@ class Network:
         return [one for one in self.connections.values() if set(one.ends) == set(link)]
 
     def _hurry(self, connection: Connection, target: str) -> None:
-        """What waited for the narrow link goes on its way at once, in order."""
+        """Deliver the messages queued by a bandwidth limit without further delay, in order."""
         now_s = self._loop.now_s
         connection.busy_until_s.pop(target, None)
         for handle, due_s, unhindered_s, message in connection.queued.pop(target, ()):
@@ -312,19 +315,19 @@ class Network:
                 self._loop.call_at(arrival_s, self._arrive, connection, target, message, context=WORLD)
 
     def _silence(self, links: set[Link]) -> None:
-        """Nothing was heard on these links for long enough, if they are cut still."""
+        """Drop the connections on those of the links that are still cut."""
         for connection in list(self.connections.values()):
             if any(link in self._cuts and link in links for link in (connection.ends, connection.ends[::-1])):
                 self._lose(connection)
 
     def silent(self, name: str) -> None:
-        """A node that was paused for so long has been given up by the others."""
+        """Drop a node's connections, as its peers do when it is paused for SILENCE_S."""
         for connection in list(self.connections.values()):
             if name in connection.ends:
                 self._lose(connection)
 
 
 def _unpacked(packed: bytes) -> Message:
-    """As the receiver gets it: lists for tuples, and nothing shared with the sender."""
+    """Decode a message as the receiver would: tuples become lists, and nothing is shared with the sender."""
     message: Message = msgpack.decode(packed)
     return message

@@ -1,4 +1,7 @@
-"""A client's request as a node works on it, without the API between them."""
+"""A simulated node: the two processes of `horae serve` on a simulated disk, clock and network.
+
+It wires together the same components as horae/server/serve.py, without sockets, HTTP or threads.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from typing import Any, Protocol
 
 from chaos.sim.disk import SimulatedLogFolder, SimulatedMachine
 from chaos.sim.executor import ScriptedHttp, ScriptedNoop, Witness
-from chaos.sim.log import Doom, LogProcess
+from chaos.sim.raft_process import Doom, LogProcess
 from chaos.sim.network import WORLD, Network
 from chaos.sim.plan import Plan
 from chaos.sim.receiver import ReceiverWitness, ScriptedReceiver
@@ -33,37 +36,19 @@ from statemachine.queries.read_view import ReadView
 from statemachine.reader import StateReader
 
 CLIENT = Caller(caller_id="chaos", name="chaos", role="admin")
-"""Who every client is: what it changes goes into the log with that, as from behind the API."""
-
-
-async def answer_to(request: Awaitable[Any], answer: asyncio.Future[Any]) -> None:
-    """In a task of its own: the caller is that of all that it does."""
-    CALLER.set(CLIENT)
-    try:
-        value = await request
-    except Exception as error:
-        if not answer.done():
-            answer.set_exception(error)
-    else:
-        if not answer.done():
-            answer.set_result(value)
-
-
-# One simulated node: the two processes that `horae serve` is, on a disk, a clock and a network that are simulated.  A
-# composition root, as horae/server/serve.py is one: it puts the very same parts together, but for sockets, HTTP and
-# threads.
+"""The identity of every client. Writes are audited under it, as if they came through the API."""
 
 AWAY_S_MAX = 20.0
 RESTART_S = 0.2
-"""How long a supervisor takes when nothing goes wrong any more."""
+"""Restart delay after the faults are healed."""
 REFUSED_S = 1.0
-"""And when it did not start."""
+"""Delay before retrying a failed start."""
 STROBE_S = 0.05
-"""How soon a clock that cannot make up its mind changes it."""
+"""Interval between the jumps of a strobing clock."""
 
 
 class World(Protocol):
-    """What a node sees of the simulation that it is part of."""
+    """The parts of SimulatedCluster that a node uses."""
 
     loop: VirtualLoop
     plan: Plan
@@ -81,7 +66,7 @@ class World(Protocol):
 
 
 class SimulatedClock:
-    """A node's clocks: a wall that may be off, a rate that is not exactly one, and boots that lie back differently."""
+    """A node's wall and monotonic clocks, each with its own offset or drift."""
 
     def __init__(self, loop: VirtualLoop, epoch_ms: int, *, rate: float, offset_s: float, booted_s: float) -> None:
         self._loop = loop
@@ -89,11 +74,11 @@ class SimulatedClock:
         self.rate = rate
         self._booted_s = booted_s
         self.offset_s = offset_s
-        """How far the wall is ahead of the right time."""
+        """Seconds by which the wall clock is ahead of true time."""
         self.strobe_s = 0.0
-        """Every other moment it is ahead by so much more."""
+        """Extra offset applied during every other STROBE_S interval."""
         self.frozen_s: float | None = None
-        """The right time at which the wall has stopped."""
+        """The true time at which the wall clock stopped, or None."""
 
     def wall_ms(self) -> int:
         now_s = self._loop.now_s if self.frozen_s is None else self.frozen_s
@@ -106,13 +91,13 @@ class SimulatedClock:
     boottime = monotonic
 
     def repair(self) -> None:
-        """The wall shows the right time again."""
+        """Reset the wall clock to true time."""
         self.offset_s = self.strobe_s = 0.0
         self.frozen_s = None
 
 
 class SimulatedNode:
-    """`life` counts its starts; 0 while it is down. Also a Station of the network."""
+    """A node across all its restarts. It implements the network's Endpoint."""
 
     def __init__(
         self, name: str, world: World, root: Path, *, tags: Mapping[str, str] | None = None, is_worker: bool = False
@@ -122,17 +107,17 @@ class SimulatedNode:
         self.name = name
         self.tags = tags or {}
         self.is_worker = is_worker
-        """It only runs: no member of the cluster."""
+        """True for a non-voting worker."""
         self.is_gone = False
-        """It does not come back."""
+        """True if the node must never restart."""
         self.life = 0
         self._lives = 0
         self._world = world
         self.machine = SimulatedMachine(root / name, random.Random(f"disk {world.seed} {name}"), world.note)
         self.targets_slower = 1.0
-        """Whatever it calls takes so many times as long at present."""
+        """Current multiplier for the duration of its target calls."""
         self.dies_at_target: str | None = None
-        """One of TARGET_EDGES: where its next call of a target kills it."""
+        """One of TARGET_CRASH_POINTS at which the next target call kills the node, or None."""
         self.clock = SimulatedClock(
             world.loop,
             plan.epoch_ms,
@@ -140,32 +125,33 @@ class SimulatedNode:
             offset_s=dice.uniform(-plan.clock_offset_s, plan.clock_offset_s),
             booted_s=dice.uniform(0.0, 1e6),
         )
-        self.log: LogProcess | None = None
-        self.worker = Process(name)
+        self.raft: LogProcess | None = None
+        self.process = Process(name)
         self.node: Node | None = None
-        """None until it has come up."""
+        """None until the node process has started."""
         self._client: LogClient | None = None
         self._callers: dict[asyncio.Future[Any], None] = {}
         self.dead: list[Process] = []
 
-    # --- life and death ----------------------------------------------------------------------------------------------
+    # Lifecycle
 
     def boot(self) -> None:
+        """Start both processes, unless the node is running or was removed."""
         if self.life or self.is_gone:
             return
         try:
-            self.log = self._log_process()
+            self.raft = self._log_process()
         except Exception as error:
-            if not self.machine.excuses():
+            if not self.machine.explains_errors():
                 raise
             self._refused(error)
             return
         self.life = self._lives
         self._world.note("boot", self.name, self.life)
-        self.worker = Process(f"{self.name} node process {self.life}", rate=self.clock.rate)
+        self.process = Process(f"{self.name} node process {self.life}", rate=self.clock.rate)
         self._world.network.up(self.name)
-        self.log.wake()
-        self._world.loop.call_soon(self._start_worker, context=self.worker.context)
+        self.raft.wake()
+        self._world.loop.call_soon(self._start_worker, context=self.process.context)
 
     def _log_process(self) -> LogProcess:
         self._lives += 1
@@ -175,7 +161,7 @@ class SimulatedNode:
             machine=self.machine,
             bootstrap=not self.machine.wiped and not self.is_worker,
             learner=self.is_worker,
-            process=Process(f"{self.name} log process {self._lives}", rate=self.clock.rate),
+            process=Process(f"{self.name} Raft process {self._lives}", rate=self.clock.rate),
             loop=self._world.loop,
             network=self._world.network,
             plan=self._world.plan,
@@ -186,9 +172,8 @@ class SimulatedNode:
         )
 
     def _refused(self, error: Exception) -> None:
-        """It does not start, and says why. A disk that is full or broken may be good again; one that is damaged is
-        replaced."""
-        self._world.note("refused", self.name, type(error).__name__)
+        """Retry a start that a disk fault prevented. A corrupt disk is replaced first."""
+        self._world.note("start failed", self.name, type(error).__name__)
         if self.machine.damaged:
             self.machine.wipe()
         self._world.loop.call_later(REFUSED_S, self.boot, context=WORLD)
@@ -203,19 +188,19 @@ class SimulatedNode:
         self._world.loop.call_soon(self.crash, f"killed {why}", context=WORLD)
 
     def crash(self, why: str = "killed", away_s: float | None = None) -> None:
-        """Both processes are gone at once, with all that was not committed; comes back by itself."""
-        if not self.life or self.log is None:
+        """Kill both processes, losing uncommitted writes. The node restarts after `downtime_s` (default: random)."""
+        if not self.life or self.raft is None:
             return
         self._world.note("crash", self.name, why)
         if away_s is None:
             away_s = self._draw_away_s()
         self.life = 0
-        for process in (self.worker, self.log.process):
+        for process in (self.process, self.raft.process):
             process.alive = False
             self.dead.append(process)
-        self.log.close()
+        self.raft.close()
         self._world.network.down(self.name)
-        self.log = self.node = self._client = None
+        self.raft = self.node = self._client = None
         for caller in list(self._callers):
             if not caller.done():
                 caller.set_exception(NodeUnreachable(definite=False))
@@ -227,23 +212,23 @@ class SimulatedNode:
         return min(self._dice("away").expovariate(1 / self._world.plan.away_s), AWAY_S_MAX)
 
     def leave(self) -> None:
-        """SIGTERM: drain, then end, then come back."""
+        """Drain, exit and restart, as after SIGTERM."""
         if self.node is not None:
             self._world.note("leave", self.name)
-            self._world.loop.call_soon(self.node.runtime.stop, context=self.worker.context)
+            self._world.loop.call_soon(self.node.runtime.stop, context=self.process.context)
 
     async def _work(self) -> None:
-        """The node process, as horae/server/serve.py."""
-        assert self.log is not None
+        """Run the node process."""
+        assert self.raft is not None
         self._client = log = await LogClient.connect(self.machine.directory, RaftConfig())
-        self.node = node = self._compose(log, self.log.reader)
+        self.node = node = self._compose(log, self.raft.reader)
         await node.runtime.run()
         self._world.loop.call_soon(self.crash, "left", context=WORLD)
 
     def _compose(self, log: LogClient, reader: StateReader) -> Node:
         plan, dice = self._world.plan, self._dice("targets")
         http = ScriptedHttp(self, self._world.witness, dice, failing=plan.failing)
-        around = NodeDependencies(
+        dependencies = NodeDependencies(
             log=log,
             reader=reader,
             executors={"http": http, "noop": ScriptedNoop(self.name, self._world.witness)},
@@ -253,10 +238,10 @@ class SimulatedNode:
             random=self._dice("node"),
         )
         identity = Identity(node=self.name, cluster_id="simulated", raft_addresses={}, tzdata="simulated")
-        return compose(self._config(), around, identity, version="simulated")
+        return compose(self._config(), dependencies, identity, version="simulated")
 
     def die_by_target(self) -> None:
-        """A target kills the node that called it."""
+        """Crash during a target call, unless the faults are healed."""
         if not self._world.healing:
             self.crash("killed by its target")
 
@@ -273,132 +258,145 @@ class SimulatedNode:
         )
 
     def consists_of(self, process: Process) -> bool:
-        return self.log is not None and process in (self.worker, self.log.process)
+        return self.raft is not None and process in (self.process, self.raft.process)
 
-    # --- pauses and disks --------------------------------------------------------------------------------------------
+    # Faults
 
     def pause(self, which: str, seconds: float) -> None:
-        """SIGSTOP of one of its processes, or of both."""
-        if self.log is None:
+        """Pause a process as SIGSTOP does. `which` is "node", "log" (the Raft process) or "both"."""
+        if self.raft is None:
             return
         self._world.note("pause", self.name, which, round(seconds, 3))
-        paused = {"both": (self.worker, self.log.process), "node": (self.worker,), "log": (self.log.process,)}[which]
+        paused = {"both": (self.process, self.raft.process), "node": (self.process,), "log": (self.raft.process,)}[which]
         for process in paused:
             self._world.loop.pause(process)
             self._world.loop.call_later(seconds, self._world.loop.resume, process, context=WORLD)
 
     def resume(self) -> None:
         """End all pauses."""
-        if self.log is not None:
-            for process in (self.worker, self.log.process):
+        if self.raft is not None:
+            for process in (self.process, self.raft.process):
                 process.pauses = 0
                 self._world.loop.resume(process)
 
-    def doom(self, where: Doom | None) -> None:
-        """None: at once."""
-        if self.log is None:
+    def kill_at(self, point: CrashPoint | None) -> None:
+        """Crash at the given point, or immediately if it is None."""
+        if self.raft is None:
             return
-        if where is None:
+        if point is None:
             self.crash()
         else:
-            self.log.doom = where
+            self.raft.crash_point = point
 
     def replace_disk(self) -> None:
-        """It is killed, and comes back with an empty disk under its own id, not being told that it is new."""
-        self.crash("killed, its disk is lost")
+        """Kill the node and wipe its disk. It restarts under the same ID."""
+        self.crash("disk wiped")
         self.machine.wipe()
 
     def damage_disk(self, how: str) -> None:
-        self.crash("killed, its disk is damaged")
+        self.crash("disk corrupted")
         self.machine.damage(how)
 
     @property
     def has_all(self) -> bool:
-        """Its disk holds what it once acknowledged, as far as it matters to an election."""
+        """True if the node's disk is intact, or it has rejoined and caught up after a wipe."""
         if self.machine.damaged or self.machine.is_to_be_lost:
             return False
         if not self.machine.wiped:
             return True
-        return self.log is not None and MetaStore(self.log.disk).joined()
+        return self.raft is not None and MetaStore(self.raft.disk).joined()
 
     def repair(self) -> None:
-        """Nothing is wrong with it any more, and it runs."""
+        """Clear all faults and start the node if it is down."""
         self.resume()
         self.clock.repair()
         self.machine.trouble = None
         self.targets_slower, self.dies_at_target = 1.0, None
-        if self.log is not None:
-            self.log.repair()
+        if self.raft is not None:
+            self.raft.repair()
         self.boot()
 
-    # --- its own moves -----------------------------------------------------------------------------------------------
+    # Raft operations
 
     @property
     def starts(self) -> int:
-        """How often it was started."""
+        """The number of start attempts so far."""
         return self._lives
 
     def hand_over(self) -> None:
-        """Give the leadership to another, as a node that leaves does."""
-        self._ask("transfer", lambda log: log.transfer_leadership())
+        """Ask the node to transfer its leadership."""
+        self._submit("transfer", lambda log: log.transfer_leadership())
 
     def propose_again(self, command: bytes, noted_as: str = "echo") -> None:
-        """Propose what somebody has proposed before."""
-        self._ask(noted_as, lambda log: log.propose(command, lane=Lane.WORK))
+        """Propose an encoded command as a new proposal."""
+        self._submit(noted_as, lambda log: log.propose(command, lane=Lane.WORK))
 
-    def _ask(self, what: str, question: Callable[[LogClient], Awaitable[object]]) -> None:
-        async def ask(log: LogClient) -> None:
+    def _submit(self, event: str, request: Callable[[LogClient], Awaitable[object]]) -> None:
+        async def send(log: LogClient) -> None:
             with contextlib.suppress(LogError):
-                await question(log)
-                self._world.note(what, self.name)
+                await request(log)
+                self._world.note(event, self.name)
 
         if self._client is not None and self.life:
-            # In the context of the node process: a coroutine belongs to whom its task does.
+            # Create the task in the node process's context, so that it dies with the process.
             client = self._client
-            start = lambda: self._world.loop.create_task(ask(client))  # noqa: E731
-            self._world.loop.call_soon(start, context=self.worker.context)
+            start = lambda: self._world.loop.create_task(send(client))  # noqa: E731
+            self._world.loop.call_soon(start, context=self.process.context)
 
-    # --- its clients -------------------------------------------------------------------------------------------------
+    # Client requests
 
     async def call(self, call: Call) -> Any:
-        """A client's request. Raises NodeUnreachable or what the node raises."""
+        """Serve a client request. Raises NodeUnreachable, or the service's error."""
         if self.node is None:
             raise NodeUnreachable(definite=True)
         answer = self._world.loop.create_future()
         self._callers[answer] = None
         answer.add_done_callback(self._callers.pop)
-        self._world.loop.call_soon(self._serve, call, self.node, answer, context=self.worker.context)
+        self._world.loop.call_soon(self._serve, call, self.node, answer, context=self.process.context)
         return await answer
 
     def _serve(self, call: Call, node: Node, answer: asyncio.Future[Any]) -> None:
         self._world.loop.create_task(answer_to(call(node.service), answer))
 
-    # --- what can be seen of it --------------------------------------------------------------------------------------
+    # Inspection
 
     @property
     def status(self) -> LogStatus | None:
-        return None if self.log is None else self.log.node.status
+        return None if self.raft is None else self.raft.node.status
 
     @property
     def leads(self) -> bool:
         return self.status is not None and self.status.role is Role.LEADER
 
     def look(self, see: Callable[[ReadView], Any]) -> Any:
-        """Something of its committed state."""
-        assert self.log is not None
-        with self.log.reader.read_view() as snapshot:
+        """Return the result of `query` on a read view of the committed state."""
+        assert self.raft is not None
+        with self.raft.reader.read_view() as snapshot:
             return see(snapshot)
 
-    # --- the network's side ------------------------------------------------------------------------------------------
+    # Called by the network
 
     def connected(self, peer: str) -> int:
-        assert self.log is not None
-        return self.log.connected(peer)
+        assert self.raft is not None
+        return self.raft.connected(peer)
 
     def disconnected(self, peer: str, number: int) -> None:
-        assert self.log is not None
-        self.log.disconnected(peer, number)
+        assert self.raft is not None
+        self.raft.disconnected(peer, number)
 
     def deliver(self, source: str, number: int, message: Message) -> None:
-        assert self.log is not None
-        self.log.deliver(source, number, message)
+        assert self.raft is not None
+        self.raft.deliver(source, number, message)
+
+
+async def _respond(request: Awaitable[Any], response: asyncio.Future[Any]) -> None:
+    """Run a request as CLIENT and resolve `response`. It needs its own task, because CALLER is a context variable."""
+    CALLER.set(CLIENT)
+    try:
+        value = await request
+    except Exception as error:
+        if not response.done():
+            response.set_exception(error)
+    else:
+        if not response.done():
+            response.set_result(value)

@@ -1,4 +1,4 @@
-"""The circumstances of one simulated run, drawn from its seed, so that seeds differ in kind and not only in order."""
+"""Simulation parameters. Each seed draws its own, so seeds differ in configuration as well as in event order."""
 
 from __future__ import annotations
 
@@ -9,19 +9,18 @@ from typing import Literal
 from chaos.checkers.timing import RECOVERED_S
 
 HEAL_S = 45.0
-"""From the healing to the end if it does not settle before: longer than all attempts of a run can take (SETTLED_S)."""
+"""Maximum time from healing to the end. It exceeds the time that all attempts of a run can take."""
 CALM_S = RECOVERED_S + 6.0
-"""From the healing to the end at least: a while of healthy ticks after what the faults had held up."""
+"""Minimum time from healing to the end: recovery plus a few seconds of healthy ticks."""
 LONG_CALM = 0.1
-"""The part of the seeds that stay to see what comes late: for HEAL_S."""
+"""Fraction of seeds that always wait the full HEAL_S, to catch late effects."""
 WORKERS = 0.25
-"""The part of the seeds that have a node that only runs: it costs as much time as any other."""
+"""Fraction of seeds with a worker. A worker costs as much to simulate as a member."""
 WORKER_KIND = "worker"
 OTHERS_A_WORKER = 3
-"""So many other faults there are for one of a worker."""
+"""Ratio of other faults to worker faults."""
 FORGETFUL = 0.05
-"""The part of the seeds that last until history goes: what is over stays for a minute, and who leads looks once
-a minute."""
+"""Fraction of seeds that run long enough to prune history. Finished runs stay a minute; the scan runs each minute."""
 FORGETS_S = 70.0
 FORGETFUL_EVERY_S = 6.0
 FORGETFUL_JOBS = 3
@@ -34,52 +33,53 @@ EPOCHS_MS = (
 
 CHUNK_BYTES = 128 * 1024
 SMALL_CHUNKS_DELAY_S = 0.012
-"""On slower links a copy in small chunks takes longer than a log of a few entries reaches back: none would ever end."""
+"""Highest latency with small snapshot chunks. On slower links, compaction would overtake every snapshot transfer."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Plan:
-    """Seconds where nothing else is said."""
+    """The parameters of one simulation."""
 
     nodes: int
     steps: int
-    """Faults to be injected."""
+    """Number of faults to inject."""
     epoch_ms: int
     delay_s: float
     delay_tail_s: float
     commit_s: float
     fault_every_s: float
     away_s: float
-    """How long a killed node stays away, on average."""
+    """Mean downtime of a killed node."""
     jobs: int
     call_every_s: float
-    """A client's pause between two requests."""
+    """A client's pause between requests."""
     slots: int
     ahead: int
     clock_offset_s: float
-    """How far the wall clock of a node may be off."""
+    """Maximum initial offset of a node's wall clock."""
     drift: float
     failing: float
-    """Part of the attempts that fail."""
+    """Fraction of attempts that fail."""
     faults: tuple[str, ...]
-    """The kinds of faults that this run has."""
+    """The fault kinds to draw from."""
     log_keep_entries: int
-    """Entries that a node keeps of its log: with a few, one that was away needs a copy of the state."""
+    """Entries kept by log compaction. With few, a restarted node needs a snapshot."""
     snapshot_chunk_bytes: int
     calm_s: float
-    """From the healing to the end at least."""
+    """Minimum time from healing to the end."""
     has_worker: bool = False
-    """There is a node besides that only runs: it joins, dies, leaves, and comes back."""
+    """True if a non-voting worker joins the cluster."""
     worker_goes: bool = False
-    """Once it is killed it stays away."""
+    """True if a fault may remove the worker permanently."""
     workload: Literal["ordinary", "hostile", "leases"] = "ordinary"
     only: frozenset[int] | None = None
-    """Numbers of the faults that are injected, of 1 to `steps`; None: all."""
+    """Numbers of the faults to inject, from 1 to `steps`, or None for all."""
 
     @classmethod
     def draw(
         cls, seed: int, *, nodes: int, steps: int, faults: tuple[str, ...], only: frozenset[int] | None = None
     ) -> Plan:
+        """Return the plan of a seed. It uses a random subset of `faults` (swarm testing)."""
         kinds_dice = random.Random(f"kinds {seed}")
         kinds = tuple(kind for kind in faults if kinds_dice.random() < 0.6) or faults
         dice = random.Random(f"plan {seed}")
@@ -116,16 +116,16 @@ class Plan:
         return plan._long() if forgets else plan
 
     def brief(self) -> Plan:
-        """The same faults in quick succession, under the least work that is drawn, and no waiting for what comes
-        late."""
+        """Return a quick variant: faults in close succession, the lightest load, and the shortest wait at the end."""
         return replace(self, fault_every_s=0.5, calm_s=CALM_S, jobs=3, call_every_s=2.0)
 
     def hostile(self) -> Plan:
-        """The hostile-tenant workload, with a network and clocks good enough that any delay is the scheduler's."""
+        """Return the hostile-tenant variant, with a network and clocks good enough that any delay is the scheduler's.
+        """
         return replace(
             self,
             workload="hostile",
-            slots=min(self.slots, 32),  # filling more only costs time; the live run has the default
+            slots=min(self.slots, 32),  # Filling more slots only costs time; live runs use the default.
             delay_s=min(self.delay_s, 0.02),
             delay_tail_s=min(self.delay_tail_s, 0.01),
             clock_offset_s=min(self.clock_offset_s, 0.05),
@@ -133,18 +133,20 @@ class Plan:
         )
 
     def leases(self) -> Plan:
-        """The lease workload, with room for its long attempts and for claims ahead of time. Faults are far enough apart
-        for sessions to recover between them."""
+        """Return the lease-workload variant.
+
+        It has capacity for long attempts and early claims, and sessions have time to recover between faults.
+        """
         return replace(self, workload="leases", slots=256, ahead=50_000, fault_every_s=4.0, calm_s=CALM_S)
 
     def _long(self) -> Plan:
-        """The same, but it lasts until history goes; with less work, which costs as much time."""
+        """Return a variant that runs until history is pruned, with a lighter load to offset the cost."""
         changes = {"fault_every_s": FORGETFUL_EVERY_S, "calm_s": FORGETS_S, "jobs": FORGETFUL_JOBS, "call_every_s": 2.0}
         return replace(self, **changes)  # type: ignore[arg-type]  # each has the type of its field
 
 
 def _with_worker(kinds: tuple[str, ...], allowed: tuple[str, ...], *, has_worker: bool) -> tuple[str, ...]:
-    """If there is a worker, a part of all faults is its own; else there is nobody to have them."""
+    """Return the fault kinds with a fixed share of worker faults, or with none if there is no worker."""
     others = tuple(kind for kind in kinds if kind != WORKER_KIND)
     if has_worker and WORKER_KIND in allowed:
         return others + (WORKER_KIND,) * max(len(others) // OTHERS_A_WORKER, 1)

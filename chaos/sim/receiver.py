@@ -1,4 +1,4 @@
-"""The scripted receiver of notifications: writes down what it is told, whatever becomes of the node that tells it."""
+"""The simulated receiver of notifications."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from chaos.history.notifications import LOST, MESSAGE_ID, REFUSED, may_fail, par
 
 
 class ReceiverWitness:
-    """Outside of the system, and of all nodes."""
+    """A record of all notifications. It is outside the cluster, so it survives node crashes."""
 
     def __init__(self, now: Callable[[], float], note: Callable[..., None]) -> None:
         self.told: list[Notification] = []
@@ -21,17 +21,20 @@ class ReceiverWitness:
         self._note = note
 
     def hear(self, node: str, url: str, body: bytes, message_id: str, dice: random.Random) -> str | None:
-        """What the receiver answers. Only a first try goes wrong: the back-offs after that are long."""
+        """Record a notification and return an error message, or None on success.
+
+        Only a first delivery may fail, because later retries have long backoffs.
+        """
         self._tries[message_id] += 1
         which = dice.random() if may_fail(url, self._tries[message_id]) else 1.0
         told = parse_notification(self._now(), node, url, body, message_id, accepted=which >= REFUSED)
         self.told.append(told)
         self._note("told", node, message_id, told.accepted)
-        return "no answer" if which < REFUSED + LOST else None
+        return "no response" if which < REFUSED + LOST else None
 
 
 class ScriptedReceiver:
-    """The sender of one node: its messages reach the witness, after or before a moment in which the node may die."""
+    """One node's notification sender. It sleeps before and after delivery, so the node may crash at either point."""
 
     def __init__(self, node: str, witness: ReceiverWitness, dice: random.Random) -> None:
         self._node = node

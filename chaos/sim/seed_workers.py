@@ -1,4 +1,4 @@
-"""The seeds of a campaign on several processors: a process each, that runs one seed after another."""
+"""Parallel campaigns: run seeds in a pool of worker processes."""
 
 from __future__ import annotations
 
@@ -17,15 +17,17 @@ from bench.harness.local_cluster import death_signal
 from chaos.sim.campaign import Campaign, SeedVerdict, failed_seed, run_seed
 
 AHEAD = 4
-"""Seeds that each worker may be ahead of the one that is waited for: verdicts come in the order of the seeds."""
+"""Seeds queued per worker. Verdicts are yielded in seed order, so workers need to run ahead."""
 
 Judge = Callable[[int], SeedVerdict]
 Underway = tuple[int, Future[SeedVerdict]]
 
 
 def run_campaign(campaign: Campaign, monotonic: Callable[[], float], *, jobs: int = 1) -> Generator[SeedVerdict]:
-    """The verdicts in the order of the seeds. `jobs` processes; one: in this process. A seed whose simulation raises,
-    or kills its process, has failed."""
+    """Yield each seed's verdict in order, using `jobs` processes (1 means this process).
+
+    A seed fails if its simulation raises or its worker dies.
+    """
     seeds = range(campaign.first_seed, campaign.first_seed + campaign.seeds)
     judge = partial(_judge, campaign, monotonic)
     return (judge(seed) for seed in seeds) if jobs == 1 else in_workers(deque(seeds), judge, campaign, jobs)
@@ -35,11 +37,11 @@ def _judge(campaign: Campaign, monotonic: Callable[[], float], seed: int) -> See
     try:
         return run_seed(seed, campaign, monotonic)
     except Exception as error:
-        return failed_seed(seed, campaign, f"the simulation broke down: {type(error).__name__}: {error}")
+        return failed_seed(seed, campaign, f"the simulation crashed: {type(error).__name__}: {error}")
 
 
 def in_workers(seeds: deque[int], judge: Judge, campaign: Campaign, jobs: int) -> Generator[SeedVerdict]:
-    """`judge` is called in the workers."""
+    """Call `simulate` for each seed in `jobs` worker processes and yield the verdicts in order."""
     while seeds:
         suspects: list[int] = []
         with worker_pool(jobs) as workers:
@@ -60,17 +62,17 @@ def in_workers(seeds: deque[int], judge: Judge, campaign: Campaign, jobs: int) -
 
 
 def _alone(seed: int, judge: Judge, campaign: Campaign) -> SeedVerdict:
-    """A worker died, and with it all that were at work: which seed was it?"""
+    """Rerun one seed in its own process. A dying worker breaks the whole pool, which hides the seed that caused it."""
     with worker_pool(1) as workers:
         try:
             return workers.submit(_work, judge, seed).result()
         except BrokenProcessPool:
-            return failed_seed(seed, campaign, "the process that simulated it died")
+            return failed_seed(seed, campaign, "the worker process died")
 
 
 @contextmanager
 def worker_pool(jobs: int) -> Iterator[ProcessPoolExecutor]:
-    """Interrupted or left early, no further seed starts. Those under way are ended by the Ctrl-C that they hear too."""
+    """Yield a process pool that cancels queued seeds on exit. Running seeds are stopped by their own SIGINT."""
     pool = ProcessPoolExecutor(jobs, mp_context=get_context("spawn"), initializer=_begin)
     try:
         yield pool
@@ -79,16 +81,16 @@ def worker_pool(jobs: int) -> Iterator[ProcessPoolExecutor]:
 
 
 def _begin() -> None:
-    """Between two seeds a Ctrl-C is the parent's business. Killed, it takes its workers along."""
+    """Set up a worker to die with its parent and to ignore SIGINT between seeds."""
     logging.disable(logging.CRITICAL)
-    gc.freeze()  # the modules: or they are searched for garbage after every seed
+    gc.freeze()  # Otherwise the imported modules are scanned after every seed.
     if (die_with_parent := death_signal()) is not None:
         die_with_parent()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
 
 
 def _work(judge: Judge, seed: int) -> SeedVerdict:
-    """Within a seed a Ctrl-C ends it in order, so that its files go."""
+    """Run a seed with SIGINT enabled, so that an interrupt still removes its files."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         return judge(seed)

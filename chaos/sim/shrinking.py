@@ -1,5 +1,7 @@
-"""Which of a run's faults does it take? Delta debugging (ddmin, Zeller and Hildebrandt 2002) over their numbers: a
-fault's parameters depend on its number alone, so that those that stay are the same."""
+"""Shrink a failing seed to the faults that it needs, by delta debugging (ddmin; Zeller and Hildebrandt, 2002).
+
+A fault's parameters depend only on the seed and its number, so removing one does not change the others.
+"""
 
 from __future__ import annotations
 
@@ -10,25 +12,26 @@ from chaos.sim.campaign import Campaign, SeedVerdict
 from chaos.sim.seed_workers import run_campaign
 
 TRIES_MAX = 60
-"""Runs that shrinking one schedule may cost."""
+"""Maximum number of simulations per shrink."""
 
 
 class _Exhausted(Exception):
-    """No more tries."""
+    """The limit on tries was reached."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Shrunk:
+    """The result of shrinking a seed."""
     verdict: SeedVerdict
-    """Of the smallest schedule that still fails."""
+    """The verdict of the smallest schedule that still fails."""
     faults: int
     tries: int
     minimal: bool
-    """Without any one of its faults it holds; False: the tries were used up before that was known."""
+    """True if removing any one fault makes the seed pass; False if the tries ran out first."""
 
 
 def shrink_seed(failed: SeedVerdict, campaign: Campaign, monotonic: Callable[[], float]) -> Shrunk:
-    """`failed` is the verdict of a seed of this campaign. What is found breaks one of the same promises."""
+    """Find a small subset of a failed seed's faults that still violates one of the same guarantees."""
     promises = {violation.guarantee for violation in failed.violations}
     smallest = failed
 
@@ -48,8 +51,10 @@ def shrink_seed(failed: SeedVerdict, campaign: Campaign, monotonic: Callable[[],
 def shrink(
     numbers: Sequence[int], fails: Callable[[Sequence[int]], bool], *, tries_max: int = TRIES_MAX
 ) -> tuple[list[int], int, bool]:
-    """A small part of `numbers`, which is known to fail, that fails too; the tries it took; whether no single number
-    can be left out of it."""
+    """Return a small failing subset of `numbers`, the number of tries, and whether the subset is 1-minimal.
+
+    `numbers` as a whole must be known to fail.
+    """
     tried: dict[tuple[int, ...], bool] = {}
 
     def still_fails(part: Sequence[int]) -> bool:
@@ -80,7 +85,7 @@ def shrink(
 
 
 def _candidates(numbers: list[int], parts: int) -> list[list[int]]:
-    """The parts, and what is left without each."""
+    """Split `numbers` into chunks, and return the chunks followed by their complements."""
     size = -(-len(numbers) // parts)
     starts = range(0, len(numbers), size)
     chosen = [numbers[start : start + size] for start in starts]

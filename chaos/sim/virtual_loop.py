@@ -1,10 +1,11 @@
-"""An asyncio event loop on virtual time: one thread, no sockets, and the same order of events in every process.
+"""A deterministic asyncio event loop on virtual time, without threads or sockets.
 
-Time moves when nothing is left to do at an instant, and a microsecond with each callback: a loop that waits for time to
-pass while it never sleeps must come to its end here, too.
+Time jumps to the next timer when nothing is ready. Each callback also takes a microsecond, so code that polls the clock
+without sleeping still terminates.
 
-Callbacks and tasks belong to a `Process` by their context. One that is killed never runs another line (no `finally`, no
-`except`); one that is paused catches up afterwards, in order. What belongs to none is the world: networks and disks.
+Callbacks and tasks belong to a `Process` through their context. A killed process runs no more code, not even `finally`
+or `except` blocks. A paused process runs its pending callbacks in order when it resumes. Networks and disks belong to
+no process.
 """
 
 from __future__ import annotations
@@ -26,31 +27,34 @@ _process: ContextVar[Process | None] = ContextVar("process", default=None)
 
 
 class Process:
-    """Something that can be killed and paused as a whole."""
+    """A group of tasks and callbacks that are killed and paused together."""
 
     def __init__(self, name: str, *, rate: float = 1.0) -> None:
         self.name = name
         self.rate = rate
-        """Seconds of its clock in a second: what it waits for comes sooner by that."""
+        """Speed of its clock relative to true time. Above 1, its timers fire early."""
         self.alive = True
         self.paused = False
         self.pauses = 0
-        """Pauses under way: they may overlap."""
+        """Number of active pauses; they may overlap."""
         self.held: deque[VirtualHandle] = deque()
-        """What became due while it was paused."""
+        """Callbacks that became due during a pause."""
         self.tasks: dict[asyncio.Task[Any], None] = {}
-        """Its unfinished tasks. They are kept when it is killed: collecting them as garbage would run their ends."""
+        """Unfinished tasks. They are kept after a kill, because garbage collection would run their `finally` blocks."""
         self._context = Context()
         self._context.run(_process.set, self)
 
     @property
     def context(self) -> Context:
-        """What runs in this context is part of the process."""
+        """A new context whose callbacks and tasks belong to this process."""
         return self._context.copy()
 
     def bury(self) -> None:
-        """Let go of the tasks of a killed process, when their ends can do no harm any more. What one was killed with
-        before it awaited it is no mistake of anybody's."""
+        """Close the tasks of a killed process. Call it only when their `finally` blocks can no longer affect the
+        result.
+
+        Coroutines that never started are expected here, so their warnings are suppressed.
+        """
         with warnings.catch_warnings():
             warnings.filterwarnings("ignore", message="coroutine .* was never awaited", category=RuntimeWarning)
             for task in self.tasks:
@@ -62,12 +66,12 @@ class Process:
 
 
 def current_process() -> Process | None:
-    """The process that the code at hand belongs to; None for the world."""
+    """Return the process that is running, or None outside any process."""
     return _process.get()
 
 
 class VirtualHandle:
-    """A callback to come: what asyncio.Handle is, without what nobody asks here. A run makes a hundred thousand."""
+    """A minimal asyncio.Handle. It is kept small because a simulation creates about 100,000."""
 
     __slots__ = ("args", "callback", "context", "dropped", "process")
 
@@ -86,7 +90,7 @@ class VirtualHandle:
 
 
 class VirtualTask(asyncio.Task[Any]):
-    """A task whose hash is its number: sets of tasks iterate in the same order in every process."""
+    """A task that hashes to its sequence number, so sets of tasks iterate in a deterministic order."""
 
     def __init__(self, coro: Coroutine[Any, Any, Any], *, number: int, process: Process | None, **rest: Any) -> None:
         self.number = number
@@ -98,7 +102,7 @@ class VirtualTask(asyncio.Task[Any]):
 
 
 class VirtualLoop(asyncio.AbstractEventLoop):
-    """`run_until` moves the time. An error that no code handles is raised from there."""
+    """The event loop. `run_until` advances time and raises any unhandled exception."""
 
     def __init__(self) -> None:
         self.now_s = 0.0
@@ -109,15 +113,15 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         self._pausing: list[Process] = []
         self._running: Process | None = None
         self.on_unhandled: Callable[[Process, BaseException], None] | None = None
-        """Told of errors inside a process that nobody caught; without it they end the run."""
+        """Called for an unhandled exception inside a process. If None, `run_until` raises the exception."""
         self.unix_listeners: dict[str, Callable[[asyncio.BaseProtocol], asyncio.BaseTransport]] = {}
-        """Who accepts connections, by the path of a Unix socket."""
+        """Accept callbacks by Unix socket path."""
         self.callbacks = 0
 
-    # --- moving the time ---------------------------------------------------------------------------------------------
+    # Advancing time
 
     def run_until(self, end_s: float) -> None:
-        """Run everything that is due up to `end_s`, which is the time afterwards."""
+        """Run all callbacks due by `end_s` and advance the clock to it."""
         events._set_running_loop(self)
         try:
             while self._error is None:
@@ -163,15 +167,14 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         self.now_s += CALLBACK_S
 
     def busiest(self) -> str:
-        """Whose turn is next."""
+        """Return the name of the process that runs next."""
         process = self._ready[0].process if self._ready else None
-        return "the world" if process is None else process.name
+        return "the harness" if process is None else process.name
 
-    # --- processes ---------------------------------------------------------------------------------------------------
+    # Processes
 
     def pause(self, process: Process) -> None:
-        """Stop it between two instants: what is ready now still runs, so that a check and the step that follows it are
-        not torn apart."""
+        """Pause a process after the callbacks that are ready now, so a pause never splits a check from its action."""
         process.pauses += 1
         self._pausing.append(process)
 
@@ -181,7 +184,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         self._pausing.clear()
 
     def resume(self, process: Process) -> None:
-        """End one pause; it goes on when none is left."""
+        """End one pause. The process continues when no pause is left."""
         process.pauses = max(process.pauses - 1, 0)
         if process.pauses:
             return
@@ -190,11 +193,11 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         process.held.clear()
 
     def process_context(self) -> Context:
-        """A context of the process at work."""
+        """Return a context of the running process."""
         assert self._running is not None
         return self._running.context
 
-    # --- asyncio's side ----------------------------------------------------------------------------------------------
+    # The asyncio interface
 
     def time(self) -> float:
         return self.now_s
@@ -241,7 +244,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     def run_in_executor(  # type: ignore[override]
         self, executor: Any, func: Callable[..., Any], *args: Any
     ) -> asyncio.Future[Any]:
-        """There are no threads: at once."""
+        """Call `func` immediately; the simulation has no threads."""
         future = self.create_future()
         try:
             future.set_result(func(*args))
@@ -252,7 +255,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     async def create_unix_connection(self, protocol_factory: Any, path: Any = None, **_: Any) -> Any:
         accept = self.unix_listeners.get(str(path))
         if accept is None:
-            raise ConnectionRefusedError(f"nobody listens on {path}")
+            raise ConnectionRefusedError(f"no listener on {path}")
         protocol = protocol_factory()
         transport = accept(protocol)
         protocol.connection_made(transport)

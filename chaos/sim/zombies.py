@@ -22,7 +22,7 @@ ZOMBIE_RATE = 0.5
 
 
 def race_with_zombie(cluster: SimulatedCluster, claim: Claimed) -> None:
-    """Sometimes have a random node report a result under the token before that of `claim`."""
+    """With probability ZOMBIE_RATE, have a random node report a result under the previous fencing token."""
     if claim.token == 1 or cluster.healing:
         return
     dice = random.Random(f"zombie {cluster.seed} {claim.run_id} {claim.token}")

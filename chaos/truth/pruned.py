@@ -1,5 +1,4 @@
-"""What the cluster forgets, remembered: runs and definitions as they were just before, so that all that ever was can be
-judged."""
+"""An archive of the runs and jobs that retention deletes, so that checkers see every record that ever existed."""
 
 from __future__ import annotations
 
@@ -17,18 +16,18 @@ from statemachine.protocol.codec import decode_command, decode_event
 from statemachine.queries.read_view import ReadView
 
 TAG = b"prune_runs"
-"""In the bytes of each command that may forget something: the others need not be decoded once more."""
+"""Occurs in every encoded prune command. Searching for it avoids decoding the other commands."""
 
 
 class Forgotten:
-    """By all replicas: the first to forget something tells."""
+    """Pruned records as they were just before deletion. All replicas share one archive."""
 
     def __init__(self) -> None:
         self._runs: dict[str, Run] = {}
         self._jobs: dict[str, Job] = {}
 
     def before(self, machine: Machine, transaction: Any, proposal: Proposal | None) -> None:
-        """Note what a proposal may forget, while it is there."""
+        """Save the records that a proposal may prune. Call it before the proposal is applied."""
         for content in () if proposal is None else proposal.commands:
             command = decode_command(content) if TAG in content else None
             if isinstance(command, c.PruneRuns):
@@ -46,13 +45,13 @@ class Forgotten:
                 self._runs[run_id] = run
 
     def of(self, index: int, at_s: float, applied: Applied) -> Sequence[Truth]:
-        """What the apply has really forgotten."""
+        """Return a Pruned event for each run that an entry deleted."""
         events = [decode_event(body) for _, body in applied.events]
         pruned = {run_id: None for event in events if isinstance(event, ev.RunsPruned) for run_id, _ in event.runs}
         return [Pruned(index=index, at_s=at_s, run_id=one, job_id=self._runs[one].job_id) for one in pruned]
 
     def with_all(self, state: FinalState, pruned: Sequence[str]) -> FinalState:
-        """A final state with all that it has forgotten."""
+        """Return the final state with the pruned runs and jobs added back."""
         runs = {run_id: self._runs[run_id] for run_id in pruned if run_id not in state.runs}
         jobs = {job_id: job for job_id, job in self._jobs.items() if job_id not in state.jobs}
         forgotten = (*runs, *jobs)

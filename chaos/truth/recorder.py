@@ -1,5 +1,8 @@
-"""The applied log as ground truth: wraps the state machine of every node, compares what the replicas do, and writes
-down what the first of them did."""
+"""Ground truth from the applied Raft log.
+
+RecordingMachine wraps each node's state machine and reports every apply to a shared TruthLog. The first apply of an
+index becomes history events; later applies are compared with it.
+"""
 
 from __future__ import annotations
 
@@ -37,49 +40,19 @@ from statemachine.protocol import events as ev
 from statemachine.protocol.codec import decode_command, decode_event, decode_reply
 from statemachine.recovery.rollback import ApplyFailure
 
-
-def of_policy(index: int, at_s: float, command: c.Command, reply: c.AnyReply) -> Sequence[Truth]:
-    """Of a command that was accepted."""
-    if reply.code != "ok":
-        return ()
-    match command:
-        case c.StepBackfill():
-            assert isinstance(reply, c.BackfillReply)
-            # That of a deleted job ends, and names no backfill: no runs were made.
-            made = () if reply.backfill_id is None else command.due_ms
-            return [BackfillStepped(index=index, backfill_id=command.backfill_id, ticks_ms=made)]
-        case c.CancelBackfill():
-            return [BackfillCancelled(index=index, backfill_id=command.backfill_id)]
-        case c.Redrive():
-            return [Redriven(index=index, at_s=at_s, run_id=command.run_id)]
-        case c.PutCalendar(calendar=calendar):
-            assert isinstance(reply, c.CalendarReply) and reply.version is not None
-            return [
-                CalendarSet(
-                    index=index,
-                    at_s=at_s,
-                    name=calendar.name,
-                    version=reply.version,
-                    tz=calendar.tz,
-                    spans=calendar.spans,
-                )
-            ]
-    return ()
-
-
 REPORTS_KEPT = 200
 
 
 class TruthLog:
-    """What all replicas must agree on. `tell` hears of each index once."""
+    """The history of applied entries, shared by all replicas. `on_entry` receives each entry's digest once."""
 
     def __init__(self, now: Callable[[], float], tell: Callable[[bytes], None]) -> None:
         self.truth: list[Truth] = []
         self.parted: list[str] = []
         self.reports: deque[bytes] = deque(maxlen=REPORTS_KEPT)
-        """The last commands that reported the end of an attempt."""
+        """The most recent encoded Finish commands, for the `echo` fault."""
         self.failures: dict[int, str] = {}
-        """Exceptions that apply contained, by log index. Each one fails the run."""
+        """Exceptions that apply contained, by log index. Each one is a violation."""
         self.forgotten = Forgotten()
         self.on_claimed: Callable[[Claimed], None] = lambda claim: None
         """Called when the first replica applies a claim."""
@@ -97,10 +70,11 @@ class TruthLog:
         self.failures.setdefault(failure.log_index, text)
 
     def applied(self, node: str, index: int, proposal: Proposal | None, applied: Applied) -> None:
+        """Record the first apply of an index, or compare a later one with it."""
         fact = _fact(proposal, applied)
         known = self._facts.setdefault(index, fact)
         if known != fact:
-            self.parted.append(f"{node} applied another entry, or to another effect, at {index} than the first node")
+            self.parted.append(f"{node} diverged at index {index}: its entry or result differs from the first apply")
         elif known is fact:
             self._tell(fact)
             if proposal is not None:
@@ -109,7 +83,7 @@ class TruthLog:
     def _write_down(self, index: int, proposal: Proposal, applied: Applied) -> None:
         name = (proposal.node, proposal.incarnation, proposal.seq)
         if name in self._names:
-            return  # a repeat: answered as the first time, without effect
+            return  # A duplicate proposal gets the cached reply and has no effect.
         self._names.add(name)
         commanded: set[str] = set()
         for content, reply in zip(proposal.commands, applied.replies, strict=True):
@@ -126,8 +100,47 @@ class TruthLog:
         self.truth.extend(self.forgotten.of(index, self._now(), applied))
 
 
+class WitnessedMachine:
+    """A state machine that reports each apply to a TruthLog. It calls `charge` so that applying takes virtual time."""
+
+    def __init__(self, node: str, environment: Any, log: TruthLog, charge: Callable[[], None]) -> None:
+        self._node = node
+        self._own = Machine(environment, log.record_failure)
+        self._machine = cast(Applier, self._own)
+        self._log = log
+        self._charge = charge
+
+    def applied_index(self, transaction: Any) -> int:
+        return self._machine.applied_index(transaction)
+
+    def unreplayable_index(self, transaction: Any, after: int) -> int | None:
+        return self._machine.unreplayable_index(transaction, after)
+
+    def incarnation_of(self, transaction: Any, node: str) -> int:
+        return self._machine.incarnation_of(transaction, node)
+
+    def apply(self, transaction: Any, *, index: int, proposal: Proposal | None) -> Applied:
+        self._log.forgotten.before(self._own, transaction, proposal)
+        applied = self._machine.apply(transaction, index=index, proposal=proposal)
+        self._charge()
+        self._log.applied(self._node, index, proposal, applied)
+        return applied
+
+    def open_snapshot(self) -> StateSnapshot:
+        return self._machine.open_snapshot()
+
+    def receive(self, transaction: Any, chunk: bytes) -> bool:
+        return self._machine.receive(transaction, chunk)
+
+    def install(self, transaction: Any, *, index: int) -> bool:
+        return self._machine.install(transaction, index=index)
+
+    def discard(self, transaction: Any) -> bool:
+        return self._machine.discard(transaction)
+
+
 def _asked(content: bytes) -> c.Command:
-    """What is to be done: who asked for it does not matter here."""
+    """Decode a command and remove its audit wrapper."""
     command = decode_command(content)
     return decode_command(command.command) if isinstance(command, c.Audited) else command
 
@@ -185,6 +198,35 @@ def _of_command(index: int, at_s: float, command: c.Command, reply: c.AnyReply) 
     return of_policy(index, at_s, command, reply)
 
 
+def of_policy(index: int, at_s: float, command: c.Command, reply: c.AnyReply) -> Sequence[Truth]:
+    """Return the events for a backfill, redrive or calendar command; none if it was rejected."""
+    if reply.code != "ok":
+        return ()
+    match command:
+        case c.StepBackfill():
+            assert isinstance(reply, c.BackfillReply)
+            # The backfill of a deleted job ends without creating runs, and the reply has no ID.
+            made = () if reply.backfill_id is None else command.due_ms
+            return [BackfillStepped(index=index, backfill_id=command.backfill_id, ticks_ms=made)]
+        case c.CancelBackfill():
+            return [BackfillCancelled(index=index, backfill_id=command.backfill_id)]
+        case c.Redrive():
+            return [Redriven(index=index, at_s=at_s, run_id=command.run_id)]
+        case c.PutCalendar(calendar=calendar):
+            assert isinstance(reply, c.CalendarReply) and reply.version is not None
+            return [
+                CalendarSet(
+                    index=index,
+                    at_s=at_s,
+                    name=calendar.name,
+                    version=reply.version,
+                    tz=calendar.tz,
+                    spans=calendar.spans,
+                )
+            ]
+    return ()
+
+
 def _jobs_changed_by(command: c.Command) -> set[str]:
     match command:
         case c.PutJob(job=job):
@@ -222,8 +264,10 @@ def _fired(index: int, at_s: float, item: c.FireItem) -> Fired:
 
 
 def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Sequence[Truth]:
-    """`commanded`: the jobs that the same entry had commands to change. (One that changes by itself in that very entry
-    goes unseen.)"""
+    """Convert a state machine event to history events.
+
+    `commanded` has the jobs that commands in the same entry changed. An automatic change to one of them is missed.
+    """
     match decode_event(event.body):
         case ev.JobUpdated(job_id=job_id, version=version) if job_id not in commanded:
             return [JobAutoChanged(index=index, at_s=at_s, job_id=job_id, version=version)]
@@ -246,42 +290,3 @@ def _of_event(index: int, at_s: float, event: Event, commanded: set[str]) -> Seq
         case ev.SessionEnded(node=node, incarnation=incarnation):
             return [SessionEnded(index=index, at_s=at_s, node=node, incarnation=incarnation)]
     return ()
-
-
-class WitnessedMachine:
-    """The state machine of one node, under observation. `charge` is told of each apply: it takes time."""
-
-    def __init__(self, node: str, environment: Any, log: TruthLog, charge: Callable[[], None]) -> None:
-        self._node = node
-        self._own = Machine(environment, log.record_failure)
-        self._machine = cast(Applier, self._own)
-        self._log = log
-        self._charge = charge
-
-    def applied_index(self, transaction: Any) -> int:
-        return self._machine.applied_index(transaction)
-
-    def unreplayable_index(self, transaction: Any, after: int) -> int | None:
-        return self._machine.unreplayable_index(transaction, after)
-
-    def incarnation_of(self, transaction: Any, node: str) -> int:
-        return self._machine.incarnation_of(transaction, node)
-
-    def apply(self, transaction: Any, *, index: int, proposal: Proposal | None) -> Applied:
-        self._log.forgotten.before(self._own, transaction, proposal)
-        applied = self._machine.apply(transaction, index=index, proposal=proposal)
-        self._charge()
-        self._log.applied(self._node, index, proposal, applied)
-        return applied
-
-    def open_snapshot(self) -> StateSnapshot:
-        return self._machine.open_snapshot()
-
-    def receive(self, transaction: Any, chunk: bytes) -> bool:
-        return self._machine.receive(transaction, chunk)
-
-    def install(self, transaction: Any, *, index: int) -> bool:
-        return self._machine.install(transaction, index=index)
-
-    def discard(self, transaction: Any) -> bool:
-        return self._machine.discard(transaction)

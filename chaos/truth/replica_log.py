@@ -1,5 +1,4 @@
-"""What the nodes' data directories say while a live cluster runs: each node's committed entries are read beside it and
-compared, entry by entry, with what the others have at the same index."""
+"""Read and compare the committed Raft entries in the data directories of a running cluster."""
 
 from __future__ import annotations
 
@@ -12,23 +11,23 @@ from raftlog.storage.log_reader import LoggedEntry, LogMissing, LogReader
 from statemachine.reader import StateMissing, StateReader
 
 ENTRIES_A_LOOK = 2_000
-"""Of one node: the harness must not stand still for long."""
+"""Limit per node and poll, so that a poll does not block the harness for long."""
 
 
 class Replica:
-    """One node's data directory, read from outside. It may be missing, and may be wiped and made anew."""
+    """A read-only view of a node's data directory, which may be missing or may be wiped and recreated."""
 
     def __init__(self, node: str, data_dir: Path) -> None:
         self.node = node
         self.next_index = 1
-        """Everything below has been compared."""
+        """The first index that has not been compared."""
         self._path = database_path(data_dir)
         self._inode: int | None = None
         self._log: LogReader | None = None
         self._state: StateReader | None = None
 
     def look(self, shared: SharedLog, at_s: float) -> None:
-        """Compare what this node has committed since the last look."""
+        """Add the entries committed since the last poll to `shared`."""
         if not self._open():
             return
         assert self._log is not None and self._state is not None
@@ -44,11 +43,11 @@ class Replica:
         shared.applied(applied, at_s)
 
     def state(self) -> ApplierView | None:
-        """The state's reader, None while there is no state."""
+        """Return a reader for the node's state, or None if it has no state yet."""
         return self._state if self._open() else None
 
     def close(self) -> None:
-        """Must be called before the directory is wiped or unmounted."""
+        """Close the database. Call it before the directory is wiped or unmounted."""
         if self._log is not None:
             self._log.close()
         self._log = self._state = None
@@ -78,7 +77,7 @@ def _inode_of(path: Path) -> int | None:
 
 
 class SharedLog:
-    """The entries that any node has committed, by index; and when the first node was seen to have applied them."""
+    """The committed entries of all nodes by index, and the time at which each was first seen applied."""
 
     def __init__(self) -> None:
         self.entries: dict[int, LoggedEntry] = {}
@@ -89,7 +88,7 @@ class SharedLog:
     def heard(self, node: str, entry: LoggedEntry) -> None:
         known = self.entries.setdefault(entry.index, entry)
         if known != entry:
-            self.parted.append(f"{node} has committed another entry at {entry.index} than the first node")
+            self.parted.append(f"{node} diverged at index {entry.index}: it committed a different entry")
 
     def applied(self, index: int, at_s: float) -> None:
         if not self._applied or index > self._applied[-1]:
@@ -97,11 +96,12 @@ class SharedLog:
             self._seen_s.append(at_s)
 
     def applied_s(self, index: int) -> float:
-        """When a node was first seen to have applied the entry: at most a look (and a pause of the harness) late."""
+        """Return when an entry was first seen applied. It is late by at most one poll interval plus any harness stall.
+        """
         position = bisect.bisect_left(self._applied, index)
         return self._seen_s[min(position, len(self._seen_s) - 1)] if self._seen_s else 0.0
 
     def holes(self) -> list[int]:
-        """Indices that no node showed before it trimmed them: the truth is not whole then."""
+        """Return the indexes that every node compacted before they were read."""
         last = max(self.entries, default=0)
         return [index for index in range(1, last + 1) if index not in self.entries]

@@ -1,5 +1,4 @@
-"""The recorded log, replayed through the state machine in this process: what it did becomes the truth of the history,
-and each node's state is compared with the replay's at the same index."""
+"""Replay the log of a live run through a local state machine, to get its history events and reference digests."""
 
 from __future__ import annotations
 
@@ -14,19 +13,19 @@ from raftlog.storage.disk import LmdbDisk
 from statemachine.reader import StateReader
 
 COMMIT_EVERY = 500
-"""Entries; a transaction's dirty pages are kept in memory."""
+"""Entries per transaction, to limit the dirty pages held in memory."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Replayed:
     truth: list[Truth]
     digests: Mapping[int, str]
-    """At the indices that were asked for, as far as the log is whole."""
+    """State digests at the requested indexes, up to the first gap in the log."""
     last_index: int
 
 
 def replay(shared: SharedLog, root: Path, marks: set[int]) -> Replayed:
-    """Apply all entries up to the first hole, in a directory `root` that is made. `marks`: where digests are taken."""
+    """Apply the entries up to the first gap in a new database at `root`, taking a digest at each index in `marks`."""
     disk = LmdbDisk(root, synchronous=False)
     try:
         return _replayed(shared, disk, marks)

@@ -1,4 +1,4 @@
-"""What stands in a node's state, as values of a history: of simulated nodes and of real ones."""
+"""Read the state of a simulated or live node into history values."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ RUNS_A_PAGE = 1000
 
 
 class ApplierView(Protocol):
-    """statemachine.reader.StateReader, by shape."""
+    """The part of statemachine.reader.StateReader that the harness uses."""
 
     def read_view(self) -> AbstractContextManager[ReadView]: ...
 
 
 def final_state(node: str, snapshot: ReadView, job_ids: Iterable[str]) -> FinalState:
-    """`job_ids`: jobs to look for besides those that live: deleted ones are in no list."""
+    """Return a node's state. `job_ids` adds jobs that are no longer listed because they were deleted."""
     known = _judged_jobs(snapshot, job_ids)
     jobs: Mapping[str, Job] = {job_id: job for job_id in known if (job := snapshot.job(job_id)) is not None}
     return FinalState(
@@ -42,6 +42,7 @@ def _judged_jobs(snapshot: ReadView, job_ids: Iterable[str]) -> list[str]:
 
 
 def runs_of(snapshot: ReadView, job_id: str) -> list[Run]:
+    """Return all runs of a job, newest first."""
     runs: list[Run] = []
     page = snapshot.runs_of_job(job_id, limit=RUNS_A_PAGE)
     while page.items or page.next_key:
@@ -53,7 +54,7 @@ def runs_of(snapshot: ReadView, job_id: str) -> list[Run]:
 
 
 def _unfinished(snapshot: ReadView, job_ids: Iterable[str], released_before_ms: int) -> Iterator[Run]:
-    """The runs that were released before then and are not final."""
+    """Yield the unfinished runs that were released before `released_before_ms`."""
     for job_id in _judged_jobs(snapshot, job_ids):
         yield from (run for run in runs_of(snapshot, job_id) if _is_unfinished(run, released_before_ms))
 
@@ -63,13 +64,13 @@ def _is_unfinished(run: Run | None, released_before_ms: int) -> bool:
 
 
 class Leftovers:
-    """What the end of a run of chaos waits for. It is asked often, so it looks first at what it found last."""
+    """The unfinished work that a chaos run waits for. It is polled often, so it rechecks the last run found first."""
 
     def __init__(self) -> None:
         self._found: Run | None = None
 
     def are_gone(self, snapshot: ReadView, job_ids: Iterable[str], released_before_ms: int) -> bool:
-        """Whether every run that was released before then is final, and no backfill makes runs still."""
+        """Return True if no backfill is active and every run released before `released_before_ms` has finished."""
         if any(snapshot.active_backfills()):
             return False
         if self._found is None or not _is_unfinished(snapshot.run(self._found.run_id), released_before_ms):

@@ -47,7 +47,7 @@ def test_regression_scenario(path: Path) -> None:
 
 
 def subtract_every_record(ticks: Ticks, skip: FireSkip, recorded_ms: Set[int]) -> FireSkip:
-    """The planted bug: records of another schedule count as ticks of the range."""
+    """Count records of another schedule as ticks of the range (the planted bug)."""
     inside = sum(skip.from_ms <= at_ms <= skip.until_ms for at_ms in recorded_ms)
     return replace(without_recorded(ticks, skip, recorded_ms), recorded=min(inside, skip.count))
 

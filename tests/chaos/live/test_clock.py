@@ -1,4 +1,4 @@
-"""Nothing of a live run is left behind."""
+"""Cleanup of libfaketime's shared memory."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 from chaos.live.clock import forget_dead_clocks
 
 
-def test_what_killed_processes_left_of_their_clocks_goes_and_nothing_else(tmp_path: Path) -> None:
+def test_only_faketime_files_of_dead_processes_are_deleted(tmp_path: Path) -> None:
     shared, processes = tmp_path / "shm", tmp_path / "proc"
     (processes / "77").mkdir(parents=True)
     shared.mkdir()

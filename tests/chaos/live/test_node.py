@@ -1,4 +1,4 @@
-"""The supervisor of a live node: what ends is noted and started again, unless it is to stay down."""
+"""The live node supervisor records exits and restarts the node unless it should stay down."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def node_of(root: Path, argv: object) -> LiveNode:
 
 async def until(holds: Callable[[], bool]) -> None:
     async with asyncio.timeout(WAIT_S):
-        while not holds():  # noqa: ASYNC110  (no event tells it)
+        while not holds():  # noqa: ASYNC110  (no event to wait for)
             await asyncio.sleep(0)
 
 
@@ -61,7 +61,7 @@ def status_of(pid: int) -> str:
 
 
 @pytest.mark.slow
-async def test_what_is_killed_starts_again_and_was_away(node: LiveNode) -> None:
+async def test_killed_node_restarts_and_records_an_outage(node: LiveNode) -> None:
     node.up()
     first = await pid_of(node)
     assert words_of(first)[-1] == "--bootstrap"
@@ -71,12 +71,12 @@ async def test_what_is_killed_starts_again_and_was_away(node: LiveNode) -> None:
     assert [(end.node, end.code) for end in node.ends] == [("n1", -9)]
     await until(lambda: bool(node.absences))
     [absence] = node.absences
-    assert absence.how == "down"
+    assert absence.kind == "down"
     assert absence.until_s - absence.from_s >= RESTART_S
 
 
 @pytest.mark.slow
-async def test_what_is_to_stay_down_stays_down_until_it_is_wanted(node: LiveNode) -> None:
+async def test_node_stays_down_until_it_is_started_again(node: LiveNode) -> None:
     node.up()
     first = await pid_of(node)
     node.wanted.clear()
@@ -88,28 +88,28 @@ async def test_what_is_to_stay_down_stays_down_until_it_is_wanted(node: LiveNode
 
 
 @pytest.mark.slow
-async def test_a_pause_is_an_absence_and_a_node_that_is_told_to_leaves(node: LiveNode) -> None:
+async def test_pause_records_an_outage_and_stop_ends_the_process(node: LiveNode) -> None:
     node.up()
     pid = await pid_of(node)
     node.pause()
     await until(lambda: "T (stopped)" in status_of(pid))
     node.resume()
-    assert [(one.how, one.process) for one in node.absences] == [("paused", "both")]
+    assert [(one.kind, one.process) for one in node.absences] == [("paused", "both")]
     assert await node.stop()
     assert status_of(pid) == ""
 
 
 @pytest.mark.slow
-async def test_samples_say_what_a_process_holds(node: LiveNode) -> None:
+async def test_samples_report_resource_usage(node: LiveNode) -> None:
     node.up()
     await pid_of(node)
-    await until(lambda: node.samples()[0].rss_bytes > 1_000_000)  # the program has taken the place of the fork
+    await until(lambda: node.samples()[0].rss_bytes > 1_000_000)  # Wait for exec to replace the fork.
     [sample] = node.samples()
     assert (sample.node, sample.process, sample.threads) == ("n1", "node", 1)
     assert sample.descriptors >= 3
 
 
-def test_a_node_that_ends_by_itself_is_a_finding_unless_a_fault_explains_it(tmp_path: Path) -> None:
+def test_exit_is_an_error_unless_a_fault_explains_it(tmp_path: Path) -> None:
     cluster = LiveCluster(
         tmp_path,
         1,
@@ -133,4 +133,4 @@ def test_a_node_that_ends_by_itself_is_a_finding_unless_a_fault_explains_it(tmp_
     cluster.judge_ends()
     cluster.judge_ends()
     assert len(cluster.broken) == 1
-    assert "n1 ended by itself with 1" in cluster.broken[0]
+    assert "n1" in cluster.broken[0] and "code 1" in cluster.broken[0]

@@ -1,4 +1,4 @@
-"""What a live run will do, before anything is done: its schedule, and the rules of its cuts."""
+"""Live fault schedules, iptables rules and nemeses, tested without a cluster."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ ADDRESSES = {f"n{number}": f"10.0.0.{number}" for number in range(1, 6)}
 FIVE = tuple(ADDRESSES)
 
 
-def test_a_seed_has_one_schedule_and_another_seed_another() -> None:
+def test_schedule_is_determined_by_the_seed() -> None:
     schedule = draw_schedule(7, duration_s=600, kinds=KINDS)
     assert schedule == draw_schedule(7, duration_s=600, kinds=KINDS)
     assert schedule != draw_schedule(8, duration_s=600, kinds=KINDS)
 
 
-def test_every_kind_of_fault_comes_as_often_as_every_other() -> None:
+def test_all_fault_kinds_occur_equally_often() -> None:
     schedule = draw_schedule(7, duration_s=1800, kinds=KINDS)
     counts = Counter(planned.kind for planned in schedule)
     assert set(counts) == set(KINDS) == set(NEMESES)
@@ -33,7 +33,7 @@ def test_every_kind_of_fault_comes_as_often_as_every_other() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_faults_begin_in_order_and_in_time(seed: int) -> None:
+def test_faults_start_in_order_within_the_duration(seed: int) -> None:
     schedule = draw_schedule(seed, duration_s=40, kinds=("pause", "partition"))
     times = [planned.at_s for planned in schedule]
     assert times == sorted(times)
@@ -50,11 +50,11 @@ def test_in_a_ring_of_five_every_node_sees_another_majority() -> None:
     assert all((target, source) in cut for source, target in cut)
 
 
-def test_of_three_only_the_outer_ones_do_not_see_each_other() -> None:
+def test_ring_of_three_cuts_only_the_outer_nodes() -> None:
     assert {(cut.source, cut.target) for cut in ring_cuts(("n1", "n2", "n3"))} == {("n1", "n3"), ("n3", "n1")}
 
 
-def test_a_cut_is_one_rule_a_namespace() -> None:
+def test_partition_needs_one_rule_per_namespace() -> None:
     rules = dict(rules_of(both_ways(["n1"], ["n2", "n3"]), ADDRESSES))
     assert rules == {
         "n1": ["OUTPUT", "-d", "10.0.0.2,10.0.0.3", "-j", "DROP"],
@@ -63,7 +63,7 @@ def test_a_cut_is_one_rule_a_namespace() -> None:
     }
 
 
-def test_a_cut_at_the_receiver_stands_in_its_namespace() -> None:
+def test_cut_at_the_target_uses_its_input_chain() -> None:
     assert list(rules_of([Cut(source="n1", target="n2", at="target")], ADDRESSES)) == [
         ("n2", ["INPUT", "-s", "10.0.0.1", "-j", "DROP"])
     ]
@@ -74,18 +74,18 @@ def test_a_cut_at_the_receiver_stands_in_its_namespace() -> None:
 
 
 @pytest.mark.parametrize("named", [False, True])
-async def test_leaders_hand_over_again_and_again_until_the_fault_is_over(named: bool) -> None:
-    """(N15) With and without a successor that is named; every third request finds nobody to hand over."""
+async def test_transfer_nemesis_repeats_until_healed(named: bool) -> None:
+    """With and without a named successor. Every third request fails."""
     asked: list[tuple[str, str | None]] = []
     enough = asyncio.Event()
 
-    async def order(name: str, method: str, path: str, body: dict[str, str]) -> bool:
+    async def admin_request(name: str, method: str, path: str, body: dict[str, str]) -> bool:
         asked.append((name, body.get("to")))
         if len(asked) == 6:
             enough.set()
         return len(asked) % 3 > 0
 
-    cluster = SimpleNamespace(nodes=dict.fromkeys(FIVE), order=order, handovers=0)
+    cluster = SimpleNamespace(nodes=dict.fromkeys(FIVE), admin_request=admin_request, handovers=0)
     planned = Planned(number=1, at_s=0.0, kind="transfer", lasts_s=1.0, who="any", part="both", amount=0.0, coin=named)
     async with NEMESES["transfer"](cast(Any, cluster), planned, random.Random(1)):
         await enough.wait()
@@ -98,8 +98,8 @@ async def test_leaders_hand_over_again_and_again_until_the_fault_is_over(named: 
 
 
 @pytest.mark.parametrize("ended_at", range(1, 9))
-async def test_a_cable_is_in_whenever_its_flapping_ends(monkeypatch: pytest.MonkeyPatch, ended_at: int) -> None:
-    """Found live, seed 11: ended between two calls of iptables, it left two nodes apart for good."""
+async def test_flap_nemesis_removes_all_rules_when_interrupted(monkeypatch: pytest.MonkeyPatch, ended_at: int) -> None:
+    """Regression (live seed 11): cancellation between two iptables calls left two nodes partitioned."""
     actions: list[str] = []
     is_time = asyncio.Event()
 

@@ -1,4 +1,4 @@
-"""The witness of a live run writes each call down before it answers, also when nobody waits for the answer."""
+"""The recording target writes each call before it responds, even if the caller disconnects."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ HEADERS = {"Horae-Run-Id": "r1", "Horae-Job-Id": "j1", "Horae-Attempt": "2", "Ho
 
 
 class Waiting(Sink):
-    """Answers when it is told to."""
+    """A Sink that responds only when `answer` is set."""
 
     def __init__(self, record: Record) -> None:
         super().__init__(record, "0")
@@ -47,7 +47,7 @@ async def waiting(tmp_path: Path) -> AsyncIterator[tuple[Waiting, str]]:
     await runner.cleanup()
 
 
-async def test_a_call_is_on_the_disk_before_it_is_answered(waiting: tuple[Waiting, str], tmp_path: Path) -> None:
+async def test_call_is_recorded_before_the_response(waiting: tuple[Waiting, str], tmp_path: Path) -> None:
     sink, url = waiting
     async with aiohttp.ClientSession() as session:
         asking = asyncio.create_task(_post(session, url))
@@ -63,10 +63,10 @@ async def test_a_call_is_on_the_disk_before_it_is_answered(waiting: tuple[Waitin
     assert end.at >= call.at
 
 
-async def test_a_slow_disk_delays_answers_and_no_stamp(
+async def test_slow_disk_delays_responses_but_not_timestamps(
     waiting: tuple[Waiting, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Found live, seed 11: a run seemed to start after its job was deleted."""
+    """Regression (live seed 11): a late timestamp made a run appear to start after its job was deleted."""
     sink, url = waiting
     synced = threading.Event()
     monkeypatch.setattr(os, "fdatasync", lambda descriptor: synced.wait(5))
@@ -82,7 +82,7 @@ async def test_a_slow_disk_delays_answers_and_no_stamp(
         assert await asyncio.gather(*asking) == [200] * 3
 
 
-async def test_a_caller_that_hangs_up_shows_as_killed(waiting: tuple[Waiting, str], tmp_path: Path) -> None:
+async def test_disconnected_call_is_recorded_as_killed(waiting: tuple[Waiting, str], tmp_path: Path) -> None:
     sink, url = waiting
     async with aiohttp.ClientSession() as session:
         asking = asyncio.create_task(_post(session, url))
@@ -101,7 +101,7 @@ BODY = (
 )
 
 
-async def test_a_notification_is_written_down_and_at_most_its_first_try_goes_wrong(tmp_path: Path) -> None:
+async def test_notifications_are_recorded_and_only_first_deliveries_fail(tmp_path: Path) -> None:
     sink = Sink(Record(tmp_path / "record"), "0")
     app = web.Application()
     for path in RECEIVERS:
@@ -129,7 +129,7 @@ async def test_a_notification_is_written_down_and_at_most_its_first_try_goes_wro
     assert (told.event, told.run_id, told.attempt, told.number, told.failures) == ("dead", "r1", 4, 0, 2)
 
 
-def test_half_a_line_is_left_out(tmp_path: Path) -> None:
+def test_truncated_last_line_is_ignored(tmp_path: Path) -> None:
     record = Record(tmp_path / "record")
     record.write(CallEnd(at=1.0, peer="", run="r", token=1, how="failed"))
     with (tmp_path / "record").open("ab") as file:
@@ -137,7 +137,7 @@ def test_half_a_line_is_left_out(tmp_path: Path) -> None:
     assert len(list(read_record(tmp_path / "record"))) == 1
 
 
-def test_the_scripts_take_what_they_say() -> None:
+def test_script_durations() -> None:
     assert all(0.8 <= takes_s("slow", random.Random(seed)) <= 3.0 for seed in range(50))
     assert {takes_s("hang", random.Random(seed)) > 10 for seed in range(50)} == {True, False}
     assert all(takes_s("quick", random.Random(seed)) < 0.1 for seed in range(50))

@@ -1,5 +1,7 @@
-"""Runs that must fail: a guard of the product is switched off, and a checker that looks for what it guards sees it.
-(tests/chaos/sim/test_simulation.py has those of leases and acknowledgements; `make mutants` runs many more.)"""
+"""Ablations: disable a safeguard in the product and expect a checker to notice.
+
+test_simulation.py covers leases and acknowledgements, and `make mutants` runs many more.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +21,8 @@ from tests.support.chaos.searching import SEARCHED_MAX, seen_by
 
 
 @pytest.mark.slow
-def test_reads_that_wait_for_no_barrier_are_caught() -> None:
-    """A node that is cut off answers from what it has, and says that it is fresh: the indexes show it, and without
-    them what it says of the names of jobs does."""
+def test_reads_without_a_read_index_are_caught() -> None:
+    """An isolated node serves stale reads. Both the read index checker and the job name checker must notice."""
 
     def both(found: list[str]) -> bool:
         return any("held by" in what for what in found) and any("stood at" in what for what in found)
@@ -31,8 +32,8 @@ def test_reads_that_wait_for_no_barrier_are_caught() -> None:
 
 
 @pytest.mark.slow
-def test_attempts_that_nobody_kills_at_the_lapse_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nodes start nothing after the fence, but what they run goes on under a session that has ended."""
+def test_attempts_that_outlive_their_lease_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nodes start nothing after the fence time, but running attempts continue after the session has ended."""
     monkeypatch.setattr(ClusterSettings, "kill_s", 2e6)
     monkeypatch.setattr(jobs, "SCRIPTS", ("hang",))
     monkeypatch.setattr(jobs, "ATTEMPT_S", 20.0)
@@ -42,7 +43,7 @@ def test_attempts_that_nobody_kills_at_the_lapse_are_caught(monkeypatch: pytest.
 
 
 def drop_the_owners_duties(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody proposes the releases of runs, the ends of leases, and the deadlines that they have."""
+    """Stop bucket owners from proposing run releases, lease expiries and deadlines."""
 
     async def nothing(self: TickLoop, *arguments: Any) -> None:
         return None
@@ -58,10 +59,10 @@ def what_rests(seed: int) -> list[str]:
 
 
 @pytest.mark.slow
-def test_owners_that_release_nothing_are_caught_and_an_impatient_healer_makes_up_for_them(
+def test_stuck_runs_are_caught_and_repair_fixes_them(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The healer is as it always is, but for its patience: it waits for two seconds in the place of ten minutes."""
+    """Repair is unchanged, except that it waits two seconds instead of ten minutes."""
     drop_the_owners_duties(monkeypatch)
     seed = next(seed for seed in range(1, SEARCHED_MAX) if what_rests(seed))
     for module, name, value in (

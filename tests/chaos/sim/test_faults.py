@@ -1,4 +1,4 @@
-"""Every kind of fault that the simulator offers really happens, and what it is for comes of it."""
+"""Each simulated fault is injected and has its intended effect."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from chaos.history.events import History
 from chaos.sim.campaign import Campaign, run_seed
 from chaos.sim.cluster import SimulatedCluster
 from chaos.sim.disk import ERRORS
-from chaos.sim.faults import NEAR_S
+from chaos.sim.faults import NEAR_S, clock
 from chaos.sim.plan import Plan
 from node.base.clock import SystemClock
 from node.session.clock_skew import NEAR_MS
@@ -44,19 +44,19 @@ def run(plan: Plan, root: Path) -> tuple[History, Counter[str]]:
     ("kinds", "traces"),
     [
         (("wipe", "wipe-chain"), ("wiped",)),
-        (("damage",), ("damaged", "refused", "wiped")),
+        (("damage",), ("damaged", "start failed", "wiped")),
         (("disk",), ("disk error", "crash")),
         (("echo", "transfer"), ("echo", "transfer")),
         (("target", "slow-targets"), ("crash",)),
         (("old-socket",), ("old socket",)),
-        (("reset-storm",), ("swallowed",)),
+        (("reset-storm",), ("dropped",)),
         (("lag", "narrow"), ("lag", "narrow")),
         (("ring", "bridge", "flap", "swizzle"), ("cut",)),
         (("rolling",), ("leave", "crash")),
     ],
 )
-def test_what_a_fault_is_for_comes_of_it(kinds: tuple[str, ...], traces: tuple[str, ...], tmp_path: Path) -> None:
-    steps = 30 if kinds == ("reset-storm",) else 10  # it loses only what is under way at that moment
+def test_fault_has_its_intended_effect(kinds: tuple[str, ...], traces: tuple[str, ...], tmp_path: Path) -> None:
+    steps = 30 if kinds == ("reset-storm",) else 10  # A reset only drops in-flight messages.
     history, happened = run(plan_of(*kinds, steps=steps), tmp_path)
     assert {fault.kind for fault in history.faults} == set(kinds)
     for trace in traces:
@@ -64,9 +64,8 @@ def test_what_a_fault_is_for_comes_of_it(kinds: tuple[str, ...], traces: tuple[s
 
 
 @pytest.mark.slow
-def test_what_a_pause_held_back_finds_nobody_when_the_disk_has_ended_the_process(tmp_path: Path) -> None:
-    """(seed 61275) A commit is due in a pause, and fails after it; what the node process has asked meanwhile is due at
-    the same instant. A process that has ended is called no more."""
+def test_callbacks_queued_in_a_pause_do_not_run_after_a_disk_error_exit(tmp_path: Path) -> None:
+    """Seed 61275: a commit and a request both become due in a pause. The commit fails, so the request must not run."""
     cluster = SimulatedCluster(SEED, plan_of(steps=0), tmp_path)
     broken: list[str] = []
     cluster.loop.on_unhandled = lambda process, error: broken.append(f"{process.name}: {error!r}")
@@ -75,9 +74,9 @@ def test_what_a_pause_held_back_finds_nobody_when_the_disk_has_ended_the_process
             cluster.nodes[name].boot()
         cluster.loop.run_until(5.0)
         node = cluster.nodes["n1"]
-        assert node.log is not None
-        node.log.slow_s = 1.0
-        cluster.loop.run_until(6.5)  # whatever it steps now it is about to commit
+        assert node.raft is not None
+        node.raft.slow_s = 1.0
+        cluster.loop.run_until(6.5)  # The current step is now waiting to commit.
         node.machine.trouble = ERRORS
         node.pause("log", 5.0)
         cluster.loop.run_until(12.0)
@@ -88,15 +87,14 @@ def test_what_a_pause_held_back_finds_nobody_when_the_disk_has_ended_the_process
         cluster.close()
 
 
-def test_no_two_clocks_are_ever_wrong_in_the_same_way(tmp_path: Path) -> None:
-    """(seed 62012) One is set right in the moment in which the next goes wrong, but counts as it was last heard for a
-    second yet: by the very same year, two of three clocks agreed on the wrong time."""
+def test_large_clock_offsets_never_agree(tmp_path: Path) -> None:
+    """Seed 62012: peers remember a corrected clock for a second, so two equal offsets in a row formed a majority."""
     cluster = SimulatedCluster(SEED, plan_of(steps=0, nodes=5), tmp_path)
     wrong: set[tuple[str, float]] = set()
     try:
         for number in range(500):
             cluster.faults.dice = Random(number)
-            cluster.faults.clock()
+            clock(cluster.faults)
             offsets = {name: node.clock.offset_s for name, node in cluster.nodes.items()}
             wrong |= {(name, offset_s) for name, offset_s in offsets.items() if abs(offset_s) > NEAR_S}
     finally:
@@ -110,11 +108,12 @@ WIPE_SEEDS = (0, 3)
 
 
 @pytest.mark.slow
-def test_without_the_gate_a_wiped_node_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A run that must fail: an empty disk votes under its old id, and elects a leader without what it acknowledged."""
+def test_wiped_node_that_votes_before_catching_up_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without the join check, a wiped node votes under its old ID and elects a leader that lacks acknowledged writes.
+    """
     monkeypatch.setattr(Joining, "has_joined", lambda self: True)
     for seed in WIPE_SEEDS:
         campaign = Campaign(first_seed=seed, seeds=1, nodes=3, steps=6, faults=("wipe-chain",))
         if run_seed(seed, campaign, SystemClock().monotonic).violations:
             return
-    raise AssertionError("nobody saw it")
+    raise AssertionError("no checker reported a violation")

@@ -1,4 +1,4 @@
-"""The simulated network by itself: what a link that was narrow does when it is wide again."""
+"""Bandwidth limits in the simulated network."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raftlog.base.wire import Message
 
 
 class Receiver:
-    """Implements Station."""
+    """An Endpoint that records arrivals."""
 
     life = 1
 
@@ -28,7 +28,7 @@ class Receiver:
         self.came.append((self._loop.time(), message["number"]))
 
 
-def test_what_waited_for_a_narrow_link_arrives_in_order_when_it_is_wide_again() -> None:
+def test_queued_messages_arrive_in_order_when_a_bandwidth_limit_ends() -> None:
     loop = VirtualLoop()  # type: ignore[abstract]  # no sockets, signals or child processes
     plan = Plan.draw(1, nodes=3, steps=0, faults=("narrow",))
     network = Network(loop, plan, 1, lambda *facts: None)

@@ -1,4 +1,4 @@
-"""Seeds on several processors: the same verdicts in the same order, and none is lost with its process."""
+"""Parallel campaigns give the same verdicts in the same order, and survive the death of a worker."""
 
 from __future__ import annotations
 
@@ -20,26 +20,25 @@ DEADLY = 1
 WAIT_S = 60.0
 
 
-def check_history(seed: int) -> SeedVerdict:
-    """Called in a worker."""
+def fake_simulate(seed: int) -> SeedVerdict:
+    """Return a placeholder verdict, or kill the worker for the DEADLY seed."""
     if seed == DEADLY:
         os.kill(os.getpid(), signal.SIGKILL)
-    return failed_seed(seed, CAMPAIGN, f"judged {seed}")
+    return failed_seed(seed, CAMPAIGN, f"checked {seed}")
 
 
 @pytest.mark.slow
-def test_a_worker_that_dies_is_its_own_seed_s_failure() -> None:
-    verdicts = list(in_workers(deque(range(3)), check_history, CAMPAIGN, 2))
+def test_worker_death_fails_only_its_own_seed() -> None:
+    verdicts = list(in_workers(deque(range(3)), fake_simulate, CAMPAIGN, 2))
     assert [verdict.seed for verdict in verdicts] == list(range(3))
     for verdict in verdicts:
         [violation] = verdict.violations
-        died = "the process that simulated it died"
-        assert violation.message == (died if verdict.seed == DEADLY else f"judged {verdict.seed}")
+        assert ("died" if verdict.seed == DEADLY else f"checked {verdict.seed}") in violation.message
         assert verdict.replay == f"horae chaos sim --seed {verdict.seed} --nodes 3 --steps 0"
 
 
 @pytest.mark.slow
-def test_workers_say_what_one_process_says() -> None:
+def test_parallel_and_serial_campaigns_give_the_same_verdicts() -> None:
     here, there = (list(run_campaign(CAMPAIGN, SystemClock().monotonic, jobs=jobs)) for jobs in (1, 2))
     assert [(one.seed, one.trace, one.violations) for one in here] == [
         (one.seed, one.trace, one.violations) for one in there
@@ -53,27 +52,28 @@ def test_a_simulation_that_raises_is_a_failed_seed(monkeypatch: pytest.MonkeyPat
 
     monkeypatch.setattr("chaos.sim.seed_workers.run_seed", broken)
     [verdict, *_] = run_campaign(CAMPAIGN, SystemClock().monotonic)
-    assert [violation.message for violation in verdict.violations] == ["the simulation broke down: ValueError: planted"]
+    [violation] = verdict.violations
+    assert "ValueError: planted" in violation.message
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="the kernel's death signal is Linux's")
+@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="needs Linux's parent-death signal")
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
-def test_a_campaign_that_is_killed_takes_its_workers_along(number: signal.Signals) -> None:
+def test_workers_die_with_the_campaign(number: signal.Signals) -> None:
     command = [sys.executable, "-m", "horae", "chaos", "sim", "--seeds", "10", "--steps", "0", "--jobs", "2"]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         assert process.stdout.readline().startswith("seed 0: ok")
         process.send_signal(number)
-        process.communicate(timeout=WAIT_S)  # to the end: its workers hold the same pipe
+        process.communicate(timeout=WAIT_S)  # Waits for the workers too: they hold the same pipe.
         assert process.returncode == -number
 
 
-def test_ctrl_c_ends_all_of_it() -> None:
+def test_ctrl_c_stops_the_campaign_and_its_workers() -> None:
     command = [sys.executable, "-m", "horae", "chaos", "sim", "--seeds", "10", "--steps", "0", "--jobs", "2"]
     with subprocess.Popen(command, cwd=ROOT, start_new_session=True, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         assert process.stdout.readline().startswith("seed 0: ok")
         os.killpg(process.pid, signal.SIGINT)
-        process.communicate(timeout=WAIT_S)  # to the end: its workers hold the same pipe
+        process.communicate(timeout=WAIT_S)  # Waits for the workers too: they hold the same pipe.
         assert process.returncode == 1

@@ -1,4 +1,4 @@
-"""What is left of a schedule of faults when everything is left out that it does not take."""
+"""Shrinking reduces a failing fault schedule to the faults that it needs."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from node.base.clock import SystemClock
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_whatever_it_takes_is_found_and_nothing_else(seed: int) -> None:
+def test_shrink_finds_exactly_the_required_faults(seed: int) -> None:
     dice = random.Random(seed)
     numbers = range(1, dice.randrange(2, 30))
     needed = set(dice.sample(numbers, dice.randrange(0, min(4, len(numbers)))))
@@ -28,12 +28,12 @@ def test_whatever_it_takes_is_found_and_nothing_else(seed: int) -> None:
     assert tries < 200
 
 
-def test_of_several_causes_one_is_enough() -> None:
+def test_shrink_keeps_one_of_several_causes() -> None:
     found, _, minimal = shrink(range(1, 13), lambda part: {2, 9} <= set(part) or {4, 5} <= set(part))
     assert minimal and found in ([2, 9], [4, 5])
 
 
-def test_the_tries_are_bounded() -> None:
+def test_shrink_stops_at_the_try_limit() -> None:
     tried: list[Sequence[int]] = []
 
     def fails(part: Sequence[int]) -> bool:
@@ -45,7 +45,7 @@ def test_the_tries_are_bounded() -> None:
     assert not minimal and {1, 6, 12} <= set(found)
 
 
-def test_nothing_is_tried_twice() -> None:
+def test_shrink_never_repeats_a_subset() -> None:
     tried: list[tuple[int, ...]] = []
 
     def fails(part: Sequence[int]) -> bool:
@@ -61,7 +61,7 @@ STEPS = 8
 
 
 def breaks_later(network: Network, dice: random.Random) -> None:
-    """A planted fault of the network: what follows a reset is the end of everything, a second later."""
+    """Raise in the harness one second after a connection reset (the planted bug)."""
 
     def explode() -> None:
         raise RuntimeError("planted")
@@ -72,7 +72,7 @@ def breaks_later(network: Network, dice: random.Random) -> None:
 @pytest.fixture
 def failing(monkeypatch: pytest.MonkeyPatch) -> Iterator[SeedVerdict]:
     """A seed with several resets in its schedule."""
-    monkeypatch.setattr(Network, "lose_one", breaks_later)
+    monkeypatch.setattr(Network, "reset_random", breaks_later)
     for seed in range(20):
         [verdict] = run_campaign(campaign_of(seed), SystemClock().monotonic)
         if any("reset" in fault for fault in verdict.faults[2:]):
@@ -94,11 +94,11 @@ def test_a_failing_seed_shrinks_to_the_fault_that_matters(failing: SeedVerdict) 
     assert fault.endswith("reset")
     assert shrunk.verdict.replay.endswith(f" --steps {STEPS} --faults {','.join(FAULTS)} --only {number}")
     assert "planted" in shrunk.verdict.violations[0].what
-    assert fault in failing.faults, "its number and its time are those that it had"
+    assert fault in failing.faults, "the fault keeps its number and time"
 
 
 @pytest.mark.slow
-def test_the_command_line_says_what_a_failure_takes(failing: SeedVerdict) -> None:
+def test_cli_prints_a_shrunk_command_that_reproduces_the_failure(failing: SeedVerdict) -> None:
     told = CliRunner().invoke(sim, failing.replay.split()[3:])
     assert told.exit_code == 1
     assert f"seed {failing.seed}: FAILED" in told.output
@@ -111,7 +111,7 @@ def test_the_command_line_says_what_a_failure_takes(failing: SeedVerdict) -> Non
 
 
 @pytest.mark.slow
-def test_whoever_calls_the_command_logs_on_afterwards(caplog: pytest.LogCaptureFixture) -> None:
+def test_cli_restores_logging_on_exit(caplog: pytest.LogCaptureFixture) -> None:
     assert CliRunner().invoke(sim, ["--steps", "0"]).exit_code == 0
     logging.getLogger("node.somebody").warning("still heard")
     assert [record.getMessage() for record in caplog.records] == ["still heard"]

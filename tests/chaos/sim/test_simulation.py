@@ -1,4 +1,4 @@
-"""Seeded runs of whole clusters on virtual time, judged by all checkers; and runs with a guard off, which must fail."""
+"""Whole simulations: seeds pass every checker, and fail when a safeguard is disabled."""
 
 from __future__ import annotations
 
@@ -38,36 +38,36 @@ def run(seed: int, *, nodes: int = 3, steps: int = 12, faults: tuple[str, ...] |
 
 def must_hold(verdict: SeedVerdict) -> None:
     assert verdict.violations == [], verdict.replay
-    assert verdict.effects > 20, "a run in which nothing happens proves nothing"
+    assert verdict.effects > 20, "too few target calls for a meaningful check"
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(SEEDS))
-def test_three_nodes_keep_every_promise(seed: int) -> None:
+def test_three_nodes_keep_every_guarantee(seed: int) -> None:
     must_hold(run(seed))
 
 
 @pytest.mark.slow
-def test_five_nodes_keep_every_promise() -> None:
+def test_five_nodes_keep_every_guarantee() -> None:
     must_hold(run(2, nodes=5, steps=6))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("first_seed", range(SEEDS, LONG_SEEDS, SEEDS_A_TEST))
-def test_three_nodes_keep_every_promise_in_many_more_runs(first_seed: int) -> None:
+def test_three_nodes_keep_every_guarantee_over_many_seeds(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_A_TEST):
         must_hold(run(seed))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("first_seed", range(SEEDS, LONG_SEEDS, SEEDS_A_TEST))
-def test_five_nodes_keep_every_promise_in_many_more_runs(first_seed: int) -> None:
+def test_five_nodes_keep_every_guarantee_over_many_seeds(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_A_TEST):
         must_hold(run(seed, nodes=5))
 
 
 @pytest.mark.slow
-def test_a_brief_seed_does_not_wait_for_what_comes_late_and_is_replayed_as_brief() -> None:
+def test_brief_seed_ends_early_and_replays_as_brief() -> None:
     seed = next(seed for seed in range(100) if Plan.draw(seed, nodes=3, steps=3, faults=FAULT_KINDS).calm_s > HEAL_S)
     verdict = run_seed(seed, Campaign(first_seed=seed, seeds=1, nodes=3, steps=3, brief=True), SystemClock().monotonic)
     must_hold(verdict)
@@ -77,8 +77,8 @@ def test_a_brief_seed_does_not_wait_for_what_comes_late_and_is_replayed_as_brief
 
 
 @pytest.mark.long
-def test_one_processor_simulates_three_nodes_at_moderate_load_twenty_times_as_fast_as_they_live() -> None:
-    """Moderate is the middle one of the loads that seeds draw."""
+def test_simulation_runs_twenty_times_faster_than_real_time() -> None:
+    """Measured on one core, for three nodes at the middle load that seeds draw."""
     plans = {seed: Plan.draw(seed, nodes=3, steps=12, faults=FAULT_KINDS) for seed in range(60)}
     campaign = Campaign(first_seed=0, seeds=len(plans), nodes=3, steps=12)
     seeds = [seed for seed, plan in plans.items() if plan.jobs == 8 and not plan.has_worker]
@@ -87,7 +87,7 @@ def test_one_processor_simulates_three_nodes_at_moderate_load_twenty_times_as_fa
 
 
 @pytest.mark.slow
-def test_a_run_ends_when_nothing_is_left_to_wait_for(tmp_path: Path) -> None:
+def test_simulation_ends_once_the_cluster_settles(tmp_path: Path) -> None:
     history = simulated(1, tmp_path, steps=2)
     assert CALM_S <= history.end_s - history.healed_s < HEAL_S
     assert len({(state.applied_index, state.digest) for state in history.states}) == 1
@@ -99,8 +99,8 @@ def test_a_run_ends_when_nothing_is_left_to_wait_for(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_run_that_does_not_settle_is_judged_all_the_same(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Nothing counts as final here: the run goes on until every run must have been."""
+def test_simulation_that_never_settles_ends_at_the_time_limit(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """No state counts as final here, so the backlog never drains."""
     monkeypatch.setattr(replica_state, "FINAL_STATES", frozenset())
     history = simulated(1, tmp_path, steps=2)
     assert history.end_s - history.healed_s == pytest.approx(HEAL_S, abs=0.2)
@@ -115,9 +115,8 @@ def simulated(seed: int, root: Path, *, steps: int) -> History:
 
 
 @pytest.mark.slow
-def test_a_seed_tells_the_whole_story() -> None:
-    """The same trace in processes whose text hashes are salted otherwise, from the command that a failing seed
-    prints."""
+def test_seed_gives_the_same_trace_in_every_process() -> None:
+    """The trace does not depend on PYTHONHASHSEED, and the CLI reproduces it."""
     told = {_trace(2, salt) for salt in ("1", "2")}
     assert len(told) == 1
     assert told == {run(2, steps=4).trace[:16]}
@@ -133,15 +132,15 @@ def _trace(seed: int, salt: str) -> str:
 
 
 @pytest.mark.slow
-def test_acknowledgements_that_leave_before_the_commit_are_caught() -> None:
-    """A run that must fail: what nodes acknowledge is not on their disks yet when they are killed."""
+def test_acknowledgements_sent_before_the_commit_are_caught() -> None:
+    """Nodes are killed while entries that they acknowledged are not yet on disk."""
     with MUTANTS["ack-before-fsync"].planted():
-        assert seen_by("broken", 29, steps=10, faults=("kill-chain",))
+        assert seen_by("no-errors", 29, steps=10, faults=("kill-chain",))
 
 
 @pytest.mark.slow
-def test_without_the_lease_guard_a_lapsed_node_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A run that must fail: nodes that wake up after a pause go on starting what they held."""
+def test_starts_after_lease_expiry_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With the lease guard disabled, a node resumes from a pause and starts runs from its expired session."""
     monkeypatch.setattr(ClusterSettings, "fence_s", 1e6)
     monkeypatch.setattr(ClusterSettings, "kill_s", 2e6)
     assert seen_by("lease-safety", 38, steps=2, faults=("pause",))

@@ -1,4 +1,4 @@
-"""The loop on virtual time: order, killing, pausing."""
+"""The virtual-time event loop: ordering, kills and pauses."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_time_moves_from_one_timer_to_the_next(loop: VirtualLoop) -> None:
 
 
 def test_timers_of_a_fast_clock_come_early(loop: VirtualLoop) -> None:
-    """Half a second early after a hundred; the time itself is everybody's."""
+    """The timer fires half a second early after 100 seconds. Loop time is the same for all processes."""
     seen: list[float] = []
 
     async def wait() -> None:
@@ -56,7 +56,7 @@ def test_timers_of_a_fast_clock_come_early(loop: VirtualLoop) -> None:
     assert seen == [100.0, 100.5]
 
 
-def test_what_is_due_at_once_runs_in_the_order_of_the_calls(loop: VirtualLoop) -> None:
+def test_simultaneous_timers_run_in_scheduling_order(loop: VirtualLoop) -> None:
     seen: list[int] = []
     for number in range(20):
         loop.call_at(1.0, seen.append, number)
@@ -78,7 +78,7 @@ def test_a_loop_that_never_sleeps_still_sees_time_pass(loop: VirtualLoop) -> Non
     assert 100 < turns < 2000
 
 
-def test_a_killed_process_runs_no_further_line_not_even_its_ends(loop: VirtualLoop) -> None:
+def test_killed_process_does_not_run_finally_blocks(loop: VirtualLoop) -> None:
     seen: list[float] = []
     ended: list[str] = []
     process = Process("p")
@@ -91,8 +91,8 @@ def test_a_killed_process_runs_no_further_line_not_even_its_ends(loop: VirtualLo
     assert not process.tasks
 
 
-def test_what_a_killed_process_had_not_begun_to_await_is_no_mistake(loop: VirtualLoop) -> None:
-    """Warnings are errors here."""
+def test_closing_unstarted_coroutines_does_not_warn(loop: VirtualLoop) -> None:
+    """Pytest turns warnings into errors."""
 
     async def answer() -> None: ...
 
@@ -126,8 +126,8 @@ def test_a_paused_process_catches_up_in_order_and_others_go_on(loop: VirtualLoop
     ]
 
 
-def test_what_a_process_gives_to_the_world_outlives_it(loop: VirtualLoop) -> None:
-    """A message in flight arrives although its sender has died. (The empty context counts as false.)"""
+def test_callback_without_a_process_survives_the_scheduling_process(loop: VirtualLoop) -> None:
+    """An in-flight message arrives after its sender dies. The empty context is falsy, which must not matter."""
     process, seen = Process("p"), list[str]()
     world = Context()
     send = lambda: loop.call_later(1.0, seen.append, "arrived", context=world)  # noqa: E731
@@ -165,7 +165,7 @@ def test_a_pause_does_not_come_between_two_steps_of_one_instant(loop: VirtualLoo
     assert process.paused
 
 
-def test_an_error_that_nobody_catches_is_told_with_its_process(loop: VirtualLoop) -> None:
+def test_unhandled_error_is_reported_with_its_process(loop: VirtualLoop) -> None:
     told: list[tuple[str, str]] = []
     loop.on_unhandled = lambda process, error: told.append((process.name, str(error)))
     loop.call_soon(lambda: 1 / 0, context=Process("p").context)
@@ -173,13 +173,13 @@ def test_an_error_that_nobody_catches_is_told_with_its_process(loop: VirtualLoop
     assert told == [("p", "division by zero")]
 
 
-def test_an_error_of_the_world_ends_the_run(loop: VirtualLoop) -> None:
+def test_unhandled_error_outside_a_process_is_raised(loop: VirtualLoop) -> None:
     loop.call_later(1.0, lambda: 1 / 0)
     with pytest.raises(ZeroDivisionError):
         loop.run_until(2.0)
 
 
-def test_timeouts_task_groups_and_threads_are_asyncios_own(loop: VirtualLoop) -> None:
+def test_asyncio_timeouts_task_groups_and_to_thread_work(loop: VirtualLoop) -> None:
     seen: list[object] = []
 
     async def work() -> None:

@@ -1,6 +1,7 @@
-"""Wall clocks that somebody sets, on nodes of a simulated cluster in which nothing else goes wrong: a jump of one of
-them makes no run early or late by more than two seconds, and skips nothing, for as long as it is wrong and when it is
-set right."""
+"""Wall clock jumps in an otherwise healthy simulated cluster.
+
+A jump on one node must not skip a tick or move a run by more than two seconds, during the jump or after its correction.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +27,7 @@ from statemachine.store import apply_context
 
 JUMP_AT_S = 12.0
 LAST_S = 14.0
-"""How long the clock stays wrong: several renewals, and many ticks."""
+"""Duration of the jump: several session renewals and many ticks."""
 YEAR_S = 365 * 24 * 3600.0
 JUMPS_S = [sign * by_s for by_s in (1.0, 10.0, 60.0, 3600.0, YEAR_S) for sign in (1, -1)]
 Who = Callable[[SimulatedCluster], Sequence[str]]
@@ -48,7 +49,7 @@ def play(path: Path, monkeypatch: pytest.MonkeyPatch, jump_s: float, who: Who) -
         cluster.loop.call_later(JUMP_AT_S + LAST_S, done, context=WORLD)
 
     monkeypatch.setattr(Faults, "start", start)
-    # Nor does any run wait for anything else: a quota, or the only node with its tags.
+    # Runs must not wait for a quota or for a tagged node either.
     monkeypatch.setattr(jobs, "QUOTAS", (None,))
     monkeypatch.setattr(jobs, "RUN_ON", ({},))
     try:
@@ -66,7 +67,7 @@ def follower(cluster: SimulatedCluster) -> list[str]:
 
 
 def restarted(cluster: SimulatedCluster) -> list[str]:
-    """A follower that comes back at once: it is given work before it has heard of any other clock."""
+    """Restart a follower, which then receives work before it has seen any peer's clock."""
     [name] = follower(cluster)
     cluster.nodes[name].crash("restarted", away_s=0.5)
     return [name]
@@ -77,7 +78,7 @@ def majority(cluster: SimulatedCluster) -> list[str]:
 
 
 def delays_s(history: History) -> Iterator[float]:
-    """From the release to the call of the target, on a right clock; first attempts."""
+    """Yield the true time from release to target call for each first attempt."""
     claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
     for effect in history.calls:
         if effect.attempt == 1:
@@ -86,21 +87,21 @@ def delays_s(history: History) -> Iterator[float]:
 
 
 def skipped(history: History) -> list[tuple[int, int, int, str]]:
-    """But for what somebody's calendar excludes."""
+    """Return the skipped tick ranges, except calendar exclusions."""
     fired = [entry for entry in history.truth if isinstance(entry, Fired)]
     return [ticks for entry in fired for ticks in entry.skips if ticks[3] != "calendar"]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("who", "jump_s"), [(leader, YEAR_S), (follower, -3600.0), (restarted, 10.0)])
-def test_a_wrong_clock_moves_no_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, who: Who, jump_s: float) -> None:
+def test_clock_jump_on_one_node_does_not_move_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, who: Who, jump_s: float) -> None:
     must_not_matter(tmp_path, monkeypatch, who, jump_s)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("jump_s", JUMPS_S)
 @pytest.mark.parametrize("who", [leader, follower, restarted])
-def test_nor_does_any_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, who: Who, jump_s: float) -> None:
+def test_clock_jump_of_any_size_on_any_node_does_not_move_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, who: Who, jump_s: float) -> None:
     must_not_matter(tmp_path, monkeypatch, who, jump_s)
 
 
@@ -116,7 +117,7 @@ def must_not_matter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, who: Who, j
 
 @pytest.mark.slow
 @pytest.mark.parametrize("jump_s", [3600.0, -3600.0])
-def test_a_majority_that_is_wrong_is_followed_but_makes_and_drops_no_tick(
+def test_clock_jump_on_a_majority_duplicates_no_tick_and_keeps_replicas_equal(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, jump_s: float
 ) -> None:
     history = play(tmp_path, monkeypatch, jump_s, majority)
@@ -125,10 +126,10 @@ def test_a_majority_that_is_wrong_is_followed_but_makes_and_drops_no_tick(
 
 
 @pytest.mark.slow
-def test_without_its_guards_a_wrong_clock_skips_ticks_and_starts_runs_early(
+def test_clock_jump_without_skew_checks_is_caught(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The same run, with a node that follows its own clock, and a state machine that believes it."""
+    """The node follows its own clock and the state machine trusts it, so ticks are skipped and runs start early."""
     monkeypatch.setattr("node.session.clock_skew.TRUSTED_MS", 10**15)
     for module in (state_clock, apply_context):
         monkeypatch.setattr(module, "is_clock_skewed", lambda wall_ms, clock_ms: False, raising=False)

@@ -1,4 +1,4 @@
-"""What the end of a run of chaos waits for."""
+"""The backlog that a chaos run waits for."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from statemachine.protocol.commands import CancelRun, RunNow
 from tests.support.statemachine.driver import NOW_MS, Driver
 
 
-def test_leftovers_are_gone_with_the_last_of_them_not_with_the_one_that_was_found(tmp_path: Path) -> None:
+def test_backlog_drains_only_when_every_run_has_finished(tmp_path: Path) -> None:
     driver, leftovers = Driver(tmp_path), Leftovers()
 
     def are_gone(before_ms: int) -> bool:

@@ -1,4 +1,4 @@
-"""The truth inside of a live run: logs read beside their writers, compared, and replayed through the state machine."""
+"""Reading, comparing and replaying the Raft logs of a live run."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ ENTRIES = [LoggedEntry(1, 0, NO_OP), opening(2, "n1"), opening(3, "n2"), LoggedE
 
 
 class Writer:
-    """A data directory with a log and the state that it comes to, as a log process leaves it."""
+    """A data directory with a log and its applied state, as a Raft process writes them."""
 
     def __init__(self, data_dir: Path) -> None:
         self._disk = LmdbDisk(database_path(data_dir), synchronous=False)
@@ -65,7 +65,7 @@ class Writer:
         return digest
 
 
-def test_what_nodes_have_committed_is_read_from_their_disks_and_comes_to_their_state(tmp_path: Path) -> None:
+def test_committed_entries_replay_to_the_node_state(tmp_path: Path) -> None:
     writer = Writer(tmp_path / "n1")
     writer.write(ENTRIES, committed=3)
     digest = writer.close()
@@ -81,7 +81,7 @@ def test_what_nodes_have_committed_is_read_from_their_disks_and_comes_to_their_s
     assert shared.holes() == []
 
 
-def test_a_directory_that_is_not_there_or_was_wiped_is_read_when_it_is(tmp_path: Path) -> None:
+def test_replica_reopens_a_missing_or_wiped_directory(tmp_path: Path) -> None:
     shared, replica = SharedLog(), Replica("n1", tmp_path / "n1")
     replica.look(shared, 1.0)
     assert shared.entries == {}
@@ -98,23 +98,24 @@ def test_a_directory_that_is_not_there_or_was_wiped_is_read_when_it_is(tmp_path:
     replica.close()
 
 
-def test_another_entry_at_an_index_is_seen() -> None:
+def test_different_entries_at_one_index_are_reported() -> None:
     shared = SharedLog()
     shared.heard("n1", ENTRIES[1])
     shared.heard("n2", ENTRIES[1])
     assert shared.parted == []
     shared.heard("n3", opening(2, "n3"))
-    assert shared.parted == ["n3 has committed another entry at 2 than the first node"]
+    [divergence] = shared.parted
+    assert "n3" in divergence and "index 2" in divergence
 
 
-def test_an_entry_was_applied_when_the_first_node_was_seen_to_have_it() -> None:
+def test_apply_time_is_the_first_observation() -> None:
     shared = SharedLog()
     for applied, at_s in ((3, 1.0), (2, 2.0), (5, 3.0), (5, 4.0)):
         shared.applied(applied, at_s)
     assert [shared.applied_s(index) for index in (1, 3, 4, 5)] == [1.0, 1.0, 3.0, 3.0]
 
 
-def test_what_nobody_showed_is_a_hole(tmp_path: Path) -> None:
+def test_replay_stops_at_a_gap_in_the_log(tmp_path: Path) -> None:
     shared = SharedLog()
     for entry in (ENTRIES[0], ENTRIES[1], ENTRIES[3]):
         shared.heard("n1", entry)

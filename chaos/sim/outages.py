@@ -1,4 +1,4 @@
-"""When which node was not there: read off what is noted while a simulation runs."""
+"""Node outages, derived from the trace events of a simulation."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ FOREVER_S = float("inf")
 
 
 class Absences:
-    """Hears every note, and knows those that say that a node goes or comes."""
+    """Tracker of the periods in which each node was down or paused."""
 
     def __init__(self) -> None:
         self._ended: list[Outage] = []
@@ -18,11 +18,11 @@ class Absences:
         self._paused: list[Outage] = []
 
     def all(self) -> list[Outage]:
-        """Those that have not ended are infinite."""
+        """Return all outages in order of start. A node that is still down has an infinite `until_s`."""
         absences = [*self._ended, *self._paused, *self._down.values()]
         return sorted(absences, key=lambda absence: (absence.from_s, absence.node))
 
-    def heard(self, at_s: float, kind: object, *facts: object) -> None:
+    def on_event(self, at_s: float, kind: object, *facts: object) -> None:
         match kind, facts:
             case "crash", (str(node), *_):
                 self._end_pauses(at_s, node)
@@ -37,7 +37,7 @@ class Absences:
                 self._end_pauses(at_s)
 
     def _end_pauses(self, at_s: float, node: str | None = None) -> None:
-        """Of one node, or of all."""
+        """End the pauses of one node, or of all nodes if `node` is None."""
         for absence in [one for one in self._paused if node in (None, one.node)]:
             self._paused.remove(absence)
             self._ended.append(replace(absence, until_s=min(absence.until_s, at_s)))

@@ -1,9 +1,8 @@
-"""The log process of one simulated node: the real RaftNode and the real state machine on an LMDB of their own, driven
-as raftlog/driver.py drives them, between the simulated network and the node process' real LogClient.
+"""The Raft process of a simulated node.
 
-A crash may hit it before a commit (what was sent at once has left, nothing is on the disk), after it (it is on the
-disk, nothing that it allows has left) or half way through what it allows: at the next step, or at the next one that
-votes, acknowledges, applies and so on.
+It drives the real RaftNode and state machine as the production driver does, between the simulated network and the
+node's real LogClient. A CrashPoint kills it before a commit (only immediate messages were sent), after the commit (no
+held message was sent), or halfway through sending the held messages.
 """
 
 from __future__ import annotations
@@ -31,9 +30,9 @@ from statemachine.protocol.events import RunClaimed, SessionRenewed
 from statemachine.reader import StateReader
 
 LOCAL_S = 0.00005
-"""From one process of a node to the other."""
+"""Latency between the two processes of a node."""
 APPLY_S = 0.00005
-"""What applying an entry takes; the node's clock moves by it within a step."""
+"""Virtual time to apply one entry. It advances the node's clock within a step."""
 
 BEFORE_COMMIT = "before the commit"
 AFTER_COMMIT = "after the commit"
@@ -45,7 +44,7 @@ EDGES = (ANY, VOTE, ACKNOWLEDGEMENT, APPLY, LEASE, CLAIM, RESULT, APPEND)
 
 
 class Doom(NamedTuple):
-    """Where a log process crashes: in the next step that has this to make durable, and at which moment of it."""
+    """A point at which to crash: a `moment` of the next Raft step that commits an `edge` (a vote, a claim, ...)."""
 
     edge: str
     moment: str
@@ -58,7 +57,7 @@ BEFORE_APPEND = Doom(APPEND, BEFORE_COMMIT)
 
 
 class LogProcess:
-    """From its start to its end. `ended(why)` is called once, outside of any step, when it crashes by itself."""
+    """One incarnation of a Raft process. If it crashes by itself, it calls `ended(reason)` once, outside any step."""
 
     def __init__(
         self,
@@ -79,9 +78,9 @@ class LogProcess:
     ) -> None:
         self.name = name
         self.process = process
-        self.doom: Doom | None = None
+        self.crash_point: Doom | None = None
         self.slow_s = 0.0
-        """What a commit takes longer at present."""
+        """Current extra latency of each commit."""
         self._loop = loop
         self._network = network
         self._plan = plan
@@ -111,7 +110,7 @@ class LogProcess:
         except Exception:
             self.disk.close()
             raise
-        # LMDB opens no tables while a write transaction is open; from the first step on there may always be one.
+        # LMDB cannot open tables during a write transaction, and one may be open at any time after the first step.
         self.reader = StateReader(self.disk.environment)
         self._service = LogService(node=self.node, clock=self._clock)
         self._address = str(socket_path(machine.directory))
@@ -121,7 +120,7 @@ class LogProcess:
         self._charged_s += APPLY_S
 
     def close(self) -> None:
-        """Killed: what was not committed is gone."""
+        """Close the database and discard uncommitted writes."""
         self._loop.unix_listeners.pop(self._address, None)
         self.node.close()
         self.disk.close()
@@ -135,22 +134,22 @@ class LogProcess:
         self._service.frame_received(content)
         self.wake()
 
-    # --- the order of a tick -----------------------------------------------------------------------------------------
+    # Step and commit
 
     def wake(self) -> None:
         self.wake_at(self._loop.now_s)
 
     def wake_at(self, at_s: float) -> None:
-        if at_s < self._wake_s and not self._stepping:  # its commit will see to the next step
+        if at_s < self._wake_s and not self._stepping:  # The pending commit schedules the next step.
             self._wake_s = at_s
             self._loop.call_at(at_s, self._step, at_s, context=self.process.context)
 
     def _step(self, at_s: float) -> None:
         if at_s != self._wake_s:
-            return  # woken earlier in the meantime
+            return  # Superseded by an earlier wake-up.
         self._wake_s = float("inf")
         if self._stepping:
-            return  # its commit will see to the next step
+            return  # The pending commit schedules the next step.
         try:
             while self._inbox:
                 source, number, message = self._inbox.popleft()
@@ -169,8 +168,8 @@ class LogProcess:
         return self._loop.call_later(seconds, self._commit, ready, context=self.process.context)
 
     def repair(self) -> None:
-        """Its disk is quick again: a slow commit that is under way ends, too, or healing would begin seconds later."""
-        self.doom = None
+        """Clear all faults. A slow commit in progress finishes now, or recovery would start seconds late."""
+        self.crash_point = None
         if self._committing is not None:
             handle, ready = self._committing
             handle.cancel()
@@ -178,20 +177,20 @@ class LogProcess:
         self.slow_s = 0.0
 
     def _end_by_disk(self, error: Exception) -> None:
-        """What raises while the disk is at fault ends the process in order; nothing else may raise."""
+        """Exit if a disk fault explains the error; otherwise re-raise it."""
         if not self._machine.excuses():
             raise error
-        self._end(f"by its disk: {type(error).__name__}")
+        self._end(f"by a disk error: {type(error).__name__}")
 
     def _end(self, why: str) -> None:
-        """Nothing that was due for it before the node is told runs any more: a pause may have held back much."""
+        """Mark the process dead now, so that callbacks queued during a pause do not run before the node reacts."""
         self.process.alive = False
         self._stepping = True
         self._ended(why)
 
     def _commit(self, ready: Ready) -> None:
         self._committing = None
-        doomed = self.doom is not None and self._reaches(self.doom.edge, ready)
+        doomed = self.crash_point is not None and self._reaches(self.crash_point.edge, ready)
         if doomed and self._crash_at(BEFORE_COMMIT):
             return
         self._charged_s = 0.0
@@ -214,14 +213,14 @@ class LogProcess:
         self.wake_at(self._loop.now_s + max(self.node.next_deadline() - self._clock(), 0.0))
 
     def _crash_at(self, moment: str) -> bool:
-        assert self.doom is not None
-        if self.doom.moment == moment:
-            self._end(f"killed {self.doom}")
+        assert self.crash_point is not None
+        if self.crash_point.moment == moment:
+            self._end(str(self.crash_point))
             return True
         return False
 
     def _reaches(self, edge: str, ready: Ready) -> bool:
-        """Whether this step has such a thing to make durable."""
+        """Return True if this step commits the given kind of change."""
         applied, self._applied_index = self._applied_index, ready.status.applied_index
         last, self._last_index = self._last_index, ready.status.last_index
         types = {message["type"] for _, message in ready.held}
@@ -237,7 +236,7 @@ class LogProcess:
             APPEND: ready.status.last_index > last > 0,
         }[edge]
 
-    # --- the network's side ------------------------------------------------------------------------------------------
+    # Called by the network
 
     def connected(self, peer: str) -> int:
         number = self.node.peer_connected(peer)
@@ -254,7 +253,7 @@ class LogProcess:
 
 
 class LocalPipe(asyncio.Transport):
-    """The local socket between the two processes of a node, seen from the node process; loses nothing, keeps order."""
+    """The node process's end of the local socket. It is reliable and ordered."""
 
     def __init__(
         self, loop: VirtualLoop, received: Callable[[bytes], None], server: Process, client: asyncio.Protocol
@@ -279,12 +278,12 @@ class LocalPipe(asyncio.Transport):
         self._closing = True
 
     def abort(self) -> None:
-        """The log process spoke nonsense."""
-        raise AssertionError("the local protocol is broken")
+        """Fail the simulation. The client aborts only on a protocol error."""
+        raise AssertionError("the Raft process violated the local protocol")
 
 
 class PipeCarrier:
-    """The way back: what one step has to say arrives at once."""
+    """The Raft process's end of the local socket. Each flush arrives as one chunk."""
 
     def __init__(self, loop: VirtualLoop, context: Context, client: asyncio.Protocol) -> None:
         self._loop = loop
