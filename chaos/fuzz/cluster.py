@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
 from chaos.fuzz.target import Receiver
-from chaos.sim.network import WORLD
+from chaos.sim.network import NO_PROCESS
 from chaos.sim.node import SimulatedClock
 from chaos.sim.virtual_loop import Process, VirtualLoop
 from executor.base.interface import Executor
@@ -60,7 +60,7 @@ class MemoryCluster:
         self.quorum_since_s = 0.0
         self.leader: str | None = NAMES[0]
         self.nodes = {name: MemoryNode(name, self) for name in NAMES}
-        self._user = Process("clients")
+        self._client_process = Process("clients")
         for node in self.nodes.values():
             node.start()
 
@@ -85,17 +85,17 @@ class MemoryCluster:
         """Let time pass. Raises any exception that a node did not handle."""
         self.loop.run_until(self.now_s + seconds)
 
-    def crash(self, name: str, away_s: float) -> None:
+    def crash(self, name: str, downtime_s: float) -> None:
         """Kill a node, as with SIGKILL, and restart it after `downtime_s`."""
-        self.nodes[name].crash(away_s)
+        self.nodes[name].crash(downtime_s)
 
-    def stop(self, name: str, away_s: float) -> None:
+    def stop(self, name: str, downtime_s: float) -> None:
         """Drain a node, as with SIGTERM, and restart it `downtime_s` after it exits."""
-        self.nodes[name].stop(away_s)
+        self.nodes[name].stop(downtime_s)
 
     def wait_for(self, request: Coroutine[Any, Any, T]) -> T | None:
         """Let time pass until a client's request has finished. Returns None after CALL_S."""
-        task: asyncio.Task[T] = self._user.context.run(self.loop.create_task, request)
+        task: asyncio.Task[T] = self._client_process.context.run(self.loop.create_task, request)
         deadline_s = self.now_s + CALL_S
         while not task.done() and self.now_s < deadline_s:
             self.run(0.001)
@@ -115,7 +115,7 @@ class MemoryCluster:
         if self.leader is None and self.has_quorum:
             self.leader, self.term = up[0], self.term + 1
         for node in self.nodes.values():
-            node.tell_status()
+            node.publish_status()
 
     def apply(self, node: MemoryNode, command: bytes) -> bytes:
         """Apply a command to the shared state, queue its events for the subscribed nodes, and return the reply."""
@@ -133,15 +133,15 @@ class MemoryCluster:
         for event in applied.events:
             for one in self.nodes.values():
                 if event.topic in (EVERY_NODE, one.name):
-                    one.tell(event.topic, self.index, [event.body])
+                    one.publish(event.topic, self.index, [event.body])
         return applied.replies[0]
 
     def close(self) -> None:
-        self._user.alive = False
+        self._client_process.alive = False
         for node in self.nodes.values():
-            node.crash(away_s=1e9)
-            node.bury()
-        self._user.bury()
+            node.crash(downtime_s=1e9)
+            node.close_tasks()
+        self._client_process.close_tasks()
         self.disk.close()
 
 
@@ -173,12 +173,12 @@ class MemoryNode:
         self.seq = 0
         self._process = Process(f"{self.name} {self.incarnation}")
         self._listeners, self._status_listeners = {}, []
-        self._process.context.run(self._cluster.loop.call_soon, self._begin)
+        self._process.context.run(self._cluster.loop.call_soon, self._boot)
         self._cluster.loop.call_later(ELECTION_S, self._cluster.elect)
 
-    def _begin(self) -> None:
+    def _boot(self) -> None:
         cluster = self._cluster
-        around = NodeDependencies(
+        dependencies = NodeDependencies(
             log=self,
             reader=cluster.reader,
             executors=cluster.executors(self.name),
@@ -197,20 +197,20 @@ class MemoryNode:
         identity = Identity(
             node=self.name, cluster_id="memory", raft_addresses={}, tzdata="t", cluster_secret=CLUSTER_SECRET
         )
-        self.node = compose(config, around, identity, version="0")
+        self.node = compose(config, dependencies, identity, version="0")
         cluster.loop.create_task(self.node.runtime.run()).add_done_callback(self._exited)
 
-    def stop(self, away_s: float) -> None:
+    def stop(self, downtime_s: float) -> None:
         if self.node is not None:
-            self.restart_after_s = away_s
+            self.restart_after_s = downtime_s
             self._cluster.loop.call_soon(self.node.runtime.stop, context=self._process.context)
 
     def _exited(self, runtime: asyncio.Task[None]) -> None:
         runtime.result()
         assert self.restart_after_s is not None, "a node must not exit unless it was stopped"
-        self._cluster.loop.call_soon(self.crash, self.restart_after_s, context=WORLD)
+        self._cluster.loop.call_soon(self.crash, self.restart_after_s, context=NO_PROCESS)
 
-    def crash(self, away_s: float) -> None:
+    def crash(self, downtime_s: float) -> None:
         if not self.is_up:
             return
         cluster = self._cluster
@@ -220,17 +220,17 @@ class MemoryNode:
         if cluster.leader == self.name or not cluster.has_quorum:
             cluster.leader = None
             cluster.loop.call_later(ELECTION_S, cluster.elect)
-        cluster.loop.call_later(away_s, self.start)
+        cluster.loop.call_later(downtime_s, self.start)
 
-    def bury(self) -> None:
+    def close_tasks(self) -> None:
         for process in self._dead:
-            process.bury()
+            process.close_tasks()
 
-    def tell(self, topic: str, index: int, bodies: Sequence[bytes]) -> None:
+    def publish(self, topic: str, index: int, bodies: Sequence[bytes]) -> None:
         for listener in self._listeners.get(topic, ()):
             self._process.context.run(self._cluster.loop.call_soon, listener, index, bodies)
 
-    def tell_status(self) -> None:
+    def publish_status(self) -> None:
         for listener in self._status_listeners:
             self._process.context.run(self._cluster.loop.call_soon, listener, self.status)
 

@@ -52,16 +52,16 @@ def is_held(run: Run) -> bool:
 def check(driver: Driver) -> None:
     """Check all invariants. Raises AssertionError."""
     runs = {key.decode(): decode_run(value) for key, value in driver.table("runs").items()}
-    each_run_stands_in_its_one_place(driver, runs)
-    counts_equal_what_they_count(driver, runs)
-    each_job_stands_at_one_tick(driver)
-    lists_are_complete(driver, runs)
-    histories_add_up(driver, runs)
-    nothing_is_parked_for_ever(runs)
-    deadlines_stand_where_they_are_looked_for(driver, runs)
+    check_run_indexes(driver, runs)
+    check_counters(driver, runs)
+    check_due_index(driver)
+    check_secondary_indexes(driver, runs)
+    check_job_stats(driver, runs)
+    check_parked_runs(runs)
+    check_deadlines(driver, runs)
 
 
-def each_run_stands_in_its_one_place(driver: Driver, runs: dict[str, Run]) -> None:
+def check_run_indexes(driver: Driver, runs: dict[str, Run]) -> None:
     """Check that each unfinished run is in exactly the index that advances it, and finished runs are in none."""
     waiting = {split_waiting_key(key)[3] for key in driver.table("waiting")}
     timers = {split_due_key(key)[2]: value for key, value in driver.table("timers").items()}
@@ -101,15 +101,15 @@ def each_run_stands_in_its_one_place(driver: Driver, runs: dict[str, Run]) -> No
             assert (kind_of_lane(run.lane), run.run_on) == (job.target.__struct_config__.tag, job.run_on)
 
 
-def counts_equal_what_they_count(driver: Driver, runs: dict[str, Run]) -> None:
+def check_counters(driver: Driver, runs: dict[str, Run]) -> None:
     """Check that session and queue counters match a recount and stay within capacity."""
     claims = Counter((run.node, run.session, run.ahead) for run in runs.values() if is_held(run))
     for value in driver.table("sessions").values():
         session = decode_session(value)
         assert session.held_due == claims[session.node, session.incarnation, False] <= session.slots
         assert session.held_ahead == claims[session.node, session.incarnation, True] <= session.ahead
-    with driver.read_view() as snapshot:
-        depth, counters = snapshot.queue_depth(), snapshot.counters()
+    with driver.read_view() as view:
+        depth, counters = view.queue_depth(), view.counters()
     waiting = Counter(run.priority for run in runs.values() if run.state is RunState.QUEUED and not run.parked)
     assert depth == [waiting[priority] for priority in range(10)]
     states = Counter(run.state for run in runs.values())
@@ -118,10 +118,10 @@ def counts_equal_what_they_count(driver: Driver, runs: dict[str, Run]) -> None:
     assert all(count >= states[state] for state, count in ended.items())
     assert sum(ended.values()) >= sum(states[state] for state in FINAL_STATES) + counters.runs_pruned
     assert counters.jobs == len(driver.table("jobs"))
-    uses_equal_a_recount(driver, runs)
+    check_usage(driver, runs)
 
 
-def uses_equal_a_recount(driver: Driver, runs: dict[str, Run]) -> None:
+def check_usage(driver: Driver, runs: dict[str, Run]) -> None:
     """Check that team usage and per-target-type session usage match a recount of jobs, claims and detached runs."""
     jobs = Counter(decode_job(value).team for value in driver.table("jobs").values())
     claimed = [runs[key.split(b"\0", 1)[1][8:].decode()] for key in driver.table("claims")]
@@ -133,8 +133,8 @@ def uses_equal_a_recount(driver: Driver, runs: dict[str, Run]) -> None:
             mine = session.node, session.incarnation
             assert session.kinds_due.get(kind, 0) == kinds[*mine, False, kind] <= most
             assert session.kinds_ahead.get(kind, 0) == kinds[*mine, True, kind] <= most
-    with driver.read_view() as snapshot:
-        uses = {key.decode(): snapshot.team_use(key.decode()) for key in driver.table("team_use")}
+    with driver.read_view() as view:
+        uses = {key.decode(): view.team_use(key.decode()) for key in driver.table("team_use")}
     counted = {name: (use.jobs, use.held, use.held_ahead) for name, use in uses.items()}
     assert counted == {team: (jobs[team], held[team], ahead[team]) for team in {*jobs, *held}}
     slow = Counter(run.team for run in claimed if run.lane[1] & LANE_SLOW)
@@ -149,21 +149,21 @@ def uses_equal_a_recount(driver: Driver, runs: dict[str, Run]) -> None:
     assert Counter(by_node) == Counter((run.team, run.node, run.ahead, kind_of_lane(run.lane)) for run in claimed)
 
 
-def each_job_stands_at_one_tick(driver: Driver) -> None:
+def check_due_index(driver: Driver) -> None:
     """Check that the due index has at most one entry per job, at the job's next tick."""
     places = [split_due_key(key) for key in driver.table("due")]
     ticks = {job_id: due_ms for due_ms, _, job_id in places}
     assert len(ticks) == len(places)
     assert all(bucket == bucket_of(job_id) for _, bucket, job_id in places)
-    with driver.read_view() as snapshot:
-        jobs = snapshot.jobs(limit=10_000)
-        assert {job.job_id: snapshot.next_run_ms(job.job_id) for job in jobs} == {
+    with driver.read_view() as view:
+        jobs = view.jobs(limit=10_000)
+        assert {job.job_id: view.next_run_ms(job.job_id) for job in jobs} == {
             job.job_id: ticks.get(job.job_id) for job in jobs
         }
         assert set(ticks) <= {job.job_id for job in jobs}
 
 
-def lists_are_complete(driver: Driver, runs: dict[str, Run]) -> None:
+def check_secondary_indexes(driver: Driver, runs: dict[str, Run]) -> None:
     """Check that every index row has a record and every record has its index rows."""
     rows = {run_id: row_key(key) for run_id in runs if (key := parse_run_id(run_id))}
     assert set(rows) == set(runs)
@@ -196,7 +196,7 @@ def lists_are_complete(driver: Driver, runs: dict[str, Run]) -> None:
     assert holding - live <= ended and not ended & live
 
 
-def histories_add_up(driver: Driver, runs: dict[str, Run]) -> None:
+def check_job_stats(driver: Driver, runs: dict[str, Run]) -> None:
     """Check that each job's statistics, plus pending rollup entries, match a recount of its runs."""
     stats = {key.decode(): decode_stats(value) for key, value in driver.table("job_stats").items()}
     for value in driver.table("ended").values():
@@ -204,8 +204,8 @@ def histories_add_up(driver: Driver, runs: dict[str, Run]) -> None:
         key = parse_run_id(ending.run_id)
         assert key is not None
         stats[key.job_id] = with_rollup_entry(stats.get(key.job_id, JobStats()), ending)
-    with driver.read_view() as snapshot:
-        pruned = snapshot.counters().runs_pruned
+    with driver.read_view() as view:
+        pruned = view.counters().runs_pruned
     for job_id, found in stats.items():
         states = Counter(run.state for run in runs.values() if run.job_id == job_id)
         missing = {state: getattr(found, state.value) - states[state] for state in FINAL_STATES}
@@ -213,14 +213,14 @@ def histories_add_up(driver: Driver, runs: dict[str, Run]) -> None:
     assert {run.job_id for run in runs.values() if run.state in FINAL_STATES} <= set(stats)
 
 
-def nothing_is_parked_for_ever(runs: dict[str, Run]) -> None:
+def check_parked_runs(runs: dict[str, Run]) -> None:
     """Check that each parked run's job has an active run whose end will promote it (dkron#349)."""
     parked = {run.job_id for run in runs.values() if run.parked and run.state is RunState.QUEUED}
     active = {run.job_id for run in runs.values() if run.exclusive and run.state not in FINAL_STATES}
     assert parked <= active
 
 
-def deadlines_stand_where_they_are_looked_for(driver: Driver, runs: dict[str, Run]) -> None:
+def check_deadlines(driver: Driver, runs: dict[str, Run]) -> None:
     """Check that the deadline index holds exactly the current deadlines of unfinished runs."""
     expected = set()
     for run_id, run in runs.items():

@@ -39,10 +39,10 @@ class Revision:
     definition: Json
     """The job's fields, after the client has verified them against its request."""
     jitter_ms: int
-    began: Span
+    started: Span
     """The span in which the change was committed."""
     ticks_after: Span
-    """Its ticks begin after some time in this span."""
+    """Its ticks start after some time in this span."""
     paused: Span | None = None
     """The span in which the pause started."""
     ended: Span = Span(inf, inf)  # noqa: RUF009 (immutable)
@@ -109,7 +109,7 @@ class JobModel:
                 version=len(self.revisions) + 1,
                 definition=definition,
                 jitter_ms=jitter_ms,
-                began=when,
+                started=when,
                 ticks_after=after,
                 paused=None if before is None else before.paused,
             )
@@ -131,7 +131,7 @@ class JobModel:
 
     def _continue(self, when: Span, **fields: Any) -> None:
         before = self.current
-        self.revisions.append(replace(before, version=before.version + 1, began=when, **fields))
+        self.revisions.append(replace(before, version=before.version + 1, started=when, **fields))
         before.ended = when
 
 

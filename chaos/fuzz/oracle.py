@@ -96,7 +96,7 @@ class _JobOracle:
     def _had_time_to_record(self, revision: Revision, tick: int) -> bool:
         """Return False if the job was deleted or permanently paused while the ticker was legitimately behind."""
         return any(
-            later.ended.first_ms > max(later.began.last_ms, tick) + 2 * PROMPT_MS
+            later.ended.first_ms > max(later.started.last_ms, tick) + 2 * PROMPT_MS
             and not self.model.has_fault(later.ended.first_ms, later.ended.first_ms)
             and not self._is_catching_up(later)
             for later in self.active
@@ -123,23 +123,22 @@ class _JobOracle:
                     yield Finding("max-runs", f"{executed} ticks executed with max_runs {revision['max_runs']}")
 
     def _executed(self, first: Revision, last: Revision) -> int:
-        """Count the ticks that these revisions certainly started, excluding older ticks redelivered from a lost node.
-        """
+        """Count the ticks that these revisions certainly started, except older ones redelivered from a lost node."""
         since_ms = 0 if first.version == 1 else self.job.revisions[first.version - 2].fenced_ms
         return sum(
             since_ms < call.at_ms < last.ended.first_ms
             for tick, run in self.records.items()
-            if tick > first.began.last_ms or not self._is_disturbed(run)
+            if tick > first.started.last_ms or not self._is_disturbed(run)
             for call in self._first_attempt(run)
         )
 
     def _may_be_exhausted(self, revision: Revision, tick: int) -> bool:
         """Return True if enough other ticks executed or were waiting for max_runs to stop the schedule at this tick."""
-        at_ms = max(tick + revision.jitter_ms, revision.began.last_ms)
+        at_ms = max(tick + revision.jitter_ms, revision.started.last_ms)
         others = [run for due_ms, run in self.records.items() if due_ms != tick]
         for limited in self.job.revisions:
             if limited["max_runs"] is not None and limited.ended.last_ms >= tick:
-                since_ms = self._limited_since(limited).began.first_ms - PROMPT_MS
+                since_ms = self._limited_since(limited).started.first_ms - PROMPT_MS
                 if sum(self._may_count(run, since_ms, at_ms) for run in others) >= limited["max_runs"]:
                     return True
         return False
@@ -156,17 +155,19 @@ class _JobOracle:
         for backfill in self.job.backfills:
             at_ms, backfill_id = unix_ms(backfill["created_at"]), backfill["backfill_id"]
             until_ms = at_ms + 2 * PROMPT_MS
-            revision = [one for one in self.job.revisions if one.began.first_ms <= at_ms][-1]
+            revision = [one for one in self.job.revisions if one.started.first_ms <= at_ms][-1]
             is_interrupted = revision.ended.first_ms < until_ms or self.model.has_fault(at_ms, until_ms)
             if is_interrupted or self.model.requested(f"/v1/backfills/{backfill_id}:cancel"):
                 continue
-            made = {unix_ms(run["due_at"]) for run_id, run in self.job.runs.items() if run_id.endswith(backfill_id)}
+            created = {unix_ms(run["due_at"]) for run_id, run in self.job.runs.items() if run_id.endswith(backfill_id)}
             ticks = revision.ticks(unix_ms(backfill["from"]), unix_ms(backfill["to"]) - 1)
-            for tick in sorted(ticks | made):
-                if tick not in ticks or (tick not in made) not in self.model.exclusions(
+            for tick in sorted(ticks | created):
+                if tick not in ticks or (tick not in created) not in self.model.exclusions(
                     revision, tick, at_ms, until_ms
                 ):
-                    yield Finding("backfill", f"the backfill of {second(at_ms)} wrongly included or omitted tick {second(tick)}")
+                    yield Finding(
+                        "backfill", f"the backfill of {second(at_ms)} wrongly included or omitted tick {second(tick)}"
+                    )
 
     # The target received only calls that the client requested.
 
@@ -196,7 +197,7 @@ class _JobOracle:
 
     def _permits(self, revision: Revision, run: Json, call: Call) -> bool:
         seen, tick = call.assignment, unix_ms(call.assignment.due_at)
-        if not revision.began.first_ms <= call.at_ms <= revision.fenced_ms:
+        if not revision.started.first_ms <= call.at_ms <= revision.fenced_ms:
             return False
         if seen.target["type"] != revision["target"]["type"] or seen.timeout_s > revision["timeout_s"]:
             return False
@@ -204,7 +205,7 @@ class _JobOracle:
             return json.loads(seen.args) in [revision["args"], *(body.get("args", ()) for body in self.job.overrides)]
         # A tick that was due on a lost node before an update is redelivered under the new definition.
         overdue = [
-            one for one in self.active if one.began.first_ms < revision.began.first_ms and tick <= one.ended.last_ms
+            one for one in self.active if one.started.first_ms < revision.started.first_ms and tick <= one.ended.last_ms
         ]
         is_due = any(
             tick in one.ticks(tick, call.at_ms - one.jitter_ms)
@@ -263,7 +264,7 @@ class _JobOracle:
             is_behind = (
                 self._is_disturbed(run) or self._is_catching_up(revision) or self._may_be_exhausted(revision, tick)
             )
-            return is_late and (is_behind or tick < revision.began.last_ms + PROMPT_MS)
+            return is_late and (is_behind or tick < revision.started.last_ms + PROMPT_MS)
         if reason == "calendar" and True not in self.model.exclusions(revision, tick, tick - AHEAD_MS, end_ms + 100):
             return False
         is_withdrawn = run["kind"] == "scheduled" and reason in ("paused", "superseded", "calendar")
@@ -291,10 +292,10 @@ class _JobOracle:
         if revision.resumed_from is not None:
             pause = self.job.revisions[revision.version - 2].paused
             assert pause is not None
-            if release_ms <= (revision.began if revision.resumed_from == "now" else pause).last_ms:
+            if release_ms <= (revision.started if revision.resumed_from == "now" else pause).last_ms:
                 return False
-        start_ms = max(release_ms, revision.began.last_ms) + PROMPT_MS
-        may_misfire = revision.began.last_ms + PROMPT_MS > release_ms + revision["misfire_grace_s"] * 1000
+        start_ms = max(release_ms, revision.started.last_ms) + PROMPT_MS
+        may_misfire = revision.started.last_ms + PROMPT_MS > release_ms + revision["misfire_grace_s"] * 1000
         if start_ms > revision.ended.first_ms or may_misfire or self.model.has_fault(release_ms, start_ms):
             return False
         if True in self.model.exclusions(revision, tick, tick - AHEAD_MS, start_ms):
@@ -310,8 +311,7 @@ class _JobOracle:
         return has_quota or revision["run_on"] == {"host": "missing"} or self._has_overlap_limit()
 
     def _may_be_unfinished(self, run: Json) -> bool:
-        """Return True if the run waits for its time, its target or another run. No quota or fault remains at the end.
-        """
+        """Return True if the run waits for its time, its target or another run. No quotas or faults remain."""
         recent_ms = self.model.end_ms - 2 * PROMPT_MS
         if run.get("parked"):
             return any(other["state"] not in FINAL and not other.get("parked") for other in self.job.runs.values())

@@ -109,13 +109,11 @@ def _check_state(cluster: MemoryCluster) -> Iterator[Finding]:
         invariants.check(cluster)
     except AssertionError as error:
         yield Finding("tables", _describe(error))
-    with cluster.read_view() as snapshot:
-        counters = snapshot.counters()
+    with cluster.read_view() as view:
+        counters = view.counters()
         # Repair starts after ten minutes, later than most scenarios end, so query what it would fix.
         broken = [
-            place
-            for place in get_args(RepairTable)
-            if snapshot.find_stuck(place, None, rows_max=10**6, keys_max=1).keys
+            place for place in get_args(RepairTable) if view.find_stuck(place, None, rows_max=10**6, keys_max=1).keys
         ]
     if counters.healed or broken:
         yield Finding("repair", f"repaired {counters.healed}, would repair {broken}")

@@ -53,21 +53,21 @@ class Attacker(HttpScheduler):
 
 
 async def hostile_workload(
-    cluster: LiveCluster, admin: aiohttp.ClientSession, dice: random.Random, epoch_ms: int
+    cluster: LiveCluster, admin: aiohttp.ClientSession, rng: random.Random, epoch_ms: int
 ) -> HostileWorkload:
     """Create an editor token for each team and return the workload, not yet started."""
     urls = {name: node.place.url for name, node in cluster.nodes.items()}
     api = HttpScheduler(admin, next(iter(urls.values())))
     tokens: dict[str, str | None] = {ADMIN: None}
     for team in (HOSTILE_TEAM, BYSTANDER_TEAM):
-        created, _ = await api.ask("POST", "/v1/tokens", body={"name": team, "role": "editor", "team": team})
+        created, _ = await api.request("POST", "/v1/tokens", body={"name": team, "role": "editor", "team": team})
         tokens[team] = created["token"]
 
     def connect(name: str) -> Requests:
         async def reach(node: str, call: Call) -> Any:
             return await call(Attacker(admin, urls[node], tokens[name]))  # type: ignore[arg-type]  # a partial Scheduler
 
-        return Requests(name, tuple(urls), reach, cluster.now, dice)
+        return Requests(name, tuple(urls), reach, cluster.now, rng)
 
     return HostileWorkload(
         connect,

@@ -10,26 +10,26 @@ import aiohttp
 
 from bench.harness.local_cluster import ENTRY
 
-ANSWERS_S = 10.0
+LOGIN_TIMEOUT_S = 10.0
 
 
-class NotLetIn(OSError):
+class LoginFailed(OSError):
     """No admin token could be created."""
 
 
-async def let_in(session: aiohttp.ClientSession, url: str, secret_file: Path) -> None:
+async def log_in(session: aiohttp.ClientSession, url: str, secret_file: Path) -> None:
     """Create an admin token on the node at `url` and use it for all requests of `session`. Raises LoginFailed."""
     session.headers["Authorization"] = f"Bearer {await _bootstrap_token(secret_file)}"
     try:
         async with (
-            asyncio.timeout(ANSWERS_S),
+            asyncio.timeout(LOGIN_TIMEOUT_S),
             session.post(f"{url}/v1/tokens", json={"name": "chaos", "role": "admin"}) as response,
         ):
             body = await response.json()
     except (aiohttp.ClientError, TimeoutError) as error:
-        raise NotLetIn(f"cannot create a token at {url}: {type(error).__name__} {error}") from None
+        raise LoginFailed(f"cannot create a token at {url}: {type(error).__name__} {error}") from None
     if response.status != 201:
-        raise NotLetIn(f"cannot create a token at {url}: {response.status} {body.get('detail')}")
+        raise LoginFailed(f"cannot create a token at {url}: {response.status} {body.get('detail')}")
     session.headers["Authorization"] = f"Bearer {body['token']}"
 
 
@@ -39,7 +39,7 @@ async def _bootstrap_token(secret_file: Path) -> str:
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
     )
-    told, complaint = await process.communicate()
+    stdout, stderr = await process.communicate()
     if process.returncode:
-        raise NotLetIn(f"horae token bootstrap: {complaint.decode(errors='replace').strip()}")
-    return told.decode().strip()
+        raise LoginFailed(f"horae token bootstrap: {stderr.decode(errors='replace').strip()}")
+    return stdout.decode().strip()

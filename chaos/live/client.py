@@ -1,4 +1,4 @@
-"""The API of one node as the workload's Scheduler: what a client learns over HTTP, and nothing else."""
+"""The workload's Scheduler interface, implemented over a live node's HTTP API."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 import aiohttp
 import msgspec
 
-from chaos.live.http import Json, NodeHttp, instant_text, unix_ms
+from chaos.live.http import Json, NodeHttp, format_instant, unix_ms
 from chaos.workload.workload import Client
 from node.interface import (
     Backfill,
@@ -43,26 +43,26 @@ STALE = "Horae-Stale-Seconds"
 
 
 class LiveClient(Client):
-    """The workload's client; the targets of its jobs are scripts of the sink at `sink_url`."""
+    """A workload client whose jobs call the recording target at `sink_url`."""
 
     sink_url = ""
 
     def draft(self) -> JobRequest:
-        return self._at_the_sink(super().draft())
+        return self._for_live_run(super().draft())
 
     def steady_job(self) -> JobRequest:
-        return self._at_the_sink(super().steady_job())
+        return self._for_live_run(super().steady_job())
 
-    def _at_the_sink(self, draft: JobRequest) -> JobRequest:
-        # The nodes have no tags here, and checkers see what stands at the end: nothing may have been forgotten.
-        draft = msgspec.structs.replace(draft, run_on={}, keep_runs=None, keep_days=None)
-        if draft.notify is not None:
-            url = f"{self.sink_url}/{draft.notify.url.rpartition('/')[2]}"
-            draft = msgspec.structs.replace(draft, notify=msgspec.structs.replace(draft.notify, url=url))
-        if not isinstance(draft.target, HttpTarget):
-            return draft
-        script = draft.target.url.rpartition("/")[2]
-        return msgspec.structs.replace(draft, target=HttpTarget(url=f"{self.sink_url}/{script}"))
+    def _for_live_run(self, request: JobRequest) -> JobRequest:
+        # Live nodes have no tags. Checkers read the final state, so no run may be pruned.
+        request = msgspec.structs.replace(request, run_on={}, keep_runs=None, keep_days=None)
+        if request.notify is not None:
+            url = f"{self.sink_url}/{request.notify.url.rpartition('/')[2]}"
+            request = msgspec.structs.replace(request, notify=msgspec.structs.replace(request.notify, url=url))
+        if not isinstance(request.target, HttpTarget):
+            return request
+        script = request.target.url.rpartition("/")[2]
+        return msgspec.structs.replace(request, target=HttpTarget(url=f"{self.sink_url}/{script}"))
 
 
 class HttpScheduler(NodeHttp):
@@ -86,84 +86,88 @@ class _Service:
 
 
 class _Jobs(_Service):
-    async def create(self, draft: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
-        body, _ = await self._http.ask("POST", "/v1/jobs", key=idempotency_key, body=draft)
+    async def create(self, request: JobRequest, *, idempotency_key: str | None = None) -> JobCreated:
+        body, _ = await self._http.request("POST", "/v1/jobs", key=idempotency_key, body=request)
         return JobCreated(
             job_id=body["job_id"], version=body["version"], next_run_ms=unix_ms(body["next_run_at"]), created=True
         )
 
     async def get(self, job_id: str, *, consistency: Consistency = "linearizable") -> tuple[JobView, Read]:
-        body, headers = await self._http.ask("GET", f"/v1/jobs/{job_id}?consistency={consistency}")
+        body, headers = await self._http.request("GET", f"/v1/jobs/{job_id}?consistency={consistency}")
         return _job_view(body), _read(headers)
 
     async def list(self, *, limit: int = LIMIT, consistency: Consistency = "linearizable") -> JobPage:
-        body, headers = await self._http.ask("GET", f"/v1/jobs?limit={limit}&consistency={consistency}")
+        body, headers = await self._http.request("GET", f"/v1/jobs?limit={limit}&consistency={consistency}")
         items = [_job_view(item) for item in body["items"]]
         return JobPage(items=items, next_cursor=body["next_cursor"], read=_read(headers))
 
     async def delete(self, job_id: str) -> bool:
-        body, _ = await self._http.ask("DELETE", f"/v1/jobs/{job_id}")
+        body, _ = await self._http.request("DELETE", f"/v1/jobs/{job_id}")
         return bool(body["effective"])
 
-    async def update(self, job_id: str, draft: JobRequest) -> JobChanged:
-        body, _ = await self._http.ask("PUT", f"/v1/jobs/{job_id}", body=draft)
+    async def update(self, job_id: str, request: JobRequest) -> JobChanged:
+        body, _ = await self._http.request("PUT", f"/v1/jobs/{job_id}", body=request)
         return _job_changed(body)
 
     async def pause(self, job_id: str, *, reason: str, idempotency_key: str) -> JobChanged:
-        body, _ = await self._http.ask("POST", f"/v1/jobs/{job_id}:pause", key=idempotency_key, body={"reason": reason})
+        body, _ = await self._http.request(
+            "POST", f"/v1/jobs/{job_id}:pause", key=idempotency_key, body={"reason": reason}
+        )
         return _job_changed(body)
 
     async def resume(self, job_id: str, *, since: ResumeFrom, idempotency_key: str) -> JobChanged:
-        body, _ = await self._http.ask("POST", f"/v1/jobs/{job_id}:resume", key=idempotency_key, body={"from": since})
+        body, _ = await self._http.request(
+            "POST", f"/v1/jobs/{job_id}:resume", key=idempotency_key, body={"from": since}
+        )
         return _job_changed(body)
 
     async def run_now(
         self, job_id: str, *, args: Any, overlap_policy: OverlapPolicy | None, idempotency_key: str
     ) -> Run:
-        asked = {"args": args, "overlap_policy": overlap_policy}
-        body, _ = await self._http.ask("POST", f"/v1/jobs/{job_id}:run", key=idempotency_key, body=asked)
+        payload = {"args": args, "overlap_policy": overlap_policy}
+        body, _ = await self._http.request("POST", f"/v1/jobs/{job_id}:run", key=idempotency_key, body=payload)
         return _run(body)
 
 
 class _Teams(_Service):
-    async def put(self, team: str, draft: TeamRequest) -> None:
-        await self._http.ask("PUT", f"/v1/teams/{team}", body=draft)
+    async def put(self, team: str, request: TeamRequest) -> None:
+        await self._http.request("PUT", f"/v1/teams/{team}", body=request)
 
 
 class _Runs(_Service):
     async def get(self, run_id: str, *, consistency: Consistency = "linearizable") -> tuple[Run, Read]:
-        body, headers = await self._http.ask("GET", f"/v1/runs/{run_id}?consistency={consistency}")
+        body, headers = await self._http.request("GET", f"/v1/runs/{run_id}?consistency={consistency}")
         return _run(body), _read(headers)
 
     async def list(self, job_id: str, *, states: Sequence[RunState]) -> RunPage:
         wanted = "".join(f"&state={state.value}" for state in states)
-        body, headers = await self._http.ask("GET", f"/v1/jobs/{job_id}/runs?limit={LIMIT}{wanted}")
+        body, headers = await self._http.request("GET", f"/v1/jobs/{job_id}/runs?limit={LIMIT}{wanted}")
         items = [_run(item) for item in body["items"]]
         return RunPage(items=items, next_cursor=body["next_cursor"], read=_read(headers))
 
     async def cancel(self, run_id: str, *, reason: str | None = None) -> RunCancelled:
-        body, _ = await self._http.ask("POST", f"/v1/runs/{run_id}:cancel", body={"reason": reason})
+        body, _ = await self._http.request("POST", f"/v1/runs/{run_id}:cancel", body={"reason": reason})
         return RunCancelled(run=_run(body), effective=body["effective"])
 
     async def redrive(self, run_id: str) -> Run:
-        body, _ = await self._http.ask("POST", f"/v1/runs/{run_id}:redrive", body={})
+        body, _ = await self._http.request("POST", f"/v1/runs/{run_id}:redrive", body={})
         return _run(body)
 
     async def redrive_dead(self, *, job_id: str) -> Redriven:
-        body, _ = await self._http.ask("POST", "/v1/runs:redrive", body={"job_id": job_id})
+        body, _ = await self._http.request("POST", "/v1/runs:redrive", body={"job_id": job_id})
         return Redriven(redriven=body["redriven"], refused=body["refused"], remaining=body["remaining"])
 
 
 class _Calendars(_Service):
-    async def put(self, name: str, draft: CalendarRequest) -> Calendar:
-        body, _ = await self._http.ask("PUT", f"/v1/calendars/{name}", body=draft)
+    async def put(self, name: str, request: CalendarRequest) -> Calendar:
+        body, _ = await self._http.request("PUT", f"/v1/calendars/{name}", body=request)
         return Calendar(name=body["name"], version=body["version"])
 
 
 class _Backfills(_Service):
     async def plan(self, job_id: str, *, from_ms: int, to_ms: int) -> BackfillPlan:
-        asked = {"from": instant_text(from_ms), "to": instant_text(to_ms), "dry_run": True}
-        body, _ = await self._http.ask("POST", f"/v1/jobs/{job_id}:backfill", body=asked)
+        payload = {"from": format_instant(from_ms), "to": format_instant(to_ms), "dry_run": True}
+        body, _ = await self._http.request("POST", f"/v1/jobs/{job_id}:backfill", body=payload)
         first_ms, last_ms = unix_ms(body["first_at"]), unix_ms(body["last_at"])
         return BackfillPlan(count=body["count"], first_ms=first_ms, last_ms=last_ms)
 
@@ -177,13 +181,13 @@ class _Backfills(_Service):
         overlap_policy: OverlapPolicy | None,
         idempotency_key: str,
     ) -> BackfillView:
-        times = {"from": instant_text(from_ms), "to": instant_text(to_ms)}
-        asked = {**times, "args": args, "overlap_policy": overlap_policy}
-        body, _ = await self._http.ask("POST", f"/v1/jobs/{job_id}:backfill", key=idempotency_key, body=asked)
+        times = {"from": format_instant(from_ms), "to": format_instant(to_ms)}
+        payload = {**times, "args": args, "overlap_policy": overlap_policy}
+        body, _ = await self._http.request("POST", f"/v1/jobs/{job_id}:backfill", key=idempotency_key, body=payload)
         return _backfill(body)
 
     async def cancel(self, backfill_id: str, *, reason: str) -> BackfillView:
-        body, _ = await self._http.ask("POST", f"/v1/backfills/{backfill_id}:cancel", body={"reason": reason})
+        body, _ = await self._http.request("POST", f"/v1/backfills/{backfill_id}:cancel", body={"reason": reason})
         return _backfill(body)
 
 

@@ -10,7 +10,7 @@ FAKETIME = tuple(
     for place in ("x86_64-linux-gnu/faketime", "aarch64-linux-gnu/faketime", "faketime")
 )
 SHARED_MEMORY = Path("/dev/shm")
-_ITS_FILE = re.compile(r"(?:sem\.faketime_sem|faketime_shm)_(\d+)")
+_FAKETIME_FILE = re.compile(r"(?:sem\.faketime_sem|faketime_shm)_(\d+)")
 
 
 def libfaketime() -> Path | None:
@@ -18,9 +18,9 @@ def libfaketime() -> Path | None:
     return next((path for path in FAKETIME if path.exists()), None)
 
 
-def forget_dead_clocks(shared: Path = SHARED_MEMORY, processes: Path = Path("/proc")) -> None:
+def delete_stale_faketime_files(shared: Path = SHARED_MEMORY, processes: Path = Path("/proc")) -> None:
     """Delete the shared memory and semaphores that libfaketime left behind in killed processes."""
     for path in shared.iterdir():
-        its = _ITS_FILE.fullmatch(path.name)
-        if its is not None and not (processes / its[1]).exists():
+        found = _FAKETIME_FILE.fullmatch(path.name)
+        if found is not None and not (processes / found[1]).exists():
             path.unlink(missing_ok=True)

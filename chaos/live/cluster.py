@@ -20,8 +20,8 @@ from bench.harness.local_cluster import ENTRY, NodePlace
 from bench.harness.ports import PortBlock
 from chaos.history.events import LeaderObserved, Sample
 from chaos.live import sink
-from chaos.live.auth import let_in
-from chaos.live.clock import forget_dead_clocks, libfaketime
+from chaos.live.auth import log_in
+from chaos.live.clock import delete_stale_faketime_files, libfaketime
 from chaos.live.disk import SmallDisk
 from chaos.live.http import open_session
 from chaos.live.network import BridgedNetwork, Cut
@@ -30,16 +30,16 @@ from chaos.truth.replica_log import Replica, SharedLog
 
 RAFT_LOG_MIB = 1
 """The minimum, so that a node that was down for long needs a snapshot, which is the riskiest path."""
-LOOK_EVERY_S = 0.2
+LOG_POLL_S = 0.2
 """Poll interval for the Raft logs. Checks that compare a time with the log have this much tolerance."""
 STATUS_EVERY_S = 0.3
-STATUS_S = 1.0
-ORDER_S = 10.0
+STATUS_TIMEOUT_S = 1.0
+ADMIN_TIMEOUT_S = 10.0
 SAMPLE_EVERY_S = 5.0
 POLL_EVERY_S = 0.1
 HTTP_PORT, RAFT_PORT, SINK_PORT = 8101, 7101, 8080
 SINK = "sink"
-SINK_STARTS_S = 15.0
+SINK_START_S = 15.0
 
 
 class LiveCluster:
@@ -59,20 +59,20 @@ class LiveCluster:
         small_disks: bool,
         own_clocks: bool,
         monotonic: Callable[[], float],
-        say: Callable[[str], None],
+        progress: Callable[[str], None],
         entry: str = ENTRY,
     ) -> None:
         self.root = root
         self.nodes: dict[str, LiveNode] = {}
         self.disks: dict[str, SmallDisk] = {}
-        self.clocks_off: dict[str, float] = {}
+        self.clock_offsets: dict[str, float] = {}
         self.shared = SharedLog()
-        self.broken: list[str] = []
+        self.errors: list[str] = []
         self.leaders: list[LeaderObserved] = []
         self.samples: list[Sample] = []
-        self.handovers = 0
+        self.transfers = 0
         """Number of successful leadership transfers."""
-        self.say = say
+        self.progress = progress
         self.sink_file = root / "sink.jsonl"
         self.sink_url = ""
         self.node_of_peer: dict[str, str] = {}
@@ -86,9 +86,9 @@ class LiveCluster:
         self._network: BridgedNetwork | None = None
         self._replicas: dict[str, Replica] = {}
         self._statuses: dict[str, Mapping[str, Any] | None] = {}
-        self._led: dict[int, str] = {}
-        self._excused_until_s: dict[str, float] = {}
-        self._ends_seen: dict[str, int] = {}
+        self._leader_of_term: dict[int, str] = {}
+        self._exit_expected_until_s: dict[str, float] = {}
+        self._exits_seen: dict[str, int] = {}
         self._stack = AsyncExitStack()
         self._session: aiohttp.ClientSession | None = None
 
@@ -113,7 +113,7 @@ class LiveCluster:
 
     async def _open(self) -> None:
         if self._own_clocks:
-            self._stack.callback(forget_dead_clocks)
+            self._stack.callback(delete_stale_faketime_files)
         places = await self._places()
         for name, place in places.items():
             if self._small_disks:
@@ -127,8 +127,8 @@ class LiveCluster:
         for name, place in places.items():
             self._add_node(name, place, peers)
         self._session = await self._stack.enter_async_context(open_session())
-        for look in (self._watch_logs, self._watch_leaders, self._watch_processes):
-            watcher = asyncio.create_task(look())
+        for watch in (self._watch_logs, self._watch_leaders, self._watch_processes):
+            watcher = asyncio.create_task(watch())
             watcher.add_done_callback(self._watcher_ended)
             self._stack.push_async_callback(_cancel, watcher)
         for node in self.nodes.values():
@@ -175,7 +175,7 @@ class LiveCluster:
             place,
             argv,
             environment=self._environment(name),
-            enter=None if self._network is None else self._network.entrance(name),
+            enter=None if self._network is None else self._network.namespace_setter(name),
             now=self.now,
         )
         self.nodes[name] = node
@@ -198,7 +198,7 @@ class LiveCluster:
 
     async def _start_sink(self) -> None:
         host, port = self.sink_url.removeprefix("http://").split(":")
-        enter = None if self._network is None else self._network.entrance(SINK)
+        enter = None if self._network is None else self._network.namespace_setter(SINK)
         with (self.root / "sink.log").open("ab") as log:
             process = await asyncio.create_subprocess_exec(
                 sys.executable,
@@ -209,14 +209,14 @@ class LiveCluster:
                 preexec_fn=before_exec(enter),
             )
         self._stack.push_async_callback(_end, process)
-        async with asyncio.timeout(SINK_STARTS_S):
+        async with asyncio.timeout(SINK_START_S):
             while not await _listens(host, int(port)):  # noqa: ASYNC110  (no event to wait for)
                 await asyncio.sleep(POLL_EVERY_S)
 
-    async def let_in(self) -> aiohttp.ClientSession:
+    async def log_in(self) -> aiohttp.ClientSession:
         """Return an HTTP session with an admin token. A node must be ready. Raises LoginFailed."""
         assert self._session is not None
-        await let_in(self._session, next(iter(self.nodes.values())).place.url, self._secret)
+        await log_in(self._session, next(iter(self.nodes.values())).place.url, self._secret)
         return self._session
 
     # Operations for nemeses.
@@ -225,9 +225,9 @@ class LiveCluster:
         assert self._network is not None
         await self._network.cut(cuts)
 
-    async def mend(self, cuts: Iterable[Cut]) -> None:
+    async def heal(self, cuts: Iterable[Cut]) -> None:
         assert self._network is not None
-        await self._network.mend(cuts)
+        await self._network.heal(cuts)
 
     def set_clock(self, name: str, offset_s: float) -> None:
         """Set the wall clock offset of both processes of a node. It takes effect within a second."""
@@ -235,9 +235,9 @@ class LiveCluster:
         fresh = path.with_suffix(".fresh")
         fresh.write_text(f"{offset_s:+.3f}\n")
         fresh.replace(path)
-        self.clocks_off.pop(name, None)
+        self.clock_offsets.pop(name, None)
         if offset_s:
-            self.clocks_off[name] = offset_s
+            self.clock_offsets[name] = offset_s
 
     def wipe(self, name: str) -> None:
         """Empty the data directory of a stopped node."""
@@ -245,13 +245,13 @@ class LiveCluster:
         for entry in self.nodes[name].place.data_dir.iterdir():
             shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
 
-    def excuse(self, name: str, seconds: float) -> None:
+    def expect_exit(self, name: str, seconds: float) -> None:
         """Do not report an exit of this node during the next `seconds`."""
-        self._excused_until_s[name] = max(self._excused_until_s.get(name, 0.0), self.now() + seconds)
+        self._exit_expected_until_s[name] = max(self._exit_expected_until_s.get(name, 0.0), self.now() + seconds)
 
     def failed(self, error: BaseException | None) -> None:
         """Record an error in the harness itself, which fails the run."""
-        self.broken.append(f"the harness failed: {type(error).__name__}: {error}")
+        self.errors.append(f"the harness failed: {type(error).__name__}: {error}")
 
     def _watcher_ended(self, watcher: asyncio.Task[None]) -> None:
         if not watcher.cancelled():
@@ -264,7 +264,7 @@ class LiveCluster:
         return self.leaders[-1].node if self.leaders else None
 
     @property
-    def agreed(self) -> bool:
+    def agrees_on_leader(self) -> bool:
         """True if all nodes respond and report the same leader."""
         named = {None if status is None else status["leader"] for status in self._statuses.values()}
         return len(self._statuses) == len(self.nodes) and len(named) == 1 and None not in named
@@ -274,8 +274,8 @@ class LiveCluster:
         reader = self._replicas[name].state()
         if reader is None:
             return 0
-        with reader.read_view() as snapshot:
-            return snapshot.applied_index()
+        with reader.read_view() as view:
+            return view.applied_index()
 
     def applied_max(self) -> int:
         return max(self.applied(name) for name in self.nodes)
@@ -283,18 +283,18 @@ class LiveCluster:
     def replica(self, name: str) -> Replica:
         return self._replicas[name]
 
-    def look(self) -> None:
+    def poll_logs(self) -> None:
         """Read the newly committed entries of every node."""
         for replica in self._replicas.values():
-            replica.look(self.shared, self.now())
+            replica.poll(self.shared, self.now())
 
     async def wait_ready(self, timeout_s: float) -> bool:
         """Wait until /readyz succeeds on every node. Returns False on timeout."""
-        return await self._until(lambda: self._all_say_yes("/readyz"), timeout_s)
+        return await self._until(lambda: self._all_succeed("/readyz"), timeout_s)
 
-    async def wait_answering(self, timeout_s: float) -> bool:
+    async def wait_responding(self, timeout_s: float) -> bool:
         """Wait until /healthz succeeds on every node. Returns False on timeout."""
-        return await self._until(lambda: self._all_say_yes("/healthz"), timeout_s)
+        return await self._until(lambda: self._all_succeed("/healthz"), timeout_s)
 
     async def wait_applied(self, name: str, index: int, timeout_s: float) -> bool:
         async def there() -> bool:
@@ -310,14 +310,17 @@ class LiveCluster:
             await asyncio.sleep(POLL_EVERY_S)
         return True
 
-    async def _all_say_yes(self, path: str) -> bool:
-        answers = await asyncio.gather(*(self._ask(name, path) for name in self.nodes))
-        return None not in answers
+    async def _all_succeed(self, path: str) -> bool:
+        responses = await asyncio.gather(*(self._get(name, path) for name in self.nodes))
+        return None not in responses
 
-    async def _ask(self, name: str, path: str) -> Mapping[str, Any] | None:
+    async def _get(self, name: str, path: str) -> Mapping[str, Any] | None:
         assert self._session is not None
         try:
-            async with asyncio.timeout(STATUS_S), self._session.get(self.nodes[name].place.url + path) as response:
+            async with (
+                asyncio.timeout(STATUS_TIMEOUT_S),
+                self._session.get(self.nodes[name].place.url + path) as response,
+            ):
                 return await response.json() if response.status == 200 else None
         except (aiohttp.ClientError, OSError, TimeoutError):
             return None
@@ -327,31 +330,33 @@ class LiveCluster:
         assert self._session is not None
         url = self.nodes[name].place.url + path
         try:
-            async with asyncio.timeout(ORDER_S), self._session.request(method, url, json=body) as response:
+            async with asyncio.timeout(ADMIN_TIMEOUT_S), self._session.request(method, url, json=body) as response:
                 return response.status == 200
         except (aiohttp.ClientError, OSError, TimeoutError):
             return False
 
     async def _watch_logs(self) -> None:
         while True:
-            self.look()
-            await asyncio.sleep(LOOK_EVERY_S)
+            self.poll_logs()
+            await asyncio.sleep(LOG_POLL_S)
 
     async def _watch_leaders(self) -> None:
         while True:
             names = list(self.nodes)
-            answers = await asyncio.gather(*(self._ask(name, "/v1/cluster?consistency=local") for name in names))
-            self._statuses = dict(zip(names, answers, strict=True))
-            self._note_leader([answer for answer in answers if answer is not None])
+            responses = await asyncio.gather(*(self._get(name, "/v1/cluster?consistency=local") for name in names))
+            self._statuses = dict(zip(names, responses, strict=True))
+            self._record_leader([response for response in responses if response is not None])
             await asyncio.sleep(STATUS_EVERY_S)
 
-    def _note_leader(self, answers: Sequence[Mapping[str, Any]]) -> None:
-        for answer in answers:
-            leader, term = answer["leader"], answer["term"]
-            if leader is not None and self._led.setdefault(term, leader) != leader:
-                self.broken.append(f"{answer['node']} reports leader {leader} in term {term}, not {self._led[term]}")
-        term = max((answer["term"] for answer in answers), default=0)
-        named = [answer["leader"] for answer in answers if answer["term"] == term]
+    def _record_leader(self, responses: Sequence[Mapping[str, Any]]) -> None:
+        for response in responses:
+            leader, term = response["leader"], response["term"]
+            if leader is not None and self._leader_of_term.setdefault(term, leader) != leader:
+                self.errors.append(
+                    f"{response['node']} reports leader {leader} in term {term}, not {self._leader_of_term[term]}"
+                )
+        term = max((response["term"] for response in responses), default=0)
+        named = [response["leader"] for response in responses if response["term"] == term]
         known = max(set(named), key=named.count, default=None)
         leader = known if named.count(known) * 2 > len(self.nodes) else None
         if not self.leaders or (self.leaders[-1].node, self.leaders[-1].term) != (leader, term):
@@ -363,15 +368,17 @@ class LiveCluster:
                 self.samples += node.samples()
             for _ in range(round(SAMPLE_EVERY_S / STATUS_EVERY_S)):
                 await asyncio.sleep(STATUS_EVERY_S)
-                self.judge_ends()
+                self.check_exits()
 
-    def judge_ends(self) -> None:
+    def check_exits(self) -> None:
         """Report each new node exit that no injected fault explains."""
         for name, node in self.nodes.items():
-            for end in node.ends[self._ends_seen.get(name, 0) :]:
-                if end.code not in (0, -9) and end.at_s > self._excused_until_s.get(name, 0.0):
-                    self.broken.append(f"{name} exited unexpectedly with code {end.code} at {end.at_s:.1f} s; see its log")
-            self._ends_seen[name] = len(node.ends)
+            for end in node.exits[self._exits_seen.get(name, 0) :]:
+                if end.code not in (0, -9) and end.at_s > self._exit_expected_until_s.get(name, 0.0):
+                    self.errors.append(
+                        f"{name} exited unexpectedly with code {end.code} at {end.at_s:.1f} s; see its log"
+                    )
+            self._exits_seen[name] = len(node.exits)
 
     def _clock_file(self, name: str) -> Path:
         return self.root / f"{name}.clock"

@@ -16,7 +16,7 @@ CONNECT_S = 3.0
 Json = dict[str, Any]
 
 
-class Answered(HoraeError):
+class ErrorResponse(HoraeError):
     """An error response from a node, built from its problem document."""
 
     def __init__(self, status: int, problem: Mapping[str, Any]) -> None:
@@ -57,7 +57,7 @@ class NodeHttp:
         except (aiohttp.ClientError, OSError):
             raise NodeUnreachable(definite=False) from None
         if response.status >= 300:
-            raise Answered(response.status, _decoded(content) or {})
+            raise ErrorResponse(response.status, _decoded(content) or {})
         return _decoded(content), response.headers
 
 
@@ -68,7 +68,9 @@ def open_session() -> aiohttp.ClientSession:
     applied.
     """
 
-    async def count_send(session: aiohttp.ClientSession, context: Any, sent: aiohttp.TraceRequestHeadersSentParams) -> None:
+    async def count_send(
+        session: aiohttp.ClientSession, context: Any, sent: aiohttp.TraceRequestHeadersSentParams
+    ) -> None:
         if context.trace_request_ctx is not None:
             context.trace_request_ctx.append(None)
 
@@ -93,6 +95,6 @@ def _decoded(content: bytes) -> Any:
         return None
 
 
-def instant_text(at_ms: int) -> str:
+def format_instant(at_ms: int) -> str:
     """Convert Unix milliseconds to an RFC 3339 timestamp."""
     return datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")

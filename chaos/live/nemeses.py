@@ -15,77 +15,75 @@ from typing import TYPE_CHECKING
 from chaos.history.events import Fault
 from chaos.live.network import Cut, both_ways, ring_cuts
 from chaos.live.node import LiveNode
-from chaos.live.plan import ALONE, Planned
+from chaos.live.plan import EXCLUSIVE, PlannedFault
 
 if TYPE_CHECKING:
     from chaos.live.cluster import LiveCluster
 
-AT_ONCE_MAX = 2
+CONCURRENT_MAX = 2
 """Maximum number of concurrent faults."""
 READY_S = 30.0
 """Time allowed for a node to become ready in a healthy cluster."""
 REJOIN_S = 60.0
-ASK_AGAIN_S = 0.5
-EXCUSED_S = 5.0
+RETRY_S = 0.5
+EXIT_EXPECTED_S = 5.0
 """Time after a kill or a full disk during which a node's exit is expected."""
 
 
 class Nemeses:
     """The executor of a fault schedule. Each fault has its own generator, seeded from the seed and its number."""
 
-    def __init__(self, cluster: LiveCluster, schedule: Iterable[Planned], seed: int) -> None:
+    def __init__(self, cluster: LiveCluster, schedule: Iterable[PlannedFault], seed: int) -> None:
         self.injected: list[Fault] = []
         self._cluster = cluster
         self._schedule = list(schedule)
         self._seed = seed
-        self._lasting: set[asyncio.Task[None]] = set()
+        self._active: set[asyncio.Task[None]] = set()
 
     async def run(self, until_s: float) -> None:
         """Inject the scheduled faults until run time `until_s`, then heal those still active."""
-        begin_s = self._cluster.now()
+        start_s = self._cluster.now()
         try:
-            async with asyncio.timeout(until_s - begin_s):
+            async with asyncio.timeout(until_s - start_s):
                 for planned in self._schedule:
-                    await asyncio.sleep(begin_s + planned.at_s - self._cluster.now())
-                    await self._begin(planned)
+                    await asyncio.sleep(start_s + planned.at_s - self._cluster.now())
+                    await self._start_fault(planned)
                 await asyncio.sleep(until_s)
         except TimeoutError:
             pass
         finally:
             await self._heal()
 
-    async def _begin(self, planned: Planned) -> None:
-        room = 0 if planned.kind in ALONE else AT_ONCE_MAX - 1
-        while len(self._lasting) > room:
-            await asyncio.wait(self._lasting, return_when=asyncio.FIRST_COMPLETED)
-        if planned.kind in ALONE:
-            await self._carry_out(planned)
+    async def _start_fault(self, planned: PlannedFault) -> None:
+        allowed = 0 if planned.kind in EXCLUSIVE else CONCURRENT_MAX - 1
+        while len(self._active) > allowed:
+            await asyncio.wait(self._active, return_when=asyncio.FIRST_COMPLETED)
+        if planned.kind in EXCLUSIVE:
+            await self._inject(planned)
             return
-        task = asyncio.create_task(self._carry_out(planned))
-        self._lasting.add(task)
+        task = asyncio.create_task(self._inject(planned))
+        self._active.add(task)
         task.add_done_callback(self._ended)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
-        self._lasting.discard(task)
+        self._active.discard(task)
         if not task.cancelled() and task.exception() is not None:
             self._cluster.failed(task.exception())
 
     async def _heal(self) -> None:
-        for task in tuple(self._lasting):
+        for task in tuple(self._active):
             task.cancel()
-        await asyncio.gather(*self._lasting, return_exceptions=True)
+        await asyncio.gather(*self._active, return_exceptions=True)
 
-    async def _carry_out(self, planned: Planned) -> None:
-        dice = random.Random(f"{self._seed} {planned.number}")
+    async def _inject(self, planned: PlannedFault) -> None:
+        rng = random.Random(f"{self._seed} {planned.number}")
         from_s = self._cluster.now()
-        told: list[str] = []
+        what = "interrupted by the end of the run"
         try:
-            async with NEMESES[planned.kind](self._cluster, planned, dice) as what:
-                told.append(what)
-                self._cluster.say(f"{from_s:7.1f} s  {planned.kind} {what}")
+            async with NEMESES[planned.kind](self._cluster, planned, rng) as what:
+                self._cluster.progress(f"{from_s:7.1f} s  {planned.kind} {what}")
                 await asyncio.sleep(planned.lasts_s)
         finally:
-            what = told[0] if told else "interrupted by the end of the run"
             node = what.split()[0]
             self.injected.append(
                 Fault(
@@ -97,17 +95,17 @@ class Nemeses:
             )
 
 
-def victims_of(cluster: LiveCluster, planned: Planned, dice: random.Random) -> list[LiveNode]:
+def victims_of(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> list[LiveNode]:
     """Resolve a fault's role ("leader", "minority", ...) to nodes."""
     nodes = list(cluster.nodes.values())
-    if planned.who == "all":
+    if planned.role == "all":
         return nodes
-    if planned.who == "minority":
-        return dice.sample(nodes, (len(nodes) - 1) // 2)
+    if planned.role == "minority":
+        return rng.sample(nodes, (len(nodes) - 1) // 2)
     leader = cluster.leader
-    if planned.who == "leader" and leader is not None:
+    if planned.role == "leader" and leader is not None:
         return [cluster.nodes[leader]]
-    return [dice.choice(nodes)]
+    return [rng.choice(nodes)]
 
 
 def _names(nodes: Iterable[LiveNode]) -> str:
@@ -115,13 +113,13 @@ def _names(nodes: Iterable[LiveNode]) -> str:
 
 
 @asynccontextmanager
-async def kill(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+async def kill(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Send SIGKILL. The supervisor restarts the node immediately or when the fault ends."""
-    victims = victims_of(cluster, planned, dice)
+    victims = victims_of(cluster, planned, rng)
     for node in victims:
         if planned.lasts_s > 0:
             node.wanted.clear()
-        cluster.excuse(node.name, EXCUSED_S)
+        cluster.expect_exit(node.name, EXIT_EXPECTED_S)
         node.kill(planned.part)
     try:
         yield f"{_names(victims)} {planned.part}"
@@ -131,9 +129,9 @@ async def kill(cluster: LiveCluster, planned: Planned, dice: random.Random) -> A
 
 
 @asynccontextmanager
-async def pause(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+async def pause(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Send SIGSTOP, and SIGCONT when the fault ends."""
-    victims = victims_of(cluster, planned, dice)
+    victims = victims_of(cluster, planned, rng)
     for node in victims:
         node.pause(planned.part)
     try:
@@ -144,40 +142,40 @@ async def pause(cluster: LiveCluster, planned: Planned, dice: random.Random) -> 
 
 
 @asynccontextmanager
-async def restart(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+async def restart(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Send SIGTERM. In the variant, send SIGKILL while the node drains."""
-    victims = victims_of(cluster, planned, dice)
+    victims = victims_of(cluster, planned, rng)
     for node in victims:
         node.terminate()
-    if planned.coin:
-        await asyncio.sleep(dice.uniform(0.05, 2.0))
+    if planned.variant:
+        await asyncio.sleep(rng.uniform(0.05, 2.0))
         for node in victims:
             node.kill()
-    yield f"{_names(victims)}{' killed while draining' if planned.coin else ''}"
+    yield f"{_names(victims)}{' killed while draining' if planned.variant else ''}"
 
 
 @asynccontextmanager
-async def rolling(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+async def rolling(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Restart each node after the previous one is ready, as in an upgrade."""
-    order = dice.sample(list(cluster.nodes.values()), len(cluster.nodes))
+    order = rng.sample(list(cluster.nodes.values()), len(cluster.nodes))
     for node in order:
         await cluster.wait_ready(READY_S)
         node.terminate()
         if not await node.wait_down():
-            cluster.broken.append(f"{node.name} did not exit in time during a rolling restart")
+            cluster.errors.append(f"{node.name} did not exit in time during a rolling restart")
             node.kill()
     if not await cluster.wait_ready(READY_S):
-        cluster.broken.append(f"not all nodes were ready {READY_S:g} s after a rolling restart")
+        cluster.errors.append(f"not all nodes were ready {READY_S:g} s after a rolling restart")
     yield ">".join(node.name for node in order)
 
 
 @asynccontextmanager
-async def wipe(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+async def wipe(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Wipe a node's disk and restart it under the same ID.
 
     No other fault starts until it has caught up, because the cluster lacks a vote and a replica until then.
     """
-    node = dice.choice(list(cluster.nodes.values()))
+    node = rng.choice(list(cluster.nodes.values()))
     if not await cluster.wait_ready(READY_S):
         yield "skipped: not all nodes were ready"
         return
@@ -191,16 +189,16 @@ async def wipe(cluster: LiveCluster, planned: Planned, dice: random.Random) -> A
         node.up()
     caught_up = await cluster.wait_applied(node.name, target, REJOIN_S) and await cluster.wait_ready(READY_S)
     if not caught_up:
-        cluster.broken.append(f"{node.name} was wiped and had not reached index {target} after {REJOIN_S:g} s")
+        cluster.errors.append(f"{node.name} was wiped and had not reached index {target} after {REJOIN_S:g} s")
     yield f"{node.name}"
 
 
 @asynccontextmanager
-async def disk_full(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+async def disk_full(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Fill the disks of the victims."""
-    victims = victims_of(cluster, planned, dice)
+    victims = victims_of(cluster, planned, rng)
     for node in victims:
-        cluster.excuse(node.name, planned.lasts_s + EXCUSED_S)
+        cluster.expect_exit(node.name, planned.lasts_s + EXIT_EXPECTED_S)
         cluster.disks[node.name].fill()
     try:
         yield f"{_names(victims)} {planned.lasts_s:.1f} s"
@@ -210,10 +208,10 @@ async def disk_full(cluster: LiveCluster, planned: Planned, dice: random.Random)
 
 
 @asynccontextmanager
-async def clock(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+async def clock(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Offset the wall clocks of at most a minority, because the cluster follows the majority's time."""
-    free = (len(cluster.nodes) - 1) // 2 - len(cluster.clocks_off)
-    candidates = [node for node in victims_of(cluster, planned, dice) if node.name not in cluster.clocks_off]
+    free = (len(cluster.nodes) - 1) // 2 - len(cluster.clock_offsets)
+    candidates = [node for node in victims_of(cluster, planned, rng) if node.name not in cluster.clock_offsets]
     victims = candidates[: max(free, 0)]
     for node in victims:
         cluster.set_clock(node.name, planned.amount)
@@ -230,67 +228,67 @@ async def _cut(cluster: LiveCluster, cuts: list[Cut], what: str) -> AsyncIterato
         await cluster.cut(cuts)
         yield what
     finally:
-        await cluster.mend(cuts)
+        await cluster.heal(cuts)
 
 
-def _apart(cluster: LiveCluster, dice: random.Random, alone: str | None = None) -> tuple[list[str], list[str]]:
+def _split(cluster: LiveCluster, rng: random.Random, alone: str | None = None) -> tuple[list[str], list[str]]:
     """Split the nodes into `alone` and the rest, or into two random halves."""
     names = list(cluster.nodes)
     if alone is not None:
         return [alone], [name for name in names if name != alone]
-    dice.shuffle(names)
+    rng.shuffle(names)
     return names[: len(names) // 2], names[len(names) // 2 :]
 
 
 @asynccontextmanager
-async def partition(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+async def partition(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Cut off one node or, in the variant, half of the cluster."""
-    one = None if planned.coin else dice.choice(list(cluster.nodes))
-    left, right = _apart(cluster, dice, one)
+    one = None if planned.variant else rng.choice(list(cluster.nodes))
+    left, right = _split(cluster, rng, one)
     what = f"{'+'.join(left)} | {'+'.join(right)} {planned.lasts_s:.1f} s"
-    async with _cut(cluster, both_ways(left, right), what) as told:
-        yield told
+    async with _cut(cluster, both_ways(left, right), what) as description:
+        yield description
 
 
 @asynccontextmanager
-async def isolate_leader(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+async def isolate_leader(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Cut off the leader."""
-    leader = cluster.leader or dice.choice(list(cluster.nodes))
-    left, right = _apart(cluster, dice, leader)
-    async with _cut(cluster, both_ways(left, right), f"{leader} {planned.lasts_s:.1f} s") as told:
-        yield told
+    leader = cluster.leader or rng.choice(list(cluster.nodes))
+    left, right = _split(cluster, rng, leader)
+    async with _cut(cluster, both_ways(left, right), f"{leader} {planned.lasts_s:.1f} s") as description:
+        yield description
 
 
 @asynccontextmanager
-async def one_way(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+async def one_way(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Drop a node's outbound traffic or, in the variant, its inbound traffic, at either end of the link."""
-    [node] = victims_of(cluster, planned, dice)[:1]
+    [node] = victims_of(cluster, planned, rng)[:1]
     far = [name for name in cluster.nodes if name != node.name]
-    dice.shuffle(far)
-    far = far[: dice.choice((1, len(far)))]
-    deaf = planned.coin
-    at = dice.choice(("source", "target"))
-    pairs = [(name, node.name) if deaf else (node.name, name) for name in far]
+    rng.shuffle(far)
+    far = far[: rng.choice((1, len(far)))]
+    inbound = planned.variant
+    at = rng.choice(("source", "target"))
+    pairs = [(name, node.name) if inbound else (node.name, name) for name in far]
     cuts = [Cut(source=source, target=target, at="source" if at == "source" else "target") for source, target in pairs]
-    way = "<-" if deaf else "->"
-    async with _cut(cluster, cuts, f"{node.name} {way} {'+'.join(far)} {planned.lasts_s:.1f} s") as told:
-        yield told
+    way = "<-" if inbound else "->"
+    async with _cut(cluster, cuts, f"{node.name} {way} {'+'.join(far)} {planned.lasts_s:.1f} s") as description:
+        yield description
 
 
 @asynccontextmanager
-async def majority_ring(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+async def majority_ring(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Partition the nodes so that each sees a different majority."""
     order = list(cluster.nodes)
-    dice.shuffle(order)
-    async with _cut(cluster, ring_cuts(order), f"{'-'.join(order)} {planned.lasts_s:.1f} s") as told:
-        yield told
+    rng.shuffle(order)
+    async with _cut(cluster, ring_cuts(order), f"{'-'.join(order)} {planned.lasts_s:.1f} s") as description:
+        yield description
 
 
 @asynccontextmanager
-async def flap(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+async def flap(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Cut off and reconnect a node repeatedly."""
-    [node] = victims_of(cluster, planned, dice)[:1]
-    left, right = _apart(cluster, dice, node.name)
+    [node] = victims_of(cluster, planned, rng)[:1]
+    left, right = _split(cluster, rng, node.name)
     flapping = asyncio.create_task(_flapping(cluster, both_ways(left, right), planned.amount))
     try:
         yield f"{node.name} every {planned.amount:g} s for {planned.lasts_s:.1f} s"
@@ -308,55 +306,57 @@ async def _flapping(cluster: LiveCluster, cuts: list[Cut], period_s: float) -> N
 
 
 @asynccontextmanager
-async def reset(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+async def reset(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Reject traffic to a node with TCP resets."""
-    [node] = victims_of(cluster, planned, dice)[:1]
+    [node] = victims_of(cluster, planned, rng)[:1]
     cuts = [Cut(source=name, target=node.name, at="target", how="reset") for name in cluster.nodes if name != node.name]
-    async with _cut(cluster, cuts, f"{node.name} {planned.lasts_s:.1f} s") as told:
-        yield told
+    async with _cut(cluster, cuts, f"{node.name} {planned.lasts_s:.1f} s") as description:
+        yield description
 
 
 @asynccontextmanager
-async def transfer(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+async def transfer(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Request leadership transfers repeatedly, through random nodes."""
-    handing = asyncio.create_task(_handing_over(cluster, planned, dice))
+    transferring = asyncio.create_task(_transferring(cluster, planned, rng))
     try:
         yield f"every {planned.amount:g} s for {planned.lasts_s:.1f} s"
     finally:
-        handing.cancel()
+        transferring.cancel()
         with contextlib.suppress(asyncio.CancelledError):
-            await handing
+            await transferring
 
 
-async def _handing_over(cluster: LiveCluster, planned: Planned, dice: random.Random) -> None:
+async def _transferring(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> None:
     names = list(cluster.nodes)
     while True:
-        asked, to = dice.choice(names), dice.choice(names) if planned.coin else None
-        if await cluster.admin_request(asked, "POST", "/v1/cluster:transfer", {} if to is None else {"to": to}):
-            cluster.handovers += 1
+        via, to = rng.choice(names), rng.choice(names) if planned.variant else None
+        if await cluster.admin_request(via, "POST", "/v1/cluster:transfer", {} if to is None else {"to": to}):
+            cluster.transfers += 1
         await asyncio.sleep(planned.amount)
 
 
 @asynccontextmanager
-async def members(cluster: LiveCluster, planned: Planned, dice: random.Random) -> AsyncIterator[str]:
+async def members(cluster: LiveCluster, planned: PlannedFault, rng: random.Random) -> AsyncIterator[str]:
     """Remove a voter and add it back.
 
     The fault lasts until the node is back, so no disk is wiped meanwhile. If the run ends first, the cluster is checked
     with its remaining members.
     """
-    [node] = victims_of(cluster, planned, dice)[:1]
+    [node] = victims_of(cluster, planned, rng)[:1]
     names, path = list(cluster.nodes), "/v1/cluster/members"
-    removed = await cluster.admin_request(dice.choice(names), "DELETE", f"{path}?node={node.name}")
+    removed = await cluster.admin_request(rng.choice(names), "DELETE", f"{path}?node={node.name}")
     yield f"{node.name} {'removed' if removed else 'possibly removed'} for {planned.lasts_s:.1f} s"
     until_s = cluster.now() + REJOIN_S
-    while not await cluster.admin_request(dice.choice(names), "POST", path, {"node": node.name, "raft": node.place.raft}):
+    while not await cluster.admin_request(
+        rng.choice(names), "POST", path, {"node": node.name, "raft": node.place.raft}
+    ):
         if cluster.now() > until_s:
-            cluster.broken.append(f"{node.name} could not be added back as a member within {REJOIN_S:g} s")
+            cluster.errors.append(f"{node.name} could not be added back as a member within {REJOIN_S:g} s")
             return
-        await asyncio.sleep(ASK_AGAIN_S)
+        await asyncio.sleep(RETRY_S)
 
 
-NEMESES: dict[str, Callable[[LiveCluster, Planned, random.Random], AbstractAsyncContextManager[str]]] = {
+NEMESES: dict[str, Callable[[LiveCluster, PlannedFault, random.Random], AbstractAsyncContextManager[str]]] = {
     "kill": kill,
     "pause": pause,
     "partition": partition,

@@ -24,7 +24,7 @@ GATEWAY = 254
 COMMAND_S = 20.0
 
 
-class NetworkFailed(Exception):
+class CommandFailed(Exception):
     """A system command such as `ip`, `iptables` or `mount` failed or timed out."""
 
 
@@ -85,11 +85,11 @@ def missing_tools() -> list[str]:
 class BridgedNetwork:
     """The namespaces and their bridge. `close` also cleans up after a failed `open`."""
 
-    def __init__(self, stations: Sequence[str]) -> None:
-        self._stations = tuple(stations)
+    def __init__(self, hosts: Sequence[str]) -> None:
+        self._hosts = tuple(hosts)
         self._tag = f"h{os.getpid()}"
         self.addresses: dict[str, str] = {}
-        self._in_order = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def open(self) -> None:
         """Create the bridge and the namespaces. Raises CommandFailed."""
@@ -98,26 +98,26 @@ class BridgedNetwork:
         await command("ip", "link", "add", bridge, "type", "bridge")
         await command("ip", "addr", "add", f"{prefix}.{GATEWAY}/24", "dev", bridge)
         await command("ip", "link", "set", bridge, "up")
-        for number, station in enumerate(self._stations, 1):
-            self.addresses[station] = f"{prefix}.{number}"
-            await self._connect(station, f"{self._tag}v{number}", bridge)
+        for number, host in enumerate(self._hosts, 1):
+            self.addresses[host] = f"{prefix}.{number}"
+            await self._connect(host, f"{self._tag}v{number}", bridge)
 
-    async def _connect(self, station: str, cable: str, bridge: str) -> None:
-        namespace = self.namespace(station)
+    async def _connect(self, host: str, veth: str, bridge: str) -> None:
+        namespace = self.namespace(host)
         await command("ip", "netns", "add", namespace)
-        await command("ip", "link", "add", cable, "type", "veth", "peer", "name", "eth0", "netns", namespace)
-        await command("ip", "link", "set", cable, "master", bridge, "up")
-        await command("ip", "-n", namespace, "addr", "add", f"{self.addresses[station]}/24", "dev", "eth0")
+        await command("ip", "link", "add", veth, "type", "veth", "peer", "name", "eth0", "netns", namespace)
+        await command("ip", "link", "set", veth, "master", bridge, "up")
+        await command("ip", "-n", namespace, "addr", "add", f"{self.addresses[host]}/24", "dev", "eth0")
         await command("ip", "-n", namespace, "link", "set", "eth0", "up")
         await command("ip", "-n", namespace, "link", "set", "lo", "up")
 
-    def namespace(self, station: str) -> str:
-        return f"{self._tag}-{station}"
+    def namespace(self, host: str) -> str:
+        return f"{self._tag}-{host}"
 
-    def entrance(self, station: str) -> Callable[[], None]:
+    def namespace_setter(self, host: str) -> Callable[[], None]:
         """Return a preexec_fn that moves a child process into the host's namespace."""
         library = ctypes.CDLL(None, use_errno=True)
-        path = str(NAMESPACES / self.namespace(station))
+        path = str(NAMESPACES / self.namespace(host))
 
         def enter() -> None:
             descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -131,21 +131,21 @@ class BridgedNetwork:
         """Add the rules for `cuts`. Like `heal`, it finishes even if cancelled; a partial change would leak a rule."""
         await asyncio.shield(self._change("-A", cuts))
 
-    async def mend(self, cuts: Iterable[Cut]) -> None:
+    async def heal(self, cuts: Iterable[Cut]) -> None:
         await asyncio.shield(self._change("-D", cuts))
 
     async def close(self) -> None:
         """Delete the namespaces and the bridge that this run created."""
-        async with self._in_order:
-            for station in self._stations:
-                if (NAMESPACES / self.namespace(station)).exists():
-                    await command("ip", "netns", "del", self.namespace(station), check=False)
+        async with self._lock:
+            for host in self._hosts:
+                if (NAMESPACES / self.namespace(host)).exists():
+                    await command("ip", "netns", "del", self.namespace(host), check=False)
             await command("ip", "link", "del", f"{self._tag}b", check=False)
 
     async def _change(self, action: str, cuts: Iterable[Cut]) -> None:
-        async with self._in_order:
-            for station, rule in rules_of(cuts, self.addresses):
-                await command("ip", "netns", "exec", self.namespace(station), "iptables", "-w", action, *rule)
+        async with self._lock:
+            for host, rule in rules_of(cuts, self.addresses):
+                await command("ip", "netns", "exec", self.namespace(host), "iptables", "-w", action, *rule)
 
 
 async def command(*words: str, check: bool = True) -> str:
@@ -155,19 +155,19 @@ async def command(*words: str, check: bool = True) -> str:
     )
     try:
         async with asyncio.timeout(COMMAND_S):
-            printed, complained = await process.communicate()
+            stdout, stderr = await process.communicate()
     except TimeoutError:
         process.kill()
-        raise NetworkFailed(f"{' '.join(words)}: timed out after {COMMAND_S:g} s") from None
+        raise CommandFailed(f"{' '.join(words)}: timed out after {COMMAND_S:g} s") from None
     if check and process.returncode != 0:
-        raise NetworkFailed(f"{' '.join(words)}: {complained.decode(errors='replace').strip()}")
-    return printed.decode(errors="replace")
+        raise CommandFailed(f"{' '.join(words)}: {stderr.decode(errors='replace').strip()}")
+    return stdout.decode(errors="replace")
 
 
 async def _free_prefix() -> str:
-    taken = await command("ip", "-o", "addr")
+    in_use = await command("ip", "-o", "addr")
     start = os.getpid() % len(PREFIXES)
     for prefix in (*PREFIXES[start:], *PREFIXES[:start]):
-        if f" {prefix}." not in taken:
+        if f" {prefix}." not in in_use:
             return prefix
-    raise NetworkFailed("no private network is free on this machine")
+    raise CommandFailed("no private network is free on this machine")

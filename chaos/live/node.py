@@ -23,7 +23,7 @@ Part = Literal["both", "node", "log"]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Ended:
+class Exit:
     """The exit of a node process. `code` is negative if a signal killed it."""
 
     at_s: float
@@ -48,8 +48,8 @@ class LiveNode:
         now: Callable[[], float],
     ) -> None:
         self.place = place
-        self.ends: list[Ended] = []
-        self.absences: list[Outage] = []
+        self.exits: list[Exit] = []
+        self.outages: list[Outage] = []
         self.wanted = asyncio.Event()
         """Set while the supervisor should keep the node running."""
         self._argv = argv
@@ -134,9 +134,9 @@ class LiveNode:
         disk = sum(_size(path) for path in self.place.data_dir.rglob("*") if path.name != FILLER)
         found: tuple[tuple[int | None, Literal["node", "log"]], ...] = ((self.pid, "node"), (self.log_pid(), "log"))
         return [
-            Sample(at_s=self._now(), node=self.name, process=what, disk_bytes=disk, **held)
+            Sample(at_s=self._now(), node=self.name, process=what, disk_bytes=disk, **usage)
             for pid, what in found
-            if pid is not None and (held := _held(pid)) is not None
+            if pid is not None and (usage := _resource_usage(pid)) is not None
         ]
 
     async def _supervise(self) -> None:
@@ -145,11 +145,11 @@ class LiveNode:
             await self.wanted.wait()
             self._process = await self._start()
             if down_s is not None:
-                self.absences.append(Outage(node=self.name, from_s=down_s, until_s=self._now(), kind="down"))
+                self.outages.append(Outage(node=self.name, from_s=down_s, until_s=self._now(), kind="down"))
             code = await self._process.wait()
             down_s = self._now()
             self._resumed()
-            self.ends.append(Ended(at_s=down_s, node=self.name, code=code))
+            self.exits.append(Exit(at_s=down_s, node=self.name, code=code))
             self._signal("both", signal.SIGKILL)  # A paused Raft process may have been left behind.
             await asyncio.sleep(RESTART_S)
 
@@ -171,7 +171,7 @@ class LiveNode:
     def _resumed(self) -> None:
         for part, from_s in self._paused.items():
             until_s = self._now()
-            self.absences.append(Outage(node=self.name, from_s=from_s, until_s=until_s, kind="paused", process=part))
+            self.outages.append(Outage(node=self.name, from_s=from_s, until_s=until_s, kind="paused", process=part))
         self._paused.clear()
 
     def _signal(self, part: Part, number: signal.Signals) -> None:
@@ -192,13 +192,13 @@ class LiveNode:
 
 def before_exec(enter: Callable[[], None] | None) -> Callable[[], None]:
     """Return a preexec_fn that calls `enter` and makes the child die with this process."""
-    die_with_us = death_signal()
+    die_with_parent = death_signal()
 
     def prepare() -> None:
         if enter is not None:
             enter()
-        if die_with_us is not None:
-            die_with_us()
+        if die_with_parent is not None:
+            die_with_parent()
 
     return prepare
 
@@ -216,7 +216,7 @@ def _children(pid: int) -> list[int]:
     return found
 
 
-def _held(pid: int) -> dict[str, int] | None:
+def _resource_usage(pid: int) -> dict[str, int] | None:
     """Return a process's descriptor count, thread count and memory, or None if it has exited."""
     root = Path("/proc") / str(pid)
     try:

@@ -35,12 +35,12 @@ from chaos.live.cluster import LiveCluster
 from chaos.live.nemeses import READY_S, Nemeses
 from chaos.live.plan import KINDS, draw_schedule
 from chaos.truth.replica_replay import Replayed, replay
-from chaos.truth.replica_state import Leftovers, final_state
+from chaos.truth.replica_state import Backlog, final_state
 from chaos.workload.hostile import HostileWorkload
 from chaos.workload.requests import Call
 
 CLIENTS = 3
-JOBS_A_CLIENT = 4
+JOBS_PER_CLIENT = 4
 CALL_EVERY_S = (0.2, 0.5, 1.5)
 SETTLES_S_MIN = 25.0
 """Minimum time from healing to the end, so that delays after recovery can show."""
@@ -48,7 +48,7 @@ SETTLES_S_MAX = 45.0
 """Maximum time from healing to the end. The checkers decide whether any remaining work is legitimate, such as the queue
 of a job that forbids overlap.
 """
-CLIENT_HOME_S = 40.0
+CLIENT_STOP_S = 40.0
 """Time allowed for a client's last request, including retries."""
 POLL_EVERY_S = 0.2
 HISTORY_NAME = "history.jsonl"
@@ -93,12 +93,12 @@ class LiveRun:
         *,
         monotonic: Callable[[], float],
         wall_ms: Callable[[], int],
-        say: Callable[[str], None],
+        progress: Callable[[str], None],
     ) -> None:
         self._plan = plan
         self._root = root
         self._monotonic = monotonic
-        self._began_ms = wall_ms()
+        self._started_ms = wall_ms()
         self._cluster = LiveCluster(
             root,
             plan.nodes,
@@ -107,16 +107,16 @@ class LiveRun:
             small_disks="disk-full" in plan.nemeses,
             own_clocks="clock" in plan.nemeses,
             monotonic=monotonic,
-            say=say,
+            progress=progress,
             entry=plan.entry,
         )
         self._epoch_ms = wall_ms() - round(self._cluster.now() * 1000)
-        self._say = say
+        self._progress = progress
         self._clients: list[LiveClient | HostileWorkload] = []
-        self._leftovers = Leftovers()
+        self._backlog = Backlog()
         self._drained_s: float | None = None
         self._caught_up_s: float | None = None
-        self._leader_again_s: float | None = None
+        self._leader_agreed_s: float | None = None
         self._healed_s = 0.0
         self._end_s = 0.0
 
@@ -127,15 +127,15 @@ class LiveRun:
             nemeses = Nemeses(cluster, schedule, self._plan.seed)
             if not await cluster.wait_ready(READY_S):
                 raise TimeoutError(f"the nodes were not ready {READY_S:g} s after their start")
-            session = await cluster.let_in()
-            work = await self._begin_attack(session) if self._plan.hostile else self._begin_work(session)
+            session = await cluster.log_in()
+            work = await self._start_hostile_workload(session) if self._plan.hostile else self._start_workload(session)
             await nemeses.run(cluster.now() + self._plan.duration_s)
-            if cluster.handovers:
-                self._say(f"{cluster.now():7.1f} s  completed {cluster.handovers} leadership transfers")
+            if cluster.transfers:
+                self._progress(f"{cluster.now():7.1f} s  completed {cluster.transfers} leadership transfers")
             await self._heal(work)
             await self._settle()
             states = await self._stop()
-        self._say("replaying and checking")
+        self._progress("replaying and checking")
         history = self._history(nemeses, states)
         write_history(self._root / HISTORY_NAME, history)
         return LiveVerdict(
@@ -145,7 +145,7 @@ class LiveRun:
             faults=Counter(fault.kind for fault in history.faults),
         )
 
-    async def _begin_attack(self, session: aiohttp.ClientSession) -> list[asyncio.Task[None]]:
+    async def _start_hostile_workload(self, session: aiohttp.ClientSession) -> list[asyncio.Task[None]]:
         """Start the hostile-tenant workload and let it run without faults for a while."""
         workload = await hostile_workload(self._cluster, session, random.Random(self._plan.seed), self._epoch_ms)
         self._clients.append(workload)
@@ -153,7 +153,7 @@ class LiveRun:
         await workload.wait_before_faults()
         return [task]
 
-    def _begin_work(self, session: aiohttp.ClientSession) -> list[asyncio.Task[None]]:
+    def _start_workload(self, session: aiohttp.ClientSession) -> list[asyncio.Task[None]]:
         """Start the ordinary workload, whose clients use all nodes."""
         cluster = self._cluster
         schedulers = {name: HttpScheduler(session, node.place.url) for name, node in cluster.nodes.items()}
@@ -161,17 +161,17 @@ class LiveRun:
         async def reach(node: str, call: Call) -> Any:
             return await call(schedulers[node])  # type: ignore[arg-type]  # the methods that a client calls
 
-        dice = random.Random(f"work {self._plan.seed}")
-        every_s = dice.choice(CALL_EVERY_S)
+        rng = random.Random(f"work {self._plan.seed}")
+        every_s = rng.choice(CALL_EVERY_S)
         names = tuple(cluster.nodes)
         clients = [
-            LiveClient(f"c{number}", names, reach, cluster.now, random.Random(dice.random()), self._epoch_ms)
+            LiveClient(f"c{number}", names, reach, cluster.now, random.Random(rng.random()), self._epoch_ms)
             for number in range(CLIENTS)
         ]
         self._clients += clients
         for client in clients:
             client.sink_url = cluster.sink_url
-        return [asyncio.create_task(client.work(every_s, JOBS_A_CLIENT)) for client in clients]
+        return [asyncio.create_task(client.work(every_s, JOBS_PER_CLIENT)) for client in clients]
 
     async def _heal(self, work: Sequence[asyncio.Task[None]]) -> None:
         """Restart all nodes, record the healing time, and stop the clients.
@@ -182,10 +182,10 @@ class LiveRun:
         for node in cluster.nodes.values():
             node.resume()
             node.up()
-        if not await cluster.wait_answering(READY_S):
-            cluster.broken.append(f"not all nodes responded {READY_S:g} s after everything was healed")
+        if not await cluster.wait_responding(READY_S):
+            cluster.errors.append(f"not all nodes responded {READY_S:g} s after everything was healed")
         self._healed_s = cluster.now()
-        self._say(f"{self._healed_s:7.1f} s  healed")
+        self._progress(f"{self._healed_s:7.1f} s  healed")
         self._target = cluster.applied_max()
         for client in self._clients:
             client.stop()
@@ -196,25 +196,25 @@ class LiveRun:
         cluster = self._cluster
         while True:
             since_s = cluster.now() - self._healed_s
-            self._look_at_recovery()
-            done = None not in (self._drained_s, self._caught_up_s, self._leader_again_s)
+            self._observe_recovery()
+            done = None not in (self._drained_s, self._caught_up_s, self._leader_agreed_s)
             if since_s > SETTLES_S_MAX or (done and since_s > SETTLES_S_MIN):
                 break
             await asyncio.sleep(POLL_EVERY_S)
         pending = [task for task in self._work if not task.done()]
         if pending:
-            await asyncio.wait(pending, timeout=CLIENT_HOME_S)
+            await asyncio.wait(pending, timeout=CLIENT_STOP_S)
         for task in self._work:
             if not task.done() or task.exception() is not None:
                 cluster.failed(task.exception() if task.done() else TimeoutError("a client did not stop"))
                 task.cancel()
         self._end_s = cluster.now()
 
-    def _look_at_recovery(self) -> None:
+    def _observe_recovery(self) -> None:
         cluster = self._cluster
         now_s = cluster.now()
-        if self._leader_again_s is None and cluster.agreed:
-            self._leader_again_s = now_s
+        if self._leader_agreed_s is None and cluster.agrees_on_leader:
+            self._leader_agreed_s = now_s
         if self._caught_up_s is None and all(cluster.applied(name) >= self._target for name in cluster.nodes):
             self._caught_up_s = now_s
         if self._drained_s is None and self._caught_up_s is not None and self._is_drained():
@@ -225,8 +225,8 @@ class LiveRun:
         reader = self._cluster.replica(next(iter(self._cluster.nodes))).state()
         if reader is None:
             return False
-        with reader.read_view() as snapshot:
-            return self._leftovers.are_gone(snapshot, self._job_ids(), before_ms)
+        with reader.read_view() as view:
+            return self._backlog.is_drained(view, self._job_ids(), before_ms)
 
     def _job_ids(self) -> set[str]:
         operations = [operation for client in self._clients for operation in client.operations]
@@ -235,22 +235,22 @@ class LiveRun:
     async def _stop(self) -> list[FinalState]:
         """Stop all nodes and return the state on their disks."""
         cluster = self._cluster
-        cluster.judge_ends()
-        self._say(f"{cluster.now():7.1f} s  stopping")
+        cluster.check_exits()
+        self._progress(f"{cluster.now():7.1f} s  stopping")
         left = await asyncio.gather(*(node.stop() for node in cluster.nodes.values()))
         for name, in_time in zip(cluster.nodes, left, strict=True):
             if not in_time:
-                cluster.broken.append(f"{name} did not exit in time at the end")
-        cluster.look()
+                cluster.errors.append(f"{name} did not exit in time at the end")
+        cluster.poll_logs()
         job_ids = self._job_ids()
         states = []
         for name in cluster.nodes:
             reader = cluster.replica(name).state()
             if reader is None:
-                cluster.broken.append(f"{name} has no state at the end")
+                cluster.errors.append(f"{name} has no state at the end")
                 continue
-            with reader.read_view() as snapshot:
-                states.append(final_state(name, snapshot, job_ids))
+            with reader.read_view() as view:
+                states.append(final_state(name, view, job_ids))
         return states
 
     def _contained_errors(self) -> list[str]:
@@ -261,23 +261,28 @@ class LiveRun:
     def _history(self, nemeses: Nemeses, states: list[FinalState]) -> History:
         cluster = self._cluster
         replayed = replay(cluster.shared, self._root / "replay", {state.applied_index for state in states})
-        effects, ends = self._witnessed(replayed.truth)
+        calls, ends = self._recorded_calls(replayed.truth)
         return History(
             operations=[operation for client in self._clients for operation in client.operations],
             truth=replayed.truth,
-            calls=effects,
+            calls=calls,
             call_ends=ends,
             faults=sorted(nemeses.injected, key=lambda fault: fault.at_s),
             states=states,
             healed_s=self._healed_s,
-            leader_agreed_s=self._leader_again_s,
+            leader_agreed_s=self._leader_agreed_s,
             end_s=self._end_s,
             epoch_ms=self._epoch_ms,
-            errors=[*cluster.broken, *cluster.shared.parted, *self._unlike(replayed, states), *self._contained_errors()]
-            + ([] if effects else ["no target was called, so the run checked nothing"]),
-            outages=sorted(self._absences(), key=lambda absence: absence.from_s),
+            errors=[
+                *cluster.errors,
+                *cluster.shared.divergences,
+                *self._compare_with_replay(replayed, states),
+                *self._contained_errors(),
+            ]
+            + ([] if calls else ["no target was called, so the run checked nothing"]),
+            outages=sorted(self._outages(), key=lambda outage: outage.from_s),
             leaders=cluster.leaders,
-            notifications=self._told(),
+            notifications=self._notifications(),
             samples=cluster.samples,
             caught_up_s=self._caught_up_s,
             recorded_targets=("http",),
@@ -288,29 +293,31 @@ class LiveRun:
                 nodes=self._plan.nodes,
                 commit=self._plan.commit,
                 command=self._plan.command,
-                started_ms=self._began_ms,
+                started_ms=self._started_ms,
                 real_s=cluster.now(),
             ),
         )
 
-    def _absences(self) -> list[Outage]:
-        return [absence for node in self._cluster.nodes.values() for absence in node.absences]
+    def _outages(self) -> list[Outage]:
+        return [outage for node in self._cluster.nodes.values() for outage in node.outages]
 
-    def _unlike(self, replayed: Replayed, states: list[FinalState]) -> list[str]:
+    def _compare_with_replay(self, replayed: Replayed, states: list[FinalState]) -> list[str]:
         """Compare each node's final state with the replayed log at the same index, and describe the differences."""
         found = []
-        holes = self._cluster.shared.holes()
-        if holes:
-            found.append(f"the recorded log has gaps: {len(holes)} entries from {holes[0]} on were never seen")
+        gaps = self._cluster.shared.gaps()
+        if gaps:
+            found.append(f"the recorded log has gaps: {len(gaps)} entries from {gaps[0]} on were never seen")
         for state in states:
             digest = replayed.digests.get(state.applied_index)
             if digest is None:
-                found.append(f"{state.node} is at index {state.applied_index}, but replay ended at {replayed.last_index}")
+                found.append(
+                    f"{state.node} is at index {state.applied_index}, but replay ended at {replayed.last_index}"
+                )
             elif digest != state.digest:
                 found.append(f"the state of {state.node} at index {state.applied_index} differs from the replayed log")
         return found
 
-    def _told(self) -> list[Notification]:
+    def _notifications(self) -> list[Notification]:
         cluster = self._cluster
         return [
             parse_notification(
@@ -319,19 +326,19 @@ class LiveRun:
                 cluster.sink_url + line.path,
                 line.body.encode(),
                 line.message_id,
-                accepted=line.taken,
+                accepted=line.accepted,
             )
             for line in sink.read_record(cluster.sink_file)
-            if isinstance(line, sink.Heard)
+            if isinstance(line, sink.Notified)
         ]
 
-    def _witnessed(self, truth: Sequence[Truth]) -> tuple[list[TargetCall], list[TargetCallEnd]]:
+    def _recorded_calls(self, truth: Sequence[Truth]) -> tuple[list[TargetCall], list[TargetCallEnd]]:
         """Return the recorded calls and their ends. The caller is found by address or, on loopback, by its claim."""
         cluster = self._cluster
         holders = {(one.run_id, one.token): one.node for one in truth if isinstance(one, Claimed)}
-        effects, ends = list[TargetCall](), list[TargetCallEnd]()
+        calls, ends = list[TargetCall](), list[TargetCallEnd]()
         for line in sink.read_record(cluster.sink_file):
-            if isinstance(line, sink.Heard):
+            if isinstance(line, sink.Notified):
                 continue
             node = cluster.node_of_peer.get(line.peer) or holders.get((line.run, line.token), "?")
             at_s = line.at - cluster.origin_s
@@ -346,7 +353,7 @@ class LiveRun:
                     args=line.args,
                     due_at=line.due_at,
                 )
-                effects.append(call)
+                calls.append(call)
             else:
                 ends.append(TargetCallEnd(at_s=at_s, node=node, run_id=line.run, token=line.token, outcome=line.how))
-        return effects, ends
+        return calls, ends

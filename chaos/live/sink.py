@@ -24,7 +24,7 @@ from chaos.workload.policies import LASTING, LASTING_S
 from node.base.clock import SystemClock
 
 ENTRY = "from chaos.live.sink import main; main()"
-HANGS_S = 60.0
+HANG_S = 60.0
 """Longer than any attempt timeout in the workload."""
 SUCCEEDED, FAILED = 200, 500
 BACKLOG = 1024
@@ -52,7 +52,7 @@ class CallEnd(msgspec.Struct, frozen=True, kw_only=True, tag_field="what", tag="
     how: Literal["succeeded", "failed", "killed"]
 
 
-class Heard(msgspec.Struct, frozen=True, kw_only=True, tag_field="what", tag="heard"):
+class Notified(msgspec.Struct, frozen=True, kw_only=True, tag_field="what", tag="notified"):
     """A received notification."""
 
     at: float
@@ -60,10 +60,10 @@ class Heard(msgspec.Struct, frozen=True, kw_only=True, tag_field="what", tag="he
     path: str
     message_id: str
     body: str
-    taken: bool
+    accepted: bool
 
 
-Line = Call | CallEnd | Heard
+Line = Call | CallEnd | Notified
 
 
 class Record:
@@ -100,20 +100,19 @@ def read_record(path: Path) -> Iterator[Line]:
         yield msgspec.json.decode(line, type=Line)
 
 
-def takes_s(script: str, dice: random.Random) -> float:
+def duration_s(script: str, rng: random.Random) -> float:
     """Return the duration of a call to the given script."""
     if script == LASTING:
         return LASTING_S
     if script == "slow":
-        return dice.uniform(0.8, 3.0)
-    if script == STALL or (script == "hang" and dice.random() < 0.3):
-        return HANGS_S
-    return dice.uniform(0.001, 0.05)
+        return rng.uniform(0.8, 3.0)
+    if script == STALL or (script == "hang" and rng.random() < 0.3):
+        return HANG_S
+    return rng.uniform(0.001, 0.05)
 
 
 class Sink:
-    """The request handlers. Each call's generator is seeded from the call's identity, so arrival order is irrelevant.
-    """
+    """The request handlers. Each call's generator is seeded from the call's identity, not its arrival order."""
 
     def __init__(self, record: Record, seed: str) -> None:
         self._record = record
@@ -121,20 +120,20 @@ class Sink:
         self._clock = SystemClock()
         self._tries: Counter[str] = Counter()
 
-    async def hear(self, request: web.Request) -> web.Response:
+    async def handle_notification(self, request: web.Request) -> web.Response:
         """Record a notification, then accept it, reject it, or accept it but respond with an error."""
         message_id, body = request.headers[MESSAGE_ID], await request.text()
         self._tries[message_id] += 1
-        refusable = may_fail(request.path, self._tries[message_id])
-        which = random.Random(f"{self._seed} {message_id}").random() if refusable else 1.0
+        can_fail = may_fail(request.path, self._tries[message_id])
+        which = random.Random(f"{self._seed} {message_id}").random() if can_fail else 1.0
         self._record.write(
-            Heard(
+            Notified(
                 at=self._clock.monotonic(),
                 peer=request.remote or "",
                 path=request.path,
                 message_id=message_id,
                 body=body,
-                taken=which >= REFUSED,
+                accepted=which >= REFUSED,
             )
         )
         await self._record.wait_on_disk()
@@ -164,16 +163,16 @@ class Sink:
         await self._record.wait_on_disk()
         return web.Response(status=SUCCEEDED if how == "succeeded" else FAILED)
 
-    async def _act(self, request: web.Request, dice: random.Random) -> Literal["succeeded", "failed"]:
+    async def _act(self, request: web.Request, rng: random.Random) -> Literal["succeeded", "failed"]:
         script = request.match_info["script"]
         while script == INTERIM:  # Until the caller disconnects.
             await request.writer.write(b"HTTP/1.1 102 Processing\r\n\r\n" * 2000)
             await asyncio.sleep(0.01)
-        await asyncio.sleep(takes_s(script, dice))
-        if script == "deadly" and dice.random() < 0.1 and request.transport is not None:
+        await asyncio.sleep(duration_s(script, rng))
+        if script == "deadly" and rng.random() < 0.1 and request.transport is not None:
             request.transport.abort()  # The call took effect, but its response is lost.
             return "failed"
-        return "failed" if script == "broken" or (script == "failing" and dice.random() < 0.7) else "succeeded"
+        return "failed" if script == "broken" or (script == "failing" and rng.random() < 0.7) else "succeeded"
 
 
 async def serve(host: str, port: int, record: Record, seed: str) -> None:
@@ -181,7 +180,7 @@ async def serve(host: str, port: int, record: Record, seed: str) -> None:
     app = web.Application()
     sink = Sink(record, seed)
     for path in RECEIVERS:
-        app.router.add_post(path, sink.hear)
+        app.router.add_post(path, sink.handle_notification)
     app.router.add_post("/{script}", sink.handle)
     # Cancel a handler when its caller disconnects; that is how a killed attempt is detected.
     runner = web.AppRunner(app, access_log=None, handler_cancellation=True)

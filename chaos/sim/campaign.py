@@ -23,7 +23,7 @@ STEPS = 12
 """Default number of faults per seed."""
 CRASH_GUARANTEE = "no-errors"
 """The guarantee reported as violated when the simulation itself crashes."""
-COLLECTED_AFTER = 50_000
+GC_THRESHOLD = 50_000
 """Allocations between young-generation garbage collections while a seed runs."""
 
 
@@ -77,9 +77,9 @@ class SeedVerdict:
     virtual_s: float
     real_s: float
     operations: int
-    effects: int
+    calls: int
     entries: int
-    healthy_lateness: StartDelay
+    healthy_start_delay: StartDelay
     """Start delay of the runs released after recovery."""
     faults: Sequence[str]
     """The injected faults, each with its number and time."""
@@ -91,7 +91,7 @@ class SeedVerdict:
 
 def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> SeedVerdict:
     """Simulate one seed and check its history. `monotonic` returns real seconds and only measures the speed."""
-    began_s = monotonic()
+    started_s = monotonic()
     plan = Plan.draw(
         seed, nodes=campaign.nodes, steps=campaign.steps, faults=campaign.faults, only=frozenset(campaign.numbers)
     )
@@ -100,13 +100,13 @@ def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> S
     root = Path(tempfile.mkdtemp(prefix="horae-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None))
     cluster = SimulatedCluster(seed, plan.brief() if campaign.brief else plan, root)
     try:
-        with _rarely_collecting():
+        with _infrequent_gc():
             history = cluster.run()
     finally:
         cluster.close()
         shutil.rmtree(root, ignore_errors=True)
         gc.collect()
-    real_s = monotonic() - began_s
+    real_s = monotonic() - started_s
     about = Metadata(
         harness="simulated",
         seed=seed,
@@ -122,9 +122,9 @@ def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> S
         virtual_s=history.end_s,
         real_s=real_s,
         operations=len(history.operations),
-        effects=len(history.calls),
+        calls=len(history.calls),
         entries=cluster.truth.last_index,
-        healthy_lateness=start_delay(history, history.healed_s + RECOVERED_S),
+        healthy_start_delay=start_delay(history, history.healed_s + RECOVERED_S),
         faults=_schedule(campaign, history),
         replay=about.command,
         history=replace(history, metadata=about) if campaign.keep_history else None,
@@ -132,10 +132,10 @@ def run_seed(seed: int, campaign: Campaign, monotonic: Callable[[], float]) -> S
 
 
 @contextmanager
-def _rarely_collecting() -> Iterator[None]:
+def _infrequent_gc() -> Iterator[None]:
     """Collect garbage less often. Most objects survive as history, and scanning them costs 5% of the run time."""
     usual = gc.get_threshold()
-    gc.set_threshold(COLLECTED_AFTER, *usual[1:])
+    gc.set_threshold(GC_THRESHOLD, *usual[1:])
     try:
         yield
     finally:
@@ -147,13 +147,13 @@ def failed_seed(seed: int, campaign: Campaign, message: str) -> SeedVerdict:
     return SeedVerdict(
         seed=seed,
         trace="",
-        violations=[Violation(guarantee=NOT_JUDGED, message=message)],
+        violations=[Violation(guarantee=CRASH_GUARANTEE, message=message)],
         virtual_s=0.0,
         real_s=0.0,
         operations=0,
-        effects=0,
+        calls=0,
         entries=0,
-        healthy_lateness=StartDelay(count=0, p50_s=0.0, p99_s=0.0, max_s=0.0),
+        healthy_start_delay=StartDelay(count=0, p50_s=0.0, p99_s=0.0, max_s=0.0),
         faults=(),
         replay=campaign.command(seed),
     )

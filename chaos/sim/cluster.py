@@ -15,17 +15,17 @@ from typing import Any
 
 from chaos.checkers.timing import RECOVERED_S
 from chaos.history.events import History, LeaderObserved, Pruned
-from chaos.sim.outages import Absences
-from chaos.sim.executor import Witness
-from chaos.sim.faults import WORKER, Faults, tags_of
-from chaos.sim.network import WORLD, Network
+from chaos.sim.executor import RecordingTarget
+from chaos.sim.faults import WORKER, FaultInjector, tags_of
+from chaos.sim.network import NO_PROCESS, Network
 from chaos.sim.node import SimulatedNode
+from chaos.sim.outages import OutageTracker
 from chaos.sim.plan import HEAL_S, Plan
-from chaos.sim.receiver import ReceiverWitness
+from chaos.sim.receiver import RecordingReceiver
 from chaos.sim.virtual_loop import Process, VirtualLoop
 from chaos.sim.zombies import race_with_zombie
 from chaos.truth.recorder import TruthLog
-from chaos.truth.replica_state import Leftovers, final_state
+from chaos.truth.replica_state import Backlog, final_state
 from chaos.workload.completions import CompletingTarget
 from chaos.workload.hostile import HostileWorkload
 from chaos.workload.leases import EDITOR_CLIENTS, keep_changing, run_long_job
@@ -43,14 +43,14 @@ HOSTILE_SELECTORS = 100
 """Fewer than in a live run: CPU time is not simulated, so more would show nothing new."""
 FAULTS_S_MAX = 600.0
 LEADER_POLL_S = 0.05
-JOINS_S = (0.5, 8.0)
+WORKER_JOIN_S = (0.5, 8.0)
 """Earliest and latest time at which the worker joins."""
 SETTLED_POLL_S = 0.1
-SPINNING = 20_000
+BUSY_LOOP_CALLBACKS = 20_000
 """Callbacks per LEADER_POLL_S that indicate a busy loop. About 100 is normal."""
 
 
-class Spinning(Exception):
+class BusyLoop(Exception):
     """A process is in a busy loop, so the simulation would never finish."""
 
 
@@ -63,37 +63,37 @@ class SimulatedCluster:
         self.loop = VirtualLoop()  # type: ignore[abstract]  # no sockets, signals or child processes
         self.loop.on_unhandled = self._on_unhandled
         self.members = tuple(f"n{number}" for number in range(1, plan.nodes + 1))
-        self.network = Network(self.loop, plan, seed, self.note)
-        self.truth = TruthLog(self.loop.time, lambda fact: self.note("applied", fact))
+        self.network = Network(self.loop, plan, seed, self.trace_event)
+        self.truth = TruthLog(self.loop.time, lambda fact: self.trace_event("applied", fact))
         self.truth.on_claimed = partial(race_with_zombie, self)
-        self.witness = Witness(self.loop.time, self.note)
-        self.witness.on_accepted = self._on_accepted
-        self.receiver = ReceiverWitness(self.loop.time, self.note)
+        self.recorder = RecordingTarget(self.loop.time, self.trace_event)
+        self.recorder.on_accepted = self._on_accepted
+        self.receiver = RecordingReceiver(self.loop.time, self.trace_event)
         self.workers = (WORKER,) if plan.has_worker else ()
-        tags = tags_of(self.members, self.workers, goes=plan.worker_goes)
+        tags = tags_of(self.members, self.workers, removable=plan.worker_removable)
         self.nodes = {
             name: SimulatedNode(name, self, root, tags=tags[name], is_worker=name in self.workers)
             for name in (*self.members, *self.workers)
         }
-        self.network.stations.update(self.nodes)
+        self.network.endpoints.update(self.nodes)
         self.clients: list[Client | HostileWorkload] = []
         self.targets: list[CompletingTarget] = []
         """Targets that accepted an attempt for asynchronous completion."""
-        self.faults = Faults(self)
-        self.happened: Counter[str] = Counter()
+        self.faults = FaultInjector(self)
+        self.event_counts: Counter[str] = Counter()
         """Number of trace events of each kind."""
         self._trace = blake2b(digest_size=16)
-        self._user = Process("clients")
-        self._broken: list[str] = []
+        self._client_process = Process("clients")
+        self._errors: list[str] = []
         self._errors_before = error_counts.copy()
         self._leaders: dict[int, str] = {}
-        self._leaders_seen: list[LeaderObserved] = []
-        self._absences = Absences()
-        self._leftovers = Leftovers()
+        self._leader_changes: list[LeaderObserved] = []
+        self._outages = OutageTracker()
+        self._backlog = Backlog()
         self._callbacks = 0
         self._healed_s: float | None = None
-        self._leader_again_s: float | None = None
-        self._known_at_healing = 0
+        self._leader_agreed_s: float | None = None
+        self._index_at_healing = 0
         self._caught_up_s: float | None = None
 
     @property
@@ -102,14 +102,14 @@ class SimulatedCluster:
         return self._trace.hexdigest()
 
     @property
-    def healing(self) -> bool:
+    def is_healed(self) -> bool:
         """True once fault injection has ended."""
         return self._healed_s is not None
 
-    def note(self, *facts: object) -> None:
+    def trace_event(self, *facts: object) -> None:
         """Add an event to the trace. The first value is its kind."""
-        self.happened[str(facts[0])] += 1
-        self._absences.on_event(self.loop.time(), *facts)
+        self.event_counts[str(facts[0])] += 1
+        self._outages.on_event(self.loop.time(), *facts)
         self._trace.update(repr((round(self.loop.time(), 9), facts)).encode())
 
     def run(self) -> History:
@@ -117,23 +117,23 @@ class SimulatedCluster:
         for name in self.members:
             self.nodes[name].boot()
         for name in self.workers:
-            joins_s = random.Random(f"join {self.seed}").uniform(*JOINS_S)
-            self.loop.call_later(joins_s, self.nodes[name].boot, context=WORLD)
-        self._watch()
+            joins_s = random.Random(f"join {self.seed}").uniform(*WORKER_JOIN_S)
+            self.loop.call_later(joins_s, self.nodes[name].boot, context=NO_PROCESS)
+        self._monitor()
         workloads = {
             "ordinary": self._ordinary_workload,
             "hostile": self._hostile_workload,
             "leases": self._lease_workload,
         }
         for work in workloads[self.plan.workload]():
-            self.loop.call_soon(self.loop.create_task, work, context=self._user.context)
+            self.loop.call_soon(self.loop.create_task, work, context=self._client_process.context)
         if self.plan.workload != "hostile":
-            self.loop.call_later(3.0, self.faults.start, self._heal, context=WORLD)
+            self.loop.call_later(3.0, self.faults.start, self._heal, context=NO_PROCESS)
         try:
             self._run_both_phases()
         except Exception as error:
             # The simulation cannot continue, but the partial history is still checked.
-            self._broken.append(f"the simulation ended early: {type(error).__name__}: {error}")
+            self._errors.append(f"the simulation ended early: {type(error).__name__}: {error}")
         return self._history(self._healed_s or self.loop.time())
 
     def _run_both_phases(self) -> None:
@@ -153,26 +153,26 @@ class SimulatedCluster:
         it.
         """
         present = self._present()
-        if self._leader_again_s is None or any(node.node is None for node in present):
+        if self._leader_agreed_s is None or any(node.node is None for node in present):
             return False
         if any(operation.ended_s == float("inf") for client in self.clients for operation in client.operations):
             return False
-        states = [node.look(ReadView.applied_index) for node in present]
+        states = [node.read(ReadView.applied_index) for node in present]
         before_ms = self.plan.epoch_ms + round(1000 * (self._healed_s or 0.0) + 1000 * RECOVERED_S)
-        are_gone = partial(self._leftovers.are_gone, job_ids=self._job_ids(), released_before_ms=before_ms)
-        return len(set(states)) == 1 and present[0].look(are_gone)
+        is_drained = partial(self._backlog.is_drained, job_ids=self._job_ids(), released_before_ms=before_ms)
+        return len(set(states)) == 1 and present[0].read(is_drained)
 
     def _present(self) -> list[SimulatedNode]:
         """Return the nodes that have not been removed permanently."""
-        return [node for node in self.nodes.values() if not node.is_gone]
+        return [node for node in self.nodes.values() if not node.is_removed]
 
     def close(self) -> None:
-        self._user.alive = False
+        self._client_process.alive = False
         for node in self.nodes.values():
-            node.crash("shutdown", away_s=1e9)
+            node.crash("shutdown", downtime_s=1e9)
             for process in node.dead:
-                process.bury()
-        self._user.bury()
+                process.close_tasks()
+        self._client_process.close_tasks()
 
     def _ordinary_workload(self) -> list[Coroutine[None, None, None]]:
         clients = [self._client(number) for number in range(CLIENTS + READERS)]
@@ -188,9 +188,9 @@ class SimulatedCluster:
         return [run_long_job(owner), *changes]
 
     def _hostile_workload(self) -> list[Coroutine[None, None, None]]:
-        dice = random.Random(f"hostile {self.seed}")
+        rng = random.Random(f"hostile {self.seed}")
         workload = HostileWorkload(
-            lambda name: Requests(name, tuple(self.nodes), self._reach, self.loop.time, dice),
+            lambda name: Requests(name, tuple(self.nodes), self._call_node, self.loop.time, rng),
             sink_url="http://sink.example",
             epoch_ms=self.plan.epoch_ms,
             slots=self.plan.slots * len(self.nodes),
@@ -206,73 +206,73 @@ class SimulatedCluster:
         return [workload.work(), inject_faults()]
 
     def _client(self, number: int) -> Client:
-        dice = random.Random(f"client {self.seed} {number}")
-        return Client(f"c{number}", tuple(self.nodes), self._reach, self.loop.time, dice, self.plan.epoch_ms)
+        rng = random.Random(f"client {self.seed} {number}")
+        return Client(f"c{number}", tuple(self.nodes), self._call_node, self.loop.time, rng, self.plan.epoch_ms)
 
-    async def _reach(self, node: str, call: Call) -> Any:
+    async def _call_node(self, node: str, call: Call) -> Any:
         return await self.nodes[node].call(call)
 
     def _on_accepted(self, call: Assignment) -> None:
         """Start a target that completes the attempt later, even if the calling node crashes."""
-        dice = random.Random(f"target {self.seed} {call.run_id} {call.fence_token}")
+        rng = random.Random(f"target {self.seed} {call.run_id} {call.fence_token}")
         name = f"target {len(self.targets)}"
-        target = CompletingTarget(Requests(name, tuple(self.nodes), self._reach, self.loop.time, dice))
+        target = CompletingTarget(Requests(name, tuple(self.nodes), self._call_node, self.loop.time, rng))
         self.targets.append(target)
         beats = call.target.get("heartbeat_s") is not None
         work = target.finish_attempt(call.run_id, call.fence_token, call.timeout_s, beats=beats)
-        self.loop.call_soon(self.loop.create_task, work, context=self._user.context)
+        self.loop.call_soon(self.loop.create_task, work, context=self._client_process.context)
 
     def _heal(self) -> None:
         """Heal all faults and stop the clients."""
-        self.note("heal")
+        self.trace_event("heal")
         self._healed_s = self.loop.time()
         known = [node.status.applied_index for node in self.nodes.values() if node.status is not None]
-        self._known_at_healing = max(known, default=0)
+        self._index_at_healing = max(known, default=0)
         for client in self.clients:
             client.stop()
-        self.network.mend()
+        self.network.heal()
         for node in self.nodes.values():
             node.repair()
 
-    def _watch(self) -> None:
+    def _monitor(self) -> None:
         """Poll all nodes for leadership, recovery and busy loops."""
-        if self.loop.callbacks - self._callbacks > SPINNING:
-            raise Spinning(f"{self.loop.busiest()} is in a busy loop at {self.loop.time():.3f}")
+        if self.loop.callbacks - self._callbacks > BUSY_LOOP_CALLBACKS:
+            raise BusyLoop(f"{self.loop.busiest()} is in a busy loop at {self.loop.time():.3f}")
         self._callbacks = self.loop.callbacks
         statuses = [node.status for node in self.nodes.values() if node.status is not None]
         for status in statuses:
             if status.leader == status.node and self._leaders.setdefault(status.term, status.node) != status.node:
-                self._broken.append(f"two leaders in term {status.term}")
-        self._see_leader(statuses)
-        self._see_recovery(statuses)
-        self.loop.call_later(LEADER_POLL_S, self._watch, context=WORLD)
+                self._errors.append(f"two leaders in term {status.term}")
+        self._observe_leader(statuses)
+        self._observe_recovery(statuses)
+        self.loop.call_later(LEADER_POLL_S, self._monitor, context=NO_PROCESS)
 
-    def _see_leader(self, statuses: Sequence[LogStatus]) -> None:
+    def _observe_leader(self, statuses: Sequence[LogStatus]) -> None:
         voters = [status for status in statuses if status.node in self.members]
         known = Counter((status.term, status.leader) for status in voters if status.leader is not None)
         (term, leader), votes = known.most_common(1)[0] if known else ((0, None), 0)
         if votes <= len(self.members) // 2:
             leader = None
-        last = self._leaders_seen[-1] if self._leaders_seen else None
+        last = self._leader_changes[-1] if self._leader_changes else None
         if last is None or (last.node, last.term) != (leader, term):
-            self._leaders_seen.append(LeaderObserved(at_s=self.loop.time(), node=leader, term=term))
+            self._leader_changes.append(LeaderObserved(at_s=self.loop.time(), node=leader, term=term))
 
-    def _see_recovery(self, statuses: Sequence[LogStatus]) -> None:
+    def _observe_recovery(self, statuses: Sequence[LogStatus]) -> None:
         if self._healed_s is None or len(statuses) < len(self._present()):
             return
         leaders = {status.leader for status in statuses}
-        if self._leader_again_s is None and len(leaders) == 1 and None not in leaders:
-            self._leader_again_s = self.loop.time()
-        if self._caught_up_s is None and min(one.applied_index for one in statuses) >= self._known_at_healing:
+        if self._leader_agreed_s is None and len(leaders) == 1 and None not in leaders:
+            self._leader_agreed_s = self.loop.time()
+        if self._caught_up_s is None and min(one.applied_index for one in statuses) >= self._index_at_healing:
             self._caught_up_s = self.loop.time()
 
     def _on_unhandled(self, process: Process, error: BaseException) -> None:
         """Record an unhandled exception and crash its node, as the real processes would exit."""
-        self._broken.append(f"{process.name}: {type(error).__name__}: {error}")
-        self.note("unhandled error", process.name, type(error).__name__)
+        self._errors.append(f"{process.name}: {type(error).__name__}: {error}")
+        self.trace_event("unhandled error", process.name, type(error).__name__)
         for node in self.nodes.values():
             if node.consists_of(process):
-                self.loop.call_soon(node.crash, "unhandled error", context=WORLD)
+                self.loop.call_soon(node.crash, "unhandled error", context=NO_PROCESS)
 
     def _contained_errors(self) -> list[str]:
         errors = error_counts - self._errors_before
@@ -292,22 +292,24 @@ class SimulatedCluster:
                 *(one for target in self.targets for one in target.operations),
             ],
             truth=self.truth.truth,
-            calls=list(self.witness.effects),
-            call_ends=list(self.witness.ends),  # Copied, because `close` appends more.
+            calls=list(self.recorder.calls),
+            call_ends=list(self.recorder.ends),  # Copied, because `close` appends more.
             faults=self.faults.injected,
             states=[
-                self.truth.forgotten.with_all(node.look(partial(final_state, node.name, job_ids=job_ids)), pruned)
+                self.truth.pruned_records.restore_into(
+                    node.read(partial(final_state, node.name, job_ids=job_ids)), pruned
+                )
                 for node in self.nodes.values()
                 if node.raft is not None
             ],
             healed_s=healed_s,
-            leader_agreed_s=self._leader_again_s,
+            leader_agreed_s=self._leader_agreed_s,
             end_s=self.loop.time(),
             epoch_ms=self.plan.epoch_ms,
-            errors=[*self._broken, *self.truth.parted, *self.truth.failures.values(), *self._contained_errors()],
-            outages=self._absences.all(),
-            leaders=self._leaders_seen,
-            notifications=list(self.receiver.told),
+            errors=[*self._errors, *self.truth.divergences, *self.truth.failures.values(), *self._contained_errors()],
+            outages=self._outages.all(),
+            leaders=self._leader_changes,
+            notifications=list(self.receiver.notifications),
             votes=self.network.votes,
             workers=self.workers,
             tags={name: node.tags for name, node in self.nodes.items()},

@@ -26,73 +26,73 @@ LOG_BYTES_MAX = 8 * 1024 * 1024
 """Size limit for run logs. Small enough that some simulations reach it."""
 
 FULL, ERRORS, FULL_MAP = "full", "errors", "full map"
-TROUBLES = (FULL, ERRORS, FULL_MAP)
-HEADER, CUT_OFF = "header", "truncated"
-DAMAGES = (HEADER, CUT_OFF)
+DISK_FAULTS = (FULL, ERRORS, FULL_MAP)
+HEADER, TRUNCATED = "header", "truncated"
+CORRUPTIONS = (HEADER, TRUNCATED)
 
 
 class SimulatedMachine:
     """A node's data directory and disk fault state, which outlive its processes."""
 
-    def __init__(self, directory: Path, dice: random.Random, note: Callable[..., None]) -> None:
+    def __init__(self, directory: Path, rng: random.Random, trace_event: Callable[..., None]) -> None:
         self.directory = directory
-        self.trouble: str | None = None
+        self.disk_fault: str | None = None
         """One of DISK_FAULTS while writes fail."""
-        self.is_narrow = False
+        self.is_map_full = False
         """True while the open LMDB map cannot grow."""
         self.damaged = False
         self.wiped = False
         """True once the disk has been replaced. The node must then rejoin instead of bootstrapping."""
-        self.is_to_be_lost = False
+        self.wipe_pending = False
         """True if a fault in progress is about to wipe the disk."""
-        self._dice = dice
-        self._note = note
+        self._rng = rng
+        self._trace_event = trace_event
 
     def open(self) -> SimulatedDisk:
         """Open the database. Raises an LMDB error if it is corrupt."""
-        map_bytes = PAGE_BYTES if self.trouble == FULL_MAP else MAP_BYTES
+        map_bytes = PAGE_BYTES if self.disk_fault == FULL_MAP else MAP_BYTES
         return SimulatedDisk(LmdbDisk(database_path(self.directory), map_bytes=map_bytes, synchronous=False), self)
 
     def wipe(self) -> None:
         """Delete all data. The database must be closed."""
         shutil.rmtree(self.directory, ignore_errors=True)
-        self.wiped, self.damaged, self.is_to_be_lost = True, False, False
-        self._note("wiped")
+        self.wiped, self.damaged, self.wipe_pending = True, False, False
+        self._trace_event("wiped")
 
     def damage(self, how: str) -> None:
         """Corrupt the database file in one of the CORRUPTIONS ways. The database must be closed."""
         path = database_path(self.directory) / DATA_NAME
         with path.open("r+b") as file:
             if how == HEADER:
-                file.write(self._dice.randbytes(2 * PAGE_BYTES))
+                file.write(self._rng.randbytes(2 * PAGE_BYTES))
             else:
                 os.ftruncate(file.fileno(), 2 * PAGE_BYTES)
         self.damaged = True
-        self._note("damaged", how)
+        self._trace_event("damaged", how)
 
-    def excuses(self) -> bool:
+    def explains_errors(self) -> bool:
         """Return True if an injected fault explains an exception from a process that uses this disk."""
-        return self.damaged or self.is_narrow or self.trouble is not None
+        return self.damaged or self.is_map_full or self.disk_fault is not None
 
-    def maybe_refuse_log(self) -> None:
+    def maybe_fail_log_write(self) -> None:
         """Raise OSError for a run log write if a disk fault is active."""
-        if self.trouble is not None:
-            self._note("disk error", "log")
+        if self.disk_fault is not None:
+            self._trace_event("disk error", "log")
             raise OSError(errno.ENOSPC, "No space left on device")
 
-    def refuse_commit(self, disk: LmdbDisk) -> None:
+    def maybe_fail_commit(self, disk: LmdbDisk) -> None:
         """Raise OSError if a disk fault is active. A full disk writes nothing; after an I/O error the commit may or may
         not be durable.
         """
-        if self.trouble == FULL:
+        if self.disk_fault == FULL:
             disk.abort()
-            self._note("disk error", FULL)
+            self._trace_event("disk error", FULL)
             raise OSError(errno.ENOSPC, "No space left on device")
-        if self.trouble == ERRORS:
-            if self._dice.random() < 0.5:
+        if self.disk_fault == ERRORS:
+            if self._rng.random() < 0.5:
                 disk.commit()
             disk.abort()
-            self._note("disk error", ERRORS)
+            self._trace_event("disk error", ERRORS)
             raise OSError(errno.EIO, "Input/output error")
 
 
@@ -102,7 +102,7 @@ class SimulatedDisk:
     def __init__(self, disk: LmdbDisk, machine: SimulatedMachine) -> None:
         self._disk = disk
         self._machine = machine
-        machine.is_narrow = machine.trouble == FULL_MAP
+        machine.is_map_full = machine.disk_fault == FULL_MAP
         self._used = False
         """True if the transaction was accessed since the last commit."""
 
@@ -121,17 +121,17 @@ class SimulatedDisk:
     def commit(self) -> bool:
         used, self._used = self._used, False
         if used:
-            self._machine.refuse_commit(self._disk)
+            self._machine.maybe_fail_commit(self._disk)
         committed = self._disk.commit()
-        narrow = self._machine.trouble == FULL_MAP
-        if narrow != self._machine.is_narrow and not self._is_read():
+        narrow = self._machine.disk_fault == FULL_MAP
+        if narrow != self._machine.is_map_full and not self._has_readers():
             # Shrinking the map makes LMDB report it full from the next transaction on; it never goes below the used
             # size. Resizing would invalidate an open snapshot reader, which a real full disk does not do.
             self.environment.set_mapsize(PAGE_BYTES if narrow else MAP_BYTES)
-            self._machine.is_narrow = narrow
+            self._machine.is_map_full = narrow
         return committed
 
-    def _is_read(self) -> bool:
+    def _has_readers(self) -> bool:
         """Return True if a read transaction is open. LMDB lists readers as (process, thread, transaction)."""
         _, *readers = self.environment.readers().splitlines()
         return any(not reader.endswith("-") for reader in map(str.strip, readers))
@@ -156,11 +156,11 @@ class SimulatedLogFolder(LogFolder):
         self._machine = machine
 
     def write(self, run_id: str, attempt: int, log: TruncatedLog, team: str = "") -> None:
-        self._machine.maybe_refuse_log()
+        self._machine.maybe_fail_log_write()
         super().write(run_id, attempt, log, team)
 
     def write_batch(self, logs: Sequence[tuple[str, int, TruncatedLog]]) -> None:
-        self._machine.maybe_refuse_log()
+        self._machine.maybe_fail_log_write()
         super().write_batch(logs)
 
 
@@ -170,9 +170,9 @@ class SimulatedLiveFiles(LiveFiles):
         self._machine = machine
 
     def append_head(self, data: bytes) -> None:
-        self._machine.maybe_refuse_log()
+        self._machine.maybe_fail_log_write()
         super().append_head(data)
 
     def save_tail(self, offset: int, data: bytes) -> None:
-        self._machine.maybe_refuse_log()
+        self._machine.maybe_fail_log_write()
         super().save_tail(offset, data)

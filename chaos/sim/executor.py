@@ -20,28 +20,28 @@ LONG_OUTPUT = b"more\n" * 300_000
 ACCEPTED = Outcome(kind=OutcomeKind.ACCEPTED, status=202)
 TIMED_OUT = Outcome(kind=OutcomeKind.TIMED_OUT, detail="no response before the timeout")
 
-BEFORE_EFFECT = "before the target call"
-AFTER_EFFECT = "after the target call"
+BEFORE_CALL = "before the target call"
+AFTER_CALL = "after the target call"
 BEFORE_REPORT = "before reporting the result"
-TARGET_EDGES = (BEFORE_EFFECT, AFTER_EFFECT, BEFORE_REPORT)
-DEADLY = 0.1
+TARGET_CRASH_POINTS = (BEFORE_CALL, AFTER_CALL, BEFORE_REPORT)
+KILL_RATE = 0.1
 """Fraction of calls to /deadly that kill the calling node."""
 
 
-class Witness:
+class RecordingTarget:
     """A record of all target calls. It is outside the cluster, so it survives node crashes."""
 
-    def __init__(self, now: Callable[[], float], note: Callable[..., None]) -> None:
-        self.effects: list[TargetCall] = []
+    def __init__(self, now: Callable[[], float], trace_event: Callable[..., None]) -> None:
+        self.calls: list[TargetCall] = []
         self.ends: list[TargetCallEnd] = []
         self.on_accepted: Callable[[Assignment], None] = lambda assignment: None
         """Called when a target accepts an attempt. The target may complete it before its 202 response arrives."""
         self._now = now
-        self._note = note
+        self._trace_event = trace_event
 
     def called(self, node: str, assignment: Assignment) -> None:
-        self._note("effect", node, assignment.run_id, assignment.fence_token)
-        self.effects.append(
+        self._trace_event("effect", node, assignment.run_id, assignment.fence_token)
+        self.calls.append(
             TargetCall(
                 at_s=self._now(),
                 node=node,
@@ -54,10 +54,10 @@ class Witness:
             )
         )
 
-    def ended(self, node: str, assignment: Assignment, how: str) -> None:
+    def ended(self, node: str, assignment: Assignment, result: str) -> None:
         self.ends.append(
             TargetCallEnd(
-                at_s=self._now(), node=node, run_id=assignment.run_id, token=assignment.fence_token, outcome=how
+                at_s=self._now(), node=node, run_id=assignment.run_id, token=assignment.fence_token, outcome=result
             )
         )
 
@@ -65,13 +65,13 @@ class Witness:
 class ScriptedNoop:
     """A noop executor that records its calls."""
 
-    def __init__(self, node: str, witness: Witness) -> None:
+    def __init__(self, node: str, recorder: RecordingTarget) -> None:
         self._node = node
-        self._witness = witness
+        self._recorder = recorder
 
     def run_instantly(self, assignment: Assignment) -> Outcome:
-        self._witness.called(self._node, assignment)
-        self._witness.ended(self._node, assignment, "succeeded")
+        self._recorder.called(self._node, assignment)
+        self._recorder.ended(self._node, assignment, "succeeded")
         return SUCCEEDED
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
@@ -87,12 +87,12 @@ class Caller(Protocol):
     @property
     def name(self) -> str: ...
 
-    targets_slower: float
+    target_slowdown: float
     """Current multiplier for the duration of this node's target calls."""
-    dies_at_target: str | None
+    target_crash_point: str | None
     """One of TARGET_CRASH_POINTS at which the next call kills the node, or None."""
 
-    def die_by_target(self) -> None: ...
+    def crash_in_target_call(self) -> None: ...
 
 
 class ScriptedHttp:
@@ -102,61 +102,61 @@ class ScriptedHttp:
     before it reports the result), /long (large output) and /later (completes asynchronously).
     """
 
-    def __init__(self, caller: Caller, witness: Witness, dice: random.Random, *, failing: float) -> None:
+    def __init__(self, caller: Caller, recorder: RecordingTarget, rng: random.Random, *, failing: float) -> None:
         self._caller = caller
         self._node = caller.name
-        self._witness = witness
-        self._dice = dice
+        self._recorder = recorder
+        self._rng = rng
         self._failing = failing
 
     async def run(self, assignment: Assignment, output: OutputSink) -> Outcome:
-        await self._maybe_die(BEFORE_EFFECT)
-        self._witness.called(self._node, assignment)
-        how = "killed"
+        await self._maybe_crash(BEFORE_CALL)
+        self._recorder.called(self._node, assignment)
+        result = "killed"
         try:
             outcome = await self._act(assignment, output)
-            how = outcome.kind.value
+            result = outcome.kind.value
         finally:
-            self._witness.ended(self._node, assignment, how)
-        await self._maybe_die(BEFORE_REPORT)
+            self._recorder.ended(self._node, assignment, result)
+        await self._maybe_crash(BEFORE_REPORT)
         return outcome
 
     async def _act(self, assignment: Assignment, output: OutputSink) -> Outcome:
         script = str(assignment.target["url"]).rpartition("/")[2]
-        if script == "deadly" and self._dice.random() < DEADLY:
-            self._caller.dies_at_target = AFTER_EFFECT
+        if script == "deadly" and self._rng.random() < KILL_RATE:
+            self._caller.target_crash_point = AFTER_CALL
         if script == LATER:
-            self._witness.on_accepted(assignment)
-        takes_s = self._takes_s(script) * self._caller.targets_slower
-        if takes_s >= assignment.timeout_s:
+            self._recorder.on_accepted(assignment)
+        duration_s = self._duration_s(script) * self._caller.target_slowdown
+        if duration_s >= assignment.timeout_s:
             await asyncio.sleep(assignment.timeout_s)
             return TIMED_OUT
-        await asyncio.sleep(takes_s)
-        await self._maybe_die(AFTER_EFFECT)
+        await asyncio.sleep(duration_s)
+        await self._maybe_crash(AFTER_CALL)
         if script == LATER:
             return ACCEPTED
-        if self._dice.random() < self._odds(script):
+        if self._rng.random() < self._failure_rate(script):
             return FAILED
         if script == "long":
             output.write(LONG_OUTPUT)
         return SUCCEEDED
 
-    async def _maybe_die(self, edge: str) -> None:
-        if self._caller.dies_at_target == edge:
-            self._caller.dies_at_target = None
-            self._caller.die_by_target()
+    async def _maybe_crash(self, edge: str) -> None:
+        if self._caller.target_crash_point == edge:
+            self._caller.target_crash_point = None
+            self._caller.crash_in_target_call()
             await asyncio.sleep(0)  # The process is dead, so this never returns unless the faults were healed.
 
-    def _takes_s(self, script: str) -> float:
+    def _duration_s(self, script: str) -> float:
         if script == LASTING:
             return LASTING_S
         if script == "slow":
-            return self._dice.uniform(0.8, 3.0)
-        if script in (STALL, INTERIM) or (script == "hang" and self._dice.random() < 0.3):
+            return self._rng.uniform(0.8, 3.0)
+        if script in (STALL, INTERIM) or (script == "hang" and self._rng.random() < 0.3):
             return float("inf")
-        return self._dice.uniform(0.001, 0.05)
+        return self._rng.uniform(0.001, 0.05)
 
-    def _odds(self, script: str) -> float:
+    def _failure_rate(self, script: str) -> float:
         return {"failing": 0.7, "broken": 1.0}.get(script, self._failing)
 
     async def close(self) -> None:

@@ -13,106 +13,108 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from chaos.history.events import Fault
-from chaos.sim.disk import DAMAGES, TROUBLES
-from chaos.sim.executor import TARGET_EDGES
-from chaos.sim.raft_process import BEFORE_APPEND, EDGES, MOMENTS, Doom, LogProcess
-from chaos.sim.network import SILENCE_S, WORLD, Link
+from chaos.sim.disk import CORRUPTIONS, DISK_FAULTS
+from chaos.sim.executor import TARGET_CRASH_POINTS
+from chaos.sim.network import CONNECTION_TIMEOUT_S, NO_PROCESS, Link
+from chaos.sim.raft_process import BEFORE_APPEND, EDGES, MOMENTS, CrashPoint, RaftProcess
 
 if TYPE_CHECKING:
     from chaos.sim.cluster import SimulatedCluster
     from chaos.sim.node import SimulatedNode
 
-LAST_S = 16.0
+HEAL_DELAY_S_MAX = 16.0
 """Maximum time between the last fault and healing."""
-LASTS_S = (1.0, 4.0, 10.0)
-LOOK_AGAIN_S = 0.25
-ROLLED_S_MAX = 30.0
+DURATIONS_S = (1.0, 4.0, 10.0)
+ROLLING_POLL_S = 0.25
+ROLLING_WAIT_S_MAX = 30.0
 """Seconds after which a rolling restart moves on, even if the previous node is not back."""
-AT_ONCE = 0.25
+IMMEDIATE_KILL_RATE = 0.25
 PAUSES_S = (0.2, 1.0, 3.0, 5.0, 7.0, 12.0)
 """Pause lengths around the heartbeat and election timeouts and the session's suspect, fence, kill and TTL limits."""
-CHAIN_LOOK_S = 0.01
-CHAIN_LOOKS_MAX = 70
+CHAIN_POLL_S = 0.01
+CHAIN_POLLS_MAX = 70
 
 CUTS_S = (0.1, 1.0, 3.0, 8.0, 15.0)
-WEATHER_S = (1.0, 4.0, 10.0)
+NETWORK_FAULTS_S = (1.0, 4.0, 10.0)
 LAGS_S = (0.1, 0.4, 1.0)
 """Added delays: above the heartbeat interval, near the election timeout, and above the check-quorum limit."""
 BYTES_PER_S = (2_000.0, 20_000.0, 200_000.0)
 
-NEAR_S = 3.0
+SMALL_OFFSET_S_MAX = 3.0
 JUMPS_S = tuple(sign * by_s for sign in (1, -1) for by_s in (0.2, 1.0, 3.0, 10.0, 60.0, 3600.0, 365 * 24 * 3600.0))
 """Clock offsets, from below the correction threshold up to a year."""
-APART_S = 10.0
+OFFSET_SPACING_S = 10.0
 """Minimum difference between large clock offsets. Peers remember a clock briefly after it is corrected, so two equal
 offsets could form a majority.
 """
-DRIFTS_FOR_S = 8
-WALLS_S = (0.2, 1.0, 3.0)
+DRIFT_S = 8
+CLOCK_GLITCHES_S = (0.2, 1.0, 3.0)
 
-SLOWER = 100.0
+TARGET_SLOWDOWN = 100.0
 
 WORKER = "w1"
 ZONES = ("a", "b")
-SPECIAL = {"gpu": "yes"}
+WORKER_TAGS = {"gpu": "yes"}
 """Tags that only the worker has. If it is absent or may be removed, the first member has them too."""
 WORKER_CUTS_S = (0.3, 3.0, 9.0)
 WORKER_PAUSES_S = (0.5, 4.0, 9.0)
-GOES = 0.4
+REMOVAL_RATE = 0.4
 """Probability that a `worker` fault removes the worker permanently, if the plan allows that."""
-WHAT = ("is killed", "is restarted", "is paused", "is cut off", "loses its disk")
+WORKER_FAULTS = ("is killed", "is restarted", "is paused", "is cut off", "loses its disk")
 
-_LASTS = re.compile(r"(\d+(?:\.\d+)?)s")
+_DURATION = re.compile(r"(\d+(?:\.\d+)?)s")
 
 
-class Faults:
+class FaultInjector:
     """The simulator's nemesis: schedules the faults of a plan and injects them."""
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self.cluster = cluster
-        self.dice = self._dice_of("none yet")
+        self.rng = self._rng_for("none yet")
         """Generator of the fault being injected. Only that fault may draw from it, and not from a delayed step."""
-        self.far_off: SimulatedNode | None = None
+        self.skewed_node: SimulatedNode | None = None
         """The only node whose wall clock may have a large offset."""
         self.injected: list[Fault] = []
 
-    def _dice_of(self, what: object) -> random.Random:
-        return random.Random(f"fault {self.cluster.seed} {what}")
+    def _rng_for(self, label: object) -> random.Random:
+        return random.Random(f"fault {self.cluster.seed} {label}")
 
     def start(self, done: Callable[[], None]) -> None:
         """Schedule the plan's faults, then `done`."""
         plan = self.cluster.plan
         at_s = 0.0
         for number in range(1, plan.steps + 1):
-            dice = self._dice_of(number)
-            at_s += dice.expovariate(1 / plan.fault_every_s)
+            rng = self._rng_for(number)
+            at_s += rng.expovariate(1 / plan.fault_every_s)
             if plan.only is None or number in plan.only:
-                self.cluster.loop.call_later(at_s, self._inject, number, dice, context=WORLD)
+                self.cluster.loop.call_later(at_s, self._inject, number, rng, context=NO_PROCESS)
         # Wait before healing, so that the last faults can take effect.
-        rest_s = self._dice_of("the last").uniform(2.0, LAST_S)
-        self.cluster.loop.call_later(at_s + rest_s, done, context=WORLD)
+        rest_s = self._rng_for("the last").uniform(2.0, HEAL_DELAY_S_MAX)
+        self.cluster.loop.call_later(at_s + rest_s, done, context=NO_PROCESS)
 
-    def _inject(self, number: int, dice: random.Random) -> None:
-        self.dice = dice
-        kind = dice.choice(self.cluster.plan.faults)
-        what = KINDS[kind](self)
-        self.injected.append(_fault_of(self.cluster.loop.time(), f"{kind} {what}".strip(), self.cluster.members))
-        self.cluster.note("fault", number, kind, what)
+    def _inject(self, number: int, rng: random.Random) -> None:
+        self.rng = rng
+        kind = rng.choice(self.cluster.plan.faults)
+        description = KINDS[kind](self)
+        self.injected.append(
+            _parse_fault(self.cluster.loop.time(), f"{kind} {description}".strip(), self.cluster.members)
+        )
+        self.cluster.trace_event("fault", number, kind, description)
 
     def later(self, delay_s: float, act: Callable[..., None], *args: Any) -> None:
         """Schedule a later step of a fault. It is skipped if the cluster has been healed by then."""
 
         def maybe() -> None:
-            if not self.cluster.healing:
+            if not self.cluster.is_healed:
                 act(*args)
 
-        self.cluster.loop.call_later(delay_s, maybe, context=WORLD)
+        self.cluster.loop.call_later(delay_s, maybe, context=NO_PROCESS)
 
-    def any_node(self) -> SimulatedNode:
+    def pick_node(self) -> SimulatedNode:
         """Pick the leader half of the time, otherwise a random member. The draws do not depend on who leads."""
-        a_leader, which, name = self.dice.random() < 0.5, self.dice.random(), self.dice.choice(self.cluster.members)
-        leaders = [node for node in self.cluster.nodes.values() if node.leads]
-        if leaders and a_leader:
+        prefer_leader, which, name = self.rng.random() < 0.5, self.rng.random(), self.rng.choice(self.cluster.members)
+        leaders = [node for node in self.cluster.nodes.values() if node.is_leader]
+        if leaders and prefer_leader:
             return leaders[int(which * len(leaders))]
         return self.cluster.nodes[name]
 
@@ -123,35 +125,35 @@ class Faults:
 
     def draw_crash_point(self) -> CrashPoint | None:
         """Pick the point at which a node crashes, or None to crash it immediately."""
-        immediate = self.dice.random() < AT_ONCE
-        point = CrashPoint(self.dice.choice(EDGES), self.dice.choice(MOMENTS))
+        immediate = self.rng.random() < IMMEDIATE_KILL_RATE
+        point = CrashPoint(self.rng.choice(EDGES), self.rng.choice(MOMENTS))
         return None if immediate else point
 
 
-def _fault_of(at_s: float, what: str, members: Sequence[str]) -> Fault:
+def _parse_fault(at_s: float, description: str, members: Sequence[str]) -> Fault:
     """Parse a fault's description: the second word may name its node, and the last may give its duration."""
-    _, *words = what.split()
-    whom = [word for word in words if word in members]
-    lasts = _LASTS.fullmatch(words[-1]) if words else None
+    _, *words = description.split()
+    named = [word for word in words if word in members]
+    duration = _DURATION.fullmatch(words[-1]) if words else None
     return Fault(
         at_s=at_s,
-        description=what,
-        node=whom[0] if whom and whom == words[:1] else None,
-        until_s=None if lasts is None else at_s + float(lasts[1]),
+        description=description,
+        node=named[0] if named and named == words[:1] else None,
+        until_s=None if duration is None else at_s + float(duration[1]),
     )
 
 
 # Processes
 
 
-def kill(faults: Faults) -> str:
+def kill(faults: FaultInjector) -> str:
     """Kill a node, immediately or at a crash point."""
-    node, point = faults.any_node(), faults.draw_crash_point()
+    node, point = faults.pick_node(), faults.draw_crash_point()
     node.kill_at(point)
     return f"{node.name} {point or 'immediately'}"
 
 
-def kill_all(faults: Faults) -> str:
+def kill_all(faults: FaultInjector) -> str:
     """Kill all nodes, as in a power failure."""
     point = faults.draw_crash_point()
     for node in faults.cluster.nodes.values():
@@ -159,66 +161,70 @@ def kill_all(faults: Faults) -> str:
     return str(point or "immediately")
 
 
-def kill_chain(faults: Faults) -> str:
+def kill_chain(faults: FaultInjector) -> str:
     """Isolate one follower, kill the others before they commit an append, then kill the leader.
 
     The leader stays down, so every write that it acknowledged must be on the disks of the followers that restart.
     """
-    leader = faults.any_node()
+    leader = faults.pick_node()
     others = [name for name in faults.cluster.members if name != leader.name]
-    bystander = faults.dice.choice(others)
+    bystander = faults.rng.choice(others)
     faults.cluster.network.cut_links(faults.links(lambda one, other: bystander in (one, other)), 1.5)
-    moment_s, later_s = faults.dice.uniform(0.0, 0.5), faults.dice.uniform(0.0, 0.2)
-    doomed = [faults.cluster.nodes[name] for name in others if name != bystander]
-    for node in doomed:
+    moment_s, later_s = faults.rng.uniform(0.0, 0.5), faults.rng.uniform(0.0, 0.2)
+    crashing = [faults.cluster.nodes[name] for name in others if name != bystander]
+    for node in crashing:
         faults.later(moment_s, node.kill_at, BEFORE_APPEND)
-    faults.later(moment_s, _crash_after, faults, leader, doomed, later_s, CHAIN_LOOKS_MAX)
+    faults.later(moment_s, _crash_after, faults, leader, crashing, later_s, CHAIN_POLLS_MAX)
     return leader.name
 
 
-def _crash_after(faults: Faults, leader: SimulatedNode, doomed: Sequence[SimulatedNode], later_s: float, looks: int) -> None:
+def _crash_after(
+    faults: FaultInjector, leader: SimulatedNode, crashing: Sequence[SimulatedNode], later_s: float, polls_left: int
+) -> None:
     """Kill the leader soon after the first victim is down, or when the polls run out."""
-    if all(node.life for node in doomed) and looks:
-        faults.later(CHAIN_LOOK_S, _crash_after, faults, leader, doomed, later_s, looks - 1)
+    if all(node.incarnation for node in crashing) and polls_left:
+        faults.later(CHAIN_POLL_S, _crash_after, faults, leader, crashing, later_s, polls_left - 1)
     else:
         faults.later(later_s, leader.crash, "killed in a chain", 5.0)
 
 
-def leave(faults: Faults) -> str:
+def leave(faults: FaultInjector) -> str:
     """Restart a node gracefully, as with SIGTERM."""
-    node = faults.any_node()
-    node.leave()
+    node = faults.pick_node()
+    node.drain()
     return node.name
 
 
-def pause(faults: Faults) -> str:
+def pause(faults: FaultInjector) -> str:
     """Pause one or both processes of a node, as with SIGSTOP."""
     node, which, seconds = (
-        faults.any_node(),
-        faults.dice.choice(["both", "both", "node", "log"]),
-        faults.dice.choice(PAUSES_S),
+        faults.pick_node(),
+        faults.rng.choice(["both", "both", "node", "log"]),
+        faults.rng.choice(PAUSES_S),
     )
-    seconds *= faults.dice.uniform(0.8, 1.2)
+    seconds *= faults.rng.uniform(0.8, 1.2)
     node.pause(which, seconds)
-    if which != "node" and seconds > SILENCE_S:
-        faults.cluster.loop.call_later(SILENCE_S, faults.cluster.network.silent, node.name, context=WORLD)
+    if which != "node" and seconds > CONNECTION_TIMEOUT_S:
+        faults.cluster.loop.call_later(
+            CONNECTION_TIMEOUT_S, faults.cluster.network.time_out, node.name, context=NO_PROCESS
+        )
     return f"{node.name} {which} {seconds:.1f}s"
 
 
-def rolling(faults: Faults) -> str:
+def rolling(faults: FaultInjector) -> str:
     """Restart all nodes gracefully, one at a time."""
-    order = faults.dice.sample(faults.cluster.members, len(faults.cluster.members))
+    order = faults.rng.sample(faults.cluster.members, len(faults.cluster.members))
     _roll(faults, order)
     return " ".join(order)
 
 
-def _roll(faults: Faults, order: list[str]) -> None:
+def _roll(faults: FaultInjector, order: list[str]) -> None:
     node = faults.cluster.nodes[order[0]]
-    node.leave()
-    _when_back(faults, order, node.starts, faults.cluster.loop.time() + ROLLED_S_MAX)
+    node.drain()
+    _roll_when_back(faults, order, node.starts, faults.cluster.loop.time() + ROLLING_WAIT_S_MAX)
 
 
-def _when_back(faults: Faults, order: list[str], starts: int, until_s: float) -> None:
+def _roll_when_back(faults: FaultInjector, order: list[str], starts: int, until_s: float) -> None:
     node, rest = faults.cluster.nodes[order[0]], order[1:]
     back = node.starts > starts and node.node is not None
     if not rest:
@@ -226,66 +232,66 @@ def _when_back(faults: Faults, order: list[str], starts: int, until_s: float) ->
     if back or faults.cluster.loop.time() > until_s:
         _roll(faults, rest)
     else:
-        faults.later(LOOK_AGAIN_S, _when_back, faults, order, starts, until_s)
+        faults.later(ROLLING_POLL_S, _roll_when_back, faults, order, starts, until_s)
 
 
-def transfer(faults: Faults) -> str:
+def transfer(faults: FaultInjector) -> str:
     """Transfer leadership repeatedly."""
-    times, every_s = faults.dice.randint(3, 10), faults.dice.choice([0.3, 1.0])
+    times, every_s = faults.rng.randint(3, 10), faults.rng.choice([0.3, 1.0])
     for number in range(times):
-        faults.later(number * every_s, _hand_over, faults)
+        faults.later(number * every_s, _transfer_leadership, faults)
     return f"{times} times every {every_s}s"
 
 
-def _hand_over(faults: Faults) -> None:
+def _transfer_leadership(faults: FaultInjector) -> None:
     for node in faults.cluster.nodes.values():
-        if node.leads:
-            node.hand_over()
+        if node.is_leader:
+            node.transfer_leadership()
 
 
 # Network
 
 
-def partition(faults: Faults) -> str:
+def partition(faults: FaultInjector) -> str:
     """Split the cluster into two random groups."""
-    side = {name for name in faults.cluster.members if faults.dice.random() < 0.5}
-    seconds = faults.dice.choice(CUTS_S)
+    side = {name for name in faults.cluster.members if faults.rng.random() < 0.5}
+    seconds = faults.rng.choice(CUTS_S)
     faults.cluster.network.cut_links(faults.links(lambda one, other: (one in side) != (other in side)), seconds)
     return f"{sorted(side)} {seconds}s"
 
 
-def isolate(faults: Faults) -> str:
+def isolate(faults: FaultInjector) -> str:
     """Cut all links to and from one node."""
-    node, seconds = faults.any_node(), faults.dice.choice(CUTS_S)
+    node, seconds = faults.pick_node(), faults.rng.choice(CUTS_S)
     faults.cluster.network.cut_links(faults.links(lambda one, other: node.name in (one, other)), seconds)
     return f"{node.name} {seconds}s"
 
 
-def one_way(faults: Faults) -> str:
+def one_way(faults: FaultInjector) -> str:
     """Cut either the inbound or the outbound links of one node."""
-    node, seconds, inbound = faults.any_node(), faults.dice.choice(CUTS_S), faults.dice.random() < 0.5
+    node, seconds, inbound = faults.pick_node(), faults.rng.choice(CUTS_S), faults.rng.random() < 0.5
     faults.cluster.network.cut_links(faults.links(lambda one, other: (other if inbound else one) == node.name), seconds)
     return f"{node.name} {'inbound' if inbound else 'outbound'} {seconds}s"
 
 
-def flap(faults: Faults) -> str:
+def flap(faults: FaultInjector) -> str:
     """Cut and restore a node's links repeatedly."""
-    node, times = faults.any_node(), faults.dice.randint(3, 12)
-    one_way = faults.dice.random() < 0.3
+    node, times = faults.pick_node(), faults.rng.randint(3, 12)
+    one_way = faults.rng.random() < 0.3
     links = faults.links(lambda one, other: node.name == one or (node.name == other and not one_way))
     at_s = 0.0
     for _ in range(times):
-        down_s = faults.dice.uniform(0.05, 1.5)
+        down_s = faults.rng.uniform(0.05, 1.5)
         faults.later(at_s, faults.cluster.network.cut_links, links, down_s)
-        at_s += down_s + faults.dice.uniform(0.05, 1.0)
+        at_s += down_s + faults.rng.uniform(0.05, 1.0)
     return f"{node.name} {times} times"
 
 
-def swizzle(faults: Faults) -> str:
+def swizzle(faults: FaultInjector) -> str:
     """Cut off several nodes in turn and reconnect them in random order (FoundationDB's swizzle-clogging)."""
-    count = faults.dice.randint(2, len(faults.cluster.members))
-    names = faults.dice.sample(faults.cluster.members, count)
-    frees_s = [2.0 + faults.dice.uniform(0.0, 4.0) for _ in names]
+    count = faults.rng.randint(2, len(faults.cluster.members))
+    names = faults.rng.sample(faults.cluster.members, count)
+    frees_s = [2.0 + faults.rng.uniform(0.0, 4.0) for _ in names]
     for step, (name, free_s) in enumerate(zip(names, frees_s, strict=True)):
         clogged_s = step * 0.5
         links = faults.links(lambda one, other, name=name: name in (one, other))  # type: ignore[misc]
@@ -293,9 +299,9 @@ def swizzle(faults: Faults) -> str:
     return " ".join(names)
 
 
-def ring(faults: Faults) -> str:
+def ring(faults: FaultInjector) -> str:
     """Partition the nodes so that each sees a different majority: its neighbours on a ring."""
-    members = faults.dice.sample(faults.cluster.members, len(faults.cluster.members))
+    members = faults.rng.sample(faults.cluster.members, len(faults.cluster.members))
     reach = (len(members) // 2) // 2 or 1
     place = {name: number for number, name in enumerate(members)}
 
@@ -303,77 +309,77 @@ def ring(faults: Faults) -> str:
         steps = abs(place[one] - place[other])
         return min(steps, len(members) - steps) > reach
 
-    seconds = faults.dice.choice(WEATHER_S)
+    seconds = faults.rng.choice(NETWORK_FAULTS_S)
     faults.cluster.network.cut_links(faults.links(apart), seconds)
     return f"{' '.join(members)} {seconds}s"
 
 
-def bridge(faults: Faults) -> str:
+def bridge(faults: FaultInjector) -> str:
     """Split the cluster into two halves, with one node that can reach both."""
-    members = faults.dice.sample(faults.cluster.members, len(faults.cluster.members))
+    members = faults.rng.sample(faults.cluster.members, len(faults.cluster.members))
     middle = len(members) // 2
     left, right = set(members[:middle]), set(members[middle + 1 :])
 
     def apart(one: str, other: str) -> bool:
         return (one in left and other in right) or (one in right and other in left)
 
-    seconds = faults.dice.choice(WEATHER_S)
+    seconds = faults.rng.choice(NETWORK_FAULTS_S)
     faults.cluster.network.cut_links(faults.links(apart), seconds)
     return f"{' '.join(members)} {seconds}s"
 
 
-def lag(faults: Faults) -> str:
+def lag(faults: FaultInjector) -> str:
     """Add latency to some links."""
     links, where = _some_links(faults)
-    by_s, seconds = faults.dice.choice(LAGS_S), faults.dice.choice(WEATHER_S)
+    by_s, seconds = faults.rng.choice(LAGS_S), faults.rng.choice(NETWORK_FAULTS_S)
     faults.cluster.network.delay_links(links, by_s, seconds)
     return f"{where} +{by_s}s for {seconds}s"
 
 
-def narrow(faults: Faults) -> str:
+def narrow(faults: FaultInjector) -> str:
     """Limit the bandwidth of some links."""
     links, where = _some_links(faults)
-    rate, seconds = faults.dice.choice(BYTES_PER_S), faults.dice.choice(WEATHER_S)
-    faults.cluster.network.narrow_links(links, rate, seconds)
+    rate, seconds = faults.rng.choice(BYTES_PER_S), faults.rng.choice(NETWORK_FAULTS_S)
+    faults.cluster.network.throttle_links(links, rate, seconds)
     return f"{where} {rate:.0f} B/s for {seconds}s"
 
 
-def _some_links(faults: Faults) -> tuple[set[Link], str]:
-    node, everywhere = faults.any_node(), faults.dice.random() < 0.4
+def _some_links(faults: FaultInjector) -> tuple[set[Link], str]:
+    node, everywhere = faults.pick_node(), faults.rng.random() < 0.4
     if everywhere:
         return faults.links(lambda one, other: True), "everywhere"
     return faults.links(lambda one, other: node.name in (one, other)), node.name
 
 
-def reset(faults: Faults) -> str:
+def reset(faults: FaultInjector) -> str:
     """Reset one connection."""
-    faults.cluster.network.lose_one(faults.dice)
+    faults.cluster.network.reset_random(faults.rng)
     return ""
 
 
-def reset_storm(faults: Faults) -> str:
+def reset_storm(faults: FaultInjector) -> str:
     """Reset many connections within three seconds."""
-    times = faults.dice.randint(3, 15)
-    for pick in [faults.dice.random() for _ in range(times)]:
-        faults.later(pick * 3.0, faults.cluster.network.lose, pick)
+    times = faults.rng.randint(3, 15)
+    for pick in [faults.rng.random() for _ in range(times)]:
+        faults.later(pick * 3.0, faults.cluster.network.reset_nth, pick)
     return f"{times} times"
 
 
-def old_socket(faults: Faults) -> str:
+def old_socket(faults: FaultInjector) -> str:
     """Replace a connection, then deliver messages from the old one."""
-    faults.cluster.network.haunt_one(faults.dice)
+    faults.cluster.network.replay_old_connection(faults.rng)
     return ""
 
 
 # Disks
 
 
-def slow_disk(faults: Faults) -> str:
+def slow_disk(faults: FaultInjector) -> str:
     """Delay a node's disk commits."""
-    node, slow_s, seconds = faults.any_node(), faults.dice.choice([0.05, 0.3, 2.0, 8.0]), faults.dice.choice([1.0, 5.0])
+    node, slow_s, seconds = faults.pick_node(), faults.rng.choice([0.05, 0.3, 2.0, 8.0]), faults.rng.choice([1.0, 5.0])
     if node.raft is not None:
         node.raft.slow_s = slow_s
-        faults.cluster.loop.call_later(seconds, _restore_disk_speed, node.raft, context=WORLD)
+        faults.cluster.loop.call_later(seconds, _restore_disk_speed, node.raft, context=NO_PROCESS)
     return f"{node.name} +{slow_s}s for {seconds}s"
 
 
@@ -381,37 +387,37 @@ def _restore_disk_speed(raft: RaftProcess) -> None:
     raft.slow_s = 0.0
 
 
-def disk(faults: Faults) -> str:
+def disk(faults: FaultInjector) -> str:
     """Make a node's disk writes fail for a while."""
-    node, trouble, seconds = faults.any_node(), faults.dice.choice(TROUBLES), faults.dice.choice(LASTS_S)
-    node.machine.trouble = trouble
-    faults.later(seconds, _good_again, node)
-    return f"{node.name} {trouble} for {seconds}s"
+    node, disk_fault, seconds = faults.pick_node(), faults.rng.choice(DISK_FAULTS), faults.rng.choice(DURATIONS_S)
+    node.machine.disk_fault = disk_fault
+    faults.later(seconds, _clear_disk_fault, node)
+    return f"{node.name} {disk_fault} for {seconds}s"
 
 
-def _good_again(node: SimulatedNode) -> None:
-    node.machine.trouble = None
+def _clear_disk_fault(node: SimulatedNode) -> None:
+    node.machine.disk_fault = None
 
 
-def wipe(faults: Faults) -> str:
+def wipe(faults: FaultInjector) -> str:
     """Replace a node's disk with an empty one."""
-    node = faults.any_node()
+    node = faults.pick_node()
     return f"{node.name}{_if_allowed(faults, node.replace_disk)}"
 
 
-def wipe_chain(faults: Faults) -> str:
+def wipe_chain(faults: FaultInjector) -> str:
     """Isolate a minority, then wipe one majority node and crash the others.
 
     The acknowledged writes then exist only on the crashed nodes, so the remaining nodes must not elect a leader.
     """
-    leader = faults.any_node()
+    leader = faults.pick_node()
     others = [name for name in faults.cluster.members if name != leader.name]
-    order = faults.dice.sample(others, len(others))
+    order = faults.rng.sample(others, len(others))
     bystanders, (wiped, *rest) = order[: len(order) // 2], order[len(order) // 2 :]
-    moment_s = faults.dice.uniform(0.2, 1.2)
-    if not _all_have_all(faults):
+    moment_s = faults.rng.uniform(0.2, 1.2)
+    if not _all_disks_intact(faults):
         return "skipped"
-    faults.cluster.nodes[wiped].machine.is_to_be_lost = True
+    faults.cluster.nodes[wiped].machine.wipe_pending = True
     cut = faults.links(lambda one, other: (one in bystanders) != (other in bystanders))
     faults.cluster.network.cut_links(cut, moment_s + 0.3)
     for name in (leader.name, *rest):
@@ -420,55 +426,55 @@ def wipe_chain(faults: Faults) -> str:
     return f"{wiped}, leader {leader.name}"
 
 
-def damage(faults: Faults) -> str:
+def damage(faults: FaultInjector) -> str:
     """Corrupt a stopped node's database. The node must fail to start; its disk is then replaced."""
-    node, how = faults.any_node(), faults.dice.choice(DAMAGES)
+    node, how = faults.pick_node(), faults.rng.choice(CORRUPTIONS)
     return f"{node.name} {how}{_if_allowed(faults, lambda: node.damage_disk(how))}"
 
 
-def _if_allowed(faults: Faults, act: Callable[[], None]) -> str:
+def _if_allowed(faults: FaultInjector, act: Callable[[], None]) -> str:
     """Run `act` only if no other disk is lost. A write is only on a majority of disks, so a second loss could destroy
     it.
     """
-    if _all_have_all(faults):
+    if _all_disks_intact(faults):
         act()
         return ""
     return " skipped"
 
 
-def _all_have_all(faults: Faults) -> bool:
-    return all(faults.cluster.nodes[name].has_all for name in faults.cluster.members)
+def _all_disks_intact(faults: FaultInjector) -> bool:
+    return all(faults.cluster.nodes[name].is_disk_intact for name in faults.cluster.members)
 
 
 # Clocks
 
 
-def clock(faults: Faults) -> str:
+def clock(faults: FaultInjector) -> str:
     """Step or slew a node's wall clock. Only one clock is far off at a time, because the cluster follows a
     majority.
     """
-    node, by_s, drifts = faults.any_node(), faults.dice.choice(JUMPS_S), faults.dice.random() < 0.2
-    if abs(by_s) > NEAR_S:
-        by_s += math.copysign(APART_S * list(faults.cluster.nodes).index(node.name), by_s)
-        faults.far_off = node
+    node, by_s, drifts = faults.pick_node(), faults.rng.choice(JUMPS_S), faults.rng.random() < 0.2
+    if abs(by_s) > SMALL_OFFSET_S_MAX:
+        by_s += math.copysign(OFFSET_SPACING_S * list(faults.cluster.nodes).index(node.name), by_s)
+        faults.skewed_node = node
         for other in faults.cluster.nodes.values():
-            other.clock.offset_s = max(min(other.clock.offset_s, NEAR_S), -NEAR_S)
+            other.clock.offset_s = max(min(other.clock.offset_s, SMALL_OFFSET_S_MAX), -SMALL_OFFSET_S_MAX)
     if drifts:
-        for second in range(DRIFTS_FOR_S):
-            faults.later(float(second), _drift, faults, node, by_s * (second + 1) / DRIFTS_FOR_S)
+        for second in range(DRIFT_S):
+            faults.later(float(second), _drift, faults, node, by_s * (second + 1) / DRIFT_S)
     else:
         node.clock.offset_s = by_s
     return f"{node.name} {by_s:+}s{' gradually' if drifts else ''}"
 
 
-def _drift(faults: Faults, node: SimulatedNode, to_s: float) -> None:
-    if abs(to_s) <= NEAR_S or faults.far_off is node:
+def _drift(faults: FaultInjector, node: SimulatedNode, to_s: float) -> None:
+    if abs(to_s) <= SMALL_OFFSET_S_MAX or faults.skewed_node is node:
         node.clock.offset_s = to_s
 
 
-def freeze(faults: Faults) -> str:
+def freeze(faults: FaultInjector) -> str:
     """Stop a node's wall clock for a while."""
-    node, seconds = faults.any_node(), faults.dice.choice(WALLS_S)
+    node, seconds = faults.pick_node(), faults.rng.choice(CLOCK_GLITCHES_S)
     node.clock.frozen_s = faults.cluster.loop.time()
     faults.later(seconds, _thaw, node)
     return f"{node.name} {seconds}s"
@@ -478,44 +484,44 @@ def _thaw(node: SimulatedNode) -> None:
     node.clock.frozen_s = None
 
 
-def strobe(faults: Faults) -> str:
+def strobe(faults: FaultInjector) -> str:
     """Make a node's wall clock jump back and forth."""
-    node, by_s, seconds = faults.any_node(), faults.dice.choice(WALLS_S), faults.dice.choice(LASTS_S)
+    node, by_s, seconds = faults.pick_node(), faults.rng.choice(CLOCK_GLITCHES_S), faults.rng.choice(DURATIONS_S)
     node.clock.strobe_s = by_s
-    faults.later(seconds, _steady, node)
+    faults.later(seconds, _stop_strobe, node)
     return f"{node.name} {by_s}s for {seconds}s"
 
 
-def _steady(node: SimulatedNode) -> None:
+def _stop_strobe(node: SimulatedNode) -> None:
     node.clock.strobe_s = 0.0
 
 
 # Targets and reports
 
 
-def slow_targets(faults: Faults) -> str:
+def slow_targets(faults: FaultInjector) -> str:
     """Make one node's target calls take 100 times as long."""
-    node, seconds = faults.any_node(), faults.dice.choice(LASTS_S)
-    node.targets_slower = SLOWER
-    faults.later(seconds, _quick_targets, node)
+    node, seconds = faults.pick_node(), faults.rng.choice(DURATIONS_S)
+    node.target_slowdown = TARGET_SLOWDOWN
+    faults.later(seconds, _restore_target_speed, node)
     return f"{node.name} for {seconds}s"
 
 
-def _quick_targets(node: SimulatedNode) -> None:
-    node.targets_slower = 1.0
+def _restore_target_speed(node: SimulatedNode) -> None:
+    node.target_slowdown = 1.0
 
 
-def target(faults: Faults) -> str:
+def target(faults: FaultInjector) -> str:
     """Kill a node during its next target call."""
-    node, edge = faults.any_node(), faults.dice.choice(TARGET_EDGES)
-    node.dies_at_target = edge
+    node, edge = faults.pick_node(), faults.rng.choice(TARGET_CRASH_POINTS)
+    node.target_crash_point = edge
     return f"{node.name} {edge}"
 
 
-def echo(faults: Faults) -> str:
+def echo(faults: FaultInjector) -> str:
     """Propose old result reports again as new proposals, as a node would after a lost lease or a lost response."""
-    node, times = faults.any_node(), faults.dice.randint(1, 20)
-    picks = [faults.dice.random() for _ in range(times)]
+    node, times = faults.pick_node(), faults.rng.randint(1, 20)
+    picks = [faults.rng.random() for _ in range(times)]
     reports = faults.cluster.truth.reports
     for pick in picks:
         if reports:
@@ -526,37 +532,37 @@ def echo(faults: Faults) -> str:
 # The worker
 
 
-def tags_of(members: Sequence[str], workers: Sequence[str], *, goes: bool) -> dict[str, Mapping[str, str]]:
-    """Return the placement tags of each node. `goes` is True if the worker may be removed permanently."""
+def tags_of(members: Sequence[str], workers: Sequence[str], *, removable: bool) -> dict[str, Mapping[str, str]]:
+    """Return the placement tags of each node. `removable` is True if the worker may be removed permanently."""
     zones = {name: {"zone": ZONES[number % len(ZONES)]} for number, name in enumerate((*members, *workers))}
-    special = (*workers, *members[:1]) if goes or not workers else workers
-    return {name: zone | (SPECIAL if name in special else {}) for name, zone in zones.items()}
+    special = (*workers, *members[:1]) if removable or not workers else workers
+    return {name: zone | (WORKER_TAGS if name in special else {}) for name, zone in zones.items()}
 
 
-def worker(faults: Faults) -> str:
+def worker(faults: FaultInjector) -> str:
     """Kill, restart, pause, isolate or wipe the worker. If the plan allows it, sometimes remove it permanently."""
-    dice = faults.dice
-    which, goes, cut_s, pause_s = (
-        dice.choice(WHAT),
-        dice.random() < GOES,
-        dice.choice(WORKER_CUTS_S),
-        dice.choice(WORKER_PAUSES_S),
+    rng = faults.rng
+    which, removable, cut_s, pause_s = (
+        rng.choice(WORKER_FAULTS),
+        rng.random() < REMOVAL_RATE,
+        rng.choice(WORKER_CUTS_S),
+        rng.choice(WORKER_PAUSES_S),
     )
     node, network, members = faults.cluster.nodes.get(WORKER), faults.cluster.network, faults.cluster.members
-    if node is None or node.is_gone:
+    if node is None or node.is_removed:
         return "skipped"
-    if faults.cluster.plan.worker_goes and goes:
-        node.is_gone = True
+    if faults.cluster.plan.worker_removable and removable:
+        node.is_removed = True
         node.crash("killed permanently")
         return f"{WORKER} is removed"
     if which == "is killed":
         node.crash()
     elif which == "is restarted":
-        node.leave()
+        node.drain()
     elif which == "is paused":
         node.pause("both", pause_s)
-        if pause_s > SILENCE_S:
-            faults.later(SILENCE_S, network.silent, WORKER)
+        if pause_s > CONNECTION_TIMEOUT_S:
+            faults.later(CONNECTION_TIMEOUT_S, network.time_out, WORKER)
     elif which == "is cut off":
         network.cut_links({link for name in members for link in ((WORKER, name), (name, WORKER))}, cut_s)
     else:
@@ -564,7 +570,7 @@ def worker(faults: Faults) -> str:
     return f"{WORKER} {which}"
 
 
-KINDS: dict[str, Callable[[Faults], str]] = {
+KINDS: dict[str, Callable[[FaultInjector], str]] = {
     "kill": kill,
     "kill-all": kill_all,
     "kill-chain": kill_chain,

@@ -22,11 +22,11 @@ from raftlog.base.wire import Message
 
 Link = tuple[str, str]
 """A directed link: (source, target)."""
-SILENCE_S = 4.0
+CONNECTION_TIMEOUT_S = 4.0
 """Idle time after which a connection is dropped (RaftConfig.connection_timeout_s)."""
-NOTICED_S = (0.0, 0.01, 0.3, 2.0, SILENCE_S)
+DETECTION_DELAYS_S = (0.0, 0.01, 0.3, 2.0, CONNECTION_TIMEOUT_S)
 """Delays before an end notices a lost connection. Until then the connection is half-open."""
-SWALLOWED = 0.5
+DROP_RATE = 0.5
 """Fraction of lost connections that also drop their in-flight messages."""
 RECENT = 32
 """Number of messages that an old socket may deliver again."""
@@ -34,14 +34,14 @@ VOTES = ("request_vote", "response_vote", "pre_vote", "pre_vote_answer")
 BACKLOG_BYTES_MAX = 16 * 1024 * 1024
 """Send queue size at which a connection is dropped, as in raftlog/transport/connection.py."""
 
-WORLD = Context()
+NO_PROCESS = Context()
 """Context for callbacks that belong to no process, so they run even if the process that scheduled them has died."""
 
 
-class Station(Protocol):
+class Endpoint(Protocol):
     """A node as seen by the network. `incarnation` changes at each start and is 0 while the node is down."""
 
-    life: int
+    incarnation: int
 
     def connected(self, peer: str) -> int: ...
 
@@ -55,7 +55,7 @@ class Queued(NamedTuple):
 
     handle: VirtualHandle
     arrival_s: float
-    unhindered_s: float
+    unthrottled_s: float
     message: Message
 
 
@@ -64,7 +64,7 @@ class Connection:
     """A connection between two nodes. Each end has its own number for it, or None after noticing its loss."""
 
     ends: tuple[str, str]
-    lives: dict[str, int]
+    incarnations: dict[str, int]
     numbers: dict[str, int | None]
     arrival: dict[str, float] = field(default_factory=dict)
     """Arrival time of the last message to each end. Later messages never arrive earlier."""
@@ -76,12 +76,12 @@ class Connection:
     """The last messages sent, each with its destination."""
     busy_until_s: dict[str, float] = field(default_factory=dict)
     """Time at which the last byte to each end is sent."""
-    unhindered_s: dict[str, float] = field(default_factory=dict)
+    unthrottled_s: dict[str, float] = field(default_factory=dict)
     """Like `arrival`, but ignoring bandwidth limits."""
     queued: dict[str, deque[Queued]] = field(default_factory=dict)
     """Messages to each end that were sent while the link was throttled."""
     alive: bool = True
-    swallows: bool = False
+    drops_in_flight: bool = False
     """True if in-flight messages are dropped."""
 
     def other(self, end: str) -> str:
@@ -90,12 +90,13 @@ class Connection:
 
 class Network:
     """All connections between the nodes, and the faults that currently affect them."""
-    def __init__(self, loop: VirtualLoop, plan: Plan, seed: int, note: Callable[..., None]) -> None:
+
+    def __init__(self, loop: VirtualLoop, plan: Plan, seed: int, trace_event: Callable[..., None]) -> None:
         self._loop = loop
         self._plan = plan
-        self._dice = random.Random(f"network {seed}")
-        self._note = note
-        self.stations: dict[str, Station] = {}
+        self._rng = random.Random(f"network {seed}")
+        self._trace_event = trace_event
+        self.endpoints: dict[str, Endpoint] = {}
         self.connections: dict[Link, Connection] = {}
         self.votes: list[VoteSent] = []
         self._cuts: Counter[Link] = Counter()
@@ -110,42 +111,42 @@ class Network:
         return set(self._cuts)
 
     def _after(self, delay_s: float, action: Callable[..., object], *args: Any) -> None:
-        self._loop.call_later(delay_s, action, *args, context=WORLD)
+        self._loop.call_later(delay_s, action, *args, context=NO_PROCESS)
 
     # Connections
 
     def up(self, name: str) -> None:
         """Connect a node that has started to all others."""
-        for other in self.stations:
+        for other in self.endpoints:
             if other != name:
-                self._after(self._dice.uniform(0.0, 0.2), self._dial, name, other)
+                self._after(self._rng.uniform(0.0, 0.2), self._dial, name, other)
 
     def down(self, name: str) -> None:
         """Drop the connections of a node that has stopped."""
         for connection in list(self.connections.values()):
             if name in connection.ends:
                 connection.numbers[name] = None
-                self._lose(connection)
+                self._break(connection)
 
     def _dial(self, one: str, other: str) -> None:
         pair = (min(one, other), max(one, other))
         former = self.connections.get(pair)
         if former is not None and former.numbers[one] is not None:
             return
-        ends = [self.stations[name] for name in pair]
-        if not all(end.life for end in ends) or pair in self._cuts or pair[::-1] in self._cuts:
-            if self.stations[one].life:
-                self._after(self._dice.uniform(0.1, 0.5), self._dial, one, other)
+        ends = [self.endpoints[name] for name in pair]
+        if not all(end.incarnation for end in ends) or pair in self._cuts or pair[::-1] in self._cuts:
+            if self.endpoints[one].incarnation:
+                self._after(self._rng.uniform(0.1, 0.5), self._dial, one, other)
             return
         numbers = {pair[0]: ends[0].connected(pair[1]), pair[1]: ends[1].connected(pair[0])}
         self.connections[pair] = Connection(
             ends=pair,
-            lives={name: self.stations[name].life for name in pair},
+            incarnations={name: self.endpoints[name].incarnation for name in pair},
             numbers={**numbers},
             stalled={pair[0]: [], pair[1]: []},
             former=numbers,
         )
-        self._note("connected", *pair)
+        self._trace_event("connected", *pair)
 
     # Messages
 
@@ -163,20 +164,20 @@ class Network:
                 self._transmit(connection, peer, _unpacked(packed), len(packed))
 
     def _transmit(self, connection: Connection, target: str, message: Message, size: int = 0) -> None:
-        delay_s = self._dice.expovariate(1 / self._plan.delay_s)
-        if self._dice.random() < 0.02:
-            delay_s += self._dice.uniform(0.0, self._plan.delay_tail_s)
+        delay_s = self._rng.expovariate(1 / self._plan.delay_s)
+        if self._rng.random() < 0.02:
+            delay_s += self._rng.uniform(0.0, self._plan.delay_tail_s)
         link = (connection.other(target), target)
         now_s = self._loop.now_s
         delay_s += self._lag_s.get(link, 0.0)
-        unhindered_s = max(now_s + delay_s, connection.unhindered_s.get(target, 0.0))
+        unthrottled_s = max(now_s + delay_s, connection.unthrottled_s.get(target, 0.0))
         delay_s += self._queued_s(connection, link, size)
         arrival_s = max(now_s + delay_s, connection.arrival.get(target, 0.0))
-        connection.unhindered_s[target], connection.arrival[target] = unhindered_s, arrival_s
+        connection.unthrottled_s[target], connection.arrival[target] = unthrottled_s, arrival_s
         connection.recent.append((target, message))
-        handle = self._loop.call_at(arrival_s, self._arrive, connection, target, message, context=WORLD)
+        handle = self._loop.call_at(arrival_s, self._arrive, connection, target, message, context=NO_PROCESS)
         if link in self._bytes_per_s:
-            connection.queued.setdefault(target, deque()).append(Queued(handle, arrival_s, unhindered_s, message))
+            connection.queued.setdefault(target, deque()).append(Queued(handle, arrival_s, unthrottled_s, message))
 
     def _queued_s(self, connection: Connection, link: Link, size: int) -> float:
         """Return the seconds until the last byte of a message has been sent."""
@@ -184,93 +185,93 @@ class Network:
         if rate is None:
             return 0.0
         now_s = self._loop.now_s
-        begins_s = max(now_s, connection.busy_until_s.get(link[1], 0.0))
-        connection.busy_until_s[link[1]] = begins_s + size / rate
-        if (begins_s - now_s) * rate > BACKLOG_BYTES_MAX:
-            self._lose(connection)
-        self._note("narrow")
+        start_s = max(now_s, connection.busy_until_s.get(link[1], 0.0))
+        connection.busy_until_s[link[1]] = start_s + size / rate
+        if (start_s - now_s) * rate > BACKLOG_BYTES_MAX:
+            self._break(connection)
+        self._trace_event("narrow")
         return connection.busy_until_s[link[1]] - now_s
 
     def _arrive(self, connection: Connection, target: str, message: Message) -> None:
         number = connection.numbers[target]
-        station = self.stations[target]
-        if station.life != connection.lives[target] or number is None:
+        endpoint = self.endpoints[target]
+        if endpoint.incarnation != connection.incarnations[target] or number is None:
             return
-        if connection.swallows:
-            self._note("dropped")
+        if connection.drops_in_flight:
+            self._trace_event("dropped")
             return
         if (connection.other(target), target) in self._cuts:
             connection.stalled[target].append(message)
             return
-        station.deliver(connection.other(target), number, message)
+        endpoint.deliver(connection.other(target), number, message)
 
     # Faults
 
-    def lose_one(self, dice: random.Random) -> None:
+    def reset_random(self, rng: random.Random) -> None:
         """Reset a random connection."""
-        self.lose(dice.random())
+        self.reset_nth(rng.random())
 
-    def lose(self, which: float) -> None:
+    def reset_nth(self, which: float) -> None:
         """Reset the connection at position `which`, from 0 to 1, in sorted order."""
         if self.connections:
             pairs = sorted(self.connections)
-            self._lose(self.connections[pairs[int(which * len(pairs))]])
+            self._break(self.connections[pairs[int(which * len(pairs))]])
 
-    def haunt_one(self, dice: random.Random) -> None:
+    def replay_old_connection(self, rng: random.Random) -> None:
         """Replace a random connection, then deliver its recent messages late, including some already delivered."""
-        which, waits_s = dice.random(), [dice.uniform(0.1, 2.0) for _ in range(RECENT)]
+        which, waits_s = rng.random(), [rng.uniform(0.1, 2.0) for _ in range(RECENT)]
         if not self.connections:
             return
         pairs = sorted(self.connections)
         former = self.connections[pairs[int(which * len(pairs))]]
-        self._lose(former)
+        self._break(former)
         for end in former.ends:
-            self._notice(former, end)
+            self._detect_loss(former, end)
         for wait_s, (target, message) in zip(waits_s, former.recent, strict=False):
             self._after(wait_s, self._arrive_late, former, target, message)
 
     def _arrive_late(self, connection: Connection, target: str, message: Message) -> None:
         now = self.connections.get(connection.ends)
-        if now is connection or now is None or self.stations[target].life != connection.lives[target]:
+        if now is connection or now is None or self.endpoints[target].incarnation != connection.incarnations[target]:
             return
-        self._note("old socket")
-        self.stations[target].deliver(connection.other(target), connection.former[target], message)
+        self._trace_event("old socket")
+        self.endpoints[target].deliver(connection.other(target), connection.former[target], message)
 
-    def _lose(self, connection: Connection) -> None:
+    def _break(self, connection: Connection) -> None:
         """Break a connection. Each end notices after a random delay."""
         if connection.alive:
             connection.alive = False
-            connection.swallows = self._dice.random() < SWALLOWED
+            connection.drops_in_flight = self._rng.random() < DROP_RATE
             for end in connection.ends:
-                self._after(self._dice.choice(NOTICED_S), self._notice, connection, end)
+                self._after(self._rng.choice(DETECTION_DELAYS_S), self._detect_loss, connection, end)
 
-    def _notice(self, connection: Connection, end: str) -> None:
+    def _detect_loss(self, connection: Connection, end: str) -> None:
         number, connection.numbers[end] = connection.numbers[end], None
-        station = self.stations[end]
-        if number is not None and station.life == connection.lives[end]:
-            station.disconnected(connection.other(end), number)
-            self._after(self._dice.uniform(0.05, 0.5), self._dial, end, connection.other(end))
+        endpoint = self.endpoints[end]
+        if number is not None and endpoint.incarnation == connection.incarnations[end]:
+            endpoint.disconnected(connection.other(end), number)
+            self._after(self._rng.uniform(0.05, 0.5), self._dial, end, connection.other(end))
 
     def cut_links(self, links: set[Link], seconds: float) -> None:
         """Block the links for `seconds`. Messages wait until then. Cuts may overlap."""
-        self._note("cut", *sorted(links))
+        self._trace_event("cut", *sorted(links))
         self._cuts.update(links)
         self._after(seconds, self._uncut, links)
-        self._after(SILENCE_S, self._silence, links)
+        self._after(CONNECTION_TIMEOUT_S, self._time_out_links, links)
 
     def _uncut(self, links: set[Link]) -> None:
         self._cuts.subtract(links)
         self._cuts = +self._cuts
-        self._go_on()
+        self._retransmit()
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         """Remove all cuts, delays and bandwidth limits."""
         self._cuts.clear()
         self._lag_s.clear()
-        self._widen(set(self._bytes_per_s))
-        self._go_on()
+        self._unthrottle(set(self._bytes_per_s))
+        self._retransmit()
 
-    def _go_on(self) -> None:
+    def _retransmit(self) -> None:
         for connection in list(self.connections.values()):
             for end in connection.ends:
                 held, connection.stalled[end] = connection.stalled[end], []
@@ -282,7 +283,7 @@ class Network:
 
     def delay_links(self, links: set[Link], by_s: float, seconds: float) -> None:
         """Add `by_s` of latency to the links for `seconds`."""
-        self._note("lag", by_s, *sorted(links))
+        self._trace_event("lag", by_s, *sorted(links))
         self._change_lag(links, by_s)
         self._after(seconds, self._change_lag, links, -by_s)
 
@@ -290,41 +291,41 @@ class Network:
         for link in links:
             self._lag_s[link] = max(self._lag_s[link] + by_s, 0.0)  # type: ignore[assignment]  # seconds
 
-    def narrow_links(self, links: set[Link], bytes_per_s: float, seconds: float) -> None:
+    def throttle_links(self, links: set[Link], bytes_per_s: float, seconds: float) -> None:
         """Limit the bandwidth of the links for `seconds`."""
         self._bytes_per_s |= dict.fromkeys(links, bytes_per_s)
-        self._after(seconds, self._widen, links)
+        self._after(seconds, self._unthrottle, links)
 
-    def _widen(self, links: set[Link]) -> None:
+    def _unthrottle(self, links: set[Link]) -> None:
         for link in links:
             if self._bytes_per_s.pop(link, None) is not None:
                 for connection in self._connections_of(link):
-                    self._hurry(connection, link[1])
+                    self._flush_queue(connection, link[1])
 
     def _connections_of(self, link: Link) -> list[Connection]:
         return [one for one in self.connections.values() if set(one.ends) == set(link)]
 
-    def _hurry(self, connection: Connection, target: str) -> None:
+    def _flush_queue(self, connection: Connection, target: str) -> None:
         """Deliver the messages queued by a bandwidth limit without further delay, in order."""
         now_s = self._loop.now_s
         connection.busy_until_s.pop(target, None)
-        for handle, due_s, unhindered_s, message in connection.queued.pop(target, ()):
+        for handle, due_s, unthrottled_s, message in connection.queued.pop(target, ()):
             if due_s > now_s:
                 handle.cancel()
-                arrival_s = connection.arrival[target] = max(unhindered_s, now_s)
-                self._loop.call_at(arrival_s, self._arrive, connection, target, message, context=WORLD)
+                arrival_s = connection.arrival[target] = max(unthrottled_s, now_s)
+                self._loop.call_at(arrival_s, self._arrive, connection, target, message, context=NO_PROCESS)
 
-    def _silence(self, links: set[Link]) -> None:
+    def _time_out_links(self, links: set[Link]) -> None:
         """Drop the connections on those of the links that are still cut."""
         for connection in list(self.connections.values()):
             if any(link in self._cuts and link in links for link in (connection.ends, connection.ends[::-1])):
-                self._lose(connection)
+                self._break(connection)
 
-    def silent(self, name: str) -> None:
-        """Drop a node's connections, as its peers do when it is paused for SILENCE_S."""
+    def time_out(self, name: str) -> None:
+        """Drop a node's connections, as its peers do when it is paused for CONNECTION_TIMEOUT_S."""
         for connection in list(self.connections.values()):
             if name in connection.ends:
-                self._lose(connection)
+                self._break(connection)
 
 
 def _unpacked(packed: bytes) -> Message:

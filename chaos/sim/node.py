@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from chaos.sim.disk import SimulatedLogFolder, SimulatedMachine
-from chaos.sim.executor import ScriptedHttp, ScriptedNoop, Witness
-from chaos.sim.raft_process import Doom, LogProcess
-from chaos.sim.network import WORLD, Network
+from chaos.sim.executor import RecordingTarget, ScriptedHttp, ScriptedNoop
+from chaos.sim.network import NO_PROCESS, Network
 from chaos.sim.plan import Plan
-from chaos.sim.receiver import ReceiverWitness, ScriptedReceiver
+from chaos.sim.raft_process import CrashPoint, RaftProcess
+from chaos.sim.receiver import RecordingReceiver, ScriptedReceiver
 from chaos.sim.virtual_loop import Process, VirtualLoop
 from chaos.truth.recorder import TruthLog
 from chaos.workload.requests import Call, NodeUnreachable
@@ -38,16 +38,16 @@ from statemachine.reader import StateReader
 CLIENT = Caller(caller_id="chaos", name="chaos", role="admin")
 """The identity of every client. Writes are audited under it, as if they came through the API."""
 
-AWAY_S_MAX = 20.0
+DOWNTIME_S_MAX = 20.0
 RESTART_S = 0.2
 """Restart delay after the faults are healed."""
-REFUSED_S = 1.0
+START_RETRY_S = 1.0
 """Delay before retrying a failed start."""
 STROBE_S = 0.05
 """Interval between the jumps of a strobing clock."""
 
 
-class World(Protocol):
+class Simulation(Protocol):
     """The parts of SimulatedCluster that a node uses."""
 
     loop: VirtualLoop
@@ -56,13 +56,13 @@ class World(Protocol):
     members: tuple[str, ...]
     network: Network
     truth: TruthLog
-    witness: Witness
-    receiver: ReceiverWitness
+    recorder: RecordingTarget
+    receiver: RecordingReceiver
 
     @property
-    def healing(self) -> bool: ...
+    def is_healed(self) -> bool: ...
 
-    def note(self, *facts: object) -> None: ...
+    def trace_event(self, *facts: object) -> None: ...
 
 
 class SimulatedClock:
@@ -100,32 +100,32 @@ class SimulatedNode:
     """A node across all its restarts. It implements the network's Endpoint."""
 
     def __init__(
-        self, name: str, world: World, root: Path, *, tags: Mapping[str, str] | None = None, is_worker: bool = False
+        self, name: str, sim: Simulation, root: Path, *, tags: Mapping[str, str] | None = None, is_worker: bool = False
     ) -> None:
-        dice = random.Random(f"machine {world.seed} {name}")
-        plan = world.plan
+        rng = random.Random(f"machine {sim.seed} {name}")
+        plan = sim.plan
         self.name = name
         self.tags = tags or {}
         self.is_worker = is_worker
         """True for a non-voting worker."""
-        self.is_gone = False
+        self.is_removed = False
         """True if the node must never restart."""
-        self.life = 0
-        self._lives = 0
-        self._world = world
-        self.machine = SimulatedMachine(root / name, random.Random(f"disk {world.seed} {name}"), world.note)
-        self.targets_slower = 1.0
+        self.incarnation = 0
+        self._boots = 0
+        self._sim = sim
+        self.machine = SimulatedMachine(root / name, random.Random(f"disk {sim.seed} {name}"), sim.trace_event)
+        self.target_slowdown = 1.0
         """Current multiplier for the duration of its target calls."""
-        self.dies_at_target: str | None = None
+        self.target_crash_point: str | None = None
         """One of TARGET_CRASH_POINTS at which the next target call kills the node, or None."""
         self.clock = SimulatedClock(
-            world.loop,
+            sim.loop,
             plan.epoch_ms,
-            rate=1.0 + dice.uniform(-plan.drift, plan.drift),
-            offset_s=dice.uniform(-plan.clock_offset_s, plan.clock_offset_s),
-            booted_s=dice.uniform(0.0, 1e6),
+            rate=1.0 + rng.uniform(-plan.drift, plan.drift),
+            offset_s=rng.uniform(-plan.clock_offset_s, plan.clock_offset_s),
+            booted_s=rng.uniform(0.0, 1e6),
         )
-        self.raft: LogProcess | None = None
+        self.raft: RaftProcess | None = None
         self.process = Process(name)
         self.node: Node | None = None
         """None until the node process has started."""
@@ -137,85 +137,85 @@ class SimulatedNode:
 
     def boot(self) -> None:
         """Start both processes, unless the node is running or was removed."""
-        if self.life or self.is_gone:
+        if self.incarnation or self.is_removed:
             return
         try:
-            self.raft = self._log_process()
+            self.raft = self._start_raft_process()
         except Exception as error:
             if not self.machine.explains_errors():
                 raise
-            self._refused(error)
+            self._on_start_failure(error)
             return
-        self.life = self._lives
-        self._world.note("boot", self.name, self.life)
-        self.process = Process(f"{self.name} node process {self.life}", rate=self.clock.rate)
-        self._world.network.up(self.name)
+        self.incarnation = self._boots
+        self._sim.trace_event("boot", self.name, self.incarnation)
+        self.process = Process(f"{self.name} node process {self.incarnation}", rate=self.clock.rate)
+        self._sim.network.up(self.name)
         self.raft.wake()
-        self._world.loop.call_soon(self._start_worker, context=self.process.context)
+        self._sim.loop.call_soon(self._start_node_process, context=self.process.context)
 
-    def _log_process(self) -> LogProcess:
-        self._lives += 1
-        return LogProcess(
+    def _start_raft_process(self) -> RaftProcess:
+        self._boots += 1
+        return RaftProcess(
             name=self.name,
-            members=self._world.members,
+            members=self._sim.members,
             machine=self.machine,
             bootstrap=not self.machine.wiped and not self.is_worker,
             learner=self.is_worker,
-            process=Process(f"{self.name} Raft process {self._lives}", rate=self.clock.rate),
-            loop=self._world.loop,
-            network=self._world.network,
-            plan=self._world.plan,
-            dice=self._dice("log"),
+            process=Process(f"{self.name} Raft process {self._boots}", rate=self.clock.rate),
+            loop=self._sim.loop,
+            network=self._sim.network,
+            plan=self._sim.plan,
+            rng=self._rng("log"),
             clock=self.clock.monotonic,
-            truth=self._world.truth,
-            ended=self._log_ended,
+            truth=self._sim.truth,
+            ended=self._on_raft_exit,
         )
 
-    def _refused(self, error: Exception) -> None:
+    def _on_start_failure(self, error: Exception) -> None:
         """Retry a start that a disk fault prevented. A corrupt disk is replaced first."""
-        self._world.note("start failed", self.name, type(error).__name__)
+        self._sim.trace_event("start failed", self.name, type(error).__name__)
         if self.machine.damaged:
             self.machine.wipe()
-        self._world.loop.call_later(REFUSED_S, self.boot, context=WORLD)
+        self._sim.loop.call_later(START_RETRY_S, self.boot, context=NO_PROCESS)
 
-    def _dice(self, what: str) -> random.Random:
-        return random.Random(f"{what} {self._world.seed} {self.name} {self._lives}")
+    def _rng(self, stream: str) -> random.Random:
+        return random.Random(f"{stream} {self._sim.seed} {self.name} {self._boots}")
 
-    def _start_worker(self) -> None:
-        self._world.loop.create_task(self._work())
+    def _start_node_process(self) -> None:
+        self._sim.loop.create_task(self._work())
 
-    def _log_ended(self, why: str) -> None:
-        self._world.loop.call_soon(self.crash, f"killed {why}", context=WORLD)
+    def _on_raft_exit(self, reason: str) -> None:
+        self._sim.loop.call_soon(self.crash, f"killed {reason}", context=NO_PROCESS)
 
-    def crash(self, why: str = "killed", away_s: float | None = None) -> None:
+    def crash(self, reason: str = "killed", downtime_s: float | None = None) -> None:
         """Kill both processes, losing uncommitted writes. The node restarts after `downtime_s` (default: random)."""
-        if not self.life or self.raft is None:
+        if not self.incarnation or self.raft is None:
             return
-        self._world.note("crash", self.name, why)
-        if away_s is None:
-            away_s = self._draw_away_s()
-        self.life = 0
+        self._sim.trace_event("crash", self.name, reason)
+        if downtime_s is None:
+            downtime_s = self._draw_downtime_s()
+        self.incarnation = 0
         for process in (self.process, self.raft.process):
             process.alive = False
             self.dead.append(process)
         self.raft.close()
-        self._world.network.down(self.name)
+        self._sim.network.down(self.name)
         self.raft = self.node = self._client = None
         for caller in list(self._callers):
             if not caller.done():
                 caller.set_exception(NodeUnreachable(definite=False))
-        self._world.loop.call_later(away_s, self.boot, context=WORLD)
+        self._sim.loop.call_later(downtime_s, self.boot, context=NO_PROCESS)
 
-    def _draw_away_s(self) -> float:
-        if self._world.healing:
+    def _draw_downtime_s(self) -> float:
+        if self._sim.is_healed:
             return RESTART_S
-        return min(self._dice("away").expovariate(1 / self._world.plan.away_s), AWAY_S_MAX)
+        return min(self._rng("away").expovariate(1 / self._sim.plan.downtime_s), DOWNTIME_S_MAX)
 
-    def leave(self) -> None:
+    def drain(self) -> None:
         """Drain, exit and restart, as after SIGTERM."""
         if self.node is not None:
-            self._world.note("leave", self.name)
-            self._world.loop.call_soon(self.node.runtime.stop, context=self.process.context)
+            self._sim.trace_event("leave", self.name)
+            self._sim.loop.call_soon(self.node.runtime.stop, context=self.process.context)
 
     async def _work(self) -> None:
         """Run the node process."""
@@ -223,30 +223,30 @@ class SimulatedNode:
         self._client = log = await LogClient.connect(self.machine.directory, RaftConfig())
         self.node = node = self._compose(log, self.raft.reader)
         await node.runtime.run()
-        self._world.loop.call_soon(self.crash, "left", context=WORLD)
+        self._sim.loop.call_soon(self.crash, "left", context=NO_PROCESS)
 
     def _compose(self, log: LogClient, reader: StateReader) -> Node:
-        plan, dice = self._world.plan, self._dice("targets")
-        http = ScriptedHttp(self, self._world.witness, dice, failing=plan.failing)
+        plan, rng = self._sim.plan, self._rng("targets")
+        http = ScriptedHttp(self, self._sim.recorder, rng, failing=plan.failing)
         dependencies = NodeDependencies(
             log=log,
             reader=reader,
-            executors={"http": http, "noop": ScriptedNoop(self.name, self._world.witness)},
+            executors={"http": http, "noop": ScriptedNoop(self.name, self._sim.recorder)},
             logs=RunLogs(SimulatedLogFolder(self.machine), node=self.name),
-            sender=ScriptedReceiver(self.name, self._world.receiver, self._dice("receiver")),
+            sender=ScriptedReceiver(self.name, self._sim.receiver, self._rng("receiver")),
             clock=self.clock,
-            random=self._dice("node"),
+            random=self._rng("node"),
         )
         identity = Identity(node=self.name, cluster_id="simulated", raft_addresses={}, tzdata="simulated")
         return compose(self._config(), dependencies, identity, version="simulated")
 
-    def die_by_target(self) -> None:
+    def crash_in_target_call(self) -> None:
         """Crash during a target call, unless the faults are healed."""
-        if not self._world.healing:
+        if not self._sim.is_healed:
             self.crash("killed by its target")
 
     def _config(self) -> NodeConfig:
-        plan = self._world.plan
+        plan = self._sim.plan
         return NodeConfig(
             node=self.name,
             http=f"{self.name}:80",
@@ -266,18 +266,20 @@ class SimulatedNode:
         """Pause a process as SIGSTOP does. `which` is "node", "log" (the Raft process) or "both"."""
         if self.raft is None:
             return
-        self._world.note("pause", self.name, which, round(seconds, 3))
-        paused = {"both": (self.process, self.raft.process), "node": (self.process,), "log": (self.raft.process,)}[which]
+        self._sim.trace_event("pause", self.name, which, round(seconds, 3))
+        paused = {"both": (self.process, self.raft.process), "node": (self.process,), "log": (self.raft.process,)}[
+            which
+        ]
         for process in paused:
-            self._world.loop.pause(process)
-            self._world.loop.call_later(seconds, self._world.loop.resume, process, context=WORLD)
+            self._sim.loop.pause(process)
+            self._sim.loop.call_later(seconds, self._sim.loop.resume, process, context=NO_PROCESS)
 
     def resume(self) -> None:
         """End all pauses."""
         if self.raft is not None:
             for process in (self.process, self.raft.process):
                 process.pauses = 0
-                self._world.loop.resume(process)
+                self._sim.loop.resume(process)
 
     def kill_at(self, point: CrashPoint | None) -> None:
         """Crash at the given point, or immediately if it is None."""
@@ -298,9 +300,9 @@ class SimulatedNode:
         self.machine.damage(how)
 
     @property
-    def has_all(self) -> bool:
+    def is_disk_intact(self) -> bool:
         """True if the node's disk is intact, or it has rejoined and caught up after a wipe."""
-        if self.machine.damaged or self.machine.is_to_be_lost:
+        if self.machine.damaged or self.machine.wipe_pending:
             return False
         if not self.machine.wiped:
             return True
@@ -310,8 +312,8 @@ class SimulatedNode:
         """Clear all faults and start the node if it is down."""
         self.resume()
         self.clock.repair()
-        self.machine.trouble = None
-        self.targets_slower, self.dies_at_target = 1.0, None
+        self.machine.disk_fault = None
+        self.target_slowdown, self.target_crash_point = 1.0, None
         if self.raft is not None:
             self.raft.repair()
         self.boot()
@@ -321,27 +323,27 @@ class SimulatedNode:
     @property
     def starts(self) -> int:
         """The number of start attempts so far."""
-        return self._lives
+        return self._boots
 
-    def hand_over(self) -> None:
+    def transfer_leadership(self) -> None:
         """Ask the node to transfer its leadership."""
         self._submit("transfer", lambda log: log.transfer_leadership())
 
-    def propose_again(self, command: bytes, noted_as: str = "echo") -> None:
+    def propose_again(self, command: bytes, event: str = "echo") -> None:
         """Propose an encoded command as a new proposal."""
-        self._submit(noted_as, lambda log: log.propose(command, lane=Lane.WORK))
+        self._submit(event, lambda log: log.propose(command, lane=Lane.WORK))
 
     def _submit(self, event: str, request: Callable[[LogClient], Awaitable[object]]) -> None:
         async def send(log: LogClient) -> None:
             with contextlib.suppress(LogError):
                 await request(log)
-                self._world.note(event, self.name)
+                self._sim.trace_event(event, self.name)
 
-        if self._client is not None and self.life:
+        if self._client is not None and self.incarnation:
             # Create the task in the node process's context, so that it dies with the process.
             client = self._client
-            start = lambda: self._world.loop.create_task(send(client))  # noqa: E731
-            self._world.loop.call_soon(start, context=self.process.context)
+            start = lambda: self._sim.loop.create_task(send(client))  # noqa: E731
+            self._sim.loop.call_soon(start, context=self.process.context)
 
     # Client requests
 
@@ -349,14 +351,14 @@ class SimulatedNode:
         """Serve a client request. Raises NodeUnreachable, or the service's error."""
         if self.node is None:
             raise NodeUnreachable(definite=True)
-        answer = self._world.loop.create_future()
-        self._callers[answer] = None
-        answer.add_done_callback(self._callers.pop)
-        self._world.loop.call_soon(self._serve, call, self.node, answer, context=self.process.context)
-        return await answer
+        response = self._sim.loop.create_future()
+        self._callers[response] = None
+        response.add_done_callback(self._callers.pop)
+        self._sim.loop.call_soon(self._serve, call, self.node, response, context=self.process.context)
+        return await response
 
-    def _serve(self, call: Call, node: Node, answer: asyncio.Future[Any]) -> None:
-        self._world.loop.create_task(answer_to(call(node.service), answer))
+    def _serve(self, call: Call, node: Node, response: asyncio.Future[Any]) -> None:
+        self._sim.loop.create_task(_respond(call(node.service), response))
 
     # Inspection
 
@@ -365,14 +367,14 @@ class SimulatedNode:
         return None if self.raft is None else self.raft.node.status
 
     @property
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         return self.status is not None and self.status.role is Role.LEADER
 
-    def look(self, see: Callable[[ReadView], Any]) -> Any:
+    def read(self, query: Callable[[ReadView], Any]) -> Any:
         """Return the result of `query` on a read view of the committed state."""
         assert self.raft is not None
-        with self.raft.reader.read_view() as snapshot:
-            return see(snapshot)
+        with self.raft.reader.read_view() as view:
+            return query(view)
 
     # Called by the network
 

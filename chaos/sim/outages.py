@@ -9,7 +9,7 @@ from chaos.history.events import Outage
 FOREVER_S = float("inf")
 
 
-class Absences:
+class OutageTracker:
     """Tracker of the periods in which each node was down or paused."""
 
     def __init__(self) -> None:
@@ -19,8 +19,8 @@ class Absences:
 
     def all(self) -> list[Outage]:
         """Return all outages in order of start. A node that is still down has an infinite `until_s`."""
-        absences = [*self._ended, *self._paused, *self._down.values()]
-        return sorted(absences, key=lambda absence: (absence.from_s, absence.node))
+        outages = [*self._ended, *self._paused, *self._down.values()]
+        return sorted(outages, key=lambda outage: (outage.from_s, outage.node))
 
     def on_event(self, at_s: float, kind: object, *facts: object) -> None:
         match kind, facts:
@@ -31,13 +31,13 @@ class Absences:
                 self._ended.append(replace(self._down.pop(node), until_s=at_s))
             case "pause", (str(node), "both" | "node" | "log" as process, float(seconds)):
                 until_s = at_s + seconds
-                absence = Outage(node=node, from_s=at_s, until_s=until_s, kind="paused", process=process)
-                self._paused.append(absence)
+                outage = Outage(node=node, from_s=at_s, until_s=until_s, kind="paused", process=process)
+                self._paused.append(outage)
             case "heal", _:
                 self._end_pauses(at_s)
 
     def _end_pauses(self, at_s: float, node: str | None = None) -> None:
         """End the pauses of one node, or of all nodes if `node` is None."""
-        for absence in [one for one in self._paused if node in (None, one.node)]:
-            self._paused.remove(absence)
-            self._ended.append(replace(absence, until_s=min(absence.until_s, at_s)))
+        for outage in [one for one in self._paused if node in (None, one.node)]:
+            self._paused.remove(outage)
+            self._ended.append(replace(outage, until_s=min(outage.until_s, at_s)))

@@ -12,18 +12,18 @@ HEAL_S = 45.0
 """Maximum time from healing to the end. It exceeds the time that all attempts of a run can take."""
 CALM_S = RECOVERED_S + 6.0
 """Minimum time from healing to the end: recovery plus a few seconds of healthy ticks."""
-LONG_CALM = 0.1
+LONG_CALM_RATE = 0.1
 """Fraction of seeds that always wait the full HEAL_S, to catch late effects."""
-WORKERS = 0.25
+WORKER_RATE = 0.25
 """Fraction of seeds with a worker. A worker costs as much to simulate as a member."""
 WORKER_KIND = "worker"
-OTHERS_A_WORKER = 3
+FAULTS_PER_WORKER_FAULT = 3
 """Ratio of other faults to worker faults."""
-FORGETFUL = 0.05
+PRUNING_RATE = 0.05
 """Fraction of seeds that run long enough to prune history. Finished runs stay a minute; the scan runs each minute."""
-FORGETS_S = 70.0
-FORGETFUL_EVERY_S = 6.0
-FORGETFUL_JOBS = 3
+PRUNING_CALM_S = 70.0
+PRUNING_FAULT_EVERY_S = 6.0
+PRUNING_JOBS = 3
 EPOCHS_MS = (
     1_774_745_970_000,  # 2026-03-29 00:59:30 UTC, before the clocks of Europe go forward
     1_792_889_970_000,  # 2026-10-25 00:59:30 UTC, before they go back
@@ -48,7 +48,7 @@ class Plan:
     delay_tail_s: float
     commit_s: float
     fault_every_s: float
-    away_s: float
+    downtime_s: float
     """Mean downtime of a killed node."""
     jobs: int
     call_every_s: float
@@ -69,7 +69,7 @@ class Plan:
     """Minimum time from healing to the end."""
     has_worker: bool = False
     """True if a non-voting worker joins the cluster."""
-    worker_goes: bool = False
+    worker_removable: bool = False
     """True if a fault may remove the worker permanently."""
     workload: Literal["ordinary", "hostile", "leases"] = "ordinary"
     only: frozenset[int] | None = None
@@ -80,14 +80,14 @@ class Plan:
         cls, seed: int, *, nodes: int, steps: int, faults: tuple[str, ...], only: frozenset[int] | None = None
     ) -> Plan:
         """Return the plan of a seed. It uses a random subset of `faults` (swarm testing)."""
-        kinds_dice = random.Random(f"kinds {seed}")
-        kinds = tuple(kind for kind in faults if kinds_dice.random() < 0.6) or faults
-        dice = random.Random(f"plan {seed}")
-        epoch_ms, delay_s = dice.choice(EPOCHS_MS), dice.choice([0.0002, 0.002, 0.02, 0.08])
-        delay_tail_s = dice.choice([0.0, 0.01, 0.3])
-        fleet_dice = random.Random(f"fleet {seed}")
-        has_worker = fleet_dice.random() < WORKERS
-        forgets = not has_worker and fleet_dice.random() < FORGETFUL / (1 - WORKERS)
+        kinds_rng = random.Random(f"kinds {seed}")
+        kinds = tuple(kind for kind in faults if kinds_rng.random() < 0.6) or faults
+        rng = random.Random(f"plan {seed}")
+        epoch_ms, delay_s = rng.choice(EPOCHS_MS), rng.choice([0.0002, 0.002, 0.02, 0.08])
+        delay_tail_s = rng.choice([0.0, 0.01, 0.3])
+        worker_rng = random.Random(f"fleet {seed}")
+        has_worker = worker_rng.random() < WORKER_RATE
+        prunes = not has_worker and worker_rng.random() < PRUNING_RATE / (1 - WORKER_RATE)
         is_quick = delay_s + delay_tail_s <= SMALL_CHUNKS_DELAY_S
         plan = cls(
             nodes=nodes,
@@ -95,33 +95,32 @@ class Plan:
             epoch_ms=epoch_ms,
             delay_s=delay_s,
             delay_tail_s=delay_tail_s,
-            commit_s=dice.choice([0.0005, 0.004, 0.02]),
-            fault_every_s=dice.choice([0.5, 2.0, 4.0]),
-            away_s=dice.choice([0.3, 2.0, 9.0]),
-            jobs=dice.choice([3, 8, 16]),
-            call_every_s=dice.choice([0.5, 2.0]),
-            slots=dice.choice([8, 32, 256]),
-            ahead=dice.choice([0, 20, 50_000]),
-            clock_offset_s=dice.choice([0.0, 0.05, 1.5]),
-            drift=dice.choice([0.0, 0.005]),
-            failing=dice.choice([0.0, 0.1, 0.5]),
+            commit_s=rng.choice([0.0005, 0.004, 0.02]),
+            fault_every_s=rng.choice([0.5, 2.0, 4.0]),
+            downtime_s=rng.choice([0.3, 2.0, 9.0]),
+            jobs=rng.choice([3, 8, 16]),
+            call_every_s=rng.choice([0.5, 2.0]),
+            slots=rng.choice([8, 32, 256]),
+            ahead=rng.choice([0, 20, 50_000]),
+            clock_offset_s=rng.choice([0.0, 0.05, 1.5]),
+            drift=rng.choice([0.0, 0.005]),
+            failing=rng.choice([0.0, 0.1, 0.5]),
             faults=_with_worker(kinds, faults, has_worker=has_worker),
-            log_keep_entries=dice.choice([10, 50, 1_000_000]),
-            snapshot_chunk_bytes=dice.choice([1024 if is_quick else CHUNK_BYTES, CHUNK_BYTES]),
-            calm_s=HEAL_S if dice.random() < LONG_CALM else CALM_S,
+            log_keep_entries=rng.choice([10, 50, 1_000_000]),
+            snapshot_chunk_bytes=rng.choice([1024 if is_quick else CHUNK_BYTES, CHUNK_BYTES]),
+            calm_s=HEAL_S if rng.random() < LONG_CALM_RATE else CALM_S,
             has_worker=has_worker,
-            worker_goes=has_worker and fleet_dice.random() < 0.5,
+            worker_removable=has_worker and worker_rng.random() < 0.5,
             only=only,
         )
-        return plan._long() if forgets else plan
+        return plan._long() if prunes else plan
 
     def brief(self) -> Plan:
         """Return a quick variant: faults in close succession, the lightest load, and the shortest wait at the end."""
         return replace(self, fault_every_s=0.5, calm_s=CALM_S, jobs=3, call_every_s=2.0)
 
     def hostile(self) -> Plan:
-        """Return the hostile-tenant variant, with a network and clocks good enough that any delay is the scheduler's.
-        """
+        """Return the hostile-tenant variant, with a good network and clocks, so that any delay is the scheduler's."""
         return replace(
             self,
             workload="hostile",
@@ -141,7 +140,12 @@ class Plan:
 
     def _long(self) -> Plan:
         """Return a variant that runs until history is pruned, with a lighter load to offset the cost."""
-        changes = {"fault_every_s": FORGETFUL_EVERY_S, "calm_s": FORGETS_S, "jobs": FORGETFUL_JOBS, "call_every_s": 2.0}
+        changes = {
+            "fault_every_s": PRUNING_FAULT_EVERY_S,
+            "calm_s": PRUNING_CALM_S,
+            "jobs": PRUNING_JOBS,
+            "call_every_s": 2.0,
+        }
         return replace(self, **changes)  # type: ignore[arg-type]  # each has the type of its field
 
 
@@ -149,5 +153,5 @@ def _with_worker(kinds: tuple[str, ...], allowed: tuple[str, ...], *, has_worker
     """Return the fault kinds with a fixed share of worker faults, or with none if there is no worker."""
     others = tuple(kind for kind in kinds if kind != WORKER_KIND)
     if has_worker and WORKER_KIND in allowed:
-        return others + (WORKER_KIND,) * max(len(others) // OTHERS_A_WORKER, 1)
+        return others + (WORKER_KIND,) * max(len(others) // FAULTS_PER_WORKER_FAULT, 1)
     return others or tuple(kind for kind in allowed if kind != WORKER_KIND) or kinds

@@ -18,7 +18,7 @@ from chaos.sim.disk import SimulatedMachine
 from chaos.sim.network import Network
 from chaos.sim.plan import Plan
 from chaos.sim.virtual_loop import Process, VirtualHandle, VirtualLoop
-from chaos.truth.recorder import TruthLog, WitnessedMachine
+from chaos.truth.recorder import RecordingMachine, TruthLog
 from raftlog.base.config import Identity, RaftConfig
 from raftlog.base.wire import LOCAL_FRAME_BYTES_MAX, FrameParser, Message, frame
 from raftlog.ipc.protocol import socket_path
@@ -43,7 +43,7 @@ APPEND = "append"
 EDGES = (ANY, VOTE, ACKNOWLEDGEMENT, APPLY, LEASE, CLAIM, RESULT, APPEND)
 
 
-class Doom(NamedTuple):
+class CrashPoint(NamedTuple):
     """A point at which to crash: a `moment` of the next Raft step that commits an `edge` (a vote, a claim, ...)."""
 
     edge: str
@@ -53,10 +53,10 @@ class Doom(NamedTuple):
         return f"{self.moment} of {self.edge}"
 
 
-BEFORE_APPEND = Doom(APPEND, BEFORE_COMMIT)
+BEFORE_APPEND = CrashPoint(APPEND, BEFORE_COMMIT)
 
 
-class LogProcess:
+class RaftProcess:
     """One incarnation of a Raft process. If it crashes by itself, it calls `ended(reason)` once, outside any step."""
 
     def __init__(
@@ -71,20 +71,20 @@ class LogProcess:
         loop: VirtualLoop,
         network: Network,
         plan: Plan,
-        dice: random.Random,
+        rng: random.Random,
         clock: Callable[[], float],
         truth: TruthLog,
         ended: Callable[[str], None],
     ) -> None:
         self.name = name
         self.process = process
-        self.crash_point: Doom | None = None
+        self.crash_point: CrashPoint | None = None
         self.slow_s = 0.0
         """Current extra latency of each commit."""
         self._loop = loop
         self._network = network
         self._plan = plan
-        self._dice = dice
+        self._rng = rng
         self._clock = clock
         self._ended = ended
         self._charged_s = 0.0
@@ -103,9 +103,9 @@ class LogProcess:
                     log_keep_entries=plan.log_keep_entries, snapshot_chunk_bytes=plan.snapshot_chunk_bytes
                 ),
                 disk=self.disk,
-                applier=WitnessedMachine(name, self.disk.environment, truth, self._charge),
+                applier=RecordingMachine(name, self.disk.environment, truth, self._charge),
                 clock=lambda: self._clock() + self._charged_s,
-                random=dice,
+                random=rng,
             )
         except Exception:
             self.disk.close()
@@ -157,11 +157,11 @@ class LogProcess:
             self._charged_s = 0.0
             ready = self.node.step()
         except Exception as error:
-            self._end_by_disk(error)
+            self._exit_on_disk_error(error)
             return
         self._stepping = True
         self._network.send(self.name, ready.immediate)
-        took_s = self._charged_s + self._dice.expovariate(1 / self._plan.commit_s) + self.slow_s
+        took_s = self._charged_s + self._rng.expovariate(1 / self._plan.commit_s) + self.slow_s
         self._committing = self._commit_in(took_s, ready), ready
 
     def _commit_in(self, seconds: float, ready: Ready) -> VirtualHandle:
@@ -176,33 +176,33 @@ class LogProcess:
             self._committing = self._commit_in(0.0, ready), ready
         self.slow_s = 0.0
 
-    def _end_by_disk(self, error: Exception) -> None:
+    def _exit_on_disk_error(self, error: Exception) -> None:
         """Exit if a disk fault explains the error; otherwise re-raise it."""
-        if not self._machine.excuses():
+        if not self._machine.explains_errors():
             raise error
         self._end(f"by a disk error: {type(error).__name__}")
 
-    def _end(self, why: str) -> None:
+    def _end(self, reason: str) -> None:
         """Mark the process dead now, so that callbacks queued during a pause do not run before the node reacts."""
         self.process.alive = False
         self._stepping = True
-        self._ended(why)
+        self._ended(reason)
 
     def _commit(self, ready: Ready) -> None:
         self._committing = None
-        doomed = self.crash_point is not None and self._reaches(self.crash_point.edge, ready)
-        if doomed and self._crash_at(BEFORE_COMMIT):
+        crashing = self.crash_point is not None and self._reaches(self.crash_point.edge, ready)
+        if crashing and self._crash_at(BEFORE_COMMIT):
             return
         self._charged_s = 0.0
         try:
             self.node.commit()
         except Exception as error:
-            self._end_by_disk(error)
+            self._exit_on_disk_error(error)
             return
         self._stepping = False
-        if doomed and self._crash_at(AFTER_COMMIT):
+        if crashing and self._crash_at(AFTER_COMMIT):
             return
-        if doomed:
+        if crashing:
             self._network.send(self.name, ready.held[: len(ready.held) // 2])
             self._crash_at(HALF_SENT)
             return

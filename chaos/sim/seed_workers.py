@@ -16,11 +16,11 @@ from multiprocessing import get_context
 from bench.harness.local_cluster import death_signal
 from chaos.sim.campaign import Campaign, SeedVerdict, failed_seed, run_seed
 
-AHEAD = 4
+QUEUED_PER_WORKER = 4
 """Seeds queued per worker. Verdicts are yielded in seed order, so workers need to run ahead."""
 
-Judge = Callable[[int], SeedVerdict]
-Underway = tuple[int, Future[SeedVerdict]]
+Simulate = Callable[[int], SeedVerdict]
+Pending = tuple[int, Future[SeedVerdict]]
 
 
 def run_campaign(campaign: Campaign, monotonic: Callable[[], float], *, jobs: int = 1) -> Generator[SeedVerdict]:
@@ -29,43 +29,43 @@ def run_campaign(campaign: Campaign, monotonic: Callable[[], float], *, jobs: in
     A seed fails if its simulation raises or its worker dies.
     """
     seeds = range(campaign.first_seed, campaign.first_seed + campaign.seeds)
-    judge = partial(_judge, campaign, monotonic)
-    return (judge(seed) for seed in seeds) if jobs == 1 else in_workers(deque(seeds), judge, campaign, jobs)
+    simulate = partial(_simulate, campaign, monotonic)
+    return (simulate(seed) for seed in seeds) if jobs == 1 else in_workers(deque(seeds), simulate, campaign, jobs)
 
 
-def _judge(campaign: Campaign, monotonic: Callable[[], float], seed: int) -> SeedVerdict:
+def _simulate(campaign: Campaign, monotonic: Callable[[], float], seed: int) -> SeedVerdict:
     try:
         return run_seed(seed, campaign, monotonic)
     except Exception as error:
         return failed_seed(seed, campaign, f"the simulation crashed: {type(error).__name__}: {error}")
 
 
-def in_workers(seeds: deque[int], judge: Judge, campaign: Campaign, jobs: int) -> Generator[SeedVerdict]:
+def in_workers(seeds: deque[int], simulate: Simulate, campaign: Campaign, jobs: int) -> Generator[SeedVerdict]:
     """Call `simulate` for each seed in `jobs` worker processes and yield the verdicts in order."""
     while seeds:
         suspects: list[int] = []
         with worker_pool(jobs) as workers:
-            underway: deque[Underway] = deque()
-            while (seeds or underway) and not suspects:
+            pending: deque[Pending] = deque()
+            while (seeds or pending) and not suspects:
                 try:
-                    while seeds and len(underway) < AHEAD * jobs:
-                        underway.append((seeds[0], workers.submit(_work, judge, seeds[0])))
+                    while seeds and len(pending) < QUEUED_PER_WORKER * jobs:
+                        pending.append((seeds[0], workers.submit(_work, simulate, seeds[0])))
                         seeds.popleft()
-                    verdict = underway[0][1].result()
+                    verdict = pending[0][1].result()
                 except BrokenProcessPool:
-                    suspects = [seed for seed, _ in underway] or [seeds.popleft()]
+                    suspects = [seed for seed, _ in pending] or [seeds.popleft()]
                 else:
-                    underway.popleft()
+                    pending.popleft()
                     yield verdict
         for seed in suspects:
-            yield _alone(seed, judge, campaign)
+            yield _rerun_alone(seed, simulate, campaign)
 
 
-def _alone(seed: int, judge: Judge, campaign: Campaign) -> SeedVerdict:
+def _rerun_alone(seed: int, simulate: Simulate, campaign: Campaign) -> SeedVerdict:
     """Rerun one seed in its own process. A dying worker breaks the whole pool, which hides the seed that caused it."""
     with worker_pool(1) as workers:
         try:
-            return workers.submit(_work, judge, seed).result()
+            return workers.submit(_work, simulate, seed).result()
         except BrokenProcessPool:
             return failed_seed(seed, campaign, "the worker process died")
 
@@ -73,14 +73,14 @@ def _alone(seed: int, judge: Judge, campaign: Campaign) -> SeedVerdict:
 @contextmanager
 def worker_pool(jobs: int) -> Iterator[ProcessPoolExecutor]:
     """Yield a process pool that cancels queued seeds on exit. Running seeds are stopped by their own SIGINT."""
-    pool = ProcessPoolExecutor(jobs, mp_context=get_context("spawn"), initializer=_begin)
+    pool = ProcessPoolExecutor(jobs, mp_context=get_context("spawn"), initializer=_init_worker)
     try:
         yield pool
     finally:
         pool.shutdown(cancel_futures=True)
 
 
-def _begin() -> None:
+def _init_worker() -> None:
     """Set up a worker to die with its parent and to ignore SIGINT between seeds."""
     logging.disable(logging.CRITICAL)
     gc.freeze()  # Otherwise the imported modules are scanned after every seed.
@@ -89,10 +89,10 @@ def _begin() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
 
 
-def _work(judge: Judge, seed: int) -> SeedVerdict:
+def _work(simulate: Simulate, seed: int) -> SeedVerdict:
     """Run a seed with SIGINT enabled, so that an interrupt still removes its files."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        return judge(seed)
+        return simulate(seed)
     finally:
         signal.signal(signal.SIGINT, signal.SIG_IGN)

@@ -22,6 +22,7 @@ class _Exhausted(Exception):
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Shrunk:
     """The result of shrinking a seed."""
+
     verdict: SeedVerdict
     """The verdict of the smallest schedule that still fails."""
     faults: int
@@ -32,14 +33,14 @@ class Shrunk:
 
 def shrink_seed(failed: SeedVerdict, campaign: Campaign, monotonic: Callable[[], float]) -> Shrunk:
     """Find a small subset of a failed seed's faults that still violates one of the same guarantees."""
-    promises = {violation.guarantee for violation in failed.violations}
+    guarantees = {violation.guarantee for violation in failed.violations}
     smallest = failed
 
     def fails(numbers: Sequence[int]) -> bool:
         nonlocal smallest
         one = replace(campaign, first_seed=failed.seed, seeds=1, only=tuple(numbers))
         verdict = next(iter(run_campaign(one, monotonic)))
-        if promises.isdisjoint(violation.guarantee for violation in verdict.violations):
+        if guarantees.isdisjoint(violation.guarantee for violation in verdict.violations):
             return False
         smallest = verdict
         return True

@@ -49,7 +49,7 @@ class Process:
         """A new context whose callbacks and tasks belong to this process."""
         return self._context.copy()
 
-    def bury(self) -> None:
+    def close_tasks(self) -> None:
         """Close the tasks of a killed process. Call it only when their `finally` blocks can no longer affect the
         result.
 
@@ -139,7 +139,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
 
     def _next_timer(self, end_s: float) -> VirtualHandle | None:
         if self._pausing:
-            self._pause_those_to_be()
+            self._apply_pauses()
         if not self._timers or self._timers[0][0] > end_s:
             return None
         when_s, _, handle = heapq.heappop(self._timers)
@@ -178,7 +178,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         process.pauses += 1
         self._pausing.append(process)
 
-    def _pause_those_to_be(self) -> None:
+    def _apply_pauses(self) -> None:
         for process in self._pausing:
             process.paused = process.pauses > 0
         self._pausing.clear()

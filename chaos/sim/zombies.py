@@ -23,18 +23,18 @@ ZOMBIE_RATE = 0.5
 
 def race_with_zombie(cluster: SimulatedCluster, claim: Claimed) -> None:
     """With probability ZOMBIE_RATE, have a random node report a result under the previous fencing token."""
-    if claim.token == 1 or cluster.healing:
+    if claim.token == 1 or cluster.is_healed:
         return
-    dice = random.Random(f"zombie {cluster.seed} {claim.run_id} {claim.token}")
-    if dice.random() < ZOMBIE_RATE:
-        node = cluster.nodes[dice.choice(cluster.members)]
+    rng = random.Random(f"zombie {cluster.seed} {claim.run_id} {claim.token}")
+    if rng.random() < ZOMBIE_RATE:
+        node = cluster.nodes[rng.choice(cluster.members)]
         now_ms = node.clock.wall_ms()
         report = Finish(
             now_ms=now_ms,
             run_id=claim.run_id,
             token=claim.token - 1,
-            outcome=dice.choice([AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED]),
+            outcome=rng.choice([AttemptOutcome.SUCCEEDED, AttemptOutcome.FAILED]),
             started_ms=now_ms,
             finished_ms=now_ms,
         )
-        node.propose_again(encode_command(report), noted_as="zombie")
+        node.propose_again(encode_command(report), event="zombie")

@@ -19,40 +19,40 @@ TAG = b"prune_runs"
 """Occurs in every encoded prune command. Searching for it avoids decoding the other commands."""
 
 
-class Forgotten:
+class PrunedRecords:
     """Pruned records as they were just before deletion. All replicas share one archive."""
 
     def __init__(self) -> None:
         self._runs: dict[str, Run] = {}
         self._jobs: dict[str, Job] = {}
 
-    def before(self, machine: Machine, transaction: Any, proposal: Proposal | None) -> None:
+    def save(self, machine: Machine, transaction: Any, proposal: Proposal | None) -> None:
         """Save the records that a proposal may prune. Call it before the proposal is applied."""
         for content in () if proposal is None else proposal.commands:
             command = decode_command(content) if TAG in content else None
             if isinstance(command, c.PruneRuns):
-                snapshot = ReadView(transaction, machine.tables(transaction))
+                view = ReadView(transaction, machine.tables(transaction))
                 for item in command.items:
-                    self._note(snapshot, item)
+                    self._save_item(view, item)
 
-    def _note(self, snapshot: ReadView, item: c.PruneItem) -> None:
-        job = snapshot.job(item.job_id)
+    def _save_item(self, view: ReadView, item: c.PruneItem) -> None:
+        job = view.job(item.job_id)
         if job is not None and job.deleted_ms is not None:
             self._jobs[job.job_id] = job
         for run_id in item.run_ids:
-            run = snapshot.run(run_id)
+            run = view.run(run_id)
             if run is not None:
                 self._runs[run_id] = run
 
-    def of(self, index: int, at_s: float, applied: Applied) -> Sequence[Truth]:
+    def events(self, index: int, at_s: float, applied: Applied) -> Sequence[Truth]:
         """Return a Pruned event for each run that an entry deleted."""
         events = [decode_event(body) for _, body in applied.events]
         pruned = {run_id: None for event in events if isinstance(event, ev.RunsPruned) for run_id, _ in event.runs}
         return [Pruned(index=index, at_s=at_s, run_id=one, job_id=self._runs[one].job_id) for one in pruned]
 
-    def with_all(self, state: FinalState, pruned: Sequence[str]) -> FinalState:
+    def restore_into(self, state: FinalState, pruned: Sequence[str]) -> FinalState:
         """Return the final state with the pruned runs and jobs added back."""
         runs = {run_id: self._runs[run_id] for run_id in pruned if run_id not in state.runs}
         jobs = {job_id: job for job_id, job in self._jobs.items() if job_id not in state.jobs}
-        forgotten = (*runs, *jobs)
-        return replace(state, runs={**runs, **state.runs}, jobs={**jobs, **state.jobs}, pruned_ids=forgotten)
+        pruned_ids = (*runs, *jobs)
+        return replace(state, runs={**runs, **state.runs}, jobs={**jobs, **state.jobs}, pruned_ids=pruned_ids)

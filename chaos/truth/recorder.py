@@ -31,7 +31,7 @@ from chaos.history.events import (
     Truth,
     Withdrawn,
 )
-from chaos.truth.pruned import Forgotten
+from chaos.truth.pruned import PrunedRecords
 from raftlog.base.interface import Applied, Applier, Event, Proposal, StateSnapshot
 from statemachine.machine import Machine
 from statemachine.model.records import Job
@@ -46,24 +46,24 @@ REPORTS_KEPT = 200
 class TruthLog:
     """The history of applied entries, shared by all replicas. `on_entry` receives each entry's digest once."""
 
-    def __init__(self, now: Callable[[], float], tell: Callable[[bytes], None]) -> None:
+    def __init__(self, now: Callable[[], float], on_entry: Callable[[bytes], None]) -> None:
         self.truth: list[Truth] = []
-        self.parted: list[str] = []
+        self.divergences: list[str] = []
         self.reports: deque[bytes] = deque(maxlen=REPORTS_KEPT)
         """The most recent encoded Finish commands, for the `echo` fault."""
         self.failures: dict[int, str] = {}
         """Exceptions that apply contained, by log index. Each one is a violation."""
-        self.forgotten = Forgotten()
+        self.pruned_records = PrunedRecords()
         self.on_claimed: Callable[[Claimed], None] = lambda claim: None
         """Called when the first replica applies a claim."""
         self._now = now
-        self._tell = tell
-        self._facts: dict[int, bytes] = {}
-        self._names: set[tuple[str, int, int]] = set()
+        self._on_entry = on_entry
+        self._digests: dict[int, bytes] = {}
+        self._proposal_ids: set[tuple[str, int, int]] = set()
 
     @property
     def last_index(self) -> int:
-        return len(self._facts)
+        return len(self._digests)
 
     def record_failure(self, failure: ApplyFailure) -> None:
         text = f"{failure.operation} raised {failure.error!r} at index {failure.log_index} (job {failure.job_id})"
@@ -71,23 +71,25 @@ class TruthLog:
 
     def applied(self, node: str, index: int, proposal: Proposal | None, applied: Applied) -> None:
         """Record the first apply of an index, or compare a later one with it."""
-        fact = _fact(proposal, applied)
-        known = self._facts.setdefault(index, fact)
-        if known != fact:
-            self.parted.append(f"{node} diverged at index {index}: its entry or result differs from the first apply")
-        elif known is fact:
-            self._tell(fact)
+        digest = _digest(proposal, applied)
+        known = self._digests.setdefault(index, digest)
+        if known != digest:
+            self.divergences.append(
+                f"{node} diverged at index {index}: its entry or result differs from the first apply"
+            )
+        elif known is digest:
+            self._on_entry(digest)
             if proposal is not None:
-                self._write_down(index, proposal, applied)
+                self._record(index, proposal, applied)
 
-    def _write_down(self, index: int, proposal: Proposal, applied: Applied) -> None:
+    def _record(self, index: int, proposal: Proposal, applied: Applied) -> None:
         name = (proposal.node, proposal.incarnation, proposal.seq)
-        if name in self._names:
+        if name in self._proposal_ids:
             return  # A duplicate proposal gets the cached reply and has no effect.
-        self._names.add(name)
+        self._proposal_ids.add(name)
         commanded: set[str] = set()
         for content, reply in zip(proposal.commands, applied.replies, strict=True):
-            command = _asked(content)
+            command = _unwrap(content)
             if isinstance(command, c.Finish):
                 self.reports.append(content)
             commanded |= _jobs_changed_by(command)
@@ -97,10 +99,10 @@ class TruthLog:
                 self.truth.append(entry)
                 if isinstance(entry, Claimed):
                     self.on_claimed(entry)
-        self.truth.extend(self.forgotten.of(index, self._now(), applied))
+        self.truth.extend(self.pruned_records.events(index, self._now(), applied))
 
 
-class WitnessedMachine:
+class RecordingMachine:
     """A state machine that reports each apply to a TruthLog. It calls `charge` so that applying takes virtual time."""
 
     def __init__(self, node: str, environment: Any, log: TruthLog, charge: Callable[[], None]) -> None:
@@ -120,7 +122,7 @@ class WitnessedMachine:
         return self._machine.incarnation_of(transaction, node)
 
     def apply(self, transaction: Any, *, index: int, proposal: Proposal | None) -> Applied:
-        self._log.forgotten.before(self._own, transaction, proposal)
+        self._log.pruned_records.save(self._own, transaction, proposal)
         applied = self._machine.apply(transaction, index=index, proposal=proposal)
         self._charge()
         self._log.applied(self._node, index, proposal, applied)
@@ -139,13 +141,13 @@ class WitnessedMachine:
         return self._machine.discard(transaction)
 
 
-def _asked(content: bytes) -> c.Command:
+def _unwrap(content: bytes) -> c.Command:
     """Decode a command and remove its audit wrapper."""
     command = decode_command(content)
     return decode_command(command.command) if isinstance(command, c.Audited) else command
 
 
-def _fact(proposal: Proposal | None, applied: Applied) -> bytes:
+def _digest(proposal: Proposal | None, applied: Applied) -> bytes:
     digest = blake2b(digest_size=16)
     parts: Sequence[object] = () if proposal is None else (proposal.node, proposal.incarnation, proposal.seq)
     digest.update(repr(parts).encode())
@@ -184,21 +186,21 @@ def _of_command(index: int, at_s: float, command: c.Command, reply: c.AnyReply) 
     if isinstance(command, c.Withdraw):
         return [Withdrawn(index=index, run_id=command.run_id, token=command.token, code=reply.code)]
     if isinstance(command, c.AssignBuckets) and isinstance(reply, c.AssignReply):
-        return _given(index, command, reply)
+        return _assigned(index, command, reply)
     if isinstance(command, c.Detach):
         return [Detached(index=index, run_id=command.run_id, token=command.token, code=reply.code)]
     if isinstance(command, c.Complete):
         outcome = command.outcome.value
         return [Completed(index=index, run_id=command.run_id, token=command.token, outcome=outcome, code=reply.code)]
     if isinstance(command, c.OpenSession) and reply.code == "ok":
-        room = command.slots + command.ahead
+        capacity = command.slots + command.ahead
         return [
-            SessionOpened(index=index, at_s=at_s, node=command.node, incarnation=command.incarnation, capacity=room)
+            SessionOpened(index=index, at_s=at_s, node=command.node, incarnation=command.incarnation, capacity=capacity)
         ]
-    return of_policy(index, at_s, command, reply)
+    return _of_policy(index, at_s, command, reply)
 
 
-def of_policy(index: int, at_s: float, command: c.Command, reply: c.AnyReply) -> Sequence[Truth]:
+def _of_policy(index: int, at_s: float, command: c.Command, reply: c.AnyReply) -> Sequence[Truth]:
     """Return the events for a backfill, redrive or calendar command; none if it was rejected."""
     if reply.code != "ok":
         return ()
@@ -206,8 +208,8 @@ def of_policy(index: int, at_s: float, command: c.Command, reply: c.AnyReply) ->
         case c.StepBackfill():
             assert isinstance(reply, c.BackfillReply)
             # The backfill of a deleted job ends without creating runs, and the reply has no ID.
-            made = () if reply.backfill_id is None else command.due_ms
-            return [BackfillStepped(index=index, backfill_id=command.backfill_id, ticks_ms=made)]
+            created = () if reply.backfill_id is None else command.due_ms
+            return [BackfillStepped(index=index, backfill_id=command.backfill_id, ticks_ms=created)]
         case c.CancelBackfill():
             return [BackfillCancelled(index=index, backfill_id=command.backfill_id)]
         case c.Redrive():
@@ -236,10 +238,10 @@ def _jobs_changed_by(command: c.Command) -> set[str]:
     return set()
 
 
-def _given(index: int, command: c.AssignBuckets, reply: c.AssignReply) -> Sequence[Truth]:
+def _assigned(index: int, command: c.AssignBuckets, reply: c.AssignReply) -> Sequence[Truth]:
     moves = zip(command.moves, reply.codes, strict=False)
-    given = Counter(move.node for move, code in moves if code == "ok" and move.node is not None)
-    return [BucketsAssigned(index=index, node=node, count=count) for node, count in sorted(given.items())]
+    assigned = Counter(move.node for move, code in moves if code == "ok" and move.node is not None)
+    return [BucketsAssigned(index=index, node=node, count=count) for node, count in sorted(assigned.items())]
 
 
 def _defined(index: int, job: Job) -> Defined:

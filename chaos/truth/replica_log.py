@@ -5,12 +5,12 @@ from __future__ import annotations
 import bisect
 from pathlib import Path
 
-from chaos.truth.replica_state import ApplierView
+from chaos.truth.replica_state import StateSource
 from raftlog.process import database_path
 from raftlog.storage.log_reader import LoggedEntry, LogMissing, LogReader
 from statemachine.reader import StateMissing, StateReader
 
-ENTRIES_A_LOOK = 2_000
+ENTRIES_PER_POLL = 2_000
 """Limit per node and poll, so that a poll does not block the harness for long."""
 
 
@@ -26,23 +26,23 @@ class Replica:
         self._log: LogReader | None = None
         self._state: StateReader | None = None
 
-    def look(self, shared: SharedLog, at_s: float) -> None:
+    def poll(self, shared: SharedLog, at_s: float) -> None:
         """Add the entries committed since the last poll to `shared`."""
         if not self._open():
             return
         assert self._log is not None and self._state is not None
-        with self._state.read_view() as snapshot:
-            applied = snapshot.applied_index()
-        committed = self._log.committed(self.next_index, entries_max=ENTRIES_A_LOOK)
+        with self._state.read_view() as view:
+            applied = view.applied_index()
+        committed = self._log.committed(self.next_index, entries_max=ENTRIES_PER_POLL)
         for entry in committed.entries:
             if entry.has_content:
-                shared.heard(self.node, entry)
+                shared.add(self.node, entry)
             self.next_index = entry.index + 1
         if not committed.entries:
             self.next_index = max(self.next_index, min(committed.first_index, committed.commit_index + 1))
         shared.applied(applied, at_s)
 
-    def state(self) -> ApplierView | None:
+    def state(self) -> StateSource | None:
         """Return a reader for the node's state, or None if it has no state yet."""
         return self._state if self._open() else None
 
@@ -81,14 +81,14 @@ class SharedLog:
 
     def __init__(self) -> None:
         self.entries: dict[int, LoggedEntry] = {}
-        self.parted: list[str] = []
+        self.divergences: list[str] = []
         self._applied: list[int] = []
         self._seen_s: list[float] = []
 
-    def heard(self, node: str, entry: LoggedEntry) -> None:
+    def add(self, node: str, entry: LoggedEntry) -> None:
         known = self.entries.setdefault(entry.index, entry)
         if known != entry:
-            self.parted.append(f"{node} diverged at index {entry.index}: it committed a different entry")
+            self.divergences.append(f"{node} diverged at index {entry.index}: it committed a different entry")
 
     def applied(self, index: int, at_s: float) -> None:
         if not self._applied or index > self._applied[-1]:
@@ -96,12 +96,11 @@ class SharedLog:
             self._seen_s.append(at_s)
 
     def applied_s(self, index: int) -> float:
-        """Return when an entry was first seen applied. It is late by at most one poll interval plus any harness stall.
-        """
+        """Return when an entry was first seen applied. It is late by at most a poll interval plus a harness stall."""
         position = bisect.bisect_left(self._applied, index)
         return self._seen_s[min(position, len(self._seen_s) - 1)] if self._seen_s else 0.0
 
-    def holes(self) -> list[int]:
+    def gaps(self) -> list[int]:
         """Return the indexes that every node compacted before they were read."""
         last = max(self.entries, default=0)
         return [index for index in range(1, last + 1) if index not in self.entries]

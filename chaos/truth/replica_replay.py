@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from chaos.history.events import Truth
-from chaos.truth.recorder import TruthLog, WitnessedMachine
+from chaos.truth.recorder import RecordingMachine, TruthLog
 from chaos.truth.replica_log import SharedLog
 from raftlog.storage.disk import LmdbDisk
 from statemachine.reader import StateReader
@@ -35,8 +35,8 @@ def replay(shared: SharedLog, root: Path, marks: set[int]) -> Replayed:
 
 def _replayed(shared: SharedLog, disk: LmdbDisk, marks: set[int]) -> Replayed:
     index = 0
-    log = TruthLog(lambda: shared.applied_s(index), lambda fact: None)
-    machine = WitnessedMachine("replay", disk.environment, log, lambda: None)
+    log = TruthLog(lambda: shared.applied_s(index), lambda digest: None)
+    machine = RecordingMachine("replay", disk.environment, log, lambda: None)
     reader = StateReader(disk.environment)
     digests: dict[int, str] = {}
     while (entry := shared.entries.get(index + 1)) is not None:
@@ -44,8 +44,8 @@ def _replayed(shared: SharedLog, disk: LmdbDisk, marks: set[int]) -> Replayed:
         machine.apply(disk.transaction, index=index, proposal=entry.proposal)
         if index in marks:
             disk.commit()
-            with reader.read_view() as snapshot:
-                digests[index] = snapshot.digest()
+            with reader.read_view() as view:
+                digests[index] = view.digest()
         elif index % COMMIT_EVERY == 0:
             disk.commit()
     disk.commit()

@@ -11,68 +11,68 @@ from node.interface import FINAL_STATES, Job, Run
 from statemachine.queries.read_view import ReadView
 
 JOBS_MAX = 10_000
-RUNS_A_PAGE = 1000
+RUNS_PER_PAGE = 1000
 
 
-class ApplierView(Protocol):
+class StateSource(Protocol):
     """The part of statemachine.reader.StateReader that the harness uses."""
 
     def read_view(self) -> AbstractContextManager[ReadView]: ...
 
 
-def final_state(node: str, snapshot: ReadView, job_ids: Iterable[str]) -> FinalState:
+def final_state(node: str, view: ReadView, job_ids: Iterable[str]) -> FinalState:
     """Return a node's state. `job_ids` adds jobs that are no longer listed because they were deleted."""
-    known = _judged_jobs(snapshot, job_ids)
-    jobs: Mapping[str, Job] = {job_id: job for job_id in known if (job := snapshot.job(job_id)) is not None}
+    known = _checked_jobs(view, job_ids)
+    jobs: Mapping[str, Job] = {job_id: job for job_id in known if (job := view.job(job_id)) is not None}
     return FinalState(
         node=node,
-        applied_index=snapshot.applied_index(),
-        digest=snapshot.digest(),
+        applied_index=view.applied_index(),
+        digest=view.digest(),
         jobs=jobs,
-        next_ms={job_id: snapshot.next_run_ms(job_id) for job_id in known},
-        runs={run.run_id: run for job_id in known for run in runs_of(snapshot, job_id)},
-        backfills={one.backfill_id: one for job_id in known for one in snapshot.backfills_of(job_id)},
-        held={team: snapshot.team_use(team).held for team in sorted({job.team for job in jobs.values()})},
-        hostile_jobs=[job.job_id for job in snapshot.jobs(limit=JOBS_MAX) if job.team == HOSTILE_TEAM],
+        next_ms={job_id: view.next_run_ms(job_id) for job_id in known},
+        runs={run.run_id: run for job_id in known for run in runs_of(view, job_id)},
+        backfills={one.backfill_id: one for job_id in known for one in view.backfills_of(job_id)},
+        held={team: view.team_use(team).held for team in sorted({job.team for job in jobs.values()})},
+        hostile_jobs=[job.job_id for job in view.jobs(limit=JOBS_MAX) if job.team == HOSTILE_TEAM],
     )
 
 
-def _judged_jobs(snapshot: ReadView, job_ids: Iterable[str]) -> list[str]:
-    return sorted({*job_ids, *(job.job_id for job in snapshot.jobs(limit=JOBS_MAX) if job.team != HOSTILE_TEAM)})
+def _checked_jobs(view: ReadView, job_ids: Iterable[str]) -> list[str]:
+    return sorted({*job_ids, *(job.job_id for job in view.jobs(limit=JOBS_MAX) if job.team != HOSTILE_TEAM)})
 
 
-def runs_of(snapshot: ReadView, job_id: str) -> list[Run]:
+def runs_of(view: ReadView, job_id: str) -> list[Run]:
     """Return all runs of a job, newest first."""
     runs: list[Run] = []
-    page = snapshot.runs_of_job(job_id, limit=RUNS_A_PAGE)
+    page = view.runs_of_job(job_id, limit=RUNS_PER_PAGE)
     while page.items or page.next_key:
         runs += page.items
         if page.next_key is None:
             break
-        page = snapshot.runs_of_job(job_id, limit=RUNS_A_PAGE, before_key=page.next_key)
+        page = view.runs_of_job(job_id, limit=RUNS_PER_PAGE, before_key=page.next_key)
     return runs
 
 
-def _unfinished(snapshot: ReadView, job_ids: Iterable[str], released_before_ms: int) -> Iterator[Run]:
+def _unfinished(view: ReadView, job_ids: Iterable[str], released_before_ms: int) -> Iterator[Run]:
     """Yield the unfinished runs that were released before `released_before_ms`."""
-    for job_id in _judged_jobs(snapshot, job_ids):
-        yield from (run for run in runs_of(snapshot, job_id) if _is_unfinished(run, released_before_ms))
+    for job_id in _checked_jobs(view, job_ids):
+        yield from (run for run in runs_of(view, job_id) if _is_unfinished(run, released_before_ms))
 
 
 def _is_unfinished(run: Run | None, released_before_ms: int) -> bool:
     return run is not None and run.state not in FINAL_STATES and run.release_ms < released_before_ms
 
 
-class Leftovers:
+class Backlog:
     """The unfinished work that a chaos run waits for. It is polled often, so it rechecks the last run found first."""
 
     def __init__(self) -> None:
         self._found: Run | None = None
 
-    def are_gone(self, snapshot: ReadView, job_ids: Iterable[str], released_before_ms: int) -> bool:
+    def is_drained(self, view: ReadView, job_ids: Iterable[str], released_before_ms: int) -> bool:
         """Return True if no backfill is active and every run released before `released_before_ms` has finished."""
-        if any(snapshot.active_backfills()):
+        if any(view.active_backfills()):
             return False
-        if self._found is None or not _is_unfinished(snapshot.run(self._found.run_id), released_before_ms):
-            self._found = next(_unfinished(snapshot, job_ids, released_before_ms), None)
+        if self._found is None or not _is_unfinished(view.run(self._found.run_id), released_before_ms):
+            self._found = next(_unfinished(view, job_ids, released_before_ms), None)
         return self._found is None

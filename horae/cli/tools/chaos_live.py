@@ -16,7 +16,7 @@ from bench.harness.machine import commit_of_build
 from chaos.checkers.timing import RECOVERED_S, start_delay
 from chaos.checkers.verdict import check_history, summary_line
 from chaos.live.clock import libfaketime
-from chaos.live.network import NetworkFailed, missing_tools
+from chaos.live.network import CommandFailed, missing_tools
 from chaos.live.plan import KINDS, WITHOUT_NAMESPACES
 from chaos.live.run import LivePlan, LiveRun, LiveVerdict
 from horae.cli.tools.chaos_report import PAGE, write_page
@@ -89,11 +89,11 @@ def live(
     plan = _plan(secrets.randbelow(SEEDS) if seed is None else seed, int(nodes), duration, nemesis, hostile=hostile)
     root = Path(tempfile.mkdtemp(prefix="horae-chaos-")) if out is None else out
     root.mkdir(parents=True, exist_ok=True)
-    say = click.echo if verbose else lambda line: None
-    run = LiveRun(plan, root, monotonic=clock.monotonic, wall_ms=clock.wall_ms, say=say)
+    progress = click.echo if verbose else lambda line: None
+    run = LiveRun(plan, root, monotonic=clock.monotonic, wall_ms=clock.wall_ms, progress=progress)
     try:
         verdict = asyncio.run(_run_until_signal(run))
-    except (NetworkFailed, OSError) as error:
+    except (CommandFailed, OSError) as error:
         click.echo(f"COULD NOT RUN: {error}; see {root}", err=True)
         raise SystemExit(COULD_NOT_RUN) from None
     _show(plan, verdict)

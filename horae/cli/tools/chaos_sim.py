@@ -200,10 +200,10 @@ class _Report:
 
 
 def _show(verdict: SeedVerdict) -> None:
-    late = verdict.healthy_lateness
+    late = verdict.healthy_start_delay
     click.echo(
         f"seed {verdict.seed}: {'FAILED' if verdict.violations else 'ok'}, {verdict.virtual_s:.0f} s,"
-        f" {verdict.operations} requests, {verdict.effects} attempts, {verdict.entries} entries,"
+        f" {verdict.operations} requests, {verdict.calls} attempts, {verdict.entries} entries,"
         f" late p99 {late.p99_s * 1000:.0f} ms, trace {verdict.trace[:16]}"
     )
     _show_some([str(violation) for violation in verdict.violations])

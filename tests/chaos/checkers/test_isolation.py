@@ -15,12 +15,12 @@ from chaos.checkers.cluster import (
 )
 from chaos.checkers.verdict import Checker
 from chaos.history.events import BYSTANDER_TEAM, HOSTILE_TEAM, Fault, History, Sample, SessionEnded
-from chaos.live.http import instant_text
+from chaos.live.http import format_instant
 from tests.support.chaos.histories import EPOCH_MS, GOOD, create, effect, operation
 
 FLOOD = replace(operation("flood", "hog"), client=HOSTILE_TEAM, invoked_s=7.0)
 WRITE = replace(operation("quota", "t"), invoked_s=20.0, ended_s=20.1)
-TICKS = [effect(due_s, due_at=instant_text(EPOCH_MS + due_s * 1000)) for due_s in range(2, 96, 2)]
+TICKS = [effect(due_s, due_at=format_instant(EPOCH_MS + due_s * 1000)) for due_s in range(2, 96, 2)]
 UNHARMED = replace(
     GOOD, operations=[create(team=BYSTANDER_TEAM), FLOOD, WRITE], truth=[], calls=[*TICKS, effect(7, job_id="hog")]
 )

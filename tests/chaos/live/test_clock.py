@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from chaos.live.clock import forget_dead_clocks
+from chaos.live.clock import delete_stale_faketime_files
 
 
 def test_only_faketime_files_of_dead_processes_are_deleted(tmp_path: Path) -> None:
@@ -15,5 +15,5 @@ def test_only_faketime_files_of_dead_processes_are_deleted(tmp_path: Path) -> No
     names = left | {"faketime_shm_77", "sem.faketime_sem_77", "faketime_shm_x", "other_78"}
     for name in names:
         (shared / name).touch()
-    forget_dead_clocks(shared, processes)
+    delete_stale_faketime_files(shared, processes)
     assert {path.name for path in shared.iterdir()} == names - left

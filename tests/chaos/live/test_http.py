@@ -14,9 +14,9 @@ async def test_failure_after_sending_is_indefinite(method: str) -> None:
     """Regression: aiohttp retried a PUT whose node was killed, and the refused retry was reported as definite."""
     async with dying_server() as address, open_session() as session:
         node = NodeHttp(session, f"http://{address}")
-        with pytest.raises(NodeUnreachable) as gone:
+        with pytest.raises(NodeUnreachable) as failure:
             await node.request(method, "/v1/jobs/a", body={})
-        assert not gone.value.definite
-        with pytest.raises(NodeUnreachable) as gone:
+        assert not failure.value.definite
+        with pytest.raises(NodeUnreachable) as failure:
             await node.request(method, "/v1/jobs/a", body={})
-        assert gone.value.definite
+        assert failure.value.definite

@@ -10,7 +10,7 @@ import pytest
 
 from bench.harness.local_cluster import NodePlace
 from chaos.live.cluster import LiveCluster
-from chaos.live.node import RESTART_S, Ended, LiveNode
+from chaos.live.node import RESTART_S, Exit, LiveNode
 from node.base.clock import SystemClock
 
 WAITS = "import signal; signal.pause()"
@@ -26,9 +26,9 @@ async def node(tmp_path: Path) -> AsyncIterator[LiveNode]:
         starts.append(first)
         return ["-c", WAITS, str(len(starts)), *(["--bootstrap"] if first else [])]
 
-    made = node_of(tmp_path, argv)
-    yield made
-    await made.close()
+    created = node_of(tmp_path, argv)
+    yield created
+    await created.close()
 
 
 def node_of(root: Path, argv: object) -> LiveNode:
@@ -68,11 +68,11 @@ async def test_killed_node_restarts_and_records_an_outage(node: LiveNode) -> Non
     node.kill()
     second = await pid_of(node, other_than=first)
     assert words_of(second)[-1] == "2"
-    assert [(end.node, end.code) for end in node.ends] == [("n1", -9)]
-    await until(lambda: bool(node.absences))
-    [absence] = node.absences
-    assert absence.kind == "down"
-    assert absence.until_s - absence.from_s >= RESTART_S
+    assert [(end.node, end.code) for end in node.exits] == [("n1", -9)]
+    await until(lambda: bool(node.outages))
+    [outage] = node.outages
+    assert outage.kind == "down"
+    assert outage.until_s - outage.from_s >= RESTART_S
 
 
 @pytest.mark.slow
@@ -94,7 +94,7 @@ async def test_pause_records_an_outage_and_stop_ends_the_process(node: LiveNode)
     node.pause()
     await until(lambda: "T (stopped)" in status_of(pid))
     node.resume()
-    assert [(one.kind, one.process) for one in node.absences] == [("paused", "both")]
+    assert [(one.kind, one.process) for one in node.outages] == [("paused", "both")]
     assert await node.stop()
     assert status_of(pid) == ""
 
@@ -118,19 +118,19 @@ def test_exit_is_an_error_unless_a_fault_explains_it(tmp_path: Path) -> None:
         small_disks=False,
         own_clocks=False,
         monotonic=lambda: 100.0,
-        say=lambda line: None,
+        progress=lambda line: None,
     )
     node = node_of(tmp_path, lambda first: ["-c", FAILS])
     cluster.nodes["n1"] = node
-    node.ends = [Ended(at_s=1.0, node="n1", code=0), Ended(at_s=2.0, node="n1", code=-9)]
-    cluster.judge_ends()
-    assert cluster.broken == []
-    cluster.excuse("n1", 5.0)
-    node.ends.append(Ended(at_s=4.0, node="n1", code=1))
-    cluster.judge_ends()
-    assert cluster.broken == []
-    node.ends.append(Ended(at_s=6.0, node="n1", code=1))
-    cluster.judge_ends()
-    cluster.judge_ends()
-    assert len(cluster.broken) == 1
-    assert "n1" in cluster.broken[0] and "code 1" in cluster.broken[0]
+    node.exits = [Exit(at_s=1.0, node="n1", code=0), Exit(at_s=2.0, node="n1", code=-9)]
+    cluster.check_exits()
+    assert cluster.errors == []
+    cluster.expect_exit("n1", 5.0)
+    node.exits.append(Exit(at_s=4.0, node="n1", code=1))
+    cluster.check_exits()
+    assert cluster.errors == []
+    node.exits.append(Exit(at_s=6.0, node="n1", code=1))
+    cluster.check_exits()
+    cluster.check_exits()
+    assert len(cluster.errors) == 1
+    assert "n1" in cluster.errors[0] and "code 1" in cluster.errors[0]

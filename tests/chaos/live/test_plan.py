@@ -13,7 +13,7 @@ import pytest
 from chaos.live import network as live_network
 from chaos.live.nemeses import NEMESES
 from chaos.live.network import Cut, both_ways, ring_cuts, rules_of
-from chaos.live.plan import FIRST_S, KINDS, LASTS_IN_SHORT_RUN_S, Planned, draw_schedule
+from chaos.live.plan import FIRST_S, KINDS, LASTS_IN_SHORT_RUN_S, PlannedFault, draw_schedule
 
 ADDRESSES = {f"n{number}": f"10.0.0.{number}" for number in range(1, 6)}
 FIVE = tuple(ADDRESSES)
@@ -76,25 +76,27 @@ def test_cut_at_the_target_uses_its_input_chain() -> None:
 @pytest.mark.parametrize("named", [False, True])
 async def test_transfer_nemesis_repeats_until_healed(named: bool) -> None:
     """With and without a named successor. Every third request fails."""
-    asked: list[tuple[str, str | None]] = []
+    requests: list[tuple[str, str | None]] = []
     enough = asyncio.Event()
 
     async def admin_request(name: str, method: str, path: str, body: dict[str, str]) -> bool:
-        asked.append((name, body.get("to")))
-        if len(asked) == 6:
+        requests.append((name, body.get("to")))
+        if len(requests) == 6:
             enough.set()
-        return len(asked) % 3 > 0
+        return len(requests) % 3 > 0
 
-    cluster = SimpleNamespace(nodes=dict.fromkeys(FIVE), admin_request=admin_request, handovers=0)
-    planned = Planned(number=1, at_s=0.0, kind="transfer", lasts_s=1.0, who="any", part="both", amount=0.0, coin=named)
+    cluster = SimpleNamespace(nodes=dict.fromkeys(FIVE), admin_request=admin_request, transfers=0)
+    planned = PlannedFault(
+        number=1, at_s=0.0, kind="transfer", lasts_s=1.0, role="any", part="both", amount=0.0, variant=named
+    )
     async with NEMESES["transfer"](cast(Any, cluster), planned, random.Random(1)):
         await enough.wait()
-    done = len(asked)
+    done = len(requests)
     await asyncio.sleep(0)
-    assert len(asked) == done
-    assert cluster.handovers >= 4
-    assert all((to is not None) == named for _, to in asked)
-    assert len({name for name, _ in asked}) > 1
+    assert len(requests) == done
+    assert cluster.transfers >= 4
+    assert all((to is not None) == named for _, to in requests)
+    assert len({name for name, _ in requests}) > 1
 
 
 @pytest.mark.parametrize("ended_at", range(1, 9))
@@ -113,9 +115,11 @@ async def test_flap_nemesis_removes_all_rules_when_interrupted(monkeypatch: pyte
     network = live_network.BridgedNetwork(FIVE[:3])
     network.addresses = dict(ADDRESSES)
     nodes = {name: SimpleNamespace(name=name) for name in FIVE[:3]}
-    cluster = SimpleNamespace(nodes=nodes, leader=None, cut=network.cut, mend=network.mend)
-    planned = Planned(number=1, at_s=0.0, kind="flap", lasts_s=1.0, who="any", part="both", amount=0.0, coin=False)
+    cluster = SimpleNamespace(nodes=nodes, leader=None, cut=network.cut, heal=network.heal)
+    planned = PlannedFault(
+        number=1, at_s=0.0, kind="flap", lasts_s=1.0, role="any", part="both", amount=0.0, variant=False
+    )
     async with NEMESES["flap"](cast(Any, cluster), planned, random.Random(1)):
         await is_time.wait()
-    await network.mend([])
+    await network.heal([])
     assert actions.count("-A") == actions.count("-D")

@@ -14,24 +14,24 @@ import pytest
 from aiohttp import web
 
 from chaos.history.notifications import MESSAGE_ID, parse_notification
-from chaos.live.sink import RECEIVERS, Call, CallEnd, Heard, Record, Sink, read_record, takes_s
+from chaos.live.sink import RECEIVERS, Call, CallEnd, Notified, Record, Sink, duration_s, read_record
 
 HEADERS = {"Horae-Run-Id": "r1", "Horae-Job-Id": "j1", "Horae-Attempt": "2", "Horae-Fence-Token": "5"}
 
 
 class Waiting(Sink):
-    """A Sink that responds only when `answer` is set."""
+    """A Sink that responds only when `release` is set."""
 
     def __init__(self, record: Record) -> None:
         super().__init__(record, "0")
-        self.called, self.answer, self.over = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self.called, self.release, self.finished = asyncio.Event(), asyncio.Event(), asyncio.Event()
 
-    async def _act(self, request: web.Request, dice: object) -> str:  # type: ignore[override]
+    async def _act(self, request: web.Request, rng: object) -> str:  # type: ignore[override]
         self.called.set()
         try:
-            await self.answer.wait()
+            await self.release.wait()
         finally:
-            self.over.set()
+            self.finished.set()
         return "succeeded"
 
 
@@ -50,13 +50,13 @@ async def waiting(tmp_path: Path) -> AsyncIterator[tuple[Waiting, str]]:
 async def test_call_is_recorded_before_the_response(waiting: tuple[Waiting, str], tmp_path: Path) -> None:
     sink, url = waiting
     async with aiohttp.ClientSession() as session:
-        asking = asyncio.create_task(_post(session, url))
+        pending = asyncio.create_task(_post(session, url))
         await sink.called.wait()
         [call] = read_record(tmp_path / "record")
         assert isinstance(call, Call)
         assert (call.run, call.job, call.attempt, call.token, call.peer) == ("r1", "j1", 2, 5, "127.0.0.1")
-        sink.answer.set()
-        assert await asking == 200
+        sink.release.set()
+        assert await pending == 200
     end = list(read_record(tmp_path / "record"))[-1]
     assert isinstance(end, CallEnd)
     assert (end.run, end.token, end.how) == ("r1", 5, "succeeded")
@@ -70,25 +70,25 @@ async def test_slow_disk_delays_responses_but_not_timestamps(
     sink, url = waiting
     synced = threading.Event()
     monkeypatch.setattr(os, "fdatasync", lambda descriptor: synced.wait(5))
-    sink.answer.set()
+    sink.release.set()
     async with aiohttp.ClientSession() as session:
-        asking = []
+        pending = []
         for _ in range(3):
             sink.called.clear()
-            asking.append(asyncio.create_task(_post(session, url)))
+            pending.append(asyncio.create_task(_post(session, url)))
             await sink.called.wait()
-        assert not asking[0].done()
+        assert not pending[0].done()
         synced.set()
-        assert await asyncio.gather(*asking) == [200] * 3
+        assert await asyncio.gather(*pending) == [200] * 3
 
 
 async def test_disconnected_call_is_recorded_as_killed(waiting: tuple[Waiting, str], tmp_path: Path) -> None:
     sink, url = waiting
     async with aiohttp.ClientSession() as session:
-        asking = asyncio.create_task(_post(session, url))
+        pending = asyncio.create_task(_post(session, url))
         await sink.called.wait()
-        asking.cancel()
-        await sink.over.wait()
+        pending.cancel()
+        await sink.finished.wait()
     await asyncio.sleep(0)
     end = list(read_record(tmp_path / "record"))[-1]
     assert isinstance(end, CallEnd)
@@ -105,14 +105,14 @@ async def test_notifications_are_recorded_and_only_first_deliveries_fail(tmp_pat
     sink = Sink(Record(tmp_path / "record"), "0")
     app = web.Application()
     for path in RECEIVERS:
-        app.router.add_post(path, sink.hear)
+        app.router.add_post(path, sink.handle_notification)
     runner = web.AppRunner(app, access_log=None)
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", 0).start()
     url = f"http://127.0.0.1:{runner.addresses[0][1]}"
     async with aiohttp.ClientSession() as session:
         statuses = [
-            [await _tell(session, f"{url}{path}", f"{path}{number}.dead.{number}") for _ in range(2)]
+            [await _notify(session, f"{url}{path}", f"{path}{number}.dead.{number}") for _ in range(2)]
             for path in RECEIVERS
             for number in range(20)
         ]
@@ -120,13 +120,19 @@ async def test_notifications_are_recorded_and_only_first_deliveries_fail(tmp_pat
     assert all(second == 200 for _, second in statuses)
     assert {first for first, _ in statuses[:20]} == {200}
     assert {first for first, _ in statuses[20:]} == {200, 500}
-    heard = [line for line in read_record(tmp_path / "record") if isinstance(line, Heard)]
-    refused = [one for one in heard if not one.taken]
-    assert 0 < len(refused) < len([first for first, _ in statuses if first == 500])
-    told = parse_notification(
-        1.0, "n1", url + heard[0].path, heard[0].body.encode(), heard[0].message_id, accepted=True
+    received = [line for line in read_record(tmp_path / "record") if isinstance(line, Notified)]
+    rejected = [one for one in received if not one.accepted]
+    assert 0 < len(rejected) < len([first for first, _ in statuses if first == 500])
+    notification = parse_notification(
+        1.0, "n1", url + received[0].path, received[0].body.encode(), received[0].message_id, accepted=True
     )
-    assert (told.event, told.run_id, told.attempt, told.number, told.failures) == ("dead", "r1", 4, 0, 2)
+    assert (notification.event, notification.run_id, notification.attempt, notification.number, notification.failures) == (
+        "dead",
+        "r1",
+        4,
+        0,
+        2,
+    )
 
 
 def test_truncated_last_line_is_ignored(tmp_path: Path) -> None:
@@ -138,12 +144,12 @@ def test_truncated_last_line_is_ignored(tmp_path: Path) -> None:
 
 
 def test_script_durations() -> None:
-    assert all(0.8 <= takes_s("slow", random.Random(seed)) <= 3.0 for seed in range(50))
-    assert {takes_s("hang", random.Random(seed)) > 10 for seed in range(50)} == {True, False}
-    assert all(takes_s("quick", random.Random(seed)) < 0.1 for seed in range(50))
+    assert all(0.8 <= duration_s("slow", random.Random(seed)) <= 3.0 for seed in range(50))
+    assert {duration_s("hang", random.Random(seed)) > 10 for seed in range(50)} == {True, False}
+    assert all(duration_s("quick", random.Random(seed)) < 0.1 for seed in range(50))
 
 
-async def _tell(session: aiohttp.ClientSession, url: str, message_id: str) -> int:
+async def _notify(session: aiohttp.ClientSession, url: str, message_id: str) -> int:
     async with session.post(url, data=BODY, headers={MESSAGE_ID: message_id}) as response:
         return response.status
 

@@ -17,7 +17,7 @@ from node.leader import repair
 from node.scheduling.tick_loop import TickLoop
 from statemachine.cluster import stuck
 from tests.support.chaos.mutants import MUTANTS
-from tests.support.chaos.searching import SEARCHED_MAX, seen_by
+from tests.support.chaos.searching import SEARCH_SEEDS_MAX, finds_violation
 
 
 @pytest.mark.slow
@@ -28,7 +28,7 @@ def test_reads_without_a_read_index_are_caught() -> None:
         return any("held by" in what for what in found) and any("stood at" in what for what in found)
 
     with MUTANTS["read-without-barrier"].planted():
-        assert seen_by("linearizable-reads", 6, both, steps=4, faults=("isolate", "partition"))
+        assert finds_violation("linearizable-reads", 6, both, steps=4, faults=("isolate", "partition"))
 
 
 @pytest.mark.slow
@@ -37,12 +37,12 @@ def test_attempts_that_outlive_their_lease_are_caught(monkeypatch: pytest.Monkey
     monkeypatch.setattr(ClusterSettings, "kill_s", 2e6)
     monkeypatch.setattr(jobs, "SCRIPTS", ("hang",))
     monkeypatch.setattr(jobs, "ATTEMPT_S", 20.0)
-    assert seen_by(
+    assert finds_violation(
         "lease-safety", 10, lambda found: any(" ran " in what for what in found), steps=6, faults=("isolate", "pause")
     )
 
 
-def drop_the_owners_duties(monkeypatch: pytest.MonkeyPatch) -> None:
+def disable_owner_proposals(monkeypatch: pytest.MonkeyPatch) -> None:
     """Stop bucket owners from proposing run releases, lease expiries and deadlines."""
 
     async def nothing(self: TickLoop, *arguments: Any) -> None:
@@ -52,7 +52,7 @@ def drop_the_owners_duties(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(TickLoop, "_enforce_deadline", nothing)
 
 
-def what_rests(seed: int) -> list[str]:
+def stuck_runs(seed: int) -> list[str]:
     campaign = Campaign(first_seed=seed, seeds=1, nodes=3, steps=2, faults=("kill",))
     found = run_seed(seed, campaign, SystemClock().monotonic).violations
     return [violation.message for violation in found if violation.guarantee == "at-least-once"]
@@ -63,8 +63,8 @@ def test_stuck_runs_are_caught_and_repair_fixes_them(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Repair is unchanged, except that it waits two seconds instead of ten minutes."""
-    drop_the_owners_duties(monkeypatch)
-    seed = next(seed for seed in range(1, SEARCHED_MAX) if what_rests(seed))
+    disable_owner_proposals(monkeypatch)
+    seed = next(seed for seed in range(1, SEARCH_SEEDS_MAX) if stuck_runs(seed))
     for module, name, value in (
         (repair, "START_DELAY_S", 1.0),
         (repair, "REPEAT_AFTER_S", 5.0),
@@ -72,4 +72,4 @@ def test_stuck_runs_are_caught_and_repair_fixes_them(
         (stuck, "REPAIR_AFTER_MS", 2000),
     ):
         monkeypatch.setattr(module, name, value)
-    assert what_rests(seed) == []
+    assert stuck_runs(seed) == []

@@ -15,7 +15,7 @@ from chaos.history.events import History
 from chaos.sim.campaign import Campaign, run_seed
 from chaos.sim.cluster import SimulatedCluster
 from chaos.sim.disk import ERRORS
-from chaos.sim.faults import NEAR_S, clock
+from chaos.sim.faults import SMALL_OFFSET_S_MAX, clock
 from chaos.sim.plan import Plan
 from node.base.clock import SystemClock
 from node.session.clock_skew import NEAR_MS
@@ -26,7 +26,7 @@ SEED = 5
 
 def plan_of(*kinds: str, steps: int, nodes: int = 3) -> Plan:
     drawn = Plan.draw(SEED, nodes=nodes, steps=steps, faults=kinds)
-    return replace(drawn, faults=kinds, fault_every_s=2.0, away_s=0.3, delay_s=0.002, commit_s=0.004, jobs=16)
+    return replace(drawn, faults=kinds, fault_every_s=2.0, downtime_s=0.3, delay_s=0.002, commit_s=0.004, jobs=16)
 
 
 def run(plan: Plan, root: Path) -> tuple[History, Counter[str]]:
@@ -36,7 +36,7 @@ def run(plan: Plan, root: Path) -> tuple[History, Counter[str]]:
     finally:
         cluster.close()
     assert find_violations(history) == []
-    return history, cluster.happened
+    return history, cluster.event_counts
 
 
 @pytest.mark.slow
@@ -57,10 +57,10 @@ def run(plan: Plan, root: Path) -> tuple[History, Counter[str]]:
 )
 def test_fault_has_its_intended_effect(kinds: tuple[str, ...], traces: tuple[str, ...], tmp_path: Path) -> None:
     steps = 30 if kinds == ("reset-storm",) else 10  # A reset only drops in-flight messages.
-    history, happened = run(plan_of(*kinds, steps=steps), tmp_path)
+    history, event_counts = run(plan_of(*kinds, steps=steps), tmp_path)
     assert {fault.kind for fault in history.faults} == set(kinds)
     for trace in traces:
-        assert happened[trace] > 0, happened
+        assert event_counts[trace] > 0, event_counts
 
 
 @pytest.mark.slow
@@ -77,11 +77,11 @@ def test_callbacks_queued_in_a_pause_do_not_run_after_a_disk_error_exit(tmp_path
         assert node.raft is not None
         node.raft.slow_s = 1.0
         cluster.loop.run_until(6.5)  # The current step is now waiting to commit.
-        node.machine.trouble = ERRORS
+        node.machine.disk_fault = ERRORS
         node.pause("log", 5.0)
         cluster.loop.run_until(12.0)
-        assert cluster.happened["disk error"] > 0
-        assert cluster.happened["crash"] > 0
+        assert cluster.event_counts["disk error"] > 0
+        assert cluster.event_counts["crash"] > 0
         assert broken == []
     finally:
         cluster.close()
@@ -93,10 +93,10 @@ def test_large_clock_offsets_never_agree(tmp_path: Path) -> None:
     wrong: set[tuple[str, float]] = set()
     try:
         for number in range(500):
-            cluster.faults.dice = Random(number)
+            cluster.faults.rng = Random(number)
             clock(cluster.faults)
             offsets = {name: node.clock.offset_s for name, node in cluster.nodes.items()}
-            wrong |= {(name, offset_s) for name, offset_s in offsets.items() if abs(offset_s) > NEAR_S}
+            wrong |= {(name, offset_s) for name, offset_s in offsets.items() if abs(offset_s) > SMALL_OFFSET_S_MAX}
     finally:
         cluster.close()
     for (one, one_s), (other, other_s) in combinations(wrong, 2):
@@ -109,8 +109,7 @@ WIPE_SEEDS = (0, 3)
 
 @pytest.mark.slow
 def test_wiped_node_that_votes_before_catching_up_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without the join check, a wiped node votes under its old ID and elects a leader that lacks acknowledged writes.
-    """
+    """Without the join check, a wiped node votes under its old ID and elects a leader lacking acknowledged writes."""
     monkeypatch.setattr(Joining, "has_joined", lambda self: True)
     for seed in WIPE_SEEDS:
         campaign = Campaign(first_seed=seed, seeds=1, nodes=3, steps=6, faults=("wipe-chain",))

@@ -13,11 +13,11 @@ from raftlog.base.wire import Message
 class Receiver:
     """An Endpoint that records arrivals."""
 
-    life = 1
+    incarnation = 1
 
     def __init__(self, loop: VirtualLoop) -> None:
         self._loop = loop
-        self.came: list[tuple[float, int]] = []
+        self.arrivals: list[tuple[float, int]] = []
 
     def connected(self, peer: str) -> int:
         return 1
@@ -25,7 +25,7 @@ class Receiver:
     def disconnected(self, peer: str, number: int) -> None: ...
 
     def deliver(self, source: str, number: int, message: Message) -> None:
-        self.came.append((self._loop.time(), message["number"]))
+        self.arrivals.append((self._loop.time(), message["number"]))
 
 
 def test_queued_messages_arrive_in_order_when_a_bandwidth_limit_ends() -> None:
@@ -33,17 +33,17 @@ def test_queued_messages_arrive_in_order_when_a_bandwidth_limit_ends() -> None:
     plan = Plan.draw(1, nodes=3, steps=0, faults=("narrow",))
     network = Network(loop, plan, 1, lambda *facts: None)
     receiver = Receiver(loop)
-    network.stations |= {"n1": Receiver(loop), "n2": receiver}
+    network.endpoints |= {"n1": Receiver(loop), "n2": receiver}
     network.up("n1")
     loop.run_until(1.0)
-    network.narrow_links({("n1", "n2")}, 2000.0, 3.0)
+    network.throttle_links({("n1", "n2")}, 2000.0, 3.0)
     message = {"type": "append_entries", "data": b"x" * 1000}
     network.send("n1", [("n2", message | {"number": number}) for number in range(100)])
     loop.run_until(3.9)
-    slow = [number for _, number in receiver.came]
+    slow = [number for _, number in receiver.arrivals]
     assert 4 <= len(slow) <= 6
     loop.run_until(4.1 + plan.delay_tail_s)
     network.send("n1", [("n2", message | {"number": 100})])
     loop.run_until(60.0)
-    assert [number for _, number in receiver.came] == list(range(101))
-    assert receiver.came[99][0] == pytest.approx(4.0, abs=0.01)
+    assert [number for _, number in receiver.arrivals] == list(range(101))
+    assert receiver.arrivals[99][0] == pytest.approx(4.0, abs=0.01)

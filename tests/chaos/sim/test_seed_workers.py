@@ -16,13 +16,13 @@ from node.base.clock import SystemClock
 from tests.support.paths import ROOT
 
 CAMPAIGN = Campaign(first_seed=5, seeds=3, nodes=3, steps=0)
-DEADLY = 1
+FATAL_SEED = 1
 WAIT_S = 60.0
 
 
 def fake_simulate(seed: int) -> SeedVerdict:
     """Return a placeholder verdict, or kill the worker for the DEADLY seed."""
-    if seed == DEADLY:
+    if seed == FATAL_SEED:
         os.kill(os.getpid(), signal.SIGKILL)
     return failed_seed(seed, CAMPAIGN, f"checked {seed}")
 
@@ -33,7 +33,7 @@ def test_worker_death_fails_only_its_own_seed() -> None:
     assert [verdict.seed for verdict in verdicts] == list(range(3))
     for verdict in verdicts:
         [violation] = verdict.violations
-        assert ("died" if verdict.seed == DEADLY else f"checked {verdict.seed}") in violation.message
+        assert ("died" if verdict.seed == FATAL_SEED else f"checked {verdict.seed}") in violation.message
         assert verdict.replay == f"horae chaos sim --seed {verdict.seed} --nodes 3 --steps 0"
 
 

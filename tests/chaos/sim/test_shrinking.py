@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from chaos.sim.campaign import Campaign, SeedVerdict
-from chaos.sim.network import WORLD, Network
+from chaos.sim.network import NO_PROCESS, Network
 from chaos.sim.seed_workers import run_campaign
 from chaos.sim.shrinking import shrink, shrink_seed
 from horae.cli.tools.chaos_sim import sim
@@ -20,9 +20,9 @@ from node.base.clock import SystemClock
 
 @pytest.mark.parametrize("seed", range(50))
 def test_shrink_finds_exactly_the_required_faults(seed: int) -> None:
-    dice = random.Random(seed)
-    numbers = range(1, dice.randrange(2, 30))
-    needed = set(dice.sample(numbers, dice.randrange(0, min(4, len(numbers)))))
+    rng = random.Random(seed)
+    numbers = range(1, rng.randrange(2, 30))
+    needed = set(rng.sample(numbers, rng.randrange(0, min(4, len(numbers)))))
     found, tries, minimal = shrink(numbers, needed.issubset, tries_max=1000)
     assert (found, minimal) == (sorted(needed), True)
     assert tries < 200
@@ -60,19 +60,19 @@ FAULTS = ("reset", "clock", "leave", "pause")
 STEPS = 8
 
 
-def breaks_later(network: Network, dice: random.Random) -> None:
+def raise_later(network: Network, rng: random.Random) -> None:
     """Raise in the harness one second after a connection reset (the planted bug)."""
 
     def explode() -> None:
         raise RuntimeError("planted")
 
-    network._loop.call_later(1.0, explode, context=WORLD)
+    network._loop.call_later(1.0, explode, context=NO_PROCESS)
 
 
 @pytest.fixture
 def failing(monkeypatch: pytest.MonkeyPatch) -> Iterator[SeedVerdict]:
     """A seed with several resets in its schedule."""
-    monkeypatch.setattr(Network, "reset_random", breaks_later)
+    monkeypatch.setattr(Network, "reset_random", raise_later)
     for seed in range(20):
         [verdict] = run_campaign(campaign_of(seed), SystemClock().monotonic)
         if any("reset" in fault for fault in verdict.faults[2:]):
@@ -99,13 +99,13 @@ def test_a_failing_seed_shrinks_to_the_fault_that_matters(failing: SeedVerdict) 
 
 @pytest.mark.slow
 def test_cli_prints_a_shrunk_command_that_reproduces_the_failure(failing: SeedVerdict) -> None:
-    told = CliRunner().invoke(sim, failing.replay.split()[3:])
-    assert told.exit_code == 1
-    assert f"seed {failing.seed}: FAILED" in told.output
-    assert f"  reproduce: {failing.replay}\n" in told.output
-    assert f"seed {failing.seed}: needs 1 of {STEPS} faults" in told.output
-    assert f"  reproduce: {failing.replay} --only " in told.output
-    again = told.output.splitlines()[-2].split()[4:]
+    result = CliRunner().invoke(sim, failing.replay.split()[3:])
+    assert result.exit_code == 1
+    assert f"seed {failing.seed}: FAILED" in result.output
+    assert f"  reproduce: {failing.replay}\n" in result.output
+    assert f"seed {failing.seed}: needs 1 of {STEPS} faults" in result.output
+    assert f"  reproduce: {failing.replay} --only " in result.output
+    again = result.output.splitlines()[-2].split()[4:]
     assert CliRunner().invoke(sim, [*again, "--no-shrink"]).exit_code == 1
     assert CliRunner().invoke(sim, [*failing.replay.split()[3:], "--only", "none"]).exit_code == 0
 
@@ -113,5 +113,5 @@ def test_cli_prints_a_shrunk_command_that_reproduces_the_failure(failing: SeedVe
 @pytest.mark.slow
 def test_cli_restores_logging_on_exit(caplog: pytest.LogCaptureFixture) -> None:
     assert CliRunner().invoke(sim, ["--steps", "0"]).exit_code == 0
-    logging.getLogger("node.somebody").warning("still heard")
-    assert [record.getMessage() for record in caplog.records] == ["still heard"]
+    logging.getLogger("node.somebody").warning("still logged")
+    assert [record.getMessage() for record in caplog.records] == ["still logged"]

@@ -15,18 +15,18 @@ from chaos.checkers.timing import RECOVERED_S, start_delay
 from chaos.history.events import History
 from chaos.sim.campaign import FAULT_KINDS, Campaign, SeedVerdict, run_seed
 from chaos.sim.cluster import SimulatedCluster
-from chaos.sim.plan import CALM_S, FORGETS_S, HEAL_S, Plan
+from chaos.sim.plan import CALM_S, HEAL_S, PRUNING_CALM_S, Plan
 from chaos.truth import replica_state
 from node.base.clock import SystemClock
 from node.base.config import ClusterSettings
 from node.interface import FINAL_STATES
 from tests.support.chaos.mutants import MUTANTS
-from tests.support.chaos.searching import seen_by
+from tests.support.chaos.searching import finds_violation
 from tests.support.paths import ROOT
 
 SEEDS = 2
 LONG_SEEDS = 200
-SEEDS_A_TEST = 10
+SEEDS_PER_TEST = 10
 
 
 def run(seed: int, *, nodes: int = 3, steps: int = 12, faults: tuple[str, ...] | None = None) -> SeedVerdict:
@@ -36,43 +36,43 @@ def run(seed: int, *, nodes: int = 3, steps: int = 12, faults: tuple[str, ...] |
     return run_seed(seed, campaign, SystemClock().monotonic)
 
 
-def must_hold(verdict: SeedVerdict) -> None:
+def assert_passes(verdict: SeedVerdict) -> None:
     assert verdict.violations == [], verdict.replay
-    assert verdict.effects > 20, "too few target calls for a meaningful check"
+    assert verdict.calls > 20, "too few target calls for a meaningful check"
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_three_nodes_keep_every_guarantee(seed: int) -> None:
-    must_hold(run(seed))
+    assert_passes(run(seed))
 
 
 @pytest.mark.slow
 def test_five_nodes_keep_every_guarantee() -> None:
-    must_hold(run(2, nodes=5, steps=6))
+    assert_passes(run(2, nodes=5, steps=6))
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first_seed", range(SEEDS, LONG_SEEDS, SEEDS_A_TEST))
+@pytest.mark.parametrize("first_seed", range(SEEDS, LONG_SEEDS, SEEDS_PER_TEST))
 def test_three_nodes_keep_every_guarantee_over_many_seeds(first_seed: int) -> None:
-    for seed in range(first_seed, first_seed + SEEDS_A_TEST):
-        must_hold(run(seed))
+    for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
+        assert_passes(run(seed))
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first_seed", range(SEEDS, LONG_SEEDS, SEEDS_A_TEST))
+@pytest.mark.parametrize("first_seed", range(SEEDS, LONG_SEEDS, SEEDS_PER_TEST))
 def test_five_nodes_keep_every_guarantee_over_many_seeds(first_seed: int) -> None:
-    for seed in range(first_seed, first_seed + SEEDS_A_TEST):
-        must_hold(run(seed, nodes=5))
+    for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
+        assert_passes(run(seed, nodes=5))
 
 
 @pytest.mark.slow
 def test_brief_seed_ends_early_and_replays_as_brief() -> None:
     seed = next(seed for seed in range(100) if Plan.draw(seed, nodes=3, steps=3, faults=FAULT_KINDS).calm_s > HEAL_S)
     verdict = run_seed(seed, Campaign(first_seed=seed, seeds=1, nodes=3, steps=3, brief=True), SystemClock().monotonic)
-    must_hold(verdict)
+    assert_passes(verdict)
     assert len(verdict.faults) == 3
-    assert verdict.virtual_s < FORGETS_S
+    assert verdict.virtual_s < PRUNING_CALM_S
     assert verdict.replay.endswith(" --brief")
 
 
@@ -117,17 +117,17 @@ def simulated(seed: int, root: Path, *, steps: int) -> History:
 @pytest.mark.slow
 def test_seed_gives_the_same_trace_in_every_process() -> None:
     """The trace does not depend on PYTHONHASHSEED, and the CLI reproduces it."""
-    told = {_trace(2, salt) for salt in ("1", "2")}
-    assert len(told) == 1
-    assert told == {run(2, steps=4).trace[:16]}
-    assert told != {run(2, steps=5).trace[:16]}
+    result = {_trace(2, salt) for salt in ("1", "2")}
+    assert len(result) == 1
+    assert result == {run(2, steps=4).trace[:16]}
+    assert result != {run(2, steps=5).trace[:16]}
 
 
 def _trace(seed: int, salt: str) -> str:
     command = [sys.executable, "-m", "horae", "chaos", "sim", "--seed", str(seed), "--steps", "4"]
     environment = os.environ | {"PYTHONHASHSEED": salt}
-    told = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True)
-    [line] = [line for line in told.stdout.splitlines() if line.startswith("seed ")]
+    result = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True)
+    [line] = [line for line in result.stdout.splitlines() if line.startswith("seed ")]
     return line.rpartition(" ")[2]
 
 
@@ -135,7 +135,7 @@ def _trace(seed: int, salt: str) -> str:
 def test_acknowledgements_sent_before_the_commit_are_caught() -> None:
     """Nodes are killed while entries that they acknowledged are not yet on disk."""
     with MUTANTS["ack-before-fsync"].planted():
-        assert seen_by("no-errors", 29, steps=10, faults=("kill-chain",))
+        assert finds_violation("no-errors", 29, steps=10, faults=("kill-chain",))
 
 
 @pytest.mark.slow
@@ -143,4 +143,4 @@ def test_starts_after_lease_expiry_are_caught(monkeypatch: pytest.MonkeyPatch) -
     """With the lease guard disabled, a node resumes from a pause and starts runs from its expired session."""
     monkeypatch.setattr(ClusterSettings, "fence_s", 1e6)
     monkeypatch.setattr(ClusterSettings, "kill_s", 2e6)
-    assert seen_by("lease-safety", 38, steps=2, faults=("pause",))
+    assert finds_violation("lease-safety", 38, steps=2, faults=("pause",))

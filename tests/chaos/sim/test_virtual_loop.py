@@ -87,24 +87,24 @@ def test_killed_process_does_not_run_finally_blocks(loop: VirtualLoop) -> None:
     process.alive = False
     loop.run_until(10.0)
     assert (seen, ended) == ([1.0], [])
-    process.bury()
+    process.close_tasks()
     assert not process.tasks
 
 
 def test_closing_unstarted_coroutines_does_not_warn(loop: VirtualLoop) -> None:
     """Pytest turns warnings into errors."""
 
-    async def answer() -> None: ...
+    async def response() -> None: ...
 
     async def pass_on(request: Coroutine[Any, Any, None]) -> None:
         await request
 
     process = Process("p")
-    start(loop, process, pass_on(answer()))
+    start(loop, process, pass_on(response()))
     loop.call_soon(setattr, process, "alive", False)
     loop.run_until(1.0)
     assert process.tasks
-    process.bury()
+    process.close_tasks()
 
 
 def test_a_paused_process_catches_up_in_order_and_others_go_on(loop: VirtualLoop) -> None:
@@ -129,8 +129,8 @@ def test_a_paused_process_catches_up_in_order_and_others_go_on(loop: VirtualLoop
 def test_callback_without_a_process_survives_the_scheduling_process(loop: VirtualLoop) -> None:
     """An in-flight message arrives after its sender dies. The empty context is falsy, which must not matter."""
     process, seen = Process("p"), list[str]()
-    world = Context()
-    send = lambda: loop.call_later(1.0, seen.append, "arrived", context=world)  # noqa: E731
+    no_process = Context()
+    send = lambda: loop.call_later(1.0, seen.append, "arrived", context=no_process)  # noqa: E731
     loop.call_soon(send, context=process.context)
     loop.run_until(0.5)
     process.alive = False
@@ -166,11 +166,11 @@ def test_a_pause_does_not_come_between_two_steps_of_one_instant(loop: VirtualLoo
 
 
 def test_unhandled_error_is_reported_with_its_process(loop: VirtualLoop) -> None:
-    told: list[tuple[str, str]] = []
-    loop.on_unhandled = lambda process, error: told.append((process.name, str(error)))
+    result: list[tuple[str, str]] = []
+    loop.on_unhandled = lambda process, error: result.append((process.name, str(error)))
     loop.call_soon(lambda: 1 / 0, context=Process("p").context)
     loop.run_until(1.0)
-    assert told == [("p", "division by zero")]
+    assert result == [("p", "division by zero")]
 
 
 def test_unhandled_error_outside_a_process_is_raised(loop: VirtualLoop) -> None:

@@ -17,8 +17,8 @@ from chaos.checkers.timing import no_early_misfires, no_early_starts
 from chaos.checkers.verdict import find_violations
 from chaos.history.events import Claimed, Fired, History
 from chaos.sim.cluster import SimulatedCluster
-from chaos.sim.faults import Faults
-from chaos.sim.network import WORLD
+from chaos.sim.faults import FaultInjector
+from chaos.sim.network import NO_PROCESS
 from chaos.sim.plan import Plan
 from chaos.workload import jobs
 from node.session.clock_skew import TRUSTED_MS
@@ -26,14 +26,14 @@ from statemachine.model import clock as state_clock
 from statemachine.store import apply_context
 
 JUMP_AT_S = 12.0
-LAST_S = 14.0
+JUMP_LASTS_S = 14.0
 """Duration of the jump: several session renewals and many ticks."""
 YEAR_S = 365 * 24 * 3600.0
 JUMPS_S = [sign * by_s for by_s in (1.0, 10.0, 60.0, 3600.0, YEAR_S) for sign in (1, -1)]
-Who = Callable[[SimulatedCluster], Sequence[str]]
+Victims = Callable[[SimulatedCluster], Sequence[str]]
 
 
-def play(path: Path, monkeypatch: pytest.MonkeyPatch, jump_s: float, who: Who) -> History:
+def play(path: Path, monkeypatch: pytest.MonkeyPatch, jump_s: float, victims: Victims) -> History:
     plan = Plan.draw(3, nodes=3, steps=0, faults=("clock",))
     plan = replace(
         plan, clock_offset_s=0.0, drift=0.0, failing=0.0, delay_s=0.002, delay_tail_s=0.0, commit_s=0.004, ahead=20
@@ -41,14 +41,14 @@ def play(path: Path, monkeypatch: pytest.MonkeyPatch, jump_s: float, who: Who) -
     cluster = SimulatedCluster(3, plan, path)
 
     def jump() -> None:
-        for name in who(cluster):
+        for name in victims(cluster):
             cluster.nodes[name].clock.offset_s = jump_s
 
-    def start(faults: Faults, done: Callable[[], None]) -> None:
-        cluster.loop.call_later(JUMP_AT_S, jump, context=WORLD)
-        cluster.loop.call_later(JUMP_AT_S + LAST_S, done, context=WORLD)
+    def start(faults: FaultInjector, done: Callable[[], None]) -> None:
+        cluster.loop.call_later(JUMP_AT_S, jump, context=NO_PROCESS)
+        cluster.loop.call_later(JUMP_AT_S + JUMP_LASTS_S, done, context=NO_PROCESS)
 
-    monkeypatch.setattr(Faults, "start", start)
+    monkeypatch.setattr(FaultInjector, "start", start)
     # Runs must not wait for a quota or for a tagged node either.
     monkeypatch.setattr(jobs, "QUOTAS", (None,))
     monkeypatch.setattr(jobs, "RUN_ON", ({},))
@@ -59,17 +59,17 @@ def play(path: Path, monkeypatch: pytest.MonkeyPatch, jump_s: float, who: Who) -
 
 
 def leader(cluster: SimulatedCluster) -> list[str]:
-    return [name for name, node in cluster.nodes.items() if node.leads]
+    return [name for name, node in cluster.nodes.items() if node.is_leader]
 
 
 def follower(cluster: SimulatedCluster) -> list[str]:
-    return [name for name, node in cluster.nodes.items() if not node.leads][:1]
+    return [name for name, node in cluster.nodes.items() if not node.is_leader][:1]
 
 
 def restarted(cluster: SimulatedCluster) -> list[str]:
     """Restart a follower, which then receives work before it has seen any peer's clock."""
     [name] = follower(cluster)
-    cluster.nodes[name].crash("restarted", away_s=0.5)
+    cluster.nodes[name].crash("restarted", downtime_s=0.5)
     return [name]
 
 
@@ -94,19 +94,23 @@ def skipped(history: History) -> list[tuple[int, int, int, str]]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("who", "jump_s"), [(leader, YEAR_S), (follower, -3600.0), (restarted, 10.0)])
-def test_clock_jump_on_one_node_does_not_move_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, who: Who, jump_s: float) -> None:
-    must_not_matter(tmp_path, monkeypatch, who, jump_s)
+def test_clock_jump_on_one_node_does_not_move_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, victims: Victims, jump_s: float
+) -> None:
+    assert_jump_is_harmless(tmp_path, monkeypatch, victims, jump_s)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("jump_s", JUMPS_S)
 @pytest.mark.parametrize("who", [leader, follower, restarted])
-def test_clock_jump_of_any_size_on_any_node_does_not_move_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, who: Who, jump_s: float) -> None:
-    must_not_matter(tmp_path, monkeypatch, who, jump_s)
+def test_clock_jump_of_any_size_on_any_node_does_not_move_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, victims: Victims, jump_s: float
+) -> None:
+    assert_jump_is_harmless(tmp_path, monkeypatch, victims, jump_s)
 
 
-def must_not_matter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, who: Who, jump_s: float) -> None:
-    history = play(tmp_path, monkeypatch, jump_s, who)
+def assert_jump_is_harmless(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, victims: Victims, jump_s: float) -> None:
+    history = play(tmp_path, monkeypatch, jump_s, victims)
     assert find_violations(history) == []
     assert skipped(history) == []
     delays = list(delays_s(history))
@@ -126,9 +130,7 @@ def test_clock_jump_on_a_majority_duplicates_no_tick_and_keeps_replicas_equal(
 
 
 @pytest.mark.slow
-def test_clock_jump_without_skew_checks_is_caught(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_clock_jump_without_skew_checks_is_caught(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node follows its own clock and the state machine trusts it, so ticks are skipped and runs start early."""
     monkeypatch.setattr("node.session.clock_skew.TRUSTED_MS", 10**15)
     for module in (state_clock, apply_context):

@@ -59,8 +59,8 @@ class Writer:
         self._disk.commit()
 
     def close(self) -> str:
-        with StateReader(self._disk.environment).read_view() as snapshot:
-            digest = snapshot.digest()
+        with StateReader(self._disk.environment).read_view() as view:
+            digest = view.digest()
         self._disk.close()
         return digest
 
@@ -70,41 +70,41 @@ def test_committed_entries_replay_to_the_node_state(tmp_path: Path) -> None:
     writer.write(ENTRIES, committed=3)
     digest = writer.close()
     shared, replica = SharedLog(), Replica("n1", tmp_path / "n1")
-    replica.look(shared, 1.5)
+    replica.poll(shared, 1.5)
     replica.close()
     assert list(shared.entries.values()) == ENTRIES[:3]
     replayed = replay(shared, tmp_path / "replay", {3})
     assert replayed.digests == {3: digest}
     assert [entry.node for entry in replayed.truth if isinstance(entry, SessionOpened)] == ["n1", "n2"]
     assert {entry.at_s for entry in replayed.truth if isinstance(entry, SessionOpened)} == {1.5}
-    assert shared.parted == []
-    assert shared.holes() == []
+    assert shared.divergences == []
+    assert shared.gaps() == []
 
 
 def test_replica_reopens_a_missing_or_wiped_directory(tmp_path: Path) -> None:
     shared, replica = SharedLog(), Replica("n1", tmp_path / "n1")
-    replica.look(shared, 1.0)
+    replica.poll(shared, 1.0)
     assert shared.entries == {}
     for committed in (2, 3):
         writer = Writer(tmp_path / "n1")
         writer.write(ENTRIES, committed=committed)
         writer.close()
-        replica.look(shared, 2.0)
+        replica.poll(shared, 2.0)
         assert max(shared.entries) == committed
         for path in database_path(tmp_path / "n1").iterdir():
             path.unlink()
-    replica.look(shared, 3.0)
+    replica.poll(shared, 3.0)
     assert replica.next_index == 1
     replica.close()
 
 
 def test_different_entries_at_one_index_are_reported() -> None:
     shared = SharedLog()
-    shared.heard("n1", ENTRIES[1])
-    shared.heard("n2", ENTRIES[1])
-    assert shared.parted == []
-    shared.heard("n3", opening(2, "n3"))
-    [divergence] = shared.parted
+    shared.add("n1", ENTRIES[1])
+    shared.add("n2", ENTRIES[1])
+    assert shared.divergences == []
+    shared.add("n3", opening(2, "n3"))
+    [divergence] = shared.divergences
     assert "n3" in divergence and "index 2" in divergence
 
 
@@ -118,6 +118,6 @@ def test_apply_time_is_the_first_observation() -> None:
 def test_replay_stops_at_a_gap_in_the_log(tmp_path: Path) -> None:
     shared = SharedLog()
     for entry in (ENTRIES[0], ENTRIES[1], ENTRIES[3]):
-        shared.heard("n1", entry)
-    assert shared.holes() == [3]
+        shared.add("n1", entry)
+    assert shared.gaps() == [3]
     assert replay(shared, tmp_path, {4}).last_index == 2

@@ -9,7 +9,7 @@ import pytest
 from chaos.history.file import read_history
 from chaos.live import run as live_run
 from chaos.live.network import missing_tools
-from chaos.live.plan import Planned
+from chaos.live.plan import PlannedFault
 from chaos.live.run import HISTORY_NAME, LivePlan, LiveRun, LiveVerdict
 from node.base.clock import SystemClock
 
@@ -27,7 +27,7 @@ PAUSED_S = 14.0
 
 async def run_chaos(plan: LivePlan, root: Path) -> LiveVerdict:
     clock, lines = SystemClock(), list[str]()
-    run = LiveRun(plan, root, monotonic=clock.monotonic, wall_ms=clock.wall_ms, say=lines.append)
+    run = LiveRun(plan, root, monotonic=clock.monotonic, wall_ms=clock.wall_ms, progress=lines.append)
     return await run.run()
 
 
@@ -48,15 +48,15 @@ async def test_kills_and_pauses_violate_no_guarantee(tmp_path: Path, isolated: b
 async def test_disabled_lease_check_violates_lease_safety(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the checker: nodes that resume after a pause start runs that they no longer hold."""
     pauses = [
-        Planned(
+        PlannedFault(
             number=number,
             at_s=3.0 + number * (PAUSED_S + 6.0),
             kind="pause",
             lasts_s=PAUSED_S,
-            who="any",
+            role="any",
             part="both",
             amount=0.0,
-            coin=False,
+            variant=False,
         )
         for number in range(2)
     ]

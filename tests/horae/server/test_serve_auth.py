@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.live.auth import NotLetIn, let_in
+from chaos.live.auth import LoginFailed, log_in
 from chaos.live.http import open_session
 from tests.support.horae.processes import HORAE, LISTENING, Node, read_until
 
@@ -24,8 +24,8 @@ def status(url: str, token: str | None = None) -> int:
     if token is not None:
         request.add_header("Authorization", f"Bearer {token}")
     try:
-        with urllib.request.urlopen(request, timeout=30) as answer:
-            return int(answer.status)
+        with urllib.request.urlopen(request, timeout=30) as response:
+            return int(response.status)
     except urllib.error.HTTPError as refusal:
         return refusal.code
 
@@ -64,14 +64,14 @@ async def test_live_chaos_obtains_a_token_with_the_cluster_secret(secured_node: 
     """Live chaos nodes listen on non-loopback addresses, so they require tokens."""
     url = f"http://{secured_node.http}"
     async with open_session() as session:
-        await let_in(session, url, secured_node.directory / "secret")
-        async with session.get(f"{url}/v1/jobs") as answer:
-            assert answer.status == 200
-        with pytest.raises(NotLetIn, match="409"):
-            await let_in(session, url, secured_node.directory / "secret")
+        await log_in(session, url, secured_node.directory / "secret")
+        async with session.get(f"{url}/v1/jobs") as response:
+            assert response.status == 200
+        with pytest.raises(LoginFailed, match="409"):
+            await log_in(session, url, secured_node.directory / "secret")
 
 
 async def test_live_chaos_reports_a_missing_secret_file(tmp_path: Path) -> None:
     async with open_session() as session:
-        with pytest.raises(NotLetIn, match="nowhere"):
-            await let_in(session, "http://127.0.0.1:1", tmp_path / "nowhere")
+        with pytest.raises(LoginFailed, match="nowhere"):
+            await log_in(session, "http://127.0.0.1:1", tmp_path / "nowhere")

@@ -70,10 +70,10 @@ class Resume:
 
 @dataclass(frozen=True)
 class Kill:
-    """Crash a node, the leader (None) or all nodes (""), and restart after `away_s`."""
+    """Crash a node, the leader (None) or all nodes (""), and restart after `downtime_s`."""
 
     node: str | None
-    away_s: float
+    downtime_s: float
 
 
 Step = Wait | Pause | Resume | Kill
@@ -142,7 +142,7 @@ class Scenario:
     def _kill(self, step: Kill) -> None:
         for name in NAMES if step.node == "" else (step.node or self.cluster.leader,):
             if name is not None:
-                self.cluster.crash(name, step.away_s)
+                self.cluster.crash(name, step.downtime_s)
 
     def _end(self) -> None:
         """Let the cluster recover, pause every job and wait for all runs to finish."""

@@ -52,7 +52,7 @@ def two_jobs(root: Path, **fields: object) -> Iterator[tuple[MemoryCluster, str]
 def exercise(cluster: MemoryCluster, job_id: str) -> None:
     cluster.run(5)
     cluster.call(lambda service: service.jobs.run_now(job_id))
-    cluster.crash(max(cluster.attempts, key=lambda attempt: attempt.ended_s).node, away_s=0.5)
+    cluster.crash(max(cluster.attempts, key=lambda attempt: attempt.ended_s).node, downtime_s=0.5)
     cluster.run(5)
     cluster.apply(cluster.nodes["n1"], encode_command(PauseJob(now_ms=cluster.now_ms, job_id=job_id)))
     cluster.run(4)

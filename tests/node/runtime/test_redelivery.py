@@ -66,7 +66,7 @@ def test_max_runs_is_exact_when_reserved_ticks_do_not_execute(cluster: MemoryClu
     elif event == "reschedule":
         assert cluster.call(lambda service: service.jobs.update(job_id, draft(schedule="@every 3s", **fields)))
     else:
-        cluster.crash(cluster.attempts[0].node, away_s=60)
+        cluster.crash(cluster.attempts[0].node, downtime_s=60)
     cluster.run(25)
     assert len(cluster.attempts) == 3
 
@@ -84,7 +84,7 @@ def test_a_run_that_kills_its_nodes_dies_alone(cluster: MemoryCluster) -> None:
         cluster.run(1)
         for one in cluster.attempts:
             if one.job_id == culprit and one.ended_s == float("inf"):
-                cluster.crash(one.node, away_s=1)
+                cluster.crash(one.node, downtime_s=1)
     [run] = runs(cluster, culprit)
     assert (run.state, run.reason, len(run.attempts)) == ("dead", "lost", LOSSES_MAX)
     for job_id in innocent:
@@ -166,6 +166,6 @@ def test_a_loss_does_not_grow_the_backoff(cluster: MemoryCluster, monkeypatch: p
     monkeypatch.setattr(Target, "run", fail)
     create(cluster, 3000, max_runs=1, max_retries=2, backoff_base_s=2, backoff_jitter=0)
     cluster.run(2)
-    cluster.crash(cluster.attempts[0].node, away_s=1)
+    cluster.crash(cluster.attempts[0].node, downtime_s=1)
     cluster.run(30)
     assert [round(after.begun_s - before.ended_s) for before, after in pairwise(cluster.attempts[1:])] == [2, 4]

@@ -40,8 +40,8 @@ class MemoryCluster(in_memory.MemoryCluster):
         self.attempts: list[Attempt] = []
         super().__init__(root, lambda node: {"http": Target(node, self)}, epoch_ms=EPOCH_MS)
 
-    def crash(self, name: str, away_s: float) -> None:
-        super().crash(name, away_s)
+    def crash(self, name: str, downtime_s: float) -> None:
+        super().crash(name, downtime_s)
         for attempt in self.attempts:
             if attempt.node == name:
                 attempt.ended_s = min(attempt.ended_s, self.now_s)
