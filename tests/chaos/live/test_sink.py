@@ -126,7 +126,13 @@ async def test_notifications_are_recorded_and_only_first_deliveries_fail(tmp_pat
     notification = parse_notification(
         1.0, "n1", url + received[0].path, received[0].body.encode(), received[0].message_id, accepted=True
     )
-    assert (notification.event, notification.run_id, notification.attempt, notification.number, notification.failures) == (
+    assert (
+        notification.event,
+        notification.run_id,
+        notification.attempt,
+        notification.number,
+        notification.failures,
+    ) == (
         "dead",
         "r1",
         4,
