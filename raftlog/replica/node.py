@@ -123,7 +123,8 @@ class RaftNode:
     ) -> None:
         """Open the journal on `disk` and durably increment the incarnation. `clock` returns monotonic seconds.
 
-        Raises ValueError for invalid settings, and LogStartError for a store of another cluster, node or format.
+        Raises ValueError for invalid settings, LogStartError for a store of another cluster, node or format, and
+        LogCorrupted for a damaged one.
         """
         identity.validate()
         config.validate()

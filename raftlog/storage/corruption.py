@@ -1,13 +1,14 @@
 """Detection of storage failures, with one-line messages that name the file and the recovery step.
 
 Startup checks cover what LMDB would miss or crash on: an empty data file (LMDB would create a new store in it), a
-truncated one, and a lock file on a full disk.
+truncated one, a damaged list of named databases, and a lock file on a full disk.
 """
 
 from __future__ import annotations
 
 import errno
 import os
+import struct
 from pathlib import Path
 from typing import Any, Final
 
@@ -32,7 +33,13 @@ _CORRUPTION_ERRORS = (
     LogCorrupted,
     *(lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError, lmdb.VersionMismatchError),
     *(lmdb.PanicError, lmdb.BadChecksumError, lmdb.BadTxnError),  # BadTxnError follows earlier corruption
+    *(lmdb.BadDbiError, lmdb.IncompatibleError, lmdb.NotFoundError),  # a named database has changed or vanished
+    *(lmdb.CursorFullError, lmdb.PageFullError, lmdb.ProblemError, lmdb.KeyExistsError),  # an inconsistent B-tree
 )
+"""BadValsizeError is omitted, because it also means that a key is too long, which is a bug. `check_catalog` detects the
+corruption that causes it."""
+_DATABASE_RECORD = struct.Struct("=4xH42x")
+"""LMDB's `MDB_db`, which describes a named database. Only the flags are unpacked."""
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 
 
@@ -67,6 +74,17 @@ def check_length(database: Path, environment: Any) -> None:
     length = (database / DATA_NAME).stat().st_size
     if length < needed:
         raise LogStartError(corruption_message(database, f"{DATA_NAME} is truncated: {length} of {needed} bytes"))
+
+
+def check_catalog(environment: Any) -> None:
+    """Raise LogCorrupted if the record of a named database is damaged. Horae sets no database flags.
+
+    A stray flag changes how LMDB reads the database. With MDB_DUPSORT, for example, it rejects values over 511 bytes.
+    """
+    with environment.begin() as transaction:
+        for name, record in transaction.cursor():
+            if len(record) != _DATABASE_RECORD.size or _DATABASE_RECORD.unpack(record) != (0,):
+                raise LogCorrupted(f"the record of database {name[:64]!r} is invalid")
 
 
 def corruption_message(database: Path, reason: str) -> str:

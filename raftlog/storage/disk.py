@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 import lmdb
 
-from raftlog.storage.corruption import DATA_NAME, check_files, check_length
+from raftlog.storage.corruption import DATA_NAME, check_catalog, check_files, check_length
 
 MAP_BYTES = 64 * 1024**3
 """The size of the memory map. It reserves address space only; the file grows as data is written."""
@@ -53,7 +53,7 @@ class LmdbDisk:
     """A `Disk` in an LMDB directory. `synchronous=False` skips fsync, for simulators that model a crash as an abort."""
 
     def __init__(self, path: Path, *, map_bytes: int = MAP_BYTES, synchronous: bool = True) -> None:
-        """Open the directory. Raises LogStartError for corrupt or inaccessible files, OSError or lmdb.Error."""
+        """Open the directory. Raises LogStartError, LogCorrupted, OSError or lmdb.Error if it is unusable."""
         path.mkdir(parents=True, exist_ok=True)
         check_files(path)
         self.environment: Any = lmdb.open(
@@ -68,6 +68,7 @@ class LmdbDisk:
         self._data = path / DATA_NAME
         try:
             check_length(path, self.environment)
+            check_catalog(self.environment)
         except BaseException:
             self.environment.close()
             raise

@@ -18,7 +18,7 @@ from typing import Any, overload
 
 from pysyncobj.journal import Journal
 
-from raftlog.base.errors import LogFatalError, LogStartError
+from raftlog.base.errors import LogCorrupted, LogFatalError
 from raftlog.storage import entry_codec
 from raftlog.storage.disk import Disk
 from raftlog.storage.entry_codec import Entry
@@ -96,11 +96,11 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
         return entries
 
     def checked(self, applied_index: int) -> int:
-        """Return `applied_index` if it lies within the log. Raises LogStartError if the state and log do not match."""
+        """Return `applied_index` if it lies within the log. Raises LogCorrupted if the state and log do not match."""
         if applied_index > min(self.last_index, self._commit_index):
-            raise LogStartError(f"the state is at index {applied_index}, but the log ends at {self.last_index}")
+            raise LogCorrupted(f"the state is at index {applied_index}, but the log ends at {self.last_index}")
         if applied_index < self.first_index and self.first_index > 1:
-            raise LogStartError(f"the state is at index {applied_index}, but the log starts at {self.first_index}")
+            raise LogCorrupted(f"the state is at index {applied_index}, but the log starts at {self.first_index}")
         return applied_index
 
     def compact(self, first_index: int, entries_max: int) -> None:
@@ -207,9 +207,9 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
         with self._disk.transaction.cursor(db=self._database) as cursor:
             if not cursor.first():
                 return _NOTHING, _NOTHING
-            first = entry_codec.read(_KEY.unpack(cursor.key())[0], cursor.value())
+            first = _entry_at(cursor)
             cursor.last()
-            return first, entry_codec.read(_KEY.unpack(cursor.key())[0], cursor.value())
+            return first, _entry_at(cursor)
 
     def _stored_commit_index(self) -> int:
         """Return the stored commit index, capped at the last entry ("commit index past the log" in DESIGN.md)."""
@@ -236,7 +236,8 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
 
     def _append(self, entry: Entry) -> None:
         command, index, _ = entry
-        self._disk.transaction.put(_KEY.pack(index), entry_codec.stored(entry), append=True, db=self._database)
+        if not self._disk.transaction.put(_KEY.pack(index), entry_codec.stored(entry), append=True, db=self._database):
+            raise LogCorrupted(f"cannot append entry {index}: the stored log has a later key")
         self._last = entry
         self.membership.appended(index, command)
         if self._first is _NOTHING:
@@ -250,8 +251,16 @@ class LmdbJournal(Journal):  # type: ignore[misc]  # the library is untyped
     def _read(self, index: int) -> Entry:
         stored: Any = self._disk.transaction.get(_KEY.pack(index), db=self._database)
         if stored is None:
-            raise LogFatalError(f"entry {index} is missing from the log ({self.first_index} to {self.last_index})")
+            error = LogCorrupted if self.first_index <= index <= self.last_index else LogFatalError
+            raise error(f"entry {index} is missing from the log ({self.first_index} to {self.last_index})")
         return entry_codec.read(index, stored)
+
+
+def _entry_at(cursor: Any) -> Entry:
+    key = cursor.key()
+    if len(key) != _KEY.size:
+        raise LogCorrupted(f"a log key has {len(key)} bytes instead of {_KEY.size}")
+    return entry_codec.read(_KEY.unpack(key)[0], cursor.value())
 
 
 class Tail:

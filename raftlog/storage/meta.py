@@ -7,7 +7,7 @@ from typing import Any
 import msgpack
 
 from raftlog.base.config import Identity
-from raftlog.base.errors import LogStartError
+from raftlog.base.errors import LogCorrupted, LogStartError
 from raftlog.base.members import Members
 from raftlog.storage.disk import Disk
 
@@ -82,10 +82,12 @@ class MetaStore:
     def open(self, identity: Identity) -> int:
         """Verify or initialize the store's identity and return the new incarnation. The caller commits.
 
-        Raises LogStartError for a store of another format, cluster or node.
+        Raises LogStartError for a store of another format, cluster or node, and LogCorrupted for a damaged one.
         """
         stored_format = self._get(_FORMAT, None)
         if stored_format is None:
+            if self._get(_NODE, None) is not None or self._get(_CLUSTER, None) is not None:
+                raise LogCorrupted("the format version is missing")
             self._initialize(identity)
         else:
             self._check(stored_format, identity)
@@ -110,6 +112,8 @@ class MetaStore:
                 f"the data directory has format {stored_format}, but this version requires {FORMAT_VERSION}"
             )
         cluster_id, node = self._get(_CLUSTER, None), self._get(_NODE, None)
+        if cluster_id is None or node is None:
+            raise LogCorrupted("the cluster ID or node ID is missing")
         if cluster_id != identity.cluster_id:
             raise LogStartError("the data directory belongs to another cluster (or the cluster secret was changed)")
         if node != identity.node:
@@ -117,7 +121,10 @@ class MetaStore:
 
     def _get(self, key: bytes, default: Any) -> Any:
         stored = self._disk.transaction.get(key, db=self._database)
-        return default if stored is None else msgpack.unpackb(stored, raw=False)
+        try:
+            return default if stored is None else msgpack.unpackb(stored, raw=False)
+        except ValueError as error:
+            raise LogCorrupted(f"cannot decode the stored {key.decode()}") from error
 
     def _put(self, key: bytes, value: Any) -> None:
         self._disk.transaction.put(key, msgpack.packb(value, use_bin_type=True), db=self._database)

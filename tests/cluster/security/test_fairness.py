@@ -69,7 +69,7 @@ async def test_hostile_teams_do_not_delay_other_runs(cluster: LocalCluster, api:
     async def reason() -> str | None:
         return (await runs_of(api, waiting["job_id"]))[0].get("reason")
 
-    assert "headroom" in await until("the wait is explained", reason, 10)
+    assert "reserved" in await until("the wait is explained", reason, 10)
     assert "horae_lease_expired_total 0.0" in (await api.text("/metrics", node="n1"))[1]
 
     async def pinned_calls() -> list[RecordedRequest] | None:

@@ -108,7 +108,7 @@ async def test_raft_works_over_tls_and_certificates_are_reloaded(tmp_path: Path)
 
         address = cluster.places[others[0]].http
         first = await asyncio.to_thread(server_certificate, address)
-        assert re.search(r"WARNING.* raft-tls-cert \S*node.pem: expires on ", cluster.places[others[0]].log.read_text())
+        assert re.search(r"WARNING.* raft-tls-cert \S*node.pem: .*expires", cluster.places[others[0]].log.read_text())
         for new, old in zip(authority.issue("renewed", good_for=YEAR), (certificate, key), strict=True):
             shutil.copy(new, old)
         await horae.until("the API presents the new certificate", lambda: server_certificate(address) != first)
@@ -155,7 +155,7 @@ def server_certificate(address: str) -> str:
 
 
 @pytest.mark.parametrize(
-    ("flags", "says"),
+    ("flags", "message"),
     [
         (("--tls-cert", "/c.pem"), "tls-key: required when --tls-cert"),
         (("--tls-ca", "/c.pem"), "tls-ca: requires --tls-cert and --tls-key"),

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftlog.base.errors import LogStartError, MessageRejected
+from raftlog.base.errors import LogCorrupted, MessageRejected
 from raftlog.base.interface import Role
 from raftlog.consensus import guards
 from raftlog.consensus.snapshot_sender import SnapshotSender
@@ -143,7 +143,7 @@ def test_state_older_than_the_log_is_rejected_at_startup(bench: Bench) -> None:
     bench.crash("n3")
     applier = bench.make_applier
     bench.make_applier = lambda disk: _Stale(disk.environment)
-    with pytest.raises(LogStartError, match="log starts at"):
+    with pytest.raises(LogCorrupted, match="log starts at"):
         bench.start("n3")
     bench.make_applier = applier
     bench.disks.pop("n3").close()

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftlog.base.config import Identity, RaftConfig
-from raftlog.base.errors import LogStartError
+from raftlog.base.errors import LogCorrupted, LogStartError
 from raftlog.replica.node import RaftNode
 from raftlog.storage.disk import LmdbDisk
 from tests.support.raftlog.applier import ChainApplier
@@ -54,7 +54,7 @@ def test_state_ahead_of_the_log_is_rejected_at_startup(tmp_path: Path) -> None:
     applier._put(disk.transaction, b"index", 99)
     disk.commit()
     disk.close()
-    with pytest.raises(LogStartError, match="index 99"):
+    with pytest.raises(LogCorrupted, match="index 99"):
         bench.start("n1")
 
 

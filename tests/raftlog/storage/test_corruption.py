@@ -7,6 +7,7 @@ import errno
 import os
 import random
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import lmdb
@@ -14,16 +15,23 @@ import pytest
 
 from raftlog.base.config import MIB, RaftConfig
 from raftlog.base.errors import LogCorrupted, LogError, LogStartError
+from raftlog.base.interface import Proposal
 from raftlog.child import start_raft_process
+from raftlog.process import RaftProcessSettings
+from raftlog.replica.node import RaftNode
 from raftlog.storage import disk as disk_module
 from raftlog.storage.corruption import REJOIN, describe_storage_error
 from raftlog.storage.disk import AHEAD_BYTES, LmdbDisk
+from raftlog.storage.journal import LmdbJournal
+from raftlog.storage.meta import MetaStore
 from tests.support.raftlog import ledger
 from tests.support.raftlog.log_cluster import free_port
 from tests.support.raftlog.small_disk import SmallDisk
 
 PAGE_BYTES = 4096
 NOBODY = 65534
+ADDRESS = "127.0.0.1:1"
+MDB_DUPSORT = 0x04
 
 
 async def start(data_dir: Path) -> None:
@@ -38,9 +46,34 @@ async def start(data_dir: Path) -> None:
 
 
 @pytest.fixture
-async def data(tmp_path: Path) -> Path:
-    """The data file of a node that has run and stopped."""
-    await start(tmp_path)
+def data(tmp_path: Path) -> Path:
+    """The data file of a node that has run and stopped.
+
+    The node runs on a fake clock, because the page layout depends on the number of commits.
+    """
+    settings = RaftProcessSettings(
+        data_dir=tmp_path, node="n1", listen=ADDRESS, peers={"n1": ADDRESS}, secret=ledger.SECRET, bootstrap=True
+    )
+    disk, now_s = LmdbDisk(tmp_path / "db", synchronous=False), 0.0
+    applier = ledger.LedgerApplier(disk.environment)
+    node = RaftNode(
+        identity=settings.identity,
+        config=settings.raft,
+        disk=disk,
+        applier=applier,
+        clock=lambda: now_s,
+        random=random.Random(0),
+    )
+    for seq in range(1, 21):
+        command = b"%d" % seq + bytes(10_000)
+        node.propose(Proposal(node="n1", incarnation=1, seq=seq, acknowledged=seq - 1, commands=[command]))
+        for _ in range(2):
+            now_s += 0.1
+            node.step()
+            node.commit()
+    assert applier.count(disk.transaction) == 20
+    node.close()
+    disk.close()
     return tmp_path / "db" / "data.mdb"
 
 
@@ -64,6 +97,25 @@ def overwrite_meta_pages(data: Path) -> None:
         file.write(random.Random(1).randbytes(2 * PAGE_BYTES))
 
 
+def set_dupsort_flag(data: Path) -> None:
+    """Set a flag on the log database that makes appends fail with MDB_BAD_VALSIZE. The record follows its name."""
+    name = b"raft/log" + bytes(4)
+    data.write_bytes(data.read_bytes().replace(name + b"\0", name + bytes([MDB_DUPSORT])))
+
+
+def editing(database: str, key: bytes, value: bytes | None) -> Callable[[Path], None]:
+    """Return a function that overwrites one key, or deletes it if `value` is None."""
+
+    def edit(data: Path) -> None:
+        disk = LmdbDisk(data.parent)
+        handle = disk.database(database)
+        assert disk.transaction.delete(key, db=handle) if value is None else disk.transaction.put(key, value, db=handle)
+        disk.commit()
+        disk.close()
+
+    return edit
+
+
 @pytest.mark.cluster
 @pytest.mark.parametrize(
     ("damage", "why"),
@@ -72,6 +124,12 @@ def overwrite_meta_pages(data: Path) -> None:
         (truncate_to_meta_pages, "is truncated"),
         (truncate_last_page, "is truncated"),
         (overwrite_meta_pages, "MDB_INVALID"),
+        (set_dupsort_flag, "raft/log"),
+        (editing("raft/log", b"\xff", b""), "log key"),
+        (editing("raft/meta", b"format", None), "format version"),
+        (editing("raft/meta", b"node", None), "node ID is missing"),
+        (editing("raft/meta", b"term_and_vote", b"\xc1"), "term_and_vote"),
+        (editing("raft/meta", b"commit_index", None), "the state is at index"),
     ],
 )
 async def test_corrupt_data_file_is_reported_in_one_line(
@@ -108,6 +166,12 @@ async def test_corrupt_pages_cause_no_traceback_or_hang(
         except LogError as error:
             assert any(part in str(error) for part in ("corrupt", "lost the connection", "exited before it was ready"))
     assert "Traceback" not in capfd.readouterr().err
+
+
+def test_missing_log_entry_is_corruption(data: Path) -> None:
+    editing("raft/log", (5).to_bytes(8), None)(data)
+    with closing(LmdbDisk(data.parent)) as disk, pytest.raises(LogCorrupted, match="entry 5"):
+        LmdbJournal(disk, MetaStore(disk), cache_bytes=0).entry(5)
 
 
 @pytest.mark.cluster
@@ -200,6 +264,8 @@ class TestFilePadding:
         (lmdb.CorruptedError("x"), "is corrupt"),
         (lmdb.PageNotFoundError("x"), "is corrupt"),
         (lmdb.BadTxnError("x"), "is corrupt"),
+        (lmdb.BadDbiError("x"), "is corrupt"),
+        (lmdb.IncompatibleError("x"), "is corrupt"),
         (LogCorrupted("entry 7"), "is corrupt (entry 7)"),
     ],
 )
@@ -216,6 +282,8 @@ def test_missing_directory_is_described(tmp_path: Path) -> None:
     assert describe_storage_error(error, tmp_path) is None
 
 
-@pytest.mark.parametrize("error", [ValueError("x"), OSError("x"), ConnectionResetError(errno.ECONNRESET, "x")])
+@pytest.mark.parametrize(
+    "error", [ValueError("x"), lmdb.BadValsizeError("x"), OSError("x"), ConnectionResetError(errno.ECONNRESET, "x")]
+)
 def test_other_errors_are_not_described(tmp_path: Path, error: Exception) -> None:
     assert describe_storage_error(error, tmp_path) is None
