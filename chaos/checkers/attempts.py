@@ -1,5 +1,4 @@
-"""I3, I4 against the witness: what counts as a success was one, attempts are numbered, and a target that looks at the
-tokens needs to refuse nobody but those whom I9 excuses."""
+"""Checkers for claims, fencing tokens, attempt results and asynchronous completion."""
 
 from __future__ import annotations
 
@@ -11,167 +10,167 @@ from node.interface import FINAL_STATES, Attempt, AttemptOutcome, Run, RunState
 
 
 def successes_match_target(history: History) -> Iterator[Violation]:
-    """I4: a run that succeeded was answered with success, in the attempt that counts, or its target said so later."""
-    answered = {(end.run_id, end.token) for end in history.call_ends if end.outcome == "succeeded"}
-    answered |= {(one.subject or "", one.token or 0) for one in history.operations if one.outcome == "succeeded"}
+    """Check that every successful run has a successful response or completion from its target, under the same token."""
+    reported = {(end.run_id, end.token) for end in history.call_ends if end.outcome == "succeeded"}
+    reported |= {(one.subject or "", one.token or 0) for one in history.operations if one.outcome == "succeeded"}
     for state in history.states:
         for run in state.runs.values():
             if run.state is not RunState.SUCCEEDED or not is_recorded(history, state.jobs.get(run.job_id)):
                 continue
-            if (run.run_id, run.token) not in answered:
-                what = f"{state.node}: run {run.run_id} succeeded under token {run.token}; no target said so"
-                yield Violation(guarantee="at-least-once", message=what)
+            if (run.run_id, run.token) not in reported:
+                message = (
+                    f"{state.node}: run {run.run_id} succeeded with token {run.token}, but no target reported that"
+                )
+                yield Violation("at-least-once", message)
 
 
 def attempts_are_sequential(history: History) -> Iterator[Violation]:
-    """I4: the attempts of a run count up from one without a gap, and only the last may have succeeded. (A success that
-    came too late, of a run that was out of time, leaves a dead run, which may be redriven.)"""
+    """Check that attempt numbers start at 1 and have no gaps, and that only the last attempt succeeded.
+
+    A redriven run may have an earlier success: one that arrives after the run timeout leaves the run dead.
+    """
     redriven = redriven_runs(history)
     for state in history.states:
         for run in state.runs.values():
-            flaw = _flaw_of_attempts(run, is_redriven=run.run_id in redriven)
-            if flaw is not None:
-                yield Violation(guarantee="at-least-once", message=f"{state.node}: run {run.run_id} {flaw}")
+            problem = _attempts_problem(run, is_redriven=run.run_id in redriven)
+            if problem is not None:
+                yield Violation("at-least-once", f"{state.node}: run {run.run_id} {problem}")
 
 
-def _flaw_of_attempts(run: Run, *, is_redriven: bool) -> str | None:
+def _attempts_problem(run: Run, *, is_redriven: bool) -> str | None:
     numbers = [attempt.attempt for attempt in run.attempts]
     if numbers != list(range(1, len(numbers) + 1)):
         return f"has attempts {numbers}"
     if not is_redriven and any(attempt.outcome is AttemptOutcome.SUCCEEDED for attempt in run.attempts[:-1]):
-        return "was tried again after a success"
+        return "was retried after a success"
     if run.state is RunState.SUCCEEDED and run.attempts[-1:] and run.attempts[-1].outcome != AttemptOutcome.SUCCEEDED:
-        return "succeeded, and its last attempt did not"
+        return "succeeded, but its last attempt did not"
     return None
 
 
 def call_tokens_never_decrease(history: History) -> Iterator[Violation]:
-    """I3: once a target was called under a token, nobody calls it under a lower one, but a node that was stopped
-    between its check and its call. (A target that remembers the highest token refuses that one.)"""
+    """Check that a target is never called with a lower fencing token than it has already seen for that run.
+
+    A node that was suspended between its lease check and its call is exempt. A target that tracks tokens rejects that
+    call.
+    """
     releases = {(one.run_id, one.token): one.release_ms for one in history.truth if isinstance(one, Claimed)}
     highest: dict[str, int] = {}
-    for effect in sorted(history.calls, key=lambda one: one.at_s):
-        known = highest.get(effect.run_id, 0)
-        release_ms = releases.get((effect.run_id, effect.token), 0)
-        if effect.token < known and not history.is_preempted_start(effect.node, effect.at_s, release_ms):
-            what = f"run {effect.run_id}: {effect.node} called under token {effect.token}, after a call under {known}"
-            yield Violation(guarantee="fencing", message=what)
-        highest[effect.run_id] = max(known, effect.token)
+    for call in sorted(history.calls, key=lambda one: one.at_s):
+        known = highest.get(call.run_id, 0)
+        release_ms = releases.get((call.run_id, call.token), 0)
+        if call.token < known and not history.is_preempted_start(call.node, call.at_s, release_ms):
+            message = f"run {call.run_id}: {call.node} called with stale token {call.token} after token {known}"
+            yield Violation("fencing", message)
+        highest[call.run_id] = max(known, call.token)
 
 
 def tokens_increase(history: History) -> Iterator[Violation]:
-    """I3: every claim of a run has a higher token than the one before, and a result is accepted only under the
-    last, once."""
+    """Check that each claim of a run has a higher token, and that only one result is accepted, with the current token."""
     last: dict[str, int] = {}
     ended: set[tuple[str, int]] = set()
     for entry in history.truth:
         if isinstance(entry, Claimed):
             if entry.token <= last.get(entry.run_id, 0):
-                yield Violation(
-                    guarantee="fencing", message=f"run {entry.run_id}: token {entry.token} after {last[entry.run_id]}"
-                )
+                yield Violation("fencing", f"run {entry.run_id}: token {entry.token} issued after {last[entry.run_id]}")
             last[entry.run_id] = entry.token
         elif isinstance(entry, Finished) and entry.code == "ok":
             key = (entry.run_id, entry.token)
             if entry.token != last.get(entry.run_id):
-                yield Violation(
-                    guarantee="fencing",
-                    message=f"run {entry.run_id}: token {entry.token} counted, {last.get(entry.run_id)} holds",
+                message = (
+                    f"result accepted with stale token {entry.token}; the current token is {last.get(entry.run_id)}"
                 )
+                yield Violation("fencing", f"run {entry.run_id}: {message}")
             elif key in ended:
-                yield Violation(
-                    guarantee="fencing", message=f"run {entry.run_id}: two results under token {entry.token} counted"
-                )
+                yield Violation("fencing", f"run {entry.run_id}: two results accepted with token {entry.token}")
             ended.add(key)
 
 
 def calls_have_claims(history: History) -> Iterator[Violation]:
-    """I1: whoever calls a target holds a claim of that run, and calls once a claim."""
+    """Check that every target call has a claim, and that every claim has at most one call."""
     claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
     called: set[tuple[str, int]] = set()
-    for effect in history.calls:
-        key = (effect.run_id, effect.token)
+    for call in history.calls:
+        key = (call.run_id, call.token)
         claim = claims.get(key)
-        if claim is None or (claim.node, claim.attempt) != (effect.node, effect.attempt):
-            what = f"run {effect.run_id}: attempt {effect.attempt} on {effect.node} without a claim {effect.token}"
-            yield Violation(guarantee="one-run-per-tick", message=what)
+        if claim is None or (claim.node, claim.attempt) != (call.node, call.attempt):
+            message = f"run {call.run_id}: attempt {call.attempt} on {call.node} has no claim with token {call.token}"
+            yield Violation("one-run-per-tick", message)
         elif key in called:
-            yield Violation(
-                guarantee="one-run-per-tick",
-                message=f"run {effect.run_id} was started twice under token {effect.token}",
-            )
+            yield Violation("one-run-per-tick", f"run {call.run_id} was started twice with token {call.token}")
         called.add(key)
 
 
-# I3, I4: attempts that their targets complete themselves: what was acknowledged counts, what is old does not, and of
-# a target that says nothing nobody waits for ever.
-
-LAPSES_S = 15.0
-"""So long after its lease, or after the healing, an attempt of which nothing was heard has ended: the cluster's clock
-lags a little, and somebody has to look."""
-COUNTS = (RunState.SUCCEEDED, RunState.CANCELLED)
-"""What a run may be whose attempt was completed with success: a cancel may have been asked for before."""
+LEASE_EXPIRY_S = 15.0
+"""Time to end a silent attempt after its lease expires or faults heal. Covers cluster clock lag and the timer."""
+COMPLETED_STATES = (RunState.SUCCEEDED, RunState.CANCELLED)
+"""States allowed after a successful completion. A cancellation may have been requested first."""
 RUN_TIMEOUT = "run_timeout"
-"""Or the time for the whole run was over before, and its attempt about to be killed."""
-CLOCK_OFF_S = 15.0
-"""As far from right may the clock be by which that was judged."""
+"""Reason of a run that had already timed out when its attempt was completed."""
+CLOCK_SKEW_S = 15.0
+"""Maximum error of the clock that decided the run timeout."""
 
 
 def completions_are_durable(history: History) -> Iterator[Violation]:
-    """I4, I5: what a target was told that it had completed has ended so, and is what counts. The others may be an entry
-    behind when the run ends (I6 has its own checker)."""
+    """Check that an acknowledged completion is recorded as the result of its attempt.
+
+    Only the most advanced replica is examined, because the others may be an entry behind when the test ends.
+    """
     state = latest_state(history)
-    for operation in _answered(history, "complete"):
-        flaw = _flaw_of(state, operation, history.wall_ms(operation.ended_s))
-        if flaw is not None:
-            what = f"{state.node}: run {operation.subject} {flaw} (completed by {operation.ended_s:.3f})"
-            yield Violation(guarantee="at-least-once", message=what)
+    for operation in _acknowledged(history, "complete"):
+        problem = _completion_problem(state, operation, history.wall_ms(operation.ended_s))
+        if problem is not None:
+            message = (
+                f"{state.node}: run {operation.subject} {problem} (completion acknowledged at {operation.ended_s:.3f})"
+            )
+            yield Violation("at-least-once", message)
 
 
-def _flaw_of(state: FinalState, completion: Operation, answered_ms: int) -> str | None:
+def _completion_problem(state: FinalState, completion: Operation, acknowledged_ms: int) -> str | None:
     run = state.runs.get(completion.subject or "")
     if run is None:
-        return "is not known"
-    if not any(_is_of(attempt, completion) for attempt in run.attempts):
-        return f"has no attempt that {completion.outcome} under token {completion.token}"
-    counts = run.state in COUNTS or _had_run_out(run, answered_ms)
-    if completion.outcome == "succeeded" and not (counts and run.token == completion.token):
-        return f"is {run.state.value} under token {run.token}, and succeeded under {completion.token}"
+        return "does not exist"
+    if not any(_matches(attempt, completion) for attempt in run.attempts):
+        return f"has no attempt with outcome {completion.outcome} and token {completion.token}"
+    is_accepted = run.state in COMPLETED_STATES or _had_timed_out(run, acknowledged_ms)
+    if completion.outcome == "succeeded" and not (is_accepted and run.token == completion.token):
+        return f"is {run.state.value} with token {run.token}, but succeeded with token {completion.token}"
     return None
 
 
-def _had_run_out(run: Run, answered_ms: int) -> bool:
-    return run.reason == RUN_TIMEOUT and (run.end_by_ms or 0) < answered_ms + CLOCK_OFF_S * 1000
+def _had_timed_out(run: Run, acknowledged_ms: int) -> bool:
+    return run.reason == RUN_TIMEOUT and (run.end_by_ms or 0) < acknowledged_ms + CLOCK_SKEW_S * 1000
 
 
-def _is_of(attempt: Attempt, completion: Operation) -> bool:
+def _matches(attempt: Attempt, completion: Operation) -> bool:
     return (attempt.token, attempt.outcome.value) == (completion.token, completion.outcome)
 
 
 def stale_completions_are_fenced(history: History) -> Iterator[Violation]:
-    """I3: a completion counts only under the token of the attempt that is under way, and once: whoever contradicts
-    himself, or comes when the attempt is over, is refused. A repeat is answered as the first."""
-    held: dict[str, int] = {}
-    over: dict[tuple[str, int], str] = {}
+    """Check that a completion is accepted only with the current token and never contradicts an earlier result.
+
+    An identical repeat is accepted.
+    """
+    current: dict[str, int] = {}
+    outcomes: dict[tuple[str, int], str] = {}
     for entry in history.truth:
         match entry:
             case Claimed(run_id=run_id, token=token):
-                held[run_id] = token
+                current[run_id] = token
             case Finished(code="ok"):
-                over[entry.run_id, entry.token] = "reported by its node"
+                outcomes[entry.run_id, entry.token] = "reported by its node"
             case Completed(code="ok", outcome=outcome):
                 key = (entry.run_id, entry.token)
-                if held.get(entry.run_id) != entry.token and over.get(key) != outcome:
-                    what = f"a completion of token {entry.token} counted, {held.get(entry.run_id)} holds"
-                    yield Violation(guarantee="fencing", message=f"run {entry.run_id}: {what}")
-                elif over.setdefault(key, outcome) != outcome:
-                    what = f"token {entry.token} {outcome}, and was {over[key]}"
-                    yield Violation(guarantee="fencing", message=f"run {entry.run_id}: {what}")
+                if current.get(entry.run_id) != entry.token and outcomes.get(key) != outcome:
+                    message = f"completion accepted with stale token {entry.token}; the current token is {current.get(entry.run_id)}"
+                    yield Violation("fencing", f"run {entry.run_id}: {message}")
+                elif outcomes.setdefault(key, outcome) != outcome:
+                    message = f"token {entry.token} was completed as {outcome}, but was already {outcomes[key]}"
+                    yield Violation("fencing", f"run {entry.run_id}: {message}")
 
 
 def silent_targets_time_out(history: History) -> Iterator[Violation]:
-    """I4: an attempt that its target took over and never completed is not held for ever: it ends timed_out, by its
-    lease, and not with the session of the node that called."""
+    """Check that an asynchronous attempt that is never completed times out by its own lease, not with a node's session."""
     completed = {(one.run_id, one.token) for one in history.truth if isinstance(one, Completed) and one.code == "ok"}
     numbers = {(one.run_id, one.token): one.attempt for one in history.truth if isinstance(one, Claimed)}
     for entry in history.truth:
@@ -180,39 +179,36 @@ def silent_targets_time_out(history: History) -> Iterator[Violation]:
         for state in history.states:
             run = state.runs.get(entry.run_id)
             if run is not None:
-                flaw = _flaw_of_unheard(history, run, entry.token, numbers.get((entry.run_id, entry.token)))
-                if flaw is not None:
-                    yield Violation(
-                        guarantee="at-least-once",
-                        message=f"{state.node}: run {run.run_id}, token {entry.token}: {flaw}",
-                    )
+                problem = _silent_attempt_problem(history, run, entry.token, numbers.get((entry.run_id, entry.token)))
+                if problem is not None:
+                    yield Violation("at-least-once", f"{state.node}: run {run.run_id}, token {entry.token}: {problem}")
 
 
-def _flaw_of_unheard(history: History, run: Run, token: int, number: int | None) -> str | None:
+def _silent_attempt_problem(history: History, run: Run, token: int, number: int | None) -> str | None:
     if run.lease is not None and run.token == token and run.state not in FINAL_STATES:
         since_ms = max(run.lease.until_ms, history.wall_ms(history.healed_s))
-        rests_s = (history.wall_ms(history.end_s) - since_ms) / 1000
-        return f"rests {rests_s:.0f} s after its target had to be heard" if rests_s > LAPSES_S else None
+        stuck_s = (history.wall_ms(history.end_s) - since_ms) / 1000
+        return f"still open {stuck_s:.0f} s after its lease expired" if stuck_s > LEASE_EXPIRY_S else None
     attempt = next((one for one in run.attempts if one.attempt == number), None)
     if attempt is None or attempt.outcome in (AttemptOutcome.TIMED_OUT, AttemptOutcome.CANCELLED):
         return None
-    return f"attempt {number} {attempt.outcome.value}, and its target had taken it over and said nothing"
+    return f"attempt {number} is {attempt.outcome.value}, but its target never completed it"
 
 
 def heartbeats_extend_leases(history: History) -> Iterator[Violation]:
-    """I4: an attempt whose target was told that it may be silent until then has not timed out before."""
-    for beat in _answered(history, "heartbeat"):
+    """Check that an attempt does not time out before the lease expiry that a heartbeat returned."""
+    for heartbeat in _acknowledged(history, "heartbeat"):
         for state in history.states:
-            run = state.runs.get(beat.subject or "")
-            if run is None or run.token != beat.token or not run.attempts or beat.until_ms is None:
+            run = state.runs.get(heartbeat.subject or "")
+            if run is None or run.token != heartbeat.token or not run.attempts or heartbeat.until_ms is None:
                 continue
             last = run.attempts[-1]
-            is_lapse = last.outcome is AttemptOutcome.TIMED_OUT and run.stop is None and last.attempt == run.attempt
-            if is_lapse and last.finished_ms is not None and last.finished_ms < beat.until_ms:
-                early_ms = beat.until_ms - last.finished_ms
-                what = f"{state.node}: run {run.run_id} timed out {early_ms} ms before its target had to be heard"
-                yield Violation(guarantee="at-least-once", message=what)
+            expired = last.outcome is AttemptOutcome.TIMED_OUT and run.stop is None and last.attempt == run.attempt
+            if expired and last.finished_ms is not None and last.finished_ms < heartbeat.until_ms:
+                early_ms = heartbeat.until_ms - last.finished_ms
+                message = f"{state.node}: run {run.run_id} timed out {early_ms} ms before its lease expired"
+                yield Violation("at-least-once", message)
 
 
-def _answered(history: History, kind: str) -> Iterator[Operation]:
+def _acknowledged(history: History, kind: str) -> Iterator[Operation]:
     return (one for one in history.operations if one.kind == kind and one.result == "ok")

@@ -1,4 +1,4 @@
-"""Which node does what: runs go where their tags are, workers only run, and what a node that is gone held goes on."""
+"""Checkers for nodes: run placement, workers, lease safety and resource leaks."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from chaos.checkers.timing import RECOVERED_S
 from chaos.history.events import (
     BYSTANDER_TEAM,
     HOSTILE_TEAM,
+    PROCESS_NAMES,
     BucketsAssigned,
     Claimed,
     History,
@@ -23,97 +24,94 @@ from chaos.history.tick_oracle import ticks_of
 from node.interface import RunState
 
 HELD = (RunState.CLAIMED, RunState.RUNNING)
-TAKEN_OVER_S = 15.0
-"""So long after a node was killed for good, or after the healing, nobody waits for it: an election, a full TTL that its
-leader grants to all, and the end of the session."""
+REASSIGN_S = 15.0
+"""Time to reassign a dead node's claims: an election, the full TTL that a new leader grants, and session expiry."""
 
 
 def runs_match_node_tags(history: History) -> Iterator[Violation]:
-    """A run whose job names tags (`run_on`) is handed only to nodes that have them, and is run by no other."""
+    """Check that a run with `run_on` tags is dispatched to and executed by matching nodes only."""
     wanted = {run.run_id: run.run_on for state in history.states for run in state.runs.values() if run.run_on}
-    handed = [(one.run_id, one.node, "handed to") for one in history.truth if isinstance(one, Claimed)]
-    called = [(one.run_id, one.node, "run by") for one in history.calls]
-    for run_id, node, how in (*handed, *called):
+    dispatched = [(one.run_id, one.node, "dispatched to") for one in history.truth if isinstance(one, Claimed)]
+    called = [(one.run_id, one.node, "executed by") for one in history.calls]
+    for run_id, node, verb in (*dispatched, *called):
         tags = history.tags.get(node, {})
         lacking = [name for name, value in wanted.get(run_id, {}).items() if tags.get(name) != value]
         if lacking:
-            yield Violation(
-                guarantee="placement", message=f"run {run_id} was {how} {node}, which is not of its {lacking}"
-            )
+            yield Violation("placement", f"run {run_id} was {verb} {node}, which lacks tags {lacking}")
 
 
 def workers_only_execute(history: History) -> Iterator[Violation]:
-    """A node that is a worker only is never given a bucket, nor does it vote or ask for votes."""
+    """Check that a worker never owns a bucket, votes or requests votes."""
     for entry in history.truth:
         if isinstance(entry, BucketsAssigned) and entry.node in history.workers:
-            what = f"worker {entry.node} was given {entry.count} buckets at index {entry.index}"
-            yield Violation(guarantee="placement", message=what)
+            message = f"worker {entry.node} was assigned {entry.count} buckets at index {entry.index}"
+            yield Violation("placement", message)
     for vote in history.votes:
         if vote.node in history.workers:
-            yield Violation(
-                guarantee="placement", message=f"worker {vote.node} sent {vote.message_type} at {vote.at_s:.3f}"
-            )
+            yield Violation("placement", f"worker {vote.node} sent {vote.message_type} at {vote.at_s:.3f}")
 
 
 def dead_nodes_hold_no_claims(history: History) -> Iterator[Violation]:
-    """What was claimed by a node that was killed and stays away is soon another's, or is over."""
-    for absence in history.outages:
-        over_s = max(absence.from_s, history.healed_s) + TAKEN_OVER_S
-        if absence.kind != "down" or over_s > min(absence.until_s, history.end_s):
+    """Check that the claims of a node that stays down are reassigned or finished."""
+    for outage in history.outages:
+        deadline_s = max(outage.from_s, history.healed_s) + REASSIGN_S
+        if outage.kind != "down" or deadline_s > min(outage.until_s, history.end_s):
             continue
-        gone_s = history.end_s - absence.from_s
+        down_s = history.end_s - outage.from_s
         for state in history.states:
             for run in state.runs.values():
-                if run.node == absence.node and run.state in HELD and run.lease is None:
-                    what = f"{state.node}: run {run.run_id} is held by {run.node}, gone for {gone_s:.0f} s"
-                    yield Violation(guarantee="placement", message=what)
+                if run.node == outage.node and run.state in HELD and run.lease is None:
+                    message = f"{state.node}: run {run.run_id} is held by {run.node}, down for {down_s:.0f} s"
+                    yield Violation("placement", message)
 
 
-KILLED_S = 0.1
-"""So soon after a node may be expected to have killed its attempts, their targets have noticed."""
-WAKES_S = 1.0
-"""So soon after it wakes, a node whose session has lapsed has killed its attempts."""
+KILL_NOTICE_S = 0.1
+"""Time for a target to notice that its caller killed the attempt."""
+RESUME_KILL_S = 1.0
+"""Time for a suspended node to kill its attempts after it resumes."""
 
 
 def ended_sessions_start_nothing(history: History) -> Iterator[Violation]:
-    """I9: no target is called under a session that has ended: from the moment the first replica applied that."""
-    over = _over(history)
+    """Check that no target is called under a session after any replica has applied the end of that session."""
+    session_ends = _session_ends(history)
     claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
-    for effect in history.calls:
-        claim = claims.get((effect.run_id, effect.token))
-        ended_s = None if claim is None else over.get((claim.node, claim.session))
-        if claim is None or ended_s is None or effect.at_s <= ended_s:
+    for call in history.calls:
+        claim = claims.get((call.run_id, call.token))
+        ended_s = None if claim is None else session_ends.get((claim.node, claim.session))
+        if claim is None or ended_s is None or call.at_s <= ended_s:
             continue
-        if not history.is_preempted_start(effect.node, effect.at_s, claim.release_ms):
-            what = f"{effect.node} started run {effect.run_id} at {effect.at_s:.3f}, its session ended at {ended_s:.3f}"
-            yield Violation(guarantee="lease-safety", message=what)
+        if not history.is_preempted_start(call.node, call.at_s, claim.release_ms):
+            message = f"started run {call.run_id} at {call.at_s:.3f}, after its session ended at {ended_s:.3f}"
+            yield Violation("lease-safety", f"{call.node} {message}")
 
 
 def ended_sessions_kill_attempts(history: History) -> Iterator[Violation]:
-    """I9: by the moment a session has ended, and others may be given its work, its node has killed what it ran. A node
-    that is stopped then does so when it wakes; what a killed node had sent cannot be taken back."""
-    over, sessions = _over(history), _sessions(history)
+    """Check that a node has killed its attempts by the time its session ends, or on resuming if it was suspended.
+
+    Requests that a killed node had already sent are exempt.
+    """
+    session_ends, sessions = _session_ends(history), _sessions(history)
     ends = {(end.run_id, end.token, end.node): end.at_s for end in history.call_ends}
-    for effect in history.calls:
-        session = sessions.get((effect.run_id, effect.token))
-        over_s = None if session is None else over.get(session)
-        if over_s is None or effect.at_s > over_s:
+    for call in history.calls:
+        session = sessions.get((call.run_id, call.token))
+        deadline_s = None if session is None else session_ends.get(session)
+        if deadline_s is None or call.at_s > deadline_s:
             continue
-        ended_s = ends.get((effect.run_id, effect.token, effect.node), history.end_s)
-        absent_until_s = history.outage_end_s(effect.node, over_s)
-        must_s = over_s + KILLED_S if absent_until_s is None else absent_until_s + WAKES_S
-        if ended_s > must_s and not history.went_down(effect.node, effect.at_s, ended_s):
-            what = f"{effect.node} ran {effect.run_id} until {ended_s:.3f}, its session ended at {over_s:.3f}"
-            yield Violation(guarantee="lease-safety", message=what)
+        ended_s = ends.get((call.run_id, call.token, call.node), history.end_s)
+        resumed_s = history.outage_end_s(call.node, deadline_s)
+        limit_s = deadline_s + KILL_NOTICE_S if resumed_s is None else resumed_s + RESUME_KILL_S
+        if ended_s > limit_s and not history.went_down(call.node, call.at_s, ended_s):
+            message = f"{call.node} ran {call.run_id} until {ended_s:.3f}, but its session ended at {deadline_s:.3f}"
+            yield Violation("lease-safety", message)
 
 
-def _over(history: History) -> dict[tuple[str, int], float]:
-    """When each session ended."""
+def _session_ends(history: History) -> dict[tuple[str, int], float]:
+    """Map (node, incarnation) to the time at which the session ended."""
     return {(entry.node, entry.incarnation): entry.at_s for entry in history.truth if isinstance(entry, SessionEnded)}
 
 
 def _sessions(history: History) -> dict[tuple[str, int], tuple[str, int]]:
-    """(run, token) -> the session that was given it."""
+    """Map (run ID, token) to the session that held the claim."""
     return {
         (entry.run_id, entry.token): (entry.node, entry.session)
         for entry in history.truth
@@ -122,33 +120,32 @@ def _sessions(history: History) -> dict[tuple[str, int], tuple[str, int]]:
 
 
 def deleted_jobs_start_nothing(history: History) -> Iterator[Violation]:
-    """I8: once a delete is acknowledged, no run of the job reaches its target for the first time."""
+    """Check that no run of a job has its first delivery after the job's deletion is acknowledged."""
     deleted = {
         operation.subject: operation.ended_s
         for operation in history.operations
         if operation.kind == "delete" and operation.result == "ok" and operation.effective is not False
     }
-    for effect in first_deliveries(history):
-        deleted_s = deleted.get(effect.job_id)
-        if deleted_s is not None and effect.at_s > deleted_s:
-            what = f"run {effect.run_id} started at {effect.at_s:.3f}, its job was deleted by {deleted_s:.3f}"
-            yield Violation(guarantee="effective-changes", message=what)
+    for call in first_deliveries(history):
+        deleted_s = deleted.get(call.job_id)
+        if deleted_s is not None and call.at_s > deleted_s:
+            message = f"run {call.run_id} started at {call.at_s:.3f}, after its job was deleted at {deleted_s:.3f}"
+            yield Violation("effective-changes", message)
 
 
-AFTER_S = 15.0
-"""So long after the healing, what a backlog takes is given back."""
-WARM_S = 5.0
-"""A process that is just starting holds less than one at work."""
-DESCRIPTORS_MORE_MAX = 24
-"""Connections of clients that just happen to be there."""
-THREADS_MORE_MAX = 8
-RSS_BYTES_MORE_MAX = 128 * 1024 * 1024
+RELEASE_S = 15.0
+"""Time after healing for the resources used by a backlog to be released."""
+WARM_UP_S = 5.0
+"""Start-up period that is excluded from the baseline, because a new process uses less."""
+EXTRA_DESCRIPTORS_MAX = 24
+"""Allowance for client connections that happen to be open."""
+EXTRA_THREADS_MAX = 8
+EXTRA_RSS_BYTES_MAX = 128 * 1024 * 1024
 DISK_BYTES_MAX = 2 * 1024 * 1024 * 1024
 
 
 def no_resource_leaks(history: History) -> Iterator[Violation]:
-    """Some time after the healing, each process holds about what the processes of its kind held before the first
-    fault."""
+    """Check that after healing, each process uses about as many resources as before the first fault."""
     for process in ("node", "log"):
         samples = [sample for sample in history.samples if sample.process == process]
         before, after = _before(history, samples), _after(history, samples)
@@ -156,48 +153,45 @@ def no_resource_leaks(history: History) -> Iterator[Violation]:
             continue
         for node in sorted({sample.node for sample in after}):
             own = [sample for sample in after if sample.node == node]
-            yield from _leaks(f"the {process} process of {node}", before, own)
+            yield from _leaks(f"the {PROCESS_NAMES[process]} process of {node}", before, own)
 
 
-def compared(history: History) -> int:
-    """How many samples of afterwards there are that can be compared with what was before."""
+def comparable_samples(history: History) -> int:
+    """Count the samples after healing, or return 0 if there is no baseline to compare them with."""
     return len(_after(history, history.samples)) if _before(history, history.samples) else 0
 
 
 def _before(history: History, samples: Sequence[Sample]) -> Sequence[Sample]:
     first_fault_s = min((fault.at_s for fault in history.faults), default=history.healed_s)
-    return [sample for sample in samples if WARM_S <= sample.at_s <= first_fault_s]
+    return [sample for sample in samples if WARM_UP_S <= sample.at_s <= first_fault_s]
 
 
 def _after(history: History, samples: Sequence[Sample]) -> Sequence[Sample]:
-    return [sample for sample in samples if sample.at_s >= history.healed_s + AFTER_S]
+    return [sample for sample in samples if sample.at_s >= history.healed_s + RELEASE_S]
 
 
-def _leaks(who: str, before: Sequence[Sample], after: Sequence[Sample]) -> Iterator[Violation]:
-    """The least of what is held afterwards against the most of before: peaks are no leaks."""
-    for what, more_max in (
-        ("descriptors", DESCRIPTORS_MORE_MAX),
-        ("threads", THREADS_MORE_MAX),
-        ("rss_bytes", RSS_BYTES_MORE_MAX),
+def _leaks(process: str, before: Sequence[Sample], after: Sequence[Sample]) -> Iterator[Violation]:
+    """Compare the minimum after healing with the maximum before the faults, so that a peak is not taken for a leak."""
+    for resource, extra_max in (
+        ("descriptors", EXTRA_DESCRIPTORS_MAX),
+        ("threads", EXTRA_THREADS_MAX),
+        ("rss_bytes", EXTRA_RSS_BYTES_MAX),
     ):
-        most = max(getattr(sample, what) for sample in before)
-        least = min(getattr(sample, what) for sample in after)
-        if least > most + more_max:
-            yield Violation(guarantee="no-leaks", message=f"{who} holds {least} {what}; before it was at most {most}")
+        most = max(getattr(sample, resource) for sample in before)
+        least = min(getattr(sample, resource) for sample in after)
+        if least > most + extra_max:
+            yield Violation("no-leaks", f"{process} uses {least} {resource}, up from at most {most}")
     disk_bytes = min(sample.disk_bytes for sample in after)
     if disk_bytes > DISK_BYTES_MAX:
-        yield Violation(guarantee="no-leaks", message=f"{who} holds {disk_bytes} bytes on its disk")
+        yield Violation("no-leaks", f"{process} uses {disk_bytes} bytes of disk")
 
-
-# A hostile team does not affect other teams or the cluster. See workload_hostile.py for the workload.  Timing is
-# judged only in fault-free windows: before the first injected fault, and after the recovery.
 
 ON_TIME_S = 2.0
 RSS_BYTES_MAX = 512 * 1024 * 1024
 
 
 def bystander_ticks_are_on_time(history: History) -> Iterator[Violation]:
-    """Outside injected faults, every tick of the well-behaved team reaches its target within two seconds."""
+    """Check that outside faults, every tick of the well-behaved team reaches its target within 2 s."""
     arrived_ms = {
         (call.job_id, round(datetime.fromisoformat(call.due_at).timestamp() * 1000)): history.wall_ms(call.at_s)
         for call in first_deliveries(history)
@@ -207,12 +201,12 @@ def bystander_ticks_are_on_time(history: History) -> Iterator[Violation]:
         at_ms = arrived_ms.get((job_id, due_ms))
         if at_ms is None or at_ms - due_ms > ON_TIME_S * 1000:
             outcome = "never arrived" if at_ms is None else f"arrived {(at_ms - due_ms) / 1000:.1f} s late"
-            what = f"job {job_id}: the tick due at {(due_ms - history.epoch_ms) / 1000:.1f} s {outcome}"
-            yield Violation(guarantee="tenant-isolation", message=what)
+            message = f"job {job_id}: the tick due at {(due_ms - history.epoch_ms) / 1000:.1f} s {outcome}"
+            yield Violation("tenant-isolation", message)
 
 
 def bystander_ticks(history: History) -> list[tuple[str, int]]:
-    """Return (job id, due time in Unix ms) of the ticks to judge, computed from the requested schedules."""
+    """Return the (job ID, due time in Unix ms) of each tick to check, computed from the requested schedules."""
     return [
         (create.subject, due_ms)
         for create in history.operations
@@ -230,58 +224,55 @@ def bystander_ticks(history: History) -> list[tuple[str, int]]:
 
 
 def bystander_requests_succeed(history: History) -> Iterator[Violation]:
-    """Outside injected faults, requests of the well-behaved team and of an admin succeed at the first try, within two
-    seconds."""
+    """Check that outside faults, the well-behaved team's and the admin's requests succeed on the first try within 2 s."""
     for one in bystander_requests(history):
         took_s = one.ended_s - one.invoked_s
         if one.result != "ok" or one.tries > 1 or took_s > ON_TIME_S:
-            what = f"{one.client}: {one.kind} at {one.invoked_s:.1f} s took {took_s:.1f} s and {one.tries} tries"
-            yield Violation(guarantee="tenant-isolation", message=f"{what} ({one.result}) {one.detail}".strip())
+            message = f"{one.client}: {one.kind} at {one.invoked_s:.1f} s took {took_s:.1f} s and {one.tries} tries"
+            yield Violation("tenant-isolation", f"{message} ({one.result}) {one.detail}".strip())
 
 
 def bystander_requests(history: History) -> list[Operation]:
-    """Return the requests of others that were sent during the attack, in a fault-free window."""
-    began_s = _attack_began_s(history)
+    """Return the other clients' requests that were sent during the attack, in a fault-free window."""
+    started_s = _attack_started_s(history)
     return [
         one
         for one in history.operations
         if one.client != HOSTILE_TEAM
-        and any(max(from_s, began_s) <= one.invoked_s < until_s - ON_TIME_S for from_s, until_s in _fault_free(history))
+        and any(
+            max(from_s, started_s) <= one.invoked_s < until_s - ON_TIME_S for from_s, until_s in _fault_free(history)
+        )
     ]
 
 
 def attacks_harm_no_node(history: History) -> Iterator[Violation]:
-    """Under attack no session lapses outside injected faults, no request gets a 500, and no process exceeds 512 MiB."""
-    began_s = _attack_began_s(history)
+    """Check that no session ends outside faults, no attack gets a 500, and no process exceeds 512 MiB."""
+    started_s = _attack_started_s(history)
     for entry in history.truth:
         if isinstance(entry, SessionEnded) and any(
-            max(from_s, began_s) <= entry.at_s < until_s for from_s, until_s in _fault_free(history)
+            max(from_s, started_s) <= entry.at_s < until_s for from_s, until_s in _fault_free(history)
         ):
-            yield Violation(
-                guarantee="tenant-isolation", message=f"the session of {entry.node} ended at {entry.at_s:.1f} s"
-            )
+            yield Violation("tenant-isolation", f"the session of {entry.node} ended at {entry.at_s:.1f} s")
     for one in history.operations:
         if one.client == HOSTILE_TEAM and one.error_status == HTTPStatus.INTERNAL_SERVER_ERROR:
-            yield Violation(
-                guarantee="tenant-isolation", message=f"attack {one.name} caused an internal error: {one.detail}"
-            )
+            yield Violation("tenant-isolation", f"attack {one.name} caused an internal error: {one.detail}")
     for sample in history.samples:
-        if sample.at_s >= began_s and sample.rss_bytes > RSS_BYTES_MAX:
-            what = f"the {sample.process} process of {sample.node} used {sample.rss_bytes >> 20} MiB"
-            yield Violation(guarantee="tenant-isolation", message=what)
+        if sample.at_s >= started_s and sample.rss_bytes > RSS_BYTES_MAX:
+            message = f"the {sample.process} process of {sample.node} used {sample.rss_bytes >> 20} MiB"
+            yield Violation("tenant-isolation", message)
 
 
 def valid_floods_are_accepted(history: History) -> Iterator[Violation]:
-    """The hostile team's valid jobs are accepted, and some of them run: a refused attack proves nothing."""
+    """Check that the hostile team's valid jobs are accepted and that some run. A rejected attack proves nothing."""
     floods = [one for one in history.operations if one.kind == "flood"]
     for name, detail in {one.name: one.detail for one in floods if one.error_status in range(400, 500)}.items():
-        yield Violation(guarantee="tenant-isolation", message=f"a valid job of attack {name} was refused: {detail}")
+        yield Violation("tenant-isolation", f"a valid job of attack {name} was rejected: {detail}")
     job_ids = {one.subject for one in floods}
     if floods and not any(call.job_id in job_ids for call in history.calls):
-        yield Violation(guarantee="tenant-isolation", message="no job of the hostile team ever ran")
+        yield Violation("tenant-isolation", "no job of the hostile team ever ran")
 
 
-def _attack_began_s(history: History) -> float:
+def _attack_started_s(history: History) -> float:
     return min((one.invoked_s for one in history.operations if one.client == HOSTILE_TEAM), default=float("inf"))
 
 

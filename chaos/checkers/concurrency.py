@@ -1,4 +1,4 @@
-"""I7: what may not run at once does not, and what is skipped for it says for what."""
+"""Checkers for overlap policies, concurrency limits, quotas and the ordering of catch-up runs."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
-from chaos.checkers.cluster import KILLED_S
+from chaos.checkers.cluster import KILL_NOTICE_S
 from chaos.history.events import (
     RESUME_GRACE_S,
     Claimed,
@@ -30,27 +30,30 @@ REASONS = frozenset(reason.value for reason in SkipReason)
 
 
 def exclusive_runs_do_not_overlap(history: History) -> Iterator[Violation]:
-    """I7: of a job whose runs may not overlap, none is handed out between another's first claim and its last: one that
-    waits for its next attempt is under way too. What was asked for by hand with `allow` may; released no
-    earlier than another, it may also be the first of the two to be handed out."""
+    """Check that runs of a job that forbids overlap are never active together, including during backoff.
+
+    A run with its own `allow` policy is exempt. It may also be dispatched before a run that was released no later.
+    """
     allowed = _allowed(history)
     by_job: defaultdict[str, list[Span]] = defaultdict(list)
     for span in spans_of(history, exclusive_jobs(history)):
         by_job[span.job_id].append(span)
     for job_id, spans in sorted(by_job.items()):
-        under_way: list[Span] = []
+        active: list[Span] = []
         for span in sorted(spans):
-            under_way = [other for other in under_way if other.last > span.first]
-            before = [one for one in under_way if one.run_id not in allowed or one.release_ms < span.release_ms]
+            active = [other for other in active if other.last > span.first]
+            before = [one for one in active if one.run_id not in allowed or one.release_ms < span.release_ms]
             if before and span.run_id not in allowed:
-                what = f"job {job_id}: run {span.run_id} was handed out while {before[0].run_id} was under way"
-                yield Violation(guarantee="concurrency-limits", message=what)
-            under_way.append(span)
+                message = f"job {job_id}: run {span.run_id} was dispatched while {before[0].run_id} was active"
+                yield Violation("concurrency-limits", message)
+            active.append(span)
 
 
 def calls_do_not_overlap(history: History) -> Iterator[Violation]:
-    """I7: the target of a job that forbids overlaps never serves two of its runs at once, also across pauses and
-    updates. A call whose node was stopped or killed is judged by I9, one that was completed early (202) by I4."""
+    """Check that the target of a job that forbids overlap never serves two of its runs at once.
+
+    Calls from a suspended or killed node, and asynchronously completed calls, have their own checkers.
+    """
     exclusive = {
         job.job_id
         for job in jobs_with_constant(history, "overlap_policy", "max_concurrent")
@@ -66,20 +69,19 @@ def calls_do_not_overlap(history: History) -> Iterator[Violation]:
         other, previous[call.job_id] = previous.get(call.job_id), call
         if other is None or (other.run_id, other.token) in completed:
             continue
-        was_away = any(
-            away.node in (other.node, call.node)
-            and away.from_s <= call.at_s
-            and other.at_s <= away.until_s + RESUME_GRACE_S
-            for away in history.outages
+        had_outage = any(
+            outage.node in (other.node, call.node)
+            and outage.from_s <= call.at_s
+            and other.at_s <= outage.until_s + RESUME_GRACE_S
+            for outage in history.outages
         )
-        if ends_s.get((other.run_id, other.token), 0.0) > call.at_s + KILLED_S and not was_away:
-            what = f"run {call.run_id} reached its target at {call.at_s:.3f}, during the call of {other.run_id}"
-            yield Violation(guarantee="concurrency-limits", message=what)
+        if ends_s.get((other.run_id, other.token), 0.0) > call.at_s + KILL_NOTICE_S and not had_outage:
+            message = f"run {call.run_id} reached its target at {call.at_s:.3f}, during the call of {other.run_id}"
+            yield Violation("concurrency-limits", message)
 
 
 class Span(NamedTuple):
-    """From a run's first claim to the last that is known of it, as places in the truth; of one that was redriven, each
-    of its lives has one."""
+    """Positions in `History.truth` of a run's first claim and last event. Each redrive starts a new span."""
 
     first: int
     last: int
@@ -89,18 +91,18 @@ class Span(NamedTuple):
 
 
 def spans_of(history: History, job_ids: Container[str]) -> Iterator[Span]:
-    """Of the runs of these jobs."""
+    """Yield the spans of the runs of the given jobs."""
     spans: dict[str, Span] = {}
     completed: set[tuple[str, int]] = set()
-    for place, entry in enumerate(history.truth):
+    for position, entry in enumerate(history.truth):
         match entry:
             case Claimed(run_id=run_id, job_id=job_id) if job_id in job_ids:
-                begun = spans.get(run_id, Span(place, place, run_id, job_id, entry.release_ms))
-                spans[run_id] = begun._replace(last=place)
+                span = spans.get(run_id, Span(position, position, run_id, job_id, entry.release_ms))
+                spans[run_id] = span._replace(last=position)
             case Finished(code="ok", run_id=run_id) if run_id in spans:
-                spans[run_id] = spans[run_id]._replace(last=place)
+                spans[run_id] = spans[run_id]._replace(last=position)
             case Completed(code="ok", run_id=run_id) if run_id in spans and (run_id, entry.token) not in completed:
-                spans[run_id] = spans[run_id]._replace(last=place)
+                spans[run_id] = spans[run_id]._replace(last=position)
                 completed.add((run_id, entry.token))
             case Redriven(run_id=run_id) if run_id in spans:
                 yield spans.pop(run_id)
@@ -108,8 +110,10 @@ def spans_of(history: History, job_ids: Container[str]) -> Iterator[Span]:
 
 
 def _allowed(history: History) -> set[str]:
-    """Runs that may overlap others, by the word of who asked for them. A redrive takes that back: what it was before is
-    not known then."""
+    """Return the IDs of the runs that may overlap others by request.
+
+    A redrive resets a run's policy, so any redriven manual or backfill run may have had `allow`.
+    """
     runs = (run for state in history.states for run in state.runs.values())
     redriven = redriven_runs(history)
     return {
@@ -120,7 +124,7 @@ def _allowed(history: History) -> set[str]:
 
 
 def exclusive_jobs(history: History) -> set[str]:
-    """Ids of the jobs that never allowed overlaps, nor a certain number of runs at once (check_quotas.py)."""
+    """Return the IDs of the unchanged jobs that allow only one run at a time."""
     return {
         job.job_id
         for state in history.states
@@ -130,43 +134,45 @@ def exclusive_jobs(history: History) -> set[str]:
 
 
 def skips_have_reasons(history: History) -> Iterator[Violation]:
-    """I2, I7: what is skipped names one of the known reasons; an overlap, the other run of the job, which there is."""
+    """Check that every skip has a known reason, and that an overlap skip names another run of the same job."""
     for state in history.states:
         for run in state.runs.values():
-            flaw = _flaw_of_skip(run, state.runs) if run.state is RunState.SKIPPED else None
-            if flaw is not None:
-                yield Violation(guarantee="concurrency-limits", message=f"{state.node}: run {run.run_id} {flaw}")
+            problem = _skip_problem(run, state.runs) if run.state is RunState.SKIPPED else None
+            if problem is not None:
+                yield Violation("concurrency-limits", f"{state.node}: run {run.run_id} {problem}")
 
 
-def _flaw_of_skip(run: Run, runs: Mapping[str, Run]) -> str | None:
-    word, _, detail = (run.reason or "").partition(": ")
-    if word not in REASONS:
-        return f"is skipped for {run.reason!r}"
-    if word != SkipReason.OVERLAP.value:
+def _skip_problem(run: Run, runs: Mapping[str, Run]) -> str | None:
+    reason, _, detail = (run.reason or "").partition(": ")
+    if reason not in REASONS:
+        return f"has unknown skip reason {run.reason!r}"
+    if reason != SkipReason.OVERLAP.value:
         return None
     other = runs.get(detail)
     if other is None or other.job_id != run.job_id or other.run_id == run.run_id:
-        return f"is skipped for an overlap with {detail or 'nothing'}"
+        return f"was skipped for an overlap, but {detail!r} is not another run of its job"
     return None
 
 
 def sessions_stay_within_capacity(history: History) -> Iterator[Violation]:
-    """I7: no session ever holds more claims than it offered room for, and what is given back is given back once."""
-    room: dict[tuple[str, int], int] = {}
+    """Check that no session holds more claims than its capacity."""
+    capacity: dict[tuple[str, int], int] = {}
     held: defaultdict[tuple[str, int], set[str]] = defaultdict(set)
     holder: dict[str, tuple[str, int]] = {}
     for entry in history.truth:
         match entry:
             case SessionOpened(node=node, incarnation=incarnation, capacity=offered) if offered is not None:
-                room[node, incarnation] = offered
+                capacity[node, incarnation] = offered
             case SessionEnded(node=node, incarnation=incarnation):
-                room.pop((node, incarnation), None)
+                capacity.pop((node, incarnation), None)
             case Claimed(run_id=run_id, node=node, session=session):
                 holder[run_id] = (node, session)
                 held[node, session].add(run_id)
-                if len(held[node, session]) > room.get((node, session), len(held[node, session])):
-                    what = f"{node} held {len(held[node, session])} claims at index {entry.index}, more than it offered"
-                    yield Violation(guarantee="concurrency-limits", message=what)
+                if len(held[node, session]) > capacity.get((node, session), len(held[node, session])):
+                    message = (
+                        f"{node} held {len(held[node, session])} claims at index {entry.index}, above its capacity"
+                    )
+                    yield Violation("concurrency-limits", message)
             case Finished(code="ok") | Withdrawn(code="ok") | Detached(code="ok") | Completed(code="ok") if (
                 entry.run_id in holder
             ):
@@ -177,12 +183,14 @@ HELD = (RunState.CLAIMED, RunState.RUNNING)
 
 
 def teams_stay_within_quota(history: History) -> Iterator[Violation]:
-    """I7: no claim is made beyond its team's quota, at any index; a quota that is lowered drains. What a session held
-    is counted until it has ended."""
+    """Check that no claim exceeds its team's quota, at any log index.
+
+    Existing claims may outlast a lowered quota. A session's claims count until the session ends.
+    """
     teams = {job.job_id: job.team for state in history.states for job in state.jobs.values()}
     quotas: dict[str, int | None] = {}
     held: defaultdict[str, dict[str, tuple[str, int]]] = defaultdict(dict)
-    """Team -> run -> the session that holds it."""
+    """Team -> run ID -> holding session."""
     for entry in history.truth:
         match entry:
             case QuotaSet(team=team, max_concurrent=quota):
@@ -190,35 +198,37 @@ def teams_stay_within_quota(history: History) -> Iterator[Violation]:
             case Claimed(run_id=run_id, job_id=job_id, node=node, session=session) if job_id in teams:
                 team = teams[job_id]
                 held[team][run_id] = (node, session)
-                most = quotas.get(team)
-                if most is not None and len(held[team]) > most:
-                    what = f"team {team} held {len(held[team])} claims at index {entry.index}, its quota is {most}"
-                    yield Violation(guarantee="concurrency-limits", message=what)
+                limit = quotas.get(team)
+                if limit is not None and len(held[team]) > limit:
+                    message = f"team {team} held {len(held[team])} claims at index {entry.index}; its quota is {limit}"
+                    yield Violation("concurrency-limits", message)
             case _:
                 _release(entry, held)
 
 
 def jobs_stay_within_max_concurrent(history: History) -> Iterator[Violation]:
-    """I7: no more claims of a job's runs are held than its `max_concurrent`, at any index."""
-    most = {
+    """Check that a job never holds more claims than its `max_concurrent`, at any log index."""
+    limit = {
         job.job_id: job.max_concurrent
         for job in jobs_with_constant(history, "max_concurrent")
         if job.max_concurrent is not None
     }
     held: defaultdict[str, dict[str, tuple[str, int]]] = defaultdict(dict)
     for entry in history.truth:
-        if isinstance(entry, Claimed) and entry.job_id in most:
+        if isinstance(entry, Claimed) and entry.job_id in limit:
             held[entry.job_id][entry.run_id] = (entry.node, entry.session)
             count = len(held[entry.job_id])
-            if count > most[entry.job_id]:
-                what = f"job {entry.job_id} held {count} claims at index {entry.index}, of {most[entry.job_id]} at most"
-                yield Violation(guarantee="concurrency-limits", message=what)
+            if count > limit[entry.job_id]:
+                message = (
+                    f"job {entry.job_id} held {count} claims at index {entry.index}; its limit is {limit[entry.job_id]}"
+                )
+                yield Violation("concurrency-limits", message)
         else:
             _release(entry, held)
 
 
 def _release(entry: Truth, held: Mapping[str, dict[str, tuple[str, int]]]) -> None:
-    """Take away what is held no more; of an ended session that is all of it."""
+    """Remove the claims that `entry` releases from `held`."""
     for runs in held.values():
         match entry:
             case Finished() | Withdrawn() | Detached() | Completed() if entry.code == "ok":
@@ -229,30 +239,31 @@ def _release(entry: Truth, held: Mapping[str, dict[str, tuple[str, int]]]) -> No
 
 
 def quota_usage_matches_claims(history: History) -> Iterator[Violation]:
-    """I7: what a team is charged with is what nodes, and targets that took attempts over, hold of its runs: each claim
-    was counted and released once."""
+    """Check that each team's recorded usage equals the number of its claimed and running runs."""
     for state in history.states:
         held = Counter(run.team for run in state.runs.values() if run.state in HELD)
         for team, charged in state.held.items():
             if charged != held[team]:
-                what = f"{state.node}: team {team} is charged with {charged} claims, {held[team]} are held"
-                yield Violation(guarantee="concurrency-limits", message=what)
+                message = f"{state.node}: team {team} has a recorded usage of {charged}, but holds {held[team]} claims"
+                yield Violation("concurrency-limits", message)
 
 
 def catch_up_drops_no_ticks(history: History) -> Iterator[Violation]:
-    """I2: of a job that catches up, however far back, no tick is given up as missed."""
+    """Check that a `catch_up` job without a misfire window never skips a tick as a misfire."""
     for state in history.states:
         jobs = _catching_up(state.jobs)
         for run in state.runs.values():
-            word = (run.reason or "").partition(":")[0]
-            if run.job_id in jobs and run.state is RunState.SKIPPED and word == SkipReason.MISFIRE:
-                what = f"{state.node}: job {run.job_id} catches up, and {run.due_ms} is skipped ({run.reason})"
-                yield Violation(guarantee="no-silent-skips", message=what)
+            reason = (run.reason or "").partition(":")[0]
+            if run.job_id in jobs and run.state is RunState.SKIPPED and reason == SkipReason.MISFIRE:
+                message = f"{state.node}: catch_up job {run.job_id} skipped tick {run.due_ms} ({run.reason})"
+                yield Violation("no-silent-skips", message)
 
 
 def catch_up_runs_in_order(history: History) -> Iterator[Violation]:
-    """I7: while a missed tick is made good no other run of its job is under way, but by the word of whoever asked for
-    it (`allow`); and none of a later tick begins before it is over. What was redriven has lost its place."""
+    """Check that catch-up runs execute one at a time, before any later tick.
+
+    Redriven runs, and runs with their own `allow` policy, are exempt.
+    """
     latest = latest_state(history)
     redriven = redriven_runs(history)
     by_job: defaultdict[str, list[Span]] = defaultdict(list)
@@ -263,28 +274,28 @@ def catch_up_runs_in_order(history: History) -> Iterator[Violation]:
     for spans in by_job.values():
         for missed in spans:
             if latest.runs[missed.run_id].catch_up:
-                yield from _flaws_beside(missed, spans, latest.runs)
+                yield from _order_violations(missed, spans, latest.runs)
 
 
-def _flaws_beside(missed: Span, spans: list[Span], runs: Mapping[str, Run]) -> Iterator[Violation]:
+def _order_violations(missed: Span, spans: list[Span], runs: Mapping[str, Run]) -> Iterator[Violation]:
     due_ms = runs[missed.run_id].due_ms
     for other in spans:
         run = runs[other.run_id]
         if other is missed:
             continue
         if missed.first <= other.first < missed.last:
-            what = f"run {other.run_id} was handed out while {missed.run_id} was made good"
-            yield Violation(guarantee="concurrency-limits", message=what)
+            message = f"run {other.run_id} was dispatched during catch-up run {missed.run_id}"
+            yield Violation("concurrency-limits", message)
         elif other.first < missed.first < other.last:
-            what = f"run {missed.run_id} was made good while {other.run_id} was under way"
-            yield Violation(guarantee="concurrency-limits", message=what)
+            message = f"catch-up run {missed.run_id} was dispatched while {other.run_id} was active"
+            yield Violation("concurrency-limits", message)
         elif run.kind is RunKind.SCHEDULED and run.due_ms > due_ms and other.first < missed.first:
-            what = f"run {other.run_id} was handed out before {missed.run_id}, which was missed"
-            yield Violation(guarantee="concurrency-limits", message=what)
+            message = f"run {other.run_id} was dispatched before the earlier catch-up run {missed.run_id}"
+            yield Violation("concurrency-limits", message)
 
 
 def _catching_up(jobs: Mapping[str, Job]) -> set[str]:
-    """Of the jobs that catch up, however far back, those that were never changed."""
+    """Return the IDs of the unchanged `catch_up` jobs that have no misfire window."""
     return {
         job.job_id
         for job in jobs.values()

@@ -1,6 +1,6 @@
-"""I4: delivery guarantees, judged from the definitions that clients sent and the calls that targets received.
+"""Checkers for retry budgets and delivery modes, based on the clients' requests and the targets' calls.
 
-A run's own `attempt`, `attempts` and `attempts_max` are never read here: they are what is under test.
+They never read a run's own `attempt`, `attempts` or `attempts_max`, because those are under test.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class _Claim:
 
     @property
     def is_lost(self) -> bool:
-        """No result was accepted. Also true of a claim that is still held."""
+        """True if no result was accepted, which includes a claim that is still held."""
         return self.report is None or (isinstance(self.report, Finished) and self.report.outcome == "lost")
 
 
@@ -52,56 +52,61 @@ class _Cycle:
     """The claims that share one retry budget: those of a run until it is redriven."""
 
     run_id: str
-    drafts: Sequence[JobRequest]
+    definitions: Sequence[JobRequest]
     claims: list[_Claim] = field(default_factory=list)
 
     @property
     def at_most_once(self) -> bool:
-        return all(draft.delivery == "at_most_once" for draft in self.drafts)
+        return all(definition.delivery == "at_most_once" for definition in self.definitions)
 
 
 def dead_runs_used_their_retries(history: History) -> Iterator[Violation]:
-    """I4: a run is dead only after 1 + `max_retries` calls failed or timed out at the target. The exceptions are ten
-    lost attempts, a lost `at_most_once` attempt whose start was committed, and a requested `run_timeout_s`."""
+    """Check that a run is dead only after 1 + `max_retries` calls failed or timed out at the target.
+
+    The exceptions are ten lost attempts, a lost `at_most_once` attempt whose start was committed, and a requested
+    `run_timeout_s`.
+    """
     last_cycles = {cycle.run_id: cycle for cycle in _cycles(history)}
     requested = requested_definitions(history)
     for run in latest_state(history).runs.values():
-        drafts = requested.get(run.job_id)
-        if run.state is not RunState.DEAD or not drafts or not is_recorded(history, drafts[0]):
+        definitions = requested.get(run.job_id)
+        if run.state is not RunState.DEAD or not definitions or not is_recorded(history, definitions[0]):
             continue
-        if run.reason == "run_timeout" and any(draft.run_timeout_s for draft in drafts):
+        if run.reason == "run_timeout" and any(definition.run_timeout_s for definition in definitions):
             continue
-        cycle = last_cycles.get(run.run_id) or _Cycle(run_id=run.run_id, drafts=drafts)
-        budget = 1 + min(map(requested_retries, drafts))
-        timeout_s = min(draft.timeout_s for draft in drafts)
+        cycle = last_cycles.get(run.run_id) or _Cycle(run_id=run.run_id, definitions=definitions)
+        budget = 1 + min(map(requested_retries, definitions))
+        timeout_s = min(definition.timeout_s for definition in definitions)
         failures = sum(not claim.is_lost and _has_failed(history, claim, timeout_s) for claim in cycle.claims)
         if failures < budget and not _may_end_lost(cycle):
             calls = sum(claim.call is not None for claim in cycle.claims)
-            what = (
+            message = (
                 f"run {run.run_id} is dead ({run.reason}) after {failures} of {budget} allowed failures; "
                 f"its target was called {calls} times"
             )
-            yield Violation(guarantee="at-least-once", message=what)
+            yield Violation("at-least-once", message)
 
 
 def retries_stay_within_budget(history: History) -> Iterator[Violation]:
-    """I4: not counting lost attempts, a target is called at most 1 + `max_retries` times for a run."""
+    """Check that a target is called at most 1 + `max_retries` times for a run, not counting lost attempts."""
     for cycle in _cycles(history):
-        budget = 1 + max(map(requested_retries, cycle.drafts))
+        budget = 1 + max(map(requested_retries, cycle.definitions))
         called = [claim for claim in cycle.claims if claim.call is not None]
         if sum(not claim.is_lost for claim in called[:-1]) >= budget:
-            what = f"run {cycle.run_id} was delivered again after the {budget} attempts that its job allows"
-            yield Violation(guarantee="at-least-once", message=what)
+            message = f"run {cycle.run_id} was delivered again after the {budget} attempts that its job allows"
+            yield Violation("at-least-once", message)
 
 
 def at_most_once_is_not_repeated(history: History) -> Iterator[Violation]:
-    """I4: with `delivery: at_most_once`, a call whose result was lost is never followed by another call."""
+    """Check that an `at_most_once` call whose result was lost is never repeated."""
     for cycle in _cycles(history):
         called = [claim for claim in cycle.claims if claim.call is not None]
         for claim in called[:-1] if cycle.at_most_once else ():
             if claim.is_lost or isinstance(claim.report, Withdrawn):
-                what = f"at_most_once run {cycle.run_id} was delivered again after token {claim.claimed.token} was lost"
-                yield Violation(guarantee="at-least-once", message=what)
+                message = (
+                    f"at_most_once run {cycle.run_id} was delivered again after token {claim.claimed.token} was lost"
+                )
+                yield Violation("at-least-once", message)
 
 
 def at_most_once_calls(history: History) -> int:
@@ -118,7 +123,7 @@ def _may_end_lost(cycle: _Cycle) -> bool:
 
 
 def _has_failed(history: History, claim: _Claim, timeout_s: float) -> bool:
-    """Whether the attempt can count as the job's own failure. check_completions.py judges what follows a 202."""
+    """Return whether the attempt may count as the job's own failure. The `attempts` module checks what follows a 202."""
     if _timed_out_while_paused(history, claim):
         return True
     if claim.call is None:
@@ -131,20 +136,20 @@ def _has_failed(history: History, claim: _Claim, timeout_s: float) -> bool:
 
 
 def _timed_out_while_paused(history: History, claim: _Claim) -> bool:
-    """A real process that is stopped during a call finds its timeout expired, whatever the target did."""
+    """Return whether the attempt timed out while its node was suspended, which is independent of the target."""
     report = claim.report
     if not history.preemptive_pauses or not isinstance(report, Finished) or report.outcome != "timed_out":
         return False
     return any(
-        (absence.node, absence.kind) == (claim.claimed.node, "paused")
-        and claim.claimed.at_s <= absence.until_s
-        and absence.from_s <= (report.at_s or history.end_s)
-        for absence in history.outages
+        (outage.node, outage.kind) == (claim.claimed.node, "paused")
+        and claim.claimed.at_s <= outage.until_s
+        and outage.from_s <= (report.at_s or history.end_s)
+        for outage in history.outages
     )
 
 
 def _cycles(history: History) -> Iterator[_Cycle]:
-    """Yield the cycles of every run of a job whose definition is known; those of one run in order."""
+    """Yield the cycles of each run in order, for every job whose definition is known."""
     requested = requested_definitions(history)
     calls = {(call.run_id, call.token): call for call in history.calls}
     ends = {(end.run_id, end.token): end for end in history.call_ends}
@@ -155,7 +160,9 @@ def _cycles(history: History) -> Iterator[_Cycle]:
             case Claimed(run_id=run_id, token=token) if entry.job_id in requested:
                 claim = _Claim(claimed=entry, call=calls.get((run_id, token)), call_end=ends.get((run_id, token)))
                 claims[run_id][token] = claim
-                cycles.setdefault(run_id, _Cycle(run_id=run_id, drafts=requested[entry.job_id])).claims.append(claim)
+                cycles.setdefault(run_id, _Cycle(run_id=run_id, definitions=requested[entry.job_id])).claims.append(
+                    claim
+                )
             case Started() if entry.token in claims[entry.run_id]:
                 claims[entry.run_id][entry.token].start_committed = True
             case Finished() | Completed() | Detached() | Withdrawn() if entry.token in claims[entry.run_id]:
@@ -163,5 +170,5 @@ def _cycles(history: History) -> Iterator[_Cycle]:
                     claims[entry.run_id][entry.token].report = entry
             case Redriven(run_id=run_id) if run_id in cycles:
                 yield cycles[run_id]
-                cycles[run_id] = _Cycle(run_id=run_id, drafts=cycles[run_id].drafts)
+                cycles[run_id] = _Cycle(run_id=run_id, definitions=cycles[run_id].definitions)
     yield from cycles.values()

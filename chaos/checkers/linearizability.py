@@ -1,11 +1,9 @@
-"""Whether what clients saw of one object can be explained by its calls having taken effect one at a time, each at some
-moment between its invocation and its return.
+"""Linearizability checker for the calls on a single object.
 
-Just-in-time linearization (Gavin Lowe, "Testing for linearizability", 2017; the breadth-first search that Knossos has
-too): go through the events in order of time and keep every configuration that is still possible, which is a state and
-the calls under way that have taken effect in it. A call takes effect only when something that returns needs it. When
-nothing explains a return, the history is not linearizable. The search may explode; it stops at a named limit, and then
-nothing is decided.
+Uses just-in-time linearization (Gavin Lowe, "Testing for linearizability", 2017), as Knossos does. It walks the events
+in time order and keeps every possible configuration: a state, plus the pending calls that have taken effect in it. A
+call takes effect only when a return needs it. If no configuration explains a return, the history is not linearizable.
+The search is exponential in the worst case, so it stops at a limit and reports an unknown result.
 """
 
 from __future__ import annotations
@@ -16,7 +14,7 @@ from dataclasses import dataclass, replace
 from typing import Generic, Protocol, TypeVar
 
 CONFIGURATIONS_MAX = 200_000
-"""Looked at for one object; the usual history needs a few for each call."""
+"""Search limit for one object. A typical history needs a few configurations per call."""
 
 State = TypeVar("State", bound=Hashable)
 Act = TypeVar("Act")
@@ -24,23 +22,23 @@ Act_contra = TypeVar("Act_contra", contravariant=True)
 
 
 class Model(Protocol[State, Act_contra]):
-    """A sequential object."""
+    """Sequential specification of an object."""
 
     @property
     def initial(self) -> State: ...
 
     def after(self, state: State, act: Act_contra) -> State | None:
-        """The state after the act, or None if the act cannot have gone so in this state."""
+        """Return the state after `act`, or None if `act` is impossible in `state`."""
         ...
 
-    def only_looks(self, act: Act_contra) -> bool:
-        """It changes no state that it is possible in: it may as well take effect as early as it can."""
+    def is_read(self, act: Act_contra) -> bool:
+        """Return whether `act` never changes the state. Such a call can be linearized as early as possible."""
         ...
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Call(Generic[Act]):
-    """`returned_s` is infinite if it is not known what became of the call: it may take effect at any time, or never."""
+    """One call. If its outcome is unknown, `returned_s` is infinite: it may take effect at any time, or never."""
 
     invoked_s: float
     returned_s: float
@@ -53,8 +51,11 @@ class Call(Generic[Act]):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Linearized(Generic[State, Act]):
-    """`unexplained`: the first return that nothing explains, and `states`: those that were possible before it.
-    `decided` False: the search was given up."""
+    """Result of a search.
+
+    `unexplained` is the first return that no order explains, and `states` are the states that were possible before it.
+    `decided` is False if the search reached its limit.
+    """
 
     unexplained: Call[Act] | None = None
     states: Sequence[State] = ()
@@ -63,8 +64,7 @@ class Linearized(Generic[State, Act]):
 
 @dataclass(frozen=True, slots=True)
 class _Configuration(Generic[State]):
-    """What may be. Calls under way that have taken effect: `done`, of those that return; `lost`, of those that do
-    not."""
+    """A possible state, with the pending calls that have taken effect: `done` will return, and `lost` never will."""
 
     state: State
     done: frozenset[int]
@@ -74,7 +74,7 @@ class _Configuration(Generic[State]):
 def linearize(
     calls: Sequence[Call[Act]], model: Model[State, Act], configurations_max: int = CONFIGURATIONS_MAX
 ) -> Linearized[State, Act]:
-    """Calls that touch in time count as concurrent. `model`'s states are hashable and None is not one of them."""
+    """Search for a valid order of `calls`. Calls that touch in time are concurrent. No model state may be None."""
     search = _Search(calls, model, configurations_max)
     for number, returns in _events(calls):
         if not returns:
@@ -82,57 +82,57 @@ def linearize(
             continue
         before = search.possible
         search.take_return(number)
-        if search.left < 0:
+        if search.budget < 0:
             return Linearized(decided=False)
         if not search.possible:
-            states = sorted({one.state for one in before}, key=repr)
+            states = sorted({config.state for config in before}, key=repr)
             return Linearized(unexplained=calls[number], states=states)
     return Linearized()
 
 
 def _events(calls: Sequence[Call[Act]]) -> Iterable[tuple[int, bool]]:
-    """(number of the call, whether it returns), in order of time, invocations first."""
+    """Return (call number, is a return) in time order, with invocations first on a tie."""
     events = [(call.invoked_s, False, number) for number, call in enumerate(calls)]
     events += [(call.returned_s, True, number) for number, call in enumerate(calls) if not call.is_lost]
     return [(number, returns) for _, returns, number in sorted(events)]
 
 
 class _Search(Generic[State, Act]):
-    """`left`: how many configurations may still be looked at; below zero it is given up."""
+    """Breadth-first search. It is abandoned when `budget`, the configurations left to visit, falls below zero."""
 
     def __init__(self, calls: Sequence[Call[Act]], model: Model[State, Act], configurations_max: int) -> None:
         self._calls = calls
         self._model = model
-        self.left = configurations_max
+        self.budget = configurations_max
         self.pending: list[int] = []
         self.possible: list[_Configuration[State]] = [_Configuration(model.initial, frozenset(), frozenset())]
 
     def take_return(self, number: int) -> None:
-        """Keep what is possible in which the call has taken effect; let others take effect only where that helps."""
-        kept: _Least[State] = _Least()
-        seen: _Least[State] = _Least(self.possible)
+        """Keep the configurations in which call `number` has taken effect, applying other calls only as needed."""
+        kept: _MinimalSet[State] = _MinimalSet()
+        seen: _MinimalSet[State] = _MinimalSet(self.possible)
         open_ = deque(self.possible)
-        while open_ and self.left >= 0:
-            self.left -= 1
-            found = self._looked(open_.popleft())
+        while open_ and self.budget >= 0:
+            self.budget -= 1
+            found = self._apply_reads(open_.popleft())
             if number in found.done:
                 kept.add(replace(found, done=found.done - {number}))
                 continue
-            open_.extend(following for following in self._following(found) if seen.add(following))
+            open_.extend(following for following in self._successors(found) if seen.add(following))
         self.pending.remove(number)
         self.possible = kept.all()
 
-    def _looked(self, found: _Configuration[State]) -> _Configuration[State]:
-        """All calls under way that only look have looked, if what they saw is there: that rules out nothing."""
-        looking = {
+    def _apply_reads(self, found: _Configuration[State]) -> _Configuration[State]:
+        """Apply every pending read that matches the state. Doing so never rules out an order."""
+        reads = {
             number
             for number in self.pending
-            if number not in found.done and self._model.only_looks(self._calls[number].act)
+            if number not in found.done and self._model.is_read(self._calls[number].act)
             if self._model.after(found.state, self._calls[number].act) == found.state
         }
-        return replace(found, done=found.done | looking) if looking else found
+        return replace(found, done=found.done | reads) if reads else found
 
-    def _following(self, found: _Configuration[State]) -> Iterable[_Configuration[State]]:
+    def _successors(self, found: _Configuration[State]) -> Iterable[_Configuration[State]]:
         for number in self.pending:
             if number in found.done or number in found.lost:
                 continue
@@ -145,22 +145,25 @@ class _Search(Generic[State, Act]):
                 yield _Configuration(state, found.done | {number}, found.lost)
 
 
-class _Least(Generic[State]):
-    """Configurations without those that another one makes needless: whatever can come of one can come of another that
-    is like it but for lost calls which have not taken effect yet, since they may still, or never."""
+class _MinimalSet(Generic[State]):
+    """Set of configurations without redundant ones.
+
+    A configuration is redundant if another differs only in having applied fewer lost calls, because those can still
+    take effect later.
+    """
 
     def __init__(self, first: Iterable[_Configuration[State]] = ()) -> None:
         self._lost: defaultdict[tuple[State, frozenset[int]], list[frozenset[int]]] = defaultdict(list)
-        for one in first:
-            self.add(one)
+        for config in first:
+            self.add(config)
 
-    def add(self, one: _Configuration[State]) -> bool:
-        """Whether it was needed."""
-        known = self._lost[one.state, one.done]
-        if any(lost <= one.lost for lost in known):
+    def add(self, config: _Configuration[State]) -> bool:
+        """Add a configuration, and return False if it was redundant."""
+        known = self._lost[config.state, config.done]
+        if any(lost <= config.lost for lost in known):
             return False
-        known[:] = [lost for lost in known if not one.lost <= lost]
-        known.append(one.lost)
+        known[:] = [lost for lost in known if not config.lost <= lost]
+        known.append(config.lost)
         return True
 
     def all(self) -> list[_Configuration[State]]:

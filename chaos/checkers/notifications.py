@@ -1,4 +1,4 @@
-"""At least once, whoever asked to be told what becomes of a job's runs is told; and of nothing else."""
+"""Checkers for notifications: every subscribed event is delivered at least once, and nothing else is."""
 
 from __future__ import annotations
 
@@ -8,39 +8,41 @@ from chaos.history.events import FinalState, History, Notification, Violation
 from chaos.history.queries import latest_state, runs_of
 from node.interface import FINAL_STATES, Attempt, AttemptOutcome, Job, Notify, Run, RunState, SkipReason
 
-OWED_S = 15.0
-"""So long after a run has ended, or after the healing, its notification is with the receiver: a renewal counts the end,
-the leader's node looks twice a second, and the receiver may refuse the first try."""
-CLOCKS_S = 12.0
-"""Ends are stamped by nodes; two that are further apart are in this order."""
+DELIVERY_S = 15.0
+"""Time to deliver a notification after its event or after healing.
+
+Covers a session renewal, the leader's polling twice a second, and a rejected first try.
+"""
+CLOCK_SKEW_S = 12.0
+"""Maximum clock skew between nodes. Timestamps that are further apart are in true order."""
 FAILURES = (AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT)
-SKIPS_TOLD = (SkipReason.OVERLAP.value, SkipReason.MISFIRE.value, SkipReason.DEADLINE.value)
-Telling = tuple[str, str, int | None]
-"""Event, run, and of a failed attempt its number."""
+NOTIFIED_SKIPS = (SkipReason.OVERLAP.value, SkipReason.MISFIRE.value, SkipReason.DEADLINE.value)
+EventKey = tuple[str, str, int | None]
+"""Event, run ID and, for a failed attempt, its number."""
 
 
 def every_notification_arrives(history: History) -> Iterator[Violation]:
-    """Each dead run, failed attempt, late start and skip that a job asks to be told of has reached its receiver."""
-    told = {_key(one) for one in history.notifications if one.accepted}
+    """Check that every subscribed dead run, failed attempt, late start and skip reaches the receiver."""
+    sent = {_key(one) for one in history.notifications if one.accepted}
     redriven = _redriven(history)
     for state in history.states:
-        for job, notify in _asking(history, state):
+        for job, notify in _subscribed(history, state):
             for run in runs_of(state, job.job_id):
                 if run.run_id in redriven:
                     continue
-                for event, run_id, attempt in _owed(history, notify, run):
-                    if (event, run_id, attempt) not in told:
+                for event, run_id, attempt in _expected(history, notify, run):
+                    if (event, run_id, attempt) not in sent:
                         number = "" if attempt is None else f", attempt {attempt}"
-                        what = f"{state.node}: nobody was told that run {run_id}{number} was {event}"
-                        yield Violation(guarantee="notifications", message=what)
+                        message = f"{state.node}: missing {event} notification for run {run_id}{number}"
+                        yield Violation("notifications", message)
 
 
-def _key(one: Notification) -> Telling:
+def _key(one: Notification) -> EventKey:
     return (one.event, one.run_id, one.attempt if one.event == "failed" else None)
 
 
-def _asking(history: History, state: FinalState) -> Iterator[tuple[Job, Notify]]:
-    """Jobs that asked to be told at once and of each; what is redriven is counted anew, and is not looked at."""
+def _subscribed(history: History, state: FinalState) -> Iterator[tuple[Job, Notify]]:
+    """Yield the jobs with no notification threshold or silence. Redriven jobs are excluded, as their counts restart."""
     redriven = _redriven(history)
     for job in state.jobs.values():
         notify = job.notify
@@ -51,25 +53,25 @@ def _asking(history: History, state: FinalState) -> Iterator[tuple[Job, Notify]]
 
 
 def _redriven(history: History) -> set[str | None]:
-    """Runs, and jobs."""
+    """Return the run and job IDs for which a redrive was requested."""
     return {one.subject for one in history.operations if one.kind.startswith("redrive")}
 
 
-def _owed(history: History, notify: Notify, run: Run) -> Iterator[Telling]:
+def _expected(history: History, notify: Notify, run: Run) -> Iterator[EventKey]:
     for event, attempt, at_ms in _events_of(notify, run):
         if event in notify.on and _is_long_ago(history, at_ms):
             yield (event, run.run_id, attempt)
 
 
 def _events_of(notify: Notify, run: Run) -> Iterator[tuple[str, int | None, int]]:
-    """What has happened with the run: event, attempt, and when."""
+    """Yield (event, attempt, time in Unix ms) for each event of the run."""
     ended_ms = run.created_ms if run.finished_ms is None else run.finished_ms
     if run.state is RunState.DEAD:
         yield ("dead", None, ended_ms) if "dead" in notify.on else ("failed", run.attempt, ended_ms)
-    if run.state is RunState.SKIPPED and (run.reason or "").partition(":")[0] in SKIPS_TOLD:
+    if run.state is RunState.SKIPPED and (run.reason or "").partition(":")[0] in NOTIFIED_SKIPS:
         yield "skipped", None, ended_ms
-    tried_again = run.attempts[:-1] if run.state in FINAL_STATES else run.attempts
-    for attempt in tried_again:
+    retried = run.attempts[:-1] if run.state in FINAL_STATES else run.attempts
+    for attempt in retried:
         if attempt.outcome in FAILURES and attempt.finished_ms is not None:
             yield "failed", attempt.attempt, attempt.finished_ms
     for attempt in run.attempts:
@@ -78,7 +80,7 @@ def _events_of(notify: Notify, run: Run) -> Iterator[tuple[str, int | None, int]
 
 
 def _is_late(notify: Notify, run: Run, attempt: Attempt) -> bool:
-    """Only the first attempt that started can be late, whatever its number. Of a lost one it may not be known."""
+    """Return whether the attempt was the first to start, and started late. A lost attempt's start may be unknown."""
     earlier = [one for one in run.attempts if one.attempt < attempt.attempt]
     is_first = all(one.outcome is AttemptOutcome.LOST and one.started_ms is None for one in earlier)
     if not is_first or attempt.outcome is AttemptOutcome.LOST or attempt.started_ms is None:
@@ -87,89 +89,83 @@ def _is_late(notify: Notify, run: Run, attempt: Attempt) -> bool:
 
 
 def _is_long_ago(history: History, at_ms: int) -> bool:
-    return max(at_ms, history.wall_ms(history.healed_s)) <= history.wall_ms(history.end_s - OWED_S)
+    return max(at_ms, history.wall_ms(history.healed_s)) <= history.wall_ms(history.end_s - DELIVERY_S)
 
 
 def recoveries_are_notified(history: History) -> Iterator[Violation]:
-    """A success after a failure that was told is told, too; and no recovery without such a failure."""
+    """Check that a success after a notified failure is notified as a recovery, and that no other success is."""
     for state in history.states:
-        for job, notify in _asking(history, state):
+        for job, notify in _subscribed(history, state):
             if "recovered" not in notify.on:
                 continue
-            told = sorted(
+            sent = sorted(
                 {(one.number, one.event, one.run_id) for one in history.notifications if one.job_id == job.job_id}
             )
-            yield from _needless(told)
+            yield from _spurious_recoveries(sent)
             for run in runs_of(state, job.job_id):
                 if run.state is RunState.SUCCEEDED and _is_long_ago(history, run.finished_ms or run.created_ms):
-                    failure = _last_failure_before(history, state, told, run)
-                    if failure is not None and not any(n > failure and e == "recovered" for n, e, _ in told):
-                        what = f"{state.node}: nobody was told that job {job.job_id} recovered with run {run.run_id}"
-                        yield Violation(guarantee="notifications", message=what)
+                    failure = _last_failure_before(history, state, sent, run)
+                    if failure is not None and not any(n > failure and e == "recovered" for n, e, _ in sent):
+                        message = f"{state.node}: missing recovered notification for job {job.job_id}, run {run.run_id}"
+                        yield Violation("notifications", message)
 
 
-def _needless(told: list[tuple[int, str, str]]) -> Iterator[Violation]:
+def _spurious_recoveries(sent: list[tuple[int, str, str]]) -> Iterator[Violation]:
     failing = False
-    for _, event, run_id in told:
+    for _, event, run_id in sent:
         if event == "recovered" and not failing:
-            yield Violation(
-                guarantee="notifications", message=f"run {run_id} was told as a recovery, and no failure before it"
-            )
+            yield Violation("notifications", f"run {run_id} was notified as recovered without an earlier failure")
         failing = event != "recovered" if event in ("dead", "failed", "recovered") else failing
 
 
-def _last_failure_before(history: History, state: FinalState, told: list[tuple[int, str, str]], run: Run) -> int | None:
-    """The number of the last failure that was told and happened well before the run succeeded."""
-    before_ms = (run.finished_ms or run.created_ms) - CLOCKS_S * 1000
+def _last_failure_before(history: History, state: FinalState, sent: list[tuple[int, str, str]], run: Run) -> int | None:
+    """Return the number of the last notified failure that clearly preceded the run's success, or None."""
+    before_ms = (run.finished_ms or run.created_ms) - CLOCK_SKEW_S * 1000
     failures = [
         number
-        for number, event, run_id in told
+        for number, event, run_id in sent
         if event in ("dead", "failed") and _failed_ms(history, state, run_id) < before_ms
     ]
     return max(failures, default=None)
 
 
 def _failed_ms(history: History, state: FinalState, run_id: str) -> float:
-    """When it had failed at the latest."""
+    """Return an upper bound on the time of the run's failure, in Unix ms."""
     run = state.runs.get(run_id)
     return float("inf") if run is None or run.finished_ms is None else run.finished_ms
 
 
 def no_spurious_notifications(history: History) -> Iterator[Violation]:
-    """What was told was asked for, and happened; and a message that comes again is the same."""
+    """Check that every notification was subscribed to and is true, and that duplicates are identical."""
     latest = latest_state(history)
     first: dict[str, Notification] = {}
     redriven = _redriven(history)
     for one in history.notifications:
         before = first.setdefault(one.message_id, one)
         if (before.number, _key(before)) != (one.number, _key(one)):
-            yield Violation(
-                guarantee="notifications", message=f"message {one.message_id} told {_key(before)}, then {_key(one)}"
-            )
+            yield Violation("notifications", f"message {one.message_id} changed from {_key(before)} to {_key(one)}")
         job, run = latest.jobs.get(one.job_id), latest.runs.get(one.run_id)
         if job is None or run is None or {one.run_id, one.job_id} & redriven:
             continue
-        flaw = _flaw_of(one, job.notify, run)
-        if flaw is not None:
-            yield Violation(
-                guarantee="notifications", message=f"job {job.job_id}: run {one.run_id} was told as {one.event}: {flaw}"
-            )
+        problem = _problem(one, job.notify, run)
+        if problem is not None:
+            yield Violation("notifications", f"spurious {one.event} notification for run {one.run_id}: {problem}")
 
 
-def _flaw_of(one: Notification, notify: Notify | None, run: Run) -> str | None:
+def _problem(one: Notification, notify: Notify | None, run: Run) -> str | None:
     if notify is None or one.event not in notify.on or one.url != notify.url:
-        return "nobody asked for that"
+        return "the job did not subscribe to it"
     if one.event == "dead" and (run.state is not RunState.DEAD or one.failures < notify.threshold):
-        return f"it is {run.state.value}, of {one.failures} dead in a row"
+        return f"the run is {run.state.value}, after {one.failures} consecutive dead runs"
     if one.event == "recovered" and run.state is not RunState.SUCCEEDED:
-        return f"it is {run.state.value}"
-    if one.event == "skipped" and (run.reason or "").partition(":")[0] not in SKIPS_TOLD:
-        return f"it is {run.state.value} for {run.reason}"
+        return f"the run is {run.state.value}"
+    if one.event == "skipped" and (run.reason or "").partition(":")[0] not in NOTIFIED_SKIPS:
+        return f"the run is {run.state.value} ({run.reason})"
     if one.event == "late" and (one.late_s or 0.0) < notify.late_s:
-        return f"it was {one.late_s} s late"
+        return f"the run was only {one.late_s} s late"
     is_dead = run.state is RunState.DEAD and one.attempt == run.attempt
     if one.event == "failed" and not is_dead and not any(_failed(run, one.attempt)):
-        return f"attempt {one.attempt} has not failed"
+        return f"attempt {one.attempt} did not fail"
     return None
 
 

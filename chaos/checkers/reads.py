@@ -1,8 +1,8 @@
-"""I10: reads are linearizable, and local ones are no older than they say.
+"""Checkers for API responses: linearizable reads, idempotency keys and the rejection of invalid requests.
 
-Each name of a team is a register: free, or held by a job. Creates, deletes, reads and lists of it must go in some
-order, each between its call and its answer (linearizability.py). A local read counts as one that was called as much
-earlier as it says it may be stale. And answers name the index that they stand at, which orders them too.
+Each job name is modelled as a register that is free or held by one job. Its creates, changes, deletes, reads and lists
+must be linearizable. A local read is backdated by the staleness that it reports. Responses also carry their applied
+index, which gives a second order to check.
 """
 
 from __future__ import annotations
@@ -14,42 +14,42 @@ from http import HTTPStatus
 from typing import Literal
 
 from chaos.checkers.linearizability import CONFIGURATIONS_MAX, Call, linearize
-from chaos.history.events import History, JobAutoChanged, Operation, Pruned, Violation
+from chaos.history.events import OBSERVATION_LAG_S, History, JobAutoChanged, Operation, Pruned, Violation
 from node.interface import FINAL_STATES, RunState
 
 DRIFT = 0.01
-"""How wrong the clock may run by which a node measures its staleness."""
-SEEN_LATE_S = 1.0
-"""When what the cluster did by itself was applied is known (of real nodes) so much too late at most."""
+"""Maximum relative drift of the clock with which a node measures its staleness."""
 FREE = ""
-OVER = FINAL_STATES - {RunState.DEAD}
+IMMUTABLE_STATES = FINAL_STATES - {RunState.DEAD}
 NAME_TAKEN = 409
 NOT_FOUND = 404
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Act:
-    """What was done with a name, and what was answered. `job_id` of a look: who was found to hold it; FREE if nobody;
-    None if it was somebody."""
+    """An operation on a name, with its result.
 
-    kind: Literal["create", "delete", "change", "holds", "holds_not", "look"]
+    For a lookup, `job_id` is the holder that was found: FREE if there was none, or None if its ID is unknown.
+    """
+
+    kind: Literal["create", "delete", "change", "holds", "holds_not", "lookup"]
     job_id: str | None
     version: int | None = 1
-    """Of a change: None if nobody was told."""
+    """Version of the job, or None for a change that got no response."""
     known: bool = True
-    """False: it may have changed nothing."""
+    """False if the operation may have had no effect."""
 
     def __str__(self) -> str:
-        seen = "nobody" if self.job_id == FREE else f"version {self.version} of {self.job_id}"
-        return f"a look that found {seen}" if self.kind in ("look", "holds") else f"{self.kind} {self.job_id}"
+        seen = "no job" if self.job_id == FREE else f"version {self.version} of {self.job_id}"
+        return f"a read that found {seen}" if self.kind in ("lookup", "holds") else f"{self.kind} {self.job_id}"
 
 
 Holder = tuple[str, int]
-"""(job id, version); (FREE, 0) if the name is free; ("?" and a number, 1): a job whose id nobody was told."""
+"""(job ID, version), or (FREE, 0). An ID that starts with "?" stands for a job whose create got no response."""
 
 
 class NameRegister:
-    """One name of a team."""
+    """Sequential model of one job name in a team."""
 
     initial: Holder = (FREE, 0)
 
@@ -57,8 +57,8 @@ class NameRegister:
         holder, _ = state
         match act.kind:
             case "create":
-                made = (act.job_id or "?", 1)
-                return made if holder == FREE else _unless_known(state, act)
+                created = (act.job_id or "?", 1)
+                return created if holder == FREE else _unless_known(state, act)
             case "delete":
                 return self.initial if holder == act.job_id else _unless_known(state, act)
             case "change":
@@ -66,9 +66,9 @@ class NameRegister:
             case "holds_not":
                 return state if holder != act.job_id else None
             case _:
-                return _looked_at(state, act)
+                return _read(state, act)
 
-    def only_looks(self, act: Act) -> bool:
+    def is_read(self, act: Act) -> bool:
         return act.kind not in ("create", "delete", "change")
 
 
@@ -77,7 +77,7 @@ def _unless_known(state: Holder, act: Act) -> Holder | None:
 
 
 def _changed(state: Holder, act: Act) -> Holder | None:
-    """By one version; or by none, if the job was that way already."""
+    """Apply a change. It raises the version by one, or leaves it if the job was already in that state."""
     holder, version = state
     if holder.startswith("?") and act.known and act.version is not None:
         return (act.job_id or holder, act.version)
@@ -88,8 +88,8 @@ def _changed(state: Holder, act: Act) -> Holder | None:
     return (holder, act.version) if act.version in (version, version + 1) else None
 
 
-def _looked_at(state: Holder, act: Act) -> Holder | None:
-    """A look may tell the id of a job that was made without anybody being told."""
+def _read(state: Holder, act: Act) -> Holder | None:
+    """Apply a read. It may reveal the ID of a job whose create got no response."""
     holder, _ = state
     if act.job_id is None:
         return state if holder != FREE else None
@@ -100,56 +100,56 @@ def _looked_at(state: Holder, act: Act) -> Holder | None:
 
 
 def job_names_are_linearizable(history: History) -> Iterator[Violation]:
-    """I10: whatever clients were told of a name can have happened in one order; so two creates of a name never both
-    succeed, and no read is stale."""
+    """Check that the operations on each job name are linearizable: no stale reads and no duplicate creates."""
     for name, calls in sorted(calls_by_name(history).items()):
         result = linearize(calls, NameRegister(), CONFIGURATIONS_MAX)
         if not result.decided:
-            yield Violation(
-                guarantee="linearizable-reads", message=f"name {name}: too many orders to look at", decided=False
-            )
+            yield Violation("linearizable-reads", f"name {name}: the search exceeded its limit", decided=False)
         elif result.unexplained is not None:
             call = result.unexplained
-            held = " or ".join(holder or "nobody" for holder, _ in result.states)
-            what = f"name {name}: {call.act} at {call.invoked_s:.3f} to {call.returned_s:.3f}, held by {held}"
-            yield Violation(guarantee="linearizable-reads", message=what)
+            held = " or ".join(holder or "no job" for holder, _ in result.states)
+            during = f"from {call.invoked_s:.3f} to {call.returned_s:.3f}"
+            yield Violation(
+                "linearizable-reads",
+                f"name {name}: {call.act} {during} is not linearizable; the name was held by {held}",
+            )
 
 
 def calls_by_name(history: History) -> dict[str, list[Call[Act]]]:
-    """Every operation as calls of the names that it says something about; and what jobs did by themselves."""
+    """Convert the operations, auto-pauses and auto-deletes into register calls, grouped by job name."""
     names = _names(history.operations)
     calls: defaultdict[str, list[Call[Act]]] = defaultdict(list)
-    itself = {(entry.job_id, entry.version): entry for entry in history.truth if isinstance(entry, JobAutoChanged)}
+    automatic = {(entry.job_id, entry.version): entry for entry in history.truth if isinstance(entry, JobAutoChanged)}
     for number, operation in enumerate(history.operations):
         for name, act in _acts(operation, number, names):
             if act.kind == "change":
-                act = _without_what_followed(act, operation, itself)
+                act = _without_auto_pauses(act, operation, automatic)
             invoked_s = operation.invoked_s - operation.stale_s * (1 + DRIFT)
             returned_s = float("inf") if operation.result == "info" else operation.ended_s
             calls[name].append(Call(invoked_s=invoked_s, returned_s=returned_s, act=act))
     for entry in history.truth:
         if isinstance(entry, JobAutoChanged) and entry.job_id in names:
-            what: Literal["delete", "change"] = "delete" if entry.version is None else "change"
-            act = Act(kind=what, job_id=entry.job_id, version=entry.version)
-            call = Call(invoked_s=entry.at_s - SEEN_LATE_S, returned_s=entry.at_s, act=act)
+            kind: Literal["delete", "change"] = "delete" if entry.version is None else "change"
+            act = Act(kind=kind, job_id=entry.job_id, version=entry.version)
+            call = Call(invoked_s=entry.at_s - OBSERVATION_LAG_S, returned_s=entry.at_s, act=act)
             calls[names[entry.job_id]].append(call)
     return calls
 
 
-def _without_what_followed(
-    act: Act, operation: Operation, itself: Mapping[tuple[str, int | None], JobAutoChanged]
+def _without_auto_pauses(
+    act: Act, operation: Operation, automatic: Mapping[tuple[str, int | None], JobAutoChanged]
 ) -> Act:
-    """The answer to a change is the job as it stands then: a resumed job may have paused itself again meanwhile."""
+    """Subtract auto-pauses from the version in a response: a resumed job may pause itself before the response."""
     version = act.version
-    while version is not None and (entry := itself.get((operation.subject or "", version))) is not None:
-        if not operation.invoked_s <= entry.at_s <= operation.ended_s + SEEN_LATE_S:
+    while version is not None and (entry := automatic.get((operation.subject or "", version))) is not None:
+        if not operation.invoked_s <= entry.at_s <= operation.ended_s + OBSERVATION_LAG_S:
             break
         version -= 1
     return replace(act, version=version)
 
 
 def _names(operations: Sequence[Operation]) -> dict[str, str]:
-    """Job id -> name, of all jobs that anybody was told of."""
+    """Map job ID to name, for every job that appears in a response."""
     names: dict[str, str] = {}
     for operation in operations:
         if operation.kind == "create" and operation.subject is not None and operation.name is not None:
@@ -179,7 +179,7 @@ def _acts(operation: Operation, number: int, names: dict[str, str]) -> Iterator[
 
 def _create_act(operation: Operation, number: int) -> Act | None:
     if operation.result == "fail":
-        return Act(kind="look", job_id=None) if operation.error_status == NAME_TAKEN else None
+        return Act(kind="lookup", job_id=None) if operation.error_status == NAME_TAKEN else None
     known = operation.result == "ok"
     return Act(kind="create", job_id=operation.subject if known else f"?{number}", known=known)
 
@@ -211,43 +211,39 @@ def _list_acts(operation: Operation, names: set[str]) -> Iterator[tuple[str, Act
         return
     listed = {name: (job_id, version) for job_id, (name, version) in operation.observed.jobs.items()}
     for name, (job_id, version) in listed.items():
-        yield name, Act(kind="look", job_id=job_id, version=version)
+        yield name, Act(kind="lookup", job_id=job_id, version=version)
     if operation.observed.complete:
         for name in names - listed.keys():
-            yield name, Act(kind="look", job_id=FREE)
+            yield name, Act(kind="lookup", job_id=FREE)
 
 
 def listed_names_are_unique(history: History) -> Iterator[Violation]:
-    """I10: no list holds two jobs of one name."""
+    """Check that no list contains two jobs with the same name."""
     for operation in history.operations:
         if operation.observed is not None:
             names = [name for name, _ in operation.observed.jobs.values()]
             for name in sorted({name for name in names if names.count(name) > 1}):
                 yield Violation(
-                    guarantee="linearizable-reads",
-                    message=f"a list at {operation.ended_s:.3f} holds {name} more than once",
+                    "linearizable-reads", f"a list at {operation.ended_s:.3f} contains {name} more than once"
                 )
 
 
 def read_indexes_are_monotonic(history: History) -> Iterator[Violation]:
-    """I10: a read stands at no lower index than any read that was answered before it was called; a local one than any
-    that was answered longer before than it says it may be stale."""
-    answered = sorted(
+    """Check that a read never returns a lower index than an earlier read. A local read is backdated by its staleness."""
+    returned = sorted(
         (operation.ended_s, operation.observed.applied_index)
         for operation in history.operations
         if operation.observed is not None and operation.observed.applied_index is not None
     )
     called = sorted(_reads_with_index(history.operations), key=lambda read: read[:2])
-    highest, place = 0, 0
+    highest, position = 0, 0
     for since_s, index, operation in called:
-        while place < len(answered) and answered[place][0] < since_s:
-            highest = max(highest, answered[place][1])
-            place += 1
+        while position < len(returned) and returned[position][0] < since_s:
+            highest = max(highest, returned[position][1])
+            position += 1
         if index < highest:
-            what = (
-                f"a read on {operation.node} at {operation.invoked_s:.3f} stood at {index}, another before at {highest}"
-            )
-            yield Violation(guarantee="linearizable-reads", message=what)
+            message = f"a read on {operation.node} at {operation.invoked_s:.3f} returned index {index} after {highest}"
+            yield Violation("linearizable-reads", message)
 
 
 def _reads_with_index(operations: Sequence[Operation]) -> Iterator[tuple[float, int, Operation]]:
@@ -258,7 +254,7 @@ def _reads_with_index(operations: Sequence[Operation]) -> Iterator[tuple[float, 
 
 
 def same_index_reads_agree(history: History) -> Iterator[Violation]:
-    """I10, I6: two answers that name one index agree about every job that both say something about."""
+    """Check that responses at the same index agree about every job."""
     versions: dict[tuple[int, str], int] = {}
     listed: dict[int, set[str]] = {}
     for operation in history.operations:
@@ -268,24 +264,25 @@ def same_index_reads_agree(history: History) -> Iterator[Violation]:
         for job_id, (_, version) in seen.jobs.items():
             before = versions.setdefault((seen.applied_index, job_id), version)
             if before != version:
-                what = f"job {job_id} has versions {before} and {version} at index {seen.applied_index}"
-                yield Violation(guarantee="linearizable-reads", message=what)
+                message = f"job {job_id} has versions {before} and {version} at index {seen.applied_index}"
+                yield Violation("linearizable-reads", message)
         if operation.kind == "list" and seen.complete:
             for job_id in sorted(seen.jobs.keys() ^ listed.setdefault(seen.applied_index, set(seen.jobs))):
-                what = f"job {job_id} is and is not there at index {seen.applied_index}"
-                yield Violation(guarantee="linearizable-reads", message=what)
+                message = f"job {job_id} is both present and absent at index {seen.applied_index}"
+                yield Violation("linearizable-reads", message)
 
 
 def run_reads_are_monotonic(history: History) -> Iterator[Violation]:
-    """I10: a run that a client was told of is found by every later read until the history lets go of it (when that may
-    be: check_retention.py), and never goes back: its token does not fall, and what is final stays as it is, unless it
-    is dead: that may be redriven."""
-    made_s = {
+    """Check that an acknowledged run stays readable until it is pruned, and never regresses.
+
+    Its token never decreases, and a terminal state never changes, except that a dead run may be redriven.
+    """
+    created_s = {
         operation.subject: operation.ended_s
         for operation in history.operations
         if operation.kind == "run_now" and operation.result == "ok"
     }
-    forgotten_s = {entry.run_id: entry.at_s - SEEN_LATE_S for entry in history.truth if isinstance(entry, Pruned)}
+    pruned_s = {entry.run_id: entry.at_s - OBSERVATION_LAG_S for entry in history.truth if isinstance(entry, Pruned)}
     last: dict[str, tuple[float, str, int]] = {}
     for operation in sorted(history.operations, key=lambda one: one.ended_s):
         if operation.kind != "read_run" or operation.result != "ok" or operation.subject is None:
@@ -294,54 +291,54 @@ def run_reads_are_monotonic(history: History) -> Iterator[Violation]:
         if seen is None or operation.local:
             continue
         if seen.run is None:
-            is_kept = operation.ended_s < forgotten_s.get(run_id, float("inf"))
-            if is_kept and operation.invoked_s > made_s.get(run_id, float("inf")):
-                yield Violation(
-                    guarantee="linearizable-reads", message=f"run {run_id} was not found at {operation.ended_s:.3f}"
-                )
+            is_kept = operation.ended_s < pruned_s.get(run_id, float("inf"))
+            if is_kept and operation.invoked_s > created_s.get(run_id, float("inf")):
+                yield Violation("linearizable-reads", f"run {run_id} was not found at {operation.ended_s:.3f}")
             continue
         state, token = seen.run
         ended_s, state_before, token_before = last.get(run_id, (float("inf"), state, token))
-        back = token < token_before or (state_before in OVER and state != state_before)
-        if operation.invoked_s > ended_s and back:
-            what = f"run {run_id} is {state}, token {token}, and was {state_before}, token {token_before}, before"
-            yield Violation(guarantee="linearizable-reads", message=what)
+        regressed = token < token_before or (state_before in IMMUTABLE_STATES and state != state_before)
+        if operation.invoked_s > ended_s and regressed:
+            message = f"run {run_id} regressed from {state_before} (token {token_before}) to {state} (token {token})"
+            yield Violation("linearizable-reads", message)
         last[run_id] = (operation.ended_s, state, token)
 
 
-REFUSED = range(400, 500)
+CLIENT_ERRORS = range(400, 500)
 
 
 def idempotency_keys_hold(history: History) -> Iterator[Violation]:
-    """I5: an idempotency key that was acknowledged answers the same again, and nothing else is made under it."""
+    """Check that a reused idempotency key returns the original job, and is rejected with a different request."""
     for operation in history.operations:
         if operation.result != "ok":
             continue
         if operation.kind == "misuse":
-            what = f"a key that made {operation.original_job_id} was reused for {operation.subject}"
-            yield Violation(guarantee="durability", message=what)
+            message = (
+                f"the key of job {operation.original_job_id} was accepted for a different request ({operation.subject})"
+            )
+            yield Violation("durability", message)
         elif operation.kind == "repeat" and operation.subject != operation.original_job_id:
-            what = f"the key of {operation.original_job_id} answered {operation.subject} when it was used again"
-            yield Violation(guarantee="durability", message=what)
+            message = f"the key of job {operation.original_job_id} returned {operation.subject} when repeated"
+            yield Violation("durability", message)
 
 
 def repeats_are_accepted(history: History) -> Iterator[Violation]:
-    """I5: nor is such a repeat refused, however late it comes and whatever became of the job. A node whose disk is full
-    refuses every create, without a look at its key."""
+    """Check that a repeated create is never rejected, even if the job has since changed or been deleted.
+
+    A 507 is exempt, because a node with a full disk rejects every create before it looks up the key.
+    """
     for operation in history.operations:
         if operation.kind == "repeat" and operation.error_status not in (None, HTTPStatus.INSUFFICIENT_STORAGE):
-            what = f"repeat of {operation.original_job_id} was refused: {operation.error_status} {operation.detail}"
-            yield Violation(guarantee="durability", message=what)
+            message = f"repeated create of {operation.original_job_id} was rejected: {operation.error_status} {operation.detail}"
+            yield Violation("durability", message)
 
 
 def invalid_requests_are_rejected(history: History) -> Iterator[Violation]:
-    """What is beyond a limit is refused, by a status that says that it is the client's fault, and makes nothing."""
+    """Check that a request that exceeds a limit is rejected with a 4xx status."""
     for operation in history.operations:
         if operation.kind != "excess":
             continue
-        refused = operation.error_status is not None and operation.error_status in REFUSED
-        if operation.result == "ok" or (operation.error_status is not None and not refused):
-            what = (
-                f"what is beyond a limit was answered {operation.result}, {operation.error_status} {operation.detail}"
-            )
-            yield Violation(guarantee="no-errors", message=what)
+        rejected = operation.error_status is not None and operation.error_status in CLIENT_ERRORS
+        if operation.result == "ok" or (operation.error_status is not None and not rejected):
+            message = f"an invalid request returned {operation.result}, {operation.error_status} {operation.detail}"
+            yield Violation("no-errors", message)

@@ -1,6 +1,7 @@
-"""I1, I2: each due time of a job has one run or stands in one recorded skip, and there are no others.
+"""Checkers for scheduling: every tick has exactly one run or recorded skip, and there are no other records.
 
-What is expected is computed without the product (calendar_ticks.py).
+Expected ticks come from the oracles in `chaos.history`, not from Horae. Many checkers read a job's policy from the
+final state, which is sound only because `stored_jobs_match_requests` compares it with the request.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from chaos.checkers.backfills import backfill_of
+from chaos.checkers.backfills import backfill_id_of
 from chaos.history.calendar_oracle import CalendarOracle
 from chaos.history.events import CalendarSet, Defined, FinalState, Fired, History, Operation, Violation
 from chaos.history.queries import latest_state, requested_definitions, requested_retries
@@ -21,30 +22,29 @@ from chaos.history.tick_oracle import ticks_of
 from node.interface import Job, JobRequest, Run, RunKind, RunState, SkipReason
 
 BOUND_MS = 10_000
-"""A tick that is due so long before the end must be accounted for."""
+"""Ticks that were due at least this long before the end must have a record."""
 AHEAD_MS = 60_000
-"""Runs are made no longer ahead of their time than this."""
-CLOCKS_MS = 4_000
-"""How far the wall clocks of the nodes may be off: first ticks are computed on them."""
-TAKEN_BACK = (SkipReason.PAUSED.value, SkipReason.SUPERSEDED.value)
+"""Maximum time by which a run is created ahead of its tick."""
+CLOCK_SKEW_MS = 4_000
+"""Maximum error of the node clocks that determine a job's first tick."""
+WITHDRAWN = (SkipReason.PAUSED.value, SkipReason.SUPERSEDED.value)
 
 
 def one_run_per_tick(history: History) -> Iterator[Violation]:
-    """I1: no tick was fired twice, nor both fired and skipped, by one definition of its job. A later one may come to a
-    tick that an earlier one had fired ahead: there is one run of it all the same, since its name is the tick."""
+    """Check that no definition of a job fires a tick twice, or both fires and skips it.
+
+    A later definition may fire a tick again. That creates no second run, because the run ID derives from the tick.
+    """
     fires = _fires(history)
     seen = Counter((entry.job_id, entry.version, due_ms) for entry in fires for due_ms in entry.runs_ms)
     for (job_id, _, due_ms), count in seen.items():
         if count > 1:
-            yield Violation(guarantee="one-run-per-tick", message=f"job {job_id} was fired {count} times for {due_ms}")
+            yield Violation("one-run-per-tick", f"job {job_id} was fired {count} times for {due_ms}")
     for entry in fires:
         for from_ms, until_ms, _, reason in entry.skips:
             for job_id, version, due_ms in seen:
                 if (job_id, version) == (entry.job_id, entry.version) and from_ms <= due_ms <= until_ms:
-                    yield Violation(
-                        guarantee="one-run-per-tick",
-                        message=f"job {job_id}: {due_ms} has a run and is skipped ({reason})",
-                    )
+                    yield Violation("one-run-per-tick", f"job {job_id}: {due_ms} was both fired and skipped ({reason})")
 
 
 def _fires(history: History) -> list[Fired]:
@@ -67,53 +67,52 @@ def _fires(history: History) -> list[Fired]:
 
 
 def every_tick_is_recorded(history: History) -> Iterator[Violation]:
-    """I2: from a job's first tick up to shortly before the end (of a deleted job: up to the last tick that was
-    accounted for; of one that has had all its runs: up to the last of them; of a paused one: up to where its pause
-    began), no tick is missing, doubled or invented."""
+    """Check that no tick is missing, duplicated or invented, from a job's first tick until shortly before the end.
+
+    The range ends earlier for a job that was deleted, is paused or has reached `max_runs`.
+    """
     created = {
         entry.job_id: entry.first_ms for entry in history.truth if isinstance(entry, Defined) and entry.version == 1
     }
     for state in history.states:
         for job in state.jobs.values():
-            yield from _faults_of_job(history, state, job, created.get(job.job_id, job.first_due_ms))
+            yield from _tick_violations(history, state, job, created.get(job.job_id, job.first_due_ms))
 
 
-def _faults_of_job(history: History, state: FinalState, job: Job, first_ms: int | None) -> Iterator[Violation]:
+def _tick_violations(history: History, state: FinalState, job: Job, first_ms: int | None) -> Iterator[Violation]:
     where = f"{state.node}: job {job.job_id}"
-    begin_ms = max(job.created_ms, job.starts_at_ms or 0)
+    start_ms = max(job.created_ms, job.starts_at_ms or 0)
     until_ms = history.wall_ms(history.end_s) - BOUND_MS
-    ticks = _ticks_between(job, begin_ms - CLOCKS_MS, history.wall_ms(history.end_s) + AHEAD_MS)
+    ticks = _ticks_between(job, start_ms - CLOCK_SKEW_MS, history.wall_ms(history.end_s) + AHEAD_MS)
     if first_ms is None and job.deleted_ms is not None:
         return
-    if not _is_first(first_ms, ticks, begin_ms):
+    if not _is_first(first_ms, ticks, start_ms):
         yield Violation(
-            guarantee="no-silent-skips", message=f"{where}: first tick {first_ms}, made at {job.created_ms}"
+            "no-silent-skips", f"{where}: wrong first tick {first_ms} for a job created at {job.created_ms}"
         )
         return
     if first_ms is None:
         return
-    accounted = Counter(_ticks_in(state, job.job_id, ticks))
+    recorded = Counter(_ticks_in(state, job.job_id, ticks))
     if has_reached_max_runs(state, job):
         until_ms = max(run.due_ms for run in scheduled_runs(state, job.job_id))
     elif job.deleted_ms is not None:
-        until_ms = max(accounted, default=0)
+        until_ms = max(recorded, default=0)
     elif job.paused_ms is not None and job.first_due_ms is not None:
         until_ms = min(until_ms, job.first_due_ms - 1)
-    # A change that is stamped by another clock may come to a tick that the creation took for past.
-    earliest_ms = first_ms if job.version == 1 else min(first_ms, begin_ms - CLOCKS_MS)
+    # An update, timestamped by another clock, may reach a tick that the create treated as past.
+    earliest_ms = first_ms if job.version == 1 else min(first_ms, start_ms - CLOCK_SKEW_MS)
     expected = {tick for tick in ticks if first_ms <= tick <= until_ms}
-    for due_ms in sorted(expected - accounted.keys()):
-        yield Violation(guarantee="no-silent-skips", message=f"{where}: tick {due_ms} has neither run nor skip")
-    for due_ms, count in sorted(accounted.items()):
+    for due_ms in sorted(expected - recorded.keys()):
+        yield Violation("no-silent-skips", f"{where}: tick {due_ms} has neither a run nor a skip")
+    for due_ms, count in sorted(recorded.items()):
         if due_ms < 0:
-            what = f"{where}: the range from {-due_ms} does not count the ticks without a record of their own"
-            yield Violation(guarantee="no-silent-skips", message=what)
+            message = f"{where}: the skipped range from {-due_ms} has a wrong tick count"
+            yield Violation("no-silent-skips", message)
         elif due_ms < earliest_ms or due_ms not in ticks:
-            yield Violation(guarantee="no-silent-skips", message=f"{where}: {due_ms} is no tick of it")
+            yield Violation("no-silent-skips", f"{where}: {due_ms} is not a tick of its schedule")
         elif count > 1:
-            yield Violation(
-                guarantee="no-silent-skips", message=f"{where}: tick {due_ms} is accounted for {count} times"
-            )
+            yield Violation("no-silent-skips", f"{where}: tick {due_ms} is recorded {count} times")
 
 
 def _ticks_between(job: Job, from_ms: int, until_ms: int) -> set[int]:
@@ -124,19 +123,18 @@ def _ticks_between(job: Job, from_ms: int, until_ms: int) -> set[int]:
 
 
 def has_reached_max_runs(state: FinalState, job: Job) -> bool:
-    """Whether the job's `max_runs` is used up."""
+    """Return whether the job has used up its `max_runs`."""
     return job.max_runs is not None and counted_runs(state, job.job_id) >= job.max_runs
 
 
 def counted_runs(state: FinalState, job_id: str) -> int:
-    """Count the ticks that executed or still may, by their records. check_endings.py compares with the target."""
+    """Count the ticks that executed or still may, according to their records."""
     dropped = (RunState.SKIPPED, RunState.CANCELLED)
     return sum(run.state not in dropped or bool(run.attempts) for run in scheduled_runs(state, job_id))
 
 
 def scheduled_runs(state: FinalState, job_id: str) -> list[Run]:
-    """The runs that were made of a job's ticks, whatever became of them; what was skipped from the beginning stands for
-    a range."""
+    """Return the job's scheduled runs in any state, excluding skipped ranges."""
     return [
         run
         for run in state.runs.values()
@@ -144,36 +142,36 @@ def scheduled_runs(state: FinalState, job_id: str) -> list[Run]:
     ]
 
 
-def _is_first(first_ms: int | None, ticks: set[int], begin_ms: int) -> bool:
-    """The first tick after the job was made, on a clock that may be a little off; if that is beyond all that happened,
-    it is not looked at."""
-    surely_later = {tick for tick in ticks if tick > begin_ms + CLOCKS_MS}
+def _is_first(first_ms: int | None, ticks: set[int], start_ms: int) -> bool:
+    """Return whether `first_ms` is a valid first tick, allowing for clock error or a tick after the test ends."""
+    surely_later = {tick for tick in ticks if tick > start_ms + CLOCK_SKEW_MS}
     if first_ms in ticks:
         return first_ms <= min(surely_later, default=first_ms)
     return not surely_later and (first_ms is None or first_ms > max(ticks, default=0))
 
 
 def _ticks_in(state: FinalState, job_id: str, ticks: set[int]) -> Iterator[int]:
-    """What was made ahead of its time and taken back is accounted for by its own record, unless the job came past it
-    once more."""
+    """Yield the tick of each record. A withdrawn run counts only if no other record covers its tick."""
     runs = [run for run in state.runs.values() if run.job_id == job_id and run.kind is RunKind.SCHEDULED]
     single = {run.due_ms for run in runs if run.until_ms in (None, run.due_ms)}
-    accounted = [tick for run in runs if not _was_taken_back(run) for tick in _ticks_of(run, ticks, single)]
-    yield from accounted
-    yield from {run.due_ms for run in runs if _was_taken_back(run)} - set(accounted)
+    recorded = [tick for run in runs if not _was_withdrawn(run) for tick in _ticks_of(run, ticks, single)]
+    yield from recorded
+    yield from {run.due_ms for run in runs if _was_withdrawn(run)} - set(recorded)
 
 
-def _was_taken_back(run: Run) -> bool:
-    """A single tick that was skipped because its job was paused or changed, or cancelled before it began."""
-    word = (run.reason or "").partition(": ")[0]
+def _was_withdrawn(run: Run) -> bool:
+    """Return whether the run was skipped by a pause or update, or cancelled before it started."""
+    reason = (run.reason or "").partition(": ")[0]
     if run.state is RunState.CANCELLED:
         return not run.attempts
-    return run.state is RunState.SKIPPED and run.until_ms is None and word in TAKEN_BACK
+    return run.state is RunState.SKIPPED and run.until_ms is None and reason in WITHDRAWN
 
 
 def _ticks_of(run: Run, ticks: set[int], single: set[int]) -> Iterator[int]:
-    """A skip stands for those of a range that have no record of their own (`single`); its count must fit, or the odd
-    ones show as invented ticks."""
+    """Yield the ticks that a record covers. A skipped range covers those without their own record (`single`).
+
+    If the range's count is wrong, also yield its negated start time as a marker.
+    """
     if run.until_ms in (None, run.due_ms):
         yield run.due_ms
         return
@@ -183,69 +181,68 @@ def _ticks_of(run: Run, ticks: set[int], single: set[int]) -> Iterator[int]:
         yield -run.due_ms
 
 
-COUNTS_S = 20.0
-"""A change of a calendar counts for what is proposed from then on; what was proposed before may be applied so much
-later: a proposal is given up then."""
+CALENDAR_LAG_S = 20.0
+"""Time for which a replaced calendar may still apply: the longest that an earlier proposal can be pending."""
 
 
 def calendars_are_obeyed(history: History) -> Iterator[Violation]:
-    """I2: no tick became a run on a day that was excluded by every version of a calendar of its job that counted when
-    it was fired, and none was skipped for a calendar whose versions all leave its day alone."""
-    closed = CalendarOracle(history)
+    """Check that no tick fires on an excluded day, and that none is skipped for a calendar on an allowed day.
+
+    A tick is accepted if any recent version of the calendar justifies it.
+    """
+    calendars = CalendarOracle(history)
     jobs = {job.job_id: job for state in history.states for job in state.jobs.values() if job.exclude_calendars}
     for entry in history.truth:
         if not isinstance(entry, Fired) or entry.job_id not in jobs or entry.at_s is None:
             continue
-        job, since_s = jobs[entry.job_id], entry.at_s - COUNTS_S
+        job, since_s = jobs[entry.job_id], entry.at_s - CALENDAR_LAG_S
         for due_ms in entry.runs_ms:
-            if not closed.may_be_allowed(job, due_ms, since_s, entry.at_s):
-                what = f"job {job.job_id}: {due_ms} was fired at index {entry.index}, on a day that is excluded"
-                yield Violation(guarantee="no-silent-skips", message=what)
+            if not calendars.may_be_allowed(job, due_ms, since_s, entry.at_s):
+                message = f"job {job.job_id}: {due_ms} was fired at index {entry.index}, on an excluded day"
+                yield Violation("no-silent-skips", message)
         for from_ms, until_ms, _, reason in entry.skips:
             if not reason.startswith(SkipReason.CALENDAR):
                 continue
             for due_ms in ticks_of(job.expressions, job.tz, from_ms, until_ms):
-                if not closed.may_be_excluded(job, due_ms, since_s, entry.at_s):
-                    what = f"job {job.job_id}: {due_ms} was skipped at index {entry.index}, on a day that is open"
-                    yield Violation(guarantee="no-silent-skips", message=what)
+                if not calendars.may_be_excluded(job, due_ms, since_s, entry.at_s):
+                    message = f"job {job.job_id}: {due_ms} was skipped at index {entry.index}, on an allowed day"
+                    yield Violation("no-silent-skips", message)
 
 
 def calendars_are_durable(history: History) -> Iterator[Violation]:
-    """I5: a calendar that was acknowledged was set, at that version; and its versions count up by one."""
+    """Check that every acknowledged calendar version, and each version before it, is in the log."""
     known = {(entry.name, entry.version) for entry in history.truth if isinstance(entry, CalendarSet)}
     for operation in history.operations:
         if operation.kind != "calendar" or operation.result != "ok" or operation.version is None:
             continue
-        # Whoever reads it back may find what another client has made of it since.
+        # The response may show a later version that another client wrote.
         if not {(operation.subject, version) for version in range(1, operation.version + 1)} <= known:
-            what = f"calendar {operation.subject} was acknowledged as version {operation.version}, never set"
-            yield Violation(guarantee="durability", message=what)
+            message = f"calendar {operation.subject} was acknowledged as version {operation.version}, but never set"
+            yield Violation("durability", message)
 
-
-# I2, I5: the cluster stores the definitions that clients sent, and drops a run only for a reason they asked for.
-# Many checkers read a job's policy from the final state. That is sound only because it is compared with the request
-# here.
 
 _DEFAULTED = ("tz", "misfire_policy")
-"""The server chooses these when the request leaves them out."""
+"""Fields that the server chooses when the request omits them."""
 
 
 def stored_jobs_match_requests(history: History) -> Iterator[Violation]:
-    """I5: every stored job equals, field by field, the last acknowledged definition or one whose outcome is unknown."""
+    """Check that every stored job equals the last acknowledged definition, or one whose outcome is unknown."""
     jobs = latest_state(history).jobs
-    for job_id, drafts in requested_definitions(history, current=True).items():
-        if job_id in jobs and (fields := min((_differences(jobs[job_id], draft) for draft in drafts), key=len)):
-            yield Violation(
-                guarantee="durability", message=f"job {job_id} differs from its request in {', '.join(fields)}"
-            )
+    for job_id, definitions in requested_definitions(history, current=True).items():
+        if job_id in jobs and (
+            fields := min((_differences(jobs[job_id], definition) for definition in definitions), key=len)
+        ):
+            yield Violation("durability", f"job {job_id} differs from its request in {', '.join(fields)}")
 
 
-def _differences(job: Job, draft: JobRequest) -> list[str]:
-    expected: dict[str, Any] = msgspec.structs.asdict(draft) | {
-        "max_retries": requested_retries(draft),
-        "args": msgspec.json.encode(draft.args),
-        "expressions": (draft.schedule,) if isinstance(draft.schedule, str) else tuple(draft.schedule or ()),
-        "exclude_calendars": tuple(draft.exclude_calendars),
+def _differences(job: Job, definition: JobRequest) -> list[str]:
+    expected: dict[str, Any] = msgspec.structs.asdict(definition) | {
+        "max_retries": requested_retries(definition),
+        "args": msgspec.json.encode(definition.args),
+        "expressions": (definition.schedule,)
+        if isinstance(definition.schedule, str)
+        else tuple(definition.schedule or ()),
+        "exclude_calendars": tuple(definition.exclude_calendars),
     }
     for name in ("run_at", "starts_at", "ends_at"):
         expected[f"{name}_ms"] = expected[name] and round(datetime.fromisoformat(expected[name]).timestamp() * 1000)
@@ -257,30 +254,30 @@ def _differences(job: Job, draft: JobRequest) -> list[str]:
 
 
 def dropped_runs_have_a_cause(history: History) -> Iterator[Violation]:
-    """I2: a run is skipped or cancelled only for a reason that its job's definition or a client's request allows."""
+    """Check that a run is skipped or cancelled only for a reason that a definition or request allows."""
     requested = requested_definitions(history)
     operations = [one for one in history.operations if one.result != "fail" and one.observed is None]
     for run in latest_state(history).runs.values():
         if run.state not in (RunState.SKIPPED, RunState.CANCELLED) or run.job_id not in requested:
             continue
-        subjects = (run.job_id, run.run_id, backfill_of(run.run_id) or run.run_id)
+        subjects = (run.job_id, run.run_id, backfill_id_of(run.run_id) or run.run_id)
         relevant = [one for one in operations if one.subject in subjects or one.job_id == run.job_id]
         if not _has_cause(run, requested[run.job_id], relevant):
-            what = f"run {run.run_id} is {run.state.value} ({run.reason}), which no definition or request allows"
-            yield Violation(guarantee="no-silent-skips", message=what)
+            message = f"run {run.run_id} is {run.state.value} ({run.reason}), which no definition or request allows"
+            yield Violation("no-silent-skips", message)
 
 
-def _has_cause(run: Run, drafts: Sequence[JobRequest], operations: Sequence[Operation]) -> bool:
+def _has_cause(run: Run, definitions: Sequence[JobRequest], operations: Sequence[Operation]) -> bool:
     kinds = {one.kind for one in operations}
-    policies = {one.overlap_policy for one in operations} | {draft.overlap_policy for draft in drafts}
+    policies = {one.overlap_policy for one in operations} | {definition.overlap_policy for definition in definitions}
     if run.state is RunState.CANCELLED:
         return bool(kinds & {"cancel", "cancel_backfill", "delete"}) or "replace" in policies
-    paused = "pause" in kinds or any(draft.pause_on_failure for draft in drafts)
+    paused = "pause" in kinds or any(definition.pause_on_failure for definition in definitions)
     causes = {
-        "misfire": True,  # judged by check_clocks.py and check_catch_up.py
-        "overlap": bool(policies - {None, "allow"}) or any(draft.max_concurrent for draft in drafts),
-        "deadline": any(draft.start_deadline_s for draft in drafts),
-        "calendar": any(draft.exclude_calendars for draft in drafts),
+        "misfire": True,  # see no_early_misfires and catch_up_drops_no_ticks
+        "overlap": bool(policies - {None, "allow"}) or any(definition.max_concurrent for definition in definitions),
+        "deadline": any(definition.start_deadline_s for definition in definitions),
+        "calendar": any(definition.exclude_calendars for definition in definitions),
         "paused": paused,
         "superseded": paused or bool(kinds & {"update", "delete"}),
     }

@@ -1,5 +1,7 @@
-"""I2, I11: what a wrong clock must not do: give a tick up that was not overdue, or start a run before its time. Both
-are judged on the right clock, which the history has and no node does."""
+"""Checkers for timing: early misfires and starts, start delay, and deadlines.
+
+All times are compared with the true clock, which the history has and the nodes do not.
+"""
 
 from __future__ import annotations
 
@@ -12,37 +14,38 @@ from chaos.history.queries import first_deliveries, jobs_with_constant, latest_s
 from node.interface import FINAL_STATES, SkipReason
 
 BOUND_MS = 6_000
-"""Clocks that count as right are up to 3 s off, and a node follows its own up to 2 s from theirs; and room."""
+"""Tolerated clock error: 3 s for a correct clock, 2 s by which a node may differ from cluster time, and a margin."""
 AGREEING = 3
-"""So many sessions outvote the one clock that is far off."""
+"""Sessions needed to outvote one wrong clock."""
 LEFT_ALONE_S = 25.0
-"""So long, at least, a node that others have left must have been alone before its clock is believed."""
+"""Minimum time for which a node must be the only one left before the cluster trusts its clock."""
 AGREED_S = 3.0
-"""Two renewals: then everybody has heard it."""
+"""Time for all nodes to learn the cluster time: two session renewals."""
 
 
 def no_early_misfires(history: History) -> Iterator[Violation]:
-    """I2: no tick is skipped as a misfire before it is overdue by its job's grace on a right clock, but for 6 s. What
-    happens while wrong clocks may be the majority is excused (`untrusted_clock_windows`)."""
-    excused = untrusted_clock_windows(history)
+    """Check that no tick is skipped as a misfire more than 6 s before its grace period ends.
+
+    Periods in which a wrong clock may set the cluster time are exempt.
+    """
+    exempt = untrusted_clock_windows(history)
     graces_ms = _Graces(history)
     for entry in history.truth:
         grace_ms = graces_ms.of(entry) if isinstance(entry, Fired) else None
         if not isinstance(entry, Fired) or entry.at_s is None or grace_ms is None:
             continue
-        if _within(entry.at_s, excused):
+        if _within(entry.at_s, exempt):
             continue
         now_ms = history.wall_ms(entry.at_s)
         for _, until_ms, _, reason in entry.skips:
             early_ms = until_ms + grace_ms - now_ms
             if reason.startswith(SkipReason.MISFIRE) and early_ms > BOUND_MS:
-                what = f"job {entry.job_id}: {until_ms} was given up {early_ms / 1000:.1f} s before it was overdue"
-                yield Violation(guarantee="no-silent-skips", message=what)
+                message = f"job {entry.job_id}: {until_ms} was skipped as a misfire {early_ms / 1000:.1f} s early"
+                yield Violation("no-silent-skips", message)
 
 
 class _Graces:
-    """What each definition of each job allows ticks to be late; a pause leaves that as it was. Of a job whose
-    definitions nobody saw it is what it has in the end."""
+    """Misfire grace periods by job and version. The final value applies if no definition was recorded."""
 
     def __init__(self, history: History) -> None:
         self._graces_s: defaultdict[str, dict[int, float]] = defaultdict(dict)
@@ -54,7 +57,7 @@ class _Graces:
                 self._graces_s[entry.job_id][entry.version] = entry.misfire_grace_s
 
     def of(self, fired: Fired) -> int | None:
-        """Milliseconds, by the definition that it was fired by."""
+        """Return the grace period in milliseconds of the definition that fired, or None for an unknown job."""
         graces_s = self._graces_s.get(fired.job_id)
         if graces_s is None:
             return None
@@ -62,22 +65,25 @@ class _Graces:
 
 
 def no_early_starts(history: History) -> Iterator[Violation]:
-    """I11: no target is called more than 6 s before its run's release, on a right clock; excused as above."""
-    excused = untrusted_clock_windows(history)
+    """Check that no target is called more than 6 s before its run's release.
+
+    Periods in which a wrong clock may set the cluster time are exempt.
+    """
+    exempt = untrusted_clock_windows(history)
     claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
-    for effect in history.calls:
-        claim = claims.get((effect.run_id, effect.token))
-        early_ms = 0 if claim is None else claim.release_ms - history.wall_ms(effect.at_s)
-        if early_ms > BOUND_MS and not _within(effect.at_s, excused):
-            yield Violation(
-                guarantee="start-delay", message=f"run {effect.run_id} was started {early_ms / 1000:.1f} s early"
-            )
+    for call in history.calls:
+        claim = claims.get((call.run_id, call.token))
+        early_ms = 0 if claim is None else claim.release_ms - history.wall_ms(call.at_s)
+        if early_ms > BOUND_MS and not _within(call.at_s, exempt):
+            yield Violation("start-delay", f"run {call.run_id} was started {early_ms / 1000:.1f} s early")
 
 
 def untrusted_clock_windows(history: History) -> list[tuple[float, float]]:
-    """When one wrong clock may decide (seconds from, until): one node alone has a session, since it has nobody to
-    compare with: at once if nobody had one before, else after `LEFT_ALONE_S`. Until a third is there again, since two
-    that differ go by what was agreed before."""
+    """Return the (start, end) times, in seconds, during which one wrong clock may set the cluster time.
+
+    A window opens when only one node has a session: immediately if it is the first, otherwise after `LEFT_ALONE_S`. It
+    closes when three nodes have sessions, because two that disagree keep the previous cluster time.
+    """
     times: list[tuple[float, float]] = []
     live: dict[str, int] = {}
     since_s: float | None = None
@@ -101,23 +107,22 @@ def _within(at_s: float, times: list[tuple[float, float]]) -> bool:
 
 
 RECOVERED_S = 10.0
-"""So long after the healing, what faults had held up has been worked off."""
+"""Time after healing for the backlog to clear."""
 DELAY_P99_MAX_S = 2.0
 
 
 def start_delay_is_bounded(history: History) -> Iterator[Violation]:
-    """I11: of the runs released after the recovery, 99 in 100 start within two seconds."""
-    late = start_delay(history, history.healed_s + RECOVERED_S)
-    if late.p99_s > DELAY_P99_MAX_S:
+    """Check that 99% of the runs released after recovery start within 2 s."""
+    delay = start_delay(history, history.healed_s + RECOVERED_S)
+    if delay.p99_s > DELAY_P99_MAX_S:
         yield Violation(
-            guarantee="start-delay",
-            message=f"p99 of {late.count} starts is {late.p99_s:.3f} s, the last {late.max_s:.3f}",
+            "start-delay", f"p99 delay of {delay.count} starts is {delay.p99_s:.3f} s (max {delay.max_s:.3f} s)"
         )
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class StartDelay:
-    """Seconds from the release to the call of the target, first deliveries only; of nothing: zeros."""
+    """Distribution of the time from release to first delivery. All zeros if no run started."""
 
     count: int
     p50_s: float
@@ -127,13 +132,13 @@ class StartDelay:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class StartDelayByPhase:
-    """By when the runs were released."""
+    """Start delay, grouped by the phase in which runs were released."""
 
     overall: StartDelay
     in_faults: StartDelay
-    """From the first fault until the healing."""
+    """From the first fault until healing."""
     recovered: StartDelay
-    """From the recovery on."""
+    """From RECOVERED_S after healing."""
 
 
 def start_delay_by_phase(history: History) -> StartDelayByPhase:
@@ -146,63 +151,65 @@ def start_delay_by_phase(history: History) -> StartDelayByPhase:
 
 
 def start_delay(history: History, from_s: float = 0.0, until_s: float = float("inf")) -> StartDelay:
-    """Of what was released from `from_s` on and before `until_s`, on a right clock."""
+    """Return the start delay of the runs released in [`from_s`, `until_s`)."""
     delays = sorted(late_s for release_s, late_s in start_delays(history) if from_s <= release_s < until_s)
-    return StartDelay(count=len(delays), p50_s=_at(delays, 0.5), p99_s=_at(delays, 0.99), max_s=_at(delays, 1.0))
+    return StartDelay(
+        count=len(delays), p50_s=_quantile(delays, 0.5), p99_s=_quantile(delays, 0.99), max_s=_quantile(delays, 1.0)
+    )
 
 
 def start_delays(history: History) -> Iterator[tuple[float, float]]:
-    """Of each first delivery: when it was released, and how much later its target was called. In seconds."""
+    """Yield (release time, start delay) in seconds for each first delivery, excluding the hostile team's."""
     claims = {(entry.run_id, entry.token): entry for entry in history.truth if isinstance(entry, Claimed)}
     hostile = set(latest_state(history).hostile_jobs)
-    for effect in first_deliveries(history):
-        claim = claims.get((effect.run_id, effect.token))
-        if claim is not None and effect.job_id not in hostile:
+    for call in first_deliveries(history):
+        claim = claims.get((call.run_id, call.token))
+        if claim is not None and call.job_id not in hostile:
             release_s = (claim.release_ms - history.epoch_ms) / 1000
-            yield release_s, (history.wall_ms(effect.at_s) - claim.release_ms) / 1000
+            yield release_s, (history.wall_ms(call.at_s) - claim.release_ms) / 1000
 
 
-def _at(delays: Sequence[float], part: float) -> float:
-    return delays[min(int(len(delays) * part), len(delays) - 1)] if delays else 0.0
+def _quantile(delays: Sequence[float], fraction: float) -> float:
+    return delays[min(int(len(delays) * fraction), len(delays) - 1)] if delays else 0.0
 
 
 ENFORCED_S = 15.0
-"""So long after a deadline, or after the healing, somebody has enforced it: the cluster's clock lags a little, and the
-attempt that is under way must be killed."""
-CLOCKS_S = 12.0
-"""What it is judged by may be behind a right clock by so much: the cluster's clock, and that of a node which is no more
-than 10 s off and comes back after an outage before it has heard the others."""
+"""Time to enforce a deadline after it passes or after healing. Covers cluster clock lag and killing the attempt."""
+CLOCK_SKEW_S = 12.0
+"""Maximum lag of the deciding clock. A restarted node may be 10 s off until it hears from the others."""
 
 
 def deadlines_are_enforced(history: History) -> Iterator[Violation]:
-    """I4: no run that has not begun by its deadline, or takes longer than it may, is left as it is."""
+    """Check that a run is ended within 15 s of its start deadline or run timeout."""
     called = {call.run_id for call in history.calls}
     for state in history.states:
         for run in state.runs.values():
-            begun = run.end_by_ms is not None or run.run_id in called or run.node is not None
-            deadline_ms = run.end_by_ms if begun else run.start_by_ms
+            started = run.end_by_ms is not None or run.run_id in called or run.node is not None
+            deadline_ms = run.end_by_ms if started else run.start_by_ms
             if run.state in FINAL_STATES or deadline_ms is None:
                 continue
             since_ms = max(deadline_ms, history.wall_ms(history.healed_s))
-            rests_s = (history.wall_ms(history.end_s) - since_ms) / 1000
-            if rests_s > ENFORCED_S:
-                what = f"{state.node}: run {run.run_id} is {run.state.value} {rests_s:.0f} s after its deadline"
-                yield Violation(guarantee="at-least-once", message=what)
+            stuck_s = (history.wall_ms(history.end_s) - since_ms) / 1000
+            if stuck_s > ENFORCED_S:
+                message = f"{state.node}: run {run.run_id} is {run.state.value} {stuck_s:.0f} s after its deadline"
+                yield Violation("at-least-once", message)
 
 
 def no_starts_after_deadline(history: History) -> Iterator[Violation]:
-    """I4: no run reaches its target for the first time after its job's `start_deadline_s`, under whatever token. Where
-    no call was recorded, a first claim that led to a result stands in for it."""
+    """Check that no first delivery happens after the job's `start_deadline_s`, whatever its token.
+
+    If no call was recorded, a first claim that led to a result counts as the delivery.
+    """
     allowed_s = {job.job_id: job.start_deadline_s for job in jobs_with_constant(history, "start_deadline_s")}
     finished = {(one.run_id, one.token) for one in history.truth if isinstance(one, Finished) and one.code == "ok"}
     delivered_s = {(call.run_id, call.token): call.at_s for call in first_deliveries(history)}
     for entry in history.truth:
         if isinstance(entry, Claimed) and (deadline_s := allowed_s.get(entry.job_id)) is not None:
             key = entry.run_id, entry.token
-            begun_s = delivered_s.get(key, entry.at_s if entry.token == 1 and key in finished else None)
-            if begun_s is None:
+            started_s = delivered_s.get(key, entry.at_s if entry.token == 1 and key in finished else None)
+            if started_s is None:
                 continue
-            late_s = (history.wall_ms(begun_s) - entry.release_ms) / 1000 - deadline_s
-            if late_s > CLOCKS_S:
-                what = f"run {entry.run_id} began {late_s:.1f} s after it had to have begun"
-                yield Violation(guarantee="at-least-once", message=what)
+            late_s = (history.wall_ms(started_s) - entry.release_ms) / 1000 - deadline_s
+            if late_s > CLOCK_SKEW_S:
+                message = f"run {entry.run_id} started {late_s:.1f} s after its start deadline"
+                yield Violation("at-least-once", message)

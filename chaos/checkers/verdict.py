@@ -1,8 +1,7 @@
-"""All checkers over one history: what was looked at, what was found, and the word about each promise."""
+"""The list of checkers, and the verdict that they give on each guarantee."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
@@ -35,7 +34,7 @@ from chaos.checkers.cluster import (
     bystander_requests_succeed,
     bystander_ticks,
     bystander_ticks_are_on_time,
-    compared,
+    comparable_samples,
     dead_nodes_hold_no_claims,
     deleted_jobs_start_nothing,
     ended_sessions_kill_attempts,
@@ -145,47 +144,45 @@ from node.interface import RunState
 
 Checker = Callable[[History], Iterator[Violation]]
 Count = Callable[[History], int]
-Word = Literal["kept", "broken", "not decided", "not exercised"]
+Status = Literal["valid", "violated", "unknown", "not exercised"]
 
-LABEL = re.compile(r"^(I\d+, )*I\d+: ")
-"""A docstring names the promises that it is about; the report shows them anyway."""
 
 GUARANTEES: Mapping[str, str] = {
-    "one-run-per-tick": "One run a tick, one call a claim",
-    "no-silent-skips": "No tick is skipped silently",
-    "fencing": "Tokens rise, and only the current one counts",
-    "at-least-once": "Attempted until it succeeds or its attempts are used up",
-    "durability": "Nothing acknowledged is lost",
-    "replica-agreement": "Replicas agree",
-    "concurrency-limits": "What may not run at once does not",
-    "effective-changes": "What is deleted, paused, replaced or cancelled starts nothing",
-    "lease-safety": "A lapsed node starts nothing and has killed what it ran",
-    "linearizable-reads": "Reads are linearizable; local ones are no older than they say",
-    "start-delay": "Runs start in time",
+    "one-run-per-tick": "Each tick has one run, and each claim has one call",
+    "no-silent-skips": "Every tick has a run or a recorded skip",
+    "fencing": "Only the current fencing token is accepted",
+    "at-least-once": "A run is attempted until it succeeds or exhausts its retries",
+    "durability": "Acknowledged writes are never lost",
+    "replica-agreement": "Replicas at the same index have the same state",
+    "concurrency-limits": "Overlap policies, concurrency limits and quotas are enforced",
+    "effective-changes": "Nothing starts after an effective delete, pause, update or cancellation",
+    "lease-safety": "A node whose lease has expired starts nothing and kills its attempts",
+    "linearizable-reads": "Reads are linearizable, and local reads report their staleness",
+    "start-delay": "Runs start on time",
     "tenant-isolation": "A hostile team does not affect other teams",
-    "placement": "Runs go where their tags are; workers only run",
-    "notifications": "Who asks what becomes of runs is told at least once, and of nothing else",
-    "retention": "History stays as long as it was promised, and goes then",
-    "recovery": "After the healing all is soon well, and stays so",
-    "termination": "Every request, session and call comes to an end",
-    "no-leaks": "Nothing leaks",
-    "no-errors": "Nothing breaks: no error that nobody caught, no two leaders in a term",
+    "placement": "Runs go to matching nodes, and workers only execute",
+    "notifications": "Subscribed events are notified at least once, and no others are",
+    "retention": "Runs are pruned when they expire, and not before",
+    "recovery": "The cluster recovers promptly after faults heal",
+    "termination": "Every request, session and target call ends",
+    "no-leaks": "No process leaks resources",
+    "no-errors": "No error is uncaught, and no term has two leaders",
 }
+"""Name and summary of each guarantee, in report order. docs/chaos.md lists the same names."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(frozen=True, slots=True)
 class Check:
-    """A checker, the promise that it is for, and how many things of a history it looks at: of nothing, nothing is
-    proven."""
+    """A checker, its guarantee, and a count of the items that it examines. A count of zero proves nothing."""
 
     guarantee: str
     checker: Checker
     examined: Count
     noun: str
-    """What it looks at, in the plural."""
+    """Plural name of the examined items."""
 
 
-def _truths(*kinds: type[Truth]) -> Count:
+def _entries(*kinds: type[Truth]) -> Count:
     return lambda history: sum(isinstance(entry, kinds) for entry in history.truth)
 
 
@@ -199,8 +196,8 @@ def _operations(*kinds: str) -> Count:
     return lambda history: sum(one.kind in kinds and one.result == "ok" for one in history.operations)
 
 
-def _asked(*kinds: str) -> Count:
-    """Whatever came of it."""
+def _requests(*kinds: str) -> Count:
+    """Count the operations of these kinds, whatever their result."""
     return lambda history: sum(one.kind in kinds for one in history.operations)
 
 
@@ -216,7 +213,7 @@ def _down_at_the_end(history: History) -> int:
     return sum(one.kind == "down" and one.until_s > history.end_s for one in history.outages)
 
 
-def _told(*events: str) -> Count:
+def _notifications(*events: str) -> Count:
     return lambda history: sum(not events or one.event in events for one in history.notifications)
 
 
@@ -229,319 +226,118 @@ def _backfills(history: History) -> int:
     return sum(len(state.backfills) for state in history.states)
 
 
-def _made_good(history: History) -> int:
+def _catch_up_runs(history: History) -> int:
     return sum(run.catch_up for state in history.states for run in state.runs.values())
 
 
-def _effects(history: History) -> int:
+def _calls(history: History) -> int:
     return len(history.calls)
 
 
 POLICY_CHECKS: tuple[Check, ...] = (
-    Check(
-        guarantee="no-silent-skips",
-        checker=backfills_cover_their_range,
-        examined=_backfills,
-        noun="backfills of all nodes",
-    ),
-    Check(guarantee="at-least-once", checker=backfills_finish, examined=_backfills, noun="backfills of all nodes"),
-    Check(guarantee="durability", checker=backfills_match_requests, examined=_operations("backfill"), noun="backfills"),
-    Check(guarantee="linearizable-reads", checker=dry_runs_are_accurate, examined=_operations("plan"), noun="dry runs"),
-    Check(
-        guarantee="effective-changes",
-        checker=cancelled_backfills_stop,
-        examined=_truths(BackfillCancelled),
-        noun="cancelled backfills",
-    ),
-    Check(guarantee="at-least-once", checker=redriven_runs_are_dispatched, examined=_truths(Redriven), noun="redrives"),
-    Check(guarantee="at-least-once", checker=redriven_runs_finish, examined=_truths(Redriven), noun="redrives"),
-    Check(guarantee="at-least-once", checker=no_unrequested_redrives, examined=_truths(Redriven), noun="redrives"),
-    Check(
-        guarantee="durability",
-        checker=redrives_are_durable,
-        examined=_operations("redrive", "redrive_dead"),
-        noun="redrives",
-    ),
-    Check(guarantee="durability", checker=targets_receive_args, examined=_effects, noun="calls of targets"),
-    Check(guarantee="no-silent-skips", checker=targets_receive_due_time, examined=_effects, noun="calls of targets"),
-    Check(
-        guarantee="durability",
-        checker=overrides_match_requests,
-        examined=_operations("run_now", "backfill"),
-        noun="runs by hand",
-    ),
-    Check(
-        guarantee="concurrency-limits",
-        checker=waiting_runs_are_not_skipped,
-        examined=_runs(RunState.SKIPPED),
-        noun="skips",
-    ),
-    Check(
-        guarantee="no-silent-skips",
-        checker=catch_up_drops_no_ticks,
-        examined=_made_good,
-        noun="ticks that were made good",
-    ),
-    Check(
-        guarantee="concurrency-limits",
-        checker=catch_up_runs_in_order,
-        examined=_made_good,
-        noun="ticks that were made good",
-    ),
-    Check(
-        guarantee="no-silent-skips", checker=calendars_are_obeyed, examined=_truths(CalendarSet), noun="calendars set"
-    ),
-    Check(
-        guarantee="durability", checker=calendars_are_durable, examined=_operations("calendar"), noun="calendars set"
-    ),
-    Check(
-        guarantee="no-silent-skips", checker=schedule_limits_hold, examined=_runs(), noun="runs and skips of all nodes"
-    ),
-    Check(
-        guarantee="durability",
-        checker=completed_jobs_auto_delete,
-        examined=_truths(JobAutoChanged),
-        noun="jobs that went",
-    ),
-    Check(
-        guarantee="effective-changes",
-        checker=failing_jobs_auto_pause,
-        examined=_truths(JobAutoChanged),
-        noun="jobs that paused",
-    ),
+    Check("no-silent-skips", backfills_cover_their_range, _backfills, "stored backfills"),
+    Check("at-least-once", backfills_finish, _backfills, "stored backfills"),
+    Check("durability", backfills_match_requests, _operations("backfill"), "backfills"),
+    Check("linearizable-reads", dry_runs_are_accurate, _operations("plan"), "dry runs"),
+    Check("effective-changes", cancelled_backfills_stop, _entries(BackfillCancelled), "cancelled backfills"),
+    Check("at-least-once", redriven_runs_are_dispatched, _entries(Redriven), "redrives"),
+    Check("at-least-once", redriven_runs_finish, _entries(Redriven), "redrives"),
+    Check("at-least-once", no_unrequested_redrives, _entries(Redriven), "redrives"),
+    Check("durability", redrives_are_durable, _operations("redrive", "redrive_dead"), "redrives"),
+    Check("durability", targets_receive_args, _calls, "target calls"),
+    Check("no-silent-skips", targets_receive_due_time, _calls, "target calls"),
+    Check("durability", overrides_match_requests, _operations("run_now", "backfill"), "manual runs and backfills"),
+    Check("concurrency-limits", waiting_runs_are_not_skipped, _runs(RunState.SKIPPED), "skips"),
+    Check("no-silent-skips", catch_up_drops_no_ticks, _catch_up_runs, "catch-up runs"),
+    Check("concurrency-limits", catch_up_runs_in_order, _catch_up_runs, "catch-up runs"),
+    Check("no-silent-skips", calendars_are_obeyed, _entries(CalendarSet), "calendar updates"),
+    Check("durability", calendars_are_durable, _operations("calendar"), "calendar updates"),
+    Check("no-silent-skips", schedule_limits_hold, _runs(), "stored runs"),
+    Check("durability", completed_jobs_auto_delete, _entries(JobAutoChanged), "automatic job changes"),
+    Check("effective-changes", failing_jobs_auto_pause, _entries(JobAutoChanged), "automatic job changes"),
 )
-"""Of what becomes of ticks beside their usual way."""
 
 CHECKS: tuple[Check, ...] = (
     *POLICY_CHECKS,
-    Check(guarantee="no-errors", checker=no_errors, examined=lambda history: len(history.truth), noun="facts"),
+    Check("no-errors", no_errors, lambda history: len(history.truth), "log events"),
+    Check("no-errors", invalid_requests_are_rejected, _requests("excess"), "invalid requests"),
+    Check("one-run-per-tick", one_run_per_tick, _entries(Fired), "fire commands"),
+    Check("one-run-per-tick", calls_have_claims, _calls, "target calls"),
+    Check("no-silent-skips", every_tick_is_recorded, _runs(), "stored runs"),
+    Check("no-silent-skips", no_early_misfires, _entries(Fired), "fire commands"),
+    Check("no-silent-skips", max_runs_counts_executions, _calls, "target calls"),
     Check(
-        guarantee="no-errors",
-        checker=invalid_requests_are_rejected,
-        examined=_asked("excess"),
-        noun="requests beyond a limit",
+        "no-silent-skips",
+        dropped_runs_have_a_cause,
+        _runs(RunState.SKIPPED, RunState.CANCELLED),
+        "skipped and cancelled runs",
     ),
-    Check(guarantee="one-run-per-tick", checker=one_run_per_tick, examined=_truths(Fired), noun="firings"),
-    Check(guarantee="one-run-per-tick", checker=calls_have_claims, examined=_effects, noun="calls of targets"),
+    Check("fencing", tokens_increase, _entries(Claimed, Finished), "claims and results"),
+    Check("fencing", call_tokens_never_decrease, _calls, "target calls"),
+    Check("fencing", stale_completions_are_fenced, _entries(Completed), "completions"),
+    Check("at-least-once", no_stuck_runs, _runs(), "stored runs"),
+    Check("at-least-once", deadlines_are_enforced, _runs(), "stored runs"),
+    Check("at-least-once", no_starts_after_deadline, _entries(Claimed), "claims"),
+    Check("at-least-once", dead_runs_used_their_retries, _runs(RunState.DEAD), "dead runs"),
+    Check("at-least-once", retries_stay_within_budget, _calls, "target calls"),
+    Check("at-least-once", at_most_once_is_not_repeated, at_most_once_calls, "at_most_once calls"),
+    Check("at-least-once", successes_match_target, _runs(RunState.SUCCEEDED), "successful runs"),
+    Check("at-least-once", attempts_are_sequential, _runs(), "stored runs"),
+    Check("at-least-once", completions_are_durable, _operations("complete"), "acknowledged completions"),
+    Check("at-least-once", silent_targets_time_out, _entries(Detached), "asynchronous attempts"),
+    Check("at-least-once", heartbeats_extend_leases, _operations("heartbeat"), "heartbeats"),
+    Check("durability", acknowledged_writes_are_durable, _operations(*WRITES), "acknowledged writes"),
+    Check("durability", stored_jobs_match_requests, _operations("create"), "jobs"),
+    Check("durability", idempotency_keys_hold, _requests("repeat", "misuse"), "reused keys"),
+    Check("durability", repeats_are_accepted, _requests("repeat"), "repeated creates"),
+    Check("replica-agreement", replicas_agree, lambda history: len(history.states), "final states"),
+    Check("concurrency-limits", exclusive_runs_do_not_overlap, _exclusive_runs, "exclusive runs"),
+    Check("concurrency-limits", calls_do_not_overlap, _exclusive_runs, "exclusive runs"),
+    Check("concurrency-limits", skips_have_reasons, _runs(RunState.SKIPPED), "skips"),
+    Check("concurrency-limits", sessions_stay_within_capacity, _entries(Claimed), "claims"),
+    Check("concurrency-limits", teams_stay_within_quota, _entries(QuotaSet), "quotas"),
+    Check("concurrency-limits", jobs_stay_within_max_concurrent, _entries(Claimed), "claims"),
+    Check("concurrency-limits", quota_usage_matches_claims, lambda history: len(history.states), "final states"),
+    Check("effective-changes", cancels_are_durable, _operations("cancel"), "cancels"),
+    Check("effective-changes", cancelled_runs_stop, _operations("cancel"), "cancels"),
+    Check("effective-changes", deleted_jobs_start_nothing, _operations("delete"), "deletes"),
+    Check("effective-changes", old_definitions_start_nothing, _operations(*CHANGES), "changes"),
+    Check("effective-changes", paused_jobs_start_no_ticks, _operations("pause"), "pauses"),
+    Check("lease-safety", ended_sessions_start_nothing, _entries(SessionEnded), "ended sessions"),
+    Check("lease-safety", ended_sessions_kill_attempts, _entries(SessionEnded), "ended sessions"),
+    Check("linearizable-reads", job_names_are_linearizable, _operations("read", "list"), "reads"),
+    Check("linearizable-reads", listed_names_are_unique, _operations("list"), "lists"),
+    Check("linearizable-reads", read_indexes_are_monotonic, _operations("read", "list", "read_run"), "reads"),
+    Check("linearizable-reads", same_index_reads_agree, _operations("read", "list"), "reads"),
+    Check("linearizable-reads", run_reads_are_monotonic, _operations("read_run"), "run reads"),
     Check(
-        guarantee="no-silent-skips",
-        checker=every_tick_is_recorded,
-        examined=_runs(),
-        noun="runs and skips of all nodes",
+        "start-delay",
+        start_delay_is_bounded,
+        lambda history: start_delay(history, history.healed_s + RECOVERED_S).count,
+        "starts after recovery",
     ),
-    Check(guarantee="no-silent-skips", checker=no_early_misfires, examined=_truths(Fired), noun="firings"),
-    Check(guarantee="no-silent-skips", checker=max_runs_counts_executions, examined=_effects, noun="calls of targets"),
-    Check(
-        guarantee="no-silent-skips",
-        checker=dropped_runs_have_a_cause,
-        examined=_runs(RunState.SKIPPED, RunState.CANCELLED),
-        noun="skipped and cancelled runs",
-    ),
-    Check(guarantee="fencing", checker=tokens_increase, examined=_truths(Claimed, Finished), noun="claims and results"),
-    Check(guarantee="fencing", checker=call_tokens_never_decrease, examined=_effects, noun="calls of targets"),
-    Check(guarantee="fencing", checker=stale_completions_are_fenced, examined=_truths(Completed), noun="completions"),
-    Check(guarantee="at-least-once", checker=no_stuck_runs, examined=_runs(), noun="runs and skips of all nodes"),
-    Check(
-        guarantee="at-least-once", checker=deadlines_are_enforced, examined=_runs(), noun="runs and skips of all nodes"
-    ),
-    Check(guarantee="at-least-once", checker=no_starts_after_deadline, examined=_truths(Claimed), noun="claims"),
-    Check(
-        guarantee="at-least-once", checker=dead_runs_used_their_retries, examined=_runs(RunState.DEAD), noun="dead runs"
-    ),
-    Check(guarantee="at-least-once", checker=retries_stay_within_budget, examined=_effects, noun="calls of targets"),
-    Check(
-        guarantee="at-least-once",
-        checker=at_most_once_is_not_repeated,
-        examined=at_most_once_calls,
-        noun="at_most_once calls",
-    ),
-    Check(
-        guarantee="at-least-once",
-        checker=successes_match_target,
-        examined=_runs(RunState.SUCCEEDED),
-        noun="runs that succeeded",
-    ),
-    Check(
-        guarantee="at-least-once", checker=attempts_are_sequential, examined=_runs(), noun="runs and skips of all nodes"
-    ),
-    Check(
-        guarantee="at-least-once",
-        checker=completions_are_durable,
-        examined=_operations("complete"),
-        noun="acknowledged completions",
-    ),
-    Check(
-        guarantee="at-least-once",
-        checker=silent_targets_time_out,
-        examined=_truths(Detached),
-        noun="attempts taken over",
-    ),
-    Check(
-        guarantee="at-least-once",
-        checker=heartbeats_extend_leases,
-        examined=_operations("heartbeat"),
-        noun="heartbeats",
-    ),
-    Check(
-        guarantee="durability",
-        checker=acknowledged_writes_are_durable,
-        examined=_operations(*WRITES),
-        noun="acknowledged writes",
-    ),
-    Check(guarantee="durability", checker=stored_jobs_match_requests, examined=_operations("create"), noun="jobs"),
-    Check(
-        guarantee="durability",
-        checker=idempotency_keys_hold,
-        examined=_asked("repeat", "misuse"),
-        noun="keys used again",
-    ),
-    Check(guarantee="durability", checker=repeats_are_accepted, examined=_asked("repeat"), noun="creates repeated"),
-    Check(
-        guarantee="replica-agreement",
-        checker=replicas_agree,
-        examined=lambda history: len(history.states),
-        noun="final states",
-    ),
-    Check(
-        guarantee="concurrency-limits",
-        checker=exclusive_runs_do_not_overlap,
-        examined=_exclusive_runs,
-        noun="runs of jobs that allow no overlap",
-    ),
-    Check(
-        guarantee="concurrency-limits",
-        checker=calls_do_not_overlap,
-        examined=_exclusive_runs,
-        noun="runs of jobs that allow no overlap",
-    ),
-    Check(guarantee="concurrency-limits", checker=skips_have_reasons, examined=_runs(RunState.SKIPPED), noun="skips"),
-    Check(
-        guarantee="concurrency-limits", checker=sessions_stay_within_capacity, examined=_truths(Claimed), noun="claims"
-    ),
-    Check(guarantee="concurrency-limits", checker=teams_stay_within_quota, examined=_truths(QuotaSet), noun="quotas"),
-    Check(
-        guarantee="concurrency-limits",
-        checker=jobs_stay_within_max_concurrent,
-        examined=_truths(Claimed),
-        noun="claims",
-    ),
-    Check(
-        guarantee="concurrency-limits",
-        checker=quota_usage_matches_claims,
-        examined=lambda history: len(history.states),
-        noun="final states",
-    ),
-    Check(guarantee="effective-changes", checker=cancels_are_durable, examined=_operations("cancel"), noun="cancels"),
-    Check(guarantee="effective-changes", checker=cancelled_runs_stop, examined=_operations("cancel"), noun="cancels"),
-    Check(
-        guarantee="effective-changes",
-        checker=deleted_jobs_start_nothing,
-        examined=_operations("delete"),
-        noun="deletes",
-    ),
-    Check(
-        guarantee="effective-changes",
-        checker=old_definitions_start_nothing,
-        examined=_operations(*CHANGES),
-        noun="changes",
-    ),
-    Check(
-        guarantee="effective-changes", checker=paused_jobs_start_no_ticks, examined=_operations("pause"), noun="pauses"
-    ),
-    Check(
-        guarantee="lease-safety",
-        checker=ended_sessions_start_nothing,
-        examined=_truths(SessionEnded),
-        noun="ends of sessions",
-    ),
-    Check(
-        guarantee="lease-safety",
-        checker=ended_sessions_kill_attempts,
-        examined=_truths(SessionEnded),
-        noun="ends of sessions",
-    ),
-    Check(
-        guarantee="linearizable-reads",
-        checker=job_names_are_linearizable,
-        examined=_operations("read", "list"),
-        noun="reads",
-    ),
-    Check(guarantee="linearizable-reads", checker=listed_names_are_unique, examined=_operations("list"), noun="lists"),
-    Check(
-        guarantee="linearizable-reads",
-        checker=read_indexes_are_monotonic,
-        examined=_operations("read", "list", "read_run"),
-        noun="reads",
-    ),
-    Check(
-        guarantee="linearizable-reads",
-        checker=same_index_reads_agree,
-        examined=_operations("read", "list"),
-        noun="reads",
-    ),
-    Check(
-        guarantee="linearizable-reads",
-        checker=run_reads_are_monotonic,
-        examined=_operations("read_run"),
-        noun="reads of runs",
-    ),
-    Check(
-        guarantee="start-delay",
-        checker=start_delay_is_bounded,
-        examined=lambda history: start_delay(history, history.healed_s + RECOVERED_S).count,
-        noun="starts after the recovery",
-    ),
-    Check(guarantee="start-delay", checker=no_early_starts, examined=_effects, noun="calls of targets"),
-    Check(
-        guarantee="tenant-isolation",
-        checker=bystander_ticks_are_on_time,
-        examined=lambda history: len(bystander_ticks(history)),
-        noun="ticks",
-    ),
-    Check(
-        guarantee="tenant-isolation",
-        checker=bystander_requests_succeed,
-        examined=lambda history: len(bystander_requests(history)),
-        noun="requests",
-    ),
-    Check(
-        guarantee="tenant-isolation", checker=attacks_harm_no_node, examined=_asked("attack", "flood"), noun="attacks"
-    ),
-    Check(
-        guarantee="tenant-isolation", checker=valid_floods_are_accepted, examined=_asked("flood"), noun="hostile jobs"
-    ),
-    Check(guarantee="placement", checker=runs_match_node_tags, examined=_tagged, noun="runs of certain nodes"),
-    Check(guarantee="placement", checker=workers_only_execute, examined=_claims_of_workers, noun="claims of workers"),
-    Check(
-        guarantee="placement",
-        checker=dead_nodes_hold_no_claims,
-        examined=_down_at_the_end,
-        noun="nodes that went for good",
-    ),
-    Check(guarantee="notifications", checker=every_notification_arrives, examined=_told(), noun="notifications"),
-    Check(guarantee="notifications", checker=recoveries_are_notified, examined=_told("recovered"), noun="recoveries"),
-    Check(guarantee="notifications", checker=no_spurious_notifications, examined=_told(), noun="notifications"),
-    Check(guarantee="retention", checker=no_early_pruning, examined=_truths(Pruned), noun="forgotten runs"),
-    Check(guarantee="retention", checker=pruned_runs_stay_deleted, examined=_truths(Pruned), noun="forgotten runs"),
-    Check(guarantee="retention", checker=expired_runs_are_pruned, examined=_truths(Pruned), noun="forgotten runs"),
-    Check(guarantee="recovery", checker=leader_is_elected, examined=lambda history: len(history.faults), noun="faults"),
-    Check(guarantee="recovery", checker=replicas_catch_up, examined=lambda history: len(history.faults), noun="faults"),
-    Check(guarantee="recovery", checker=backlog_drains, examined=_effects, noun="calls of targets"),
-    Check(
-        guarantee="recovery",
-        checker=leader_is_stable,
-        examined=lambda history: len(history.leaders),
-        noun="leaders seen",
-    ),
-    Check(
-        guarantee="termination",
-        checker=every_request_ends,
-        examined=lambda history: len(history.operations),
-        noun="requests",
-    ),
-    Check(guarantee="termination", checker=every_session_ends, examined=_truths(SessionOpened), noun="sessions"),
-    Check(guarantee="termination", checker=every_call_ends, examined=_effects, noun="calls of targets"),
-    Check(guarantee="no-leaks", checker=no_resource_leaks, examined=compared, noun="samples of afterwards"),
+    Check("start-delay", no_early_starts, _calls, "target calls"),
+    Check("tenant-isolation", bystander_ticks_are_on_time, lambda history: len(bystander_ticks(history)), "ticks"),
+    Check("tenant-isolation", bystander_requests_succeed, lambda history: len(bystander_requests(history)), "requests"),
+    Check("tenant-isolation", attacks_harm_no_node, _requests("attack", "flood"), "attacks"),
+    Check("tenant-isolation", valid_floods_are_accepted, _requests("flood"), "hostile jobs"),
+    Check("placement", runs_match_node_tags, _tagged, "runs with run_on"),
+    Check("placement", workers_only_execute, _claims_of_workers, "worker claims"),
+    Check("placement", dead_nodes_hold_no_claims, _down_at_the_end, "dead nodes"),
+    Check("notifications", every_notification_arrives, _notifications(), "notifications"),
+    Check("notifications", recoveries_are_notified, _notifications("recovered"), "recoveries"),
+    Check("notifications", no_spurious_notifications, _notifications(), "notifications"),
+    Check("retention", no_early_pruning, _entries(Pruned), "pruned runs"),
+    Check("retention", pruned_runs_stay_deleted, _entries(Pruned), "pruned runs"),
+    Check("retention", expired_runs_are_pruned, _entries(Pruned), "pruned runs"),
+    Check("recovery", leader_is_elected, lambda history: len(history.faults), "faults"),
+    Check("recovery", replicas_catch_up, lambda history: len(history.faults), "faults"),
+    Check("recovery", backlog_drains, _calls, "target calls"),
+    Check("recovery", leader_is_stable, lambda history: len(history.leaders), "leader observations"),
+    Check("termination", every_request_ends, lambda history: len(history.operations), "requests"),
+    Check("termination", every_session_ends, _entries(SessionOpened), "sessions"),
+    Check("termination", every_call_ends, _calls, "target calls"),
+    Check("no-leaks", no_resource_leaks, comparable_samples, "samples after healing"),
 )
 
 
@@ -552,7 +348,7 @@ def find_violations(history: History) -> list[Violation]:
 @dataclass(frozen=True, kw_only=True, slots=True)
 class CheckVerdict:
     description: str
-    """What is checked, as the checker's own docstring has it."""
+    """Summary line of the checker's docstring."""
     examined: int
     noun: str
     violations: Sequence[Violation]
@@ -569,48 +365,42 @@ class GuaranteeVerdict:
         return [violation for check in self.checks for violation in check.violations]
 
     @property
-    def status(self) -> Word:
-        """Kept only if something was looked at, and everything could be decided."""
+    def status(self) -> Status:
+        """ "valid" only if something was examined and every search finished."""
         if any(violation.decided for violation in self.violations):
-            return "broken"
+            return "violated"
         if self.violations:
-            return "not decided"
-        return "kept" if any(check.examined for check in self.checks) else "not exercised"
+            return "unknown"
+        return "valid" if any(check.examined for check in self.checks) else "not exercised"
 
 
 def check_history(history: History) -> list[GuaranteeVerdict]:
-    """Every promise, in order."""
-    verdicts = {
-        promise: GuaranteeVerdict(guarantee=promise, title=title, checks=[]) for promise, title in GUARANTEES.items()
-    }
-    checks: dict[str, list[CheckVerdict]] = {promise: [] for promise in GUARANTEES}
+    """Run all checkers, and return the verdict on each guarantee in report order."""
+    checks: dict[str, list[CheckVerdict]] = {guarantee: [] for guarantee in GUARANTEES}
     for check in CHECKS:
         found = list(check.checker(history))
-        says = LABEL.sub("", " ".join((check.checker.__doc__ or "").split()))
-        one = CheckVerdict(description=says, examined=check.examined(history), noun=check.noun, violations=found)
-        # A checker may find what breaks another promise too: it is told under that one.
-        for promise in {check.guarantee, *(violation.guarantee for violation in found)}:
-            own = [violation for violation in found if violation.guarantee == promise]
-            checks[promise].append(
-                CheckVerdict(description=one.description, examined=one.examined, noun=one.noun, violations=own)
+        summary = " ".join((check.checker.__doc__ or "").partition("\n\n")[0].split())
+        examined = check.examined(history)
+        # A checker may also find violations of another guarantee, which are listed under that one.
+        for guarantee in {check.guarantee, *(violation.guarantee for violation in found)}:
+            own = [violation for violation in found if violation.guarantee == guarantee]
+            checks[guarantee].append(
+                CheckVerdict(description=summary, examined=examined, noun=check.noun, violations=own)
             )
-    return [
-        GuaranteeVerdict(guarantee=verdict.guarantee, title=verdict.title, checks=checks[verdict.guarantee])
-        for verdict in verdicts.values()
-    ]
+    return [GuaranteeVerdict(guarantee=name, title=title, checks=checks[name]) for name, title in GUARANTEES.items()]
 
 
 def has_passed(verdicts: Sequence[GuaranteeVerdict]) -> bool:
-    """No promise is broken or undecided. What was not exercised is no failure, and the line says so."""
+    """Return whether no guarantee is violated or unknown. One that was not exercised is not a failure."""
     return not any(verdict.violations for verdict in verdicts)
 
 
 def summary_line(verdicts: Sequence[GuaranteeVerdict]) -> str:
-    """For a terminal and for CI: passed or FAILED, and how many promises of each word, the ones that matter by name."""
+    """Return "passed" or "FAILED", the number of guarantees with each status, and the names of those not valid."""
     parts = []
-    for word in ("broken", "not decided", "kept", "not exercised"):
-        named = [verdict.guarantee for verdict in verdicts if verdict.status == word]
+    for status in ("violated", "unknown", "valid", "not exercised"):
+        named = [verdict.guarantee for verdict in verdicts if verdict.status == status]
         if named:
-            listed = "" if word == "kept" else f" ({', '.join(named)})"
-            parts.append(f"{len(named)} {word}{listed}")
-    return f"{'passed' if has_passed(verdicts) else 'FAILED'}: of {len(verdicts)} promises {', '.join(parts)}"
+            listed = "" if status == "valid" else f" ({', '.join(named)})"
+            parts.append(f"{len(named)} {status}{listed}")
+    return f"{'passed' if has_passed(verdicts) else 'FAILED'}: {', '.join(parts)}"

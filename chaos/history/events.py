@@ -1,7 +1,8 @@
-"""What a chaos run leaves behind, as values: what clients asked and were told, what the log did (the truth inside),
-what targets saw (the witness outside), which faults there were, and what stood at the end. Checkers read nothing else.
+"""The history of a chaos test, which is the only input of the checkers.
 
-`at_s` is the time of the experiment's own clock, in seconds; `*_ms` are unix milliseconds of the product.
+It holds the clients' operations, the applied log (the ground truth), the calls that the recording target received, the
+injected faults and the final states. Fields named `*_s` are seconds on the test clock, and `*_ms` are Unix
+milliseconds.
 """
 
 from __future__ import annotations
@@ -12,13 +13,15 @@ from typing import Literal
 
 from node.interface import Backfill, Job, JobRequest, Run
 
-# What there is to know of nodes as such, as values of a history: when they were away, who led, owned and voted, and
-# what they held.
+PROCESS_NAMES = {"node": "node", "log": "Raft"}
+"""Display names of a node's two processes."""
+OBSERVATION_LAG_S = 1.0
+"""Maximum delay with which a live test observes that an entry was applied."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class BucketsAssigned:
-    """Buckets became a node's own: how many at once."""
+    """Assignment of `count` buckets to a node."""
 
     index: int
     node: str
@@ -27,7 +30,7 @@ class BucketsAssigned:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class VoteSent:
-    """A node asked for votes, or answered such a request: seen on the network."""
+    """A vote request or response, observed on the network."""
 
     at_s: float
     node: str
@@ -36,20 +39,19 @@ class VoteSent:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Outage:
-    """A node was really not there: from when it was killed, ended or stopped (SIGSTOP) until it was started or went on;
-    `until_s` is infinite if that never came."""
+    """A period in which a node was down or suspended (SIGSTOP). `until_s` is infinite if it never came back."""
 
     node: str
     from_s: float
     until_s: float
     kind: Literal["down", "paused"]
     process: Literal["both", "node", "log"] = "both"
-    """paused: one of its two processes, or both."""
+    """The process that was suspended."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class LeaderObserved:
-    """From `at_s` on this was the leader that a majority knew; None: there was none."""
+    """The leader that a majority knew from `at_s` on, or None if there was none."""
 
     at_s: float
     node: str | None
@@ -58,7 +60,7 @@ class LeaderObserved:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Sample:
-    """What one process of a node held: read from outside, now and then."""
+    """Resource usage of one process of a node, measured from outside."""
 
     at_s: float
     node: str
@@ -67,16 +69,12 @@ class Sample:
     threads: int
     rss_bytes: int
     disk_bytes: int
-    """Of the node's data directory: the same for both of its processes."""
-
-
-# What is recorded about backfills, redrives, calendars and jobs that change by themselves: the parts of a history
-# that are taken from history.py.
+    """Size of the node's data directory, which both processes share."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class BackfillRange:
-    """What a client wanted to be filled: a job's ticks from `from_ms` to before `to_ms`."""
+    """The range of a backfill request: a job's ticks in [`from_ms`, `to_ms`)."""
 
     job_id: str
     from_ms: int
@@ -85,7 +83,7 @@ class BackfillRange:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class BackfillPlanned:
-    """What a dry run was answered."""
+    """The response to a backfill dry run."""
 
     count: int
     first_ms: int | None
@@ -94,7 +92,7 @@ class BackfillPlanned:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class BackfillStepped:
-    """Runs were made of some of its ticks."""
+    """Creation of runs for some of a backfill's ticks."""
 
     index: int
     backfill_id: str
@@ -103,7 +101,7 @@ class BackfillStepped:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class BackfillCancelled:
-    """It makes no run any more."""
+    """Cancellation of a backfill."""
 
     index: int
     backfill_id: str
@@ -111,7 +109,7 @@ class BackfillCancelled:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Redriven:
-    """A dead run began anew."""
+    """Redrive of a dead run."""
 
     index: int
     at_s: float
@@ -120,8 +118,11 @@ class Redriven:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class CalendarSet:
-    """`spans`: first and last of the days on which nothing runs, each counted from 1 January of the year 1; `tz`: whose
-    days they are (None: those of each job's own zone)."""
+    """A new calendar version.
+
+    `spans` holds the first and last day of each excluded range, as date ordinals. If `tz` is None, each job's own time
+    zone applies.
+    """
 
     index: int
     at_s: float
@@ -133,8 +134,7 @@ class CalendarSet:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class JobAutoChanged:
-    """A job was paused or deleted by nobody's wish, but as its definition says. `version`: what its definition came to
-    by the pause; None: it was deleted."""
+    """An auto-pause or auto-delete. `version` is the job's version after the pause, or None if it was deleted."""
 
     index: int
     at_s: float
@@ -142,16 +142,9 @@ class JobAutoChanged:
     version: int | None
 
 
-PolicyTruth = BackfillStepped | BackfillCancelled | Redriven | CalendarSet | JobAutoChanged
-
-
-# What becomes of an attempt after its target's first answer, as values of a history: targets that take attempts over
-# and complete them later.
-
-
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Detached:
-    """The holder of a claim let go of it, since the target took the attempt over, and what the state machine said."""
+    """Release of a claim after the target responded with 202. `code` is the state machine's result."""
 
     index: int
     run_id: str
@@ -161,7 +154,7 @@ class Detached:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Completed:
-    """A target's own report of an attempt's end, and what the state machine said to it: ok to a repeat, too."""
+    """A target's asynchronous completion. `code` is the state machine's result, which is also "ok" for a repeat."""
 
     index: int
     run_id: str
@@ -172,29 +165,29 @@ class Completed:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Notification:
-    """A try to tell a receiver what became of a run: written by the receiver."""
+    """One try to deliver a notification, recorded by the receiver."""
 
     at_s: float
     node: str
-    """Who told it."""
+    """The sending node."""
     message_id: str
     number: int
-    """Of all notifications of the cluster, in the order in which they were owed."""
+    """Cluster-wide sequence number, in order of creation."""
     event: str
     url: str
     job_id: str
     run_id: str
     attempt: int
     failures: int
-    """Dead runs in a row."""
+    """Number of consecutive dead runs."""
     late_s: float | None
     accepted: bool
-    """Whether the receiver took it; its answer may have been lost all the same."""
+    """True if the receiver accepted it, even if the response was lost."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Pruned:
-    """A run was forgotten. What it was then stands in the final states."""
+    """Deletion of a run by retention. The final states keep its last record."""
 
     index: int
     at_s: float
@@ -205,102 +198,108 @@ class Pruned:
 HOSTILE_TEAM, BYSTANDER_TEAM = "hostile", "bystander"
 """The teams of the hostile-tenant workload, and the names of their clients."""
 RESUME_GRACE_S = 0.5
-"""So long after a pause has ended, a step that was torn from its check is done."""
+"""Time after a node resumes in which it may finish a step that it was suspended in."""
 EARLY_S = 0.1
-"""So much may a node's clock be ahead when a start that was torn is told from one that was made after the pause."""
-Answer = Literal["ok", "fail", "info"]
-"""ok: it happened; fail: it did not, nor will; info: it may have, or may yet."""
+"""Clock error tolerated when deciding whether a run was due before its node was suspended."""
+OperationResult = Literal["ok", "fail", "info"]
+"""As in Jepsen: "ok" took effect, "fail" did not and never will, and "info" is indeterminate."""
 
 
-Asked = Literal["create", "delete", "run_now", "cancel", "quota", "read", "read_run", "list", "list_runs"]
-AskedOfJobs = Literal["pause", "resume", "update"]
-AskedOddly = Literal["repeat", "misuse", "excess", "flood", "attack"]
-AskedByTargets = Literal["complete", "heartbeat"]
-AskedOfPolicies = Literal["plan", "backfill", "cancel_backfill", "redrive", "redrive_dead", "calendar"]
-OperationKind = Asked | AskedOfJobs | AskedOddly | AskedByTargets | AskedOfPolicies
-"""plan: a dry run of a backfill; redrive_dead: all dead runs of a job.
-
-repeat: a create again under its key; misuse: another create under that key; excess: one that is beyond a limit.
-
-flood: the hostile team creates a valid job; attack: any other request of that team. `name` names the attack."""
+OperationKind = Literal[
+    "create", "update", "pause", "resume", "delete", "run_now", "cancel", "quota", "calendar",
+    "read", "read_run", "list", "list_runs",
+    "plan",  # a backfill dry run
+    "backfill", "cancel_backfill", "redrive",
+    "redrive_dead",  # all dead runs of a job
+    "complete", "heartbeat",
+    "repeat",  # the same create with the same idempotency key
+    "misuse",  # a different create with a used key
+    "excess",  # a create that exceeds a limit
+    "flood",  # the hostile team creates a valid job
+    "attack",  # any other request of the hostile team
+]  # fmt: skip
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Observation:
-    """What a read was answered. `jobs`: job id -> (name, version) of those that it found: of the one that was asked
-    for, or of a whole team. `stale_s` is what the answer said of its own age: 0 for a linearizable read."""
+    """The result of a read.
+
+    `jobs` maps the ID of each job found to its (name, version). `stale_s` is the staleness that the response reported,
+    or 0 for a linearizable read.
+    """
 
     applied_index: int | None
     stale_s: float
     jobs: Mapping[str, tuple[str, int]]
     complete: bool = True
-    """list: there were no further pages, so what is not in it did not exist."""
+    """list: there were no further pages, so a job that is absent did not exist."""
     run: tuple[str, int] | None = None
-    """read_run: its state and token; None: it was not found."""
+    """read_run: the run's state and token, or None if it was not found."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Operation:
-    """A client's request, repeated until its fate was known or the client gave up. `subject` is a job id or run id
-    (None if the client never learned it). One whose answer never came is `info`, and ended when the client gave up;
-    infinite if it never did."""
+    """A client request, including its retries.
+
+    `subject` is the job or run ID, or None if the client never learned it. Without a response, the result is "info" and
+    `ended_s` is the time at which the client gave up, or infinite.
+    """
 
     kind: OperationKind
     node: str
     invoked_s: float
     ended_s: float
-    result: Answer
+    result: OperationResult
     client: str = ""
     subject: str | None = None
     name: str | None = None
-    """create: the job's name."""
+    """create: the job's name. flood, attack: the attack's name."""
     definition: JobRequest | None = None
     """create, update: the definition that the client sent."""
     job_id: str | None = None
     """run_now, backfill: the job to run."""
     local: bool = False
-    """A read with consistency=local."""
+    """True for a read with consistency=local."""
     next_ms: int | None = None
-    """create: the first tick, as it was answered."""
+    """create: the first tick, from the response."""
     observed: Observation | None = None
-    """Of reads that were answered; a job that was not found is an answer too, with no jobs in it."""
+    """The result of a successful read. A job that was not found gives an observation with no jobs."""
     error_status: int | None = None
-    """The HTTP status of a refusal; 409 on create: the name is taken."""
+    """The HTTP status of a rejection."""
     detail: str = ""
     original_job_id: str | None = None
-    """repeat, misuse: the job that was made first under the key."""
+    """repeat, misuse: the job that was first created with the key."""
     version: int | None = None
-    """pause, resume, update: what the job's definition came to."""
+    """pause, resume, update: the job's resulting version."""
     effective: bool | None = None
-    """pause, resume, update, delete: whether nothing starts any more that an earlier definition made; cancel: whether
-    the run has ended, its attempt killed."""
+    """pause, resume, update, delete: runs of earlier definitions can no longer start. cancel: the run has ended."""
     token: int | None = None
-    """complete, heartbeat: that the target was called with."""
+    """complete, heartbeat: the fencing token."""
     outcome: str | None = None
-    """complete: what the target says of the attempt."""
+    """complete: the outcome that the target reported."""
     until_ms: int | None = None
-    """heartbeat: until when it has to be heard again, as it was answered."""
+    """heartbeat: the lease expiry, from the response."""
     tries: int = 1
-    """How often it was sent: to one node after another."""
+    """Number of times that the request was sent."""
     args: str | None = None
-    """run_now, backfill: the args that take the place of the job's, as JSON."""
+    """run_now, backfill: the args override, as JSON."""
     overlap_policy: str | None = None
-    """And its overlap policy."""
+    """run_now, backfill: the overlap policy override."""
     backfill_range: BackfillRange | None = None
-    """plan, backfill."""
+    """plan, backfill: the requested range."""
     planned: BackfillPlanned | None = None
     redriven: int | None = None
-    """redrive_dead: how many runs began anew, as it was answered."""
+    """redrive_dead: the number of redriven runs, from the response."""
 
     @property
     def stale_s(self) -> float:
-        """How old the answer may be: as old as it says, if that was allowed."""
+        """The staleness allowed for the response: as reported for a local read, otherwise 0."""
         return self.observed.stale_s if self.local and self.observed is not None else 0.0
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Defined:
-    """A job was made (version 1) or given another definition, and stands at the first tick of that."""
+    """Creation (version 1) or update of a job. `first_ms` is the first tick of the new definition."""
 
     index: int
     job_id: str
@@ -311,7 +310,7 @@ class Defined:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Fired:
-    """An item of a Fire that was accepted: which ticks of a job got a run, and which were skipped."""
+    """An accepted item of a Fire command: the ticks of one job that got a run, and those that were skipped."""
 
     index: int
     job_id: str
@@ -319,14 +318,14 @@ class Fired:
     skips: Sequence[tuple[int, int, int, str]]
     """(from_ms, until_ms, count, reason)."""
     at_s: float | None = None
-    """When the first replica applied it."""
+    """Time at which the first replica applied it."""
     version: int = 1
-    """Of the job's definition by which it was fired."""
+    """Version of the job definition that fired."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Claimed:
-    """A run was handed to a session."""
+    """Dispatch of a run to a session."""
 
     index: int
     at_s: float
@@ -350,7 +349,7 @@ class Started:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Finished:
-    """A report of an attempt's end, and what the state machine said to it."""
+    """A node's report of an attempt's result. `code` is the state machine's result."""
 
     index: int
     run_id: str
@@ -362,7 +361,7 @@ class Finished:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Withdrawn:
-    """The holder of a claim gave it back unstarted, and what the state machine said to it."""
+    """Return of an unstarted claim. `code` is the state machine's result."""
 
     index: int
     run_id: str
@@ -372,17 +371,19 @@ class Withdrawn:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class SessionOpened:
+    """Start of a node's session."""
+
     index: int
     at_s: float
     node: str
     incarnation: int
     capacity: int | None = None
-    """How many claims it will hold at once, due or ahead of their time."""
+    """Maximum number of claims, including those dispatched ahead of time."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class SessionEnded:
-    """`at_s`: when the first replica applied it, which is when another node may be given its claims."""
+    """End of a session. `at_s` is when the first replica applied it, after which its claims may be reassigned."""
 
     index: int
     at_s: float
@@ -392,20 +393,23 @@ class SessionEnded:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class QuotaSet:
-    """From this index on, nodes may hold so many claims of a team's runs at once (None: any number)."""
+    """A team's new quota. None means unlimited."""
 
     index: int
     team: str
     max_concurrent: int | None
 
 
-OfRuns = Fired | Claimed | Started | Finished | Withdrawn | Detached | Completed | Pruned
-Truth = Defined | OfRuns | SessionOpened | SessionEnded | BucketsAssigned | QuotaSet | PolicyTruth
+Truth = (
+    Defined | JobAutoChanged | CalendarSet | QuotaSet | Fired | Claimed | Started | Finished | Withdrawn | Detached
+    | Completed | Redriven | Pruned | BackfillStepped | BackfillCancelled | SessionOpened | SessionEnded | BucketsAssigned
+)  # fmt: skip
+"""An event in the applied Raft log."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TargetCall:
-    """A target was called: written by the target, not by the node."""
+    """A call of a target, recorded by the target itself."""
 
     at_s: float
     node: str
@@ -414,15 +418,17 @@ class TargetCall:
     attempt: int
     token: int
     args: str | None = None
-    """What it was handed, as JSON."""
+    """The args that the target received, as JSON."""
     due_at: str | None = None
-    """What it was told of the run's due time."""
+    """The due time that the target received."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class TargetCallEnd:
-    """The call of a target ended. `how` is what the target answered: "succeeded", "failed", "timed_out" (it was given
-    up in time); or "killed": the caller hung up before there was an answer. None of a node that died in between."""
+    """The end of a target call. None is recorded if the calling node died.
+
+    `outcome` is "succeeded", "failed", "timed_out", or "killed" if the caller disconnected before the response.
+    """
 
     at_s: float
     node: str
@@ -433,7 +439,7 @@ class TargetCallEnd:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Fault:
-    """What was done to the cluster. `what` begins with the kind; `node`: to one node; `until_s`: if it lasts."""
+    """A fault that the nemesis injected. `description` starts with its kind; `until_s` is None if it is instant."""
 
     at_s: float
     description: str
@@ -447,24 +453,24 @@ class Fault:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Metadata:
-    """Where a history comes from, for whoever reads its report."""
+    """The origin of a history, shown in its report."""
 
     harness: Literal["simulated", "live"]
     seed: int
     nodes: int
     commit: str
-    """Of the build that was tried; empty if it is not known."""
+    """The commit under test, or empty if unknown."""
     command: str
-    """What runs the same again."""
+    """The command that reproduces the test."""
     started_ms: int | None = None
-    """Real time of the beginning; None where time is virtual."""
+    """Real start time, or None in a simulation."""
     real_s: float | None = None
-    """How long it took."""
+    """Real duration."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class FinalState:
-    """One node's state at the end. `jobs`: those that are known to the history, deleted ones too."""
+    """One node's state at the end of a test. `jobs` includes deleted jobs."""
 
     node: str
     applied_index: int
@@ -473,17 +479,17 @@ class FinalState:
     next_ms: Mapping[str, int | None]
     runs: Mapping[str, Run]
     pruned_ids: Sequence[str] = ()
-    """Ids of the runs and deleted jobs among those that are in fact there no more: they are shown as they were last."""
+    """IDs of the pruned runs and jobs. `runs` and `jobs` keep their last records."""
     held: Mapping[str, int] = field(default_factory=dict)
-    """Of each team with jobs: the claims that it is charged with."""
+    """Recorded quota usage of each team that has jobs."""
     backfills: Mapping[str, Backfill] = field(default_factory=dict)
     hostile_jobs: Sequence[str] = ()
-    """Ids of the hostile team's jobs. They are left out of the other fields: their runs may wait for ever."""
+    """IDs of the hostile team's jobs. The other fields omit them, because their runs may wait indefinitely."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class History:
-    """Everything about one run."""
+    """The complete record of one chaos test."""
 
     operations: Sequence[Operation]
     truth: Sequence[Truth]
@@ -492,72 +498,74 @@ class History:
     faults: Sequence[Fault]
     states: Sequence[FinalState]
     healed_s: float
-    """When everything was healed."""
+    """Time at which all faults were healed."""
     leader_agreed_s: float | None
-    """When all nodes knew one leader after that; None if they never did."""
+    """Time after healing at which all nodes agreed on a leader, or None if they never did."""
     end_s: float
     epoch_ms: int
-    """Unix time of at_s = 0, on a right clock."""
+    """True Unix time at 0 s on the test clock."""
     errors: Sequence[str] = field(default=())
-    """Invariants that broke while it ran: errors that nobody caught, replicas that parted."""
+    """Failures detected during the test, such as uncaught errors and diverging replicas."""
     outages: Sequence[Outage] = field(default=())
     leaders: Sequence[LeaderObserved] = field(default=())
-    """In order of time, each only when it differs from the one before."""
+    """Leader changes, in time order."""
     samples: Sequence[Sample] = field(default=())
     notifications: Sequence[Notification] = field(default=())
     votes: Sequence[VoteSent] = field(default=())
     workers: Sequence[str] = field(default=())
-    """Nodes that only run, and are no members."""
+    """Names of the worker nodes."""
     tags: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    """What each node has that others may not, for the `run_on` of jobs."""
+    """Tags by node name."""
     caught_up_s: float | None = None
-    """When every node had applied what any node had applied at the healing; None if that never came."""
+    """Time at which every node had applied all entries from before healing, or None if that never happened."""
     recorded_targets: Sequence[str] = field(default=("http", "noop"))
-    """The kinds of targets that write to the witness."""
+    """Target types whose calls are recorded."""
     preemptive_pauses: bool = False
-    """A pause may fall between a check and the step that follows it, as it may in real processes."""
+    """True if a node can be suspended between a check and the next step, as a real process can."""
     metadata: Metadata | None = None
 
     def wall_ms(self, at_s: float) -> int:
-        """The right wall clock at a time of the experiment."""
+        """Convert a time on the test clock to true Unix milliseconds."""
         return self.epoch_ms + round(at_s * 1000)
 
     def is_preempted_start(self, node: str, at_s: float, release_ms: int) -> bool:
-        """Whether a start of that node then may have been checked before a pause that had just ended (I9 excuses it):
-        only if its time had come before the pause."""
+        """Return whether a start may have passed its lease check just before the node was suspended.
+
+        That requires the run to have been due before the suspension. Such a start is exempt from lease safety.
+        """
         return self.preemptive_pauses and any(
-            absence.node == node
-            and absence.kind == "paused"
-            and absence.from_s < at_s <= absence.until_s + RESUME_GRACE_S
-            and release_ms <= self.wall_ms(absence.from_s + EARLY_S)
-            for absence in self.outages
+            outage.node == node
+            and outage.kind == "paused"
+            and outage.from_s < at_s <= outage.until_s + RESUME_GRACE_S
+            and release_ms <= self.wall_ms(outage.from_s + EARLY_S)
+            for outage in self.outages
         )
 
     def went_down(self, node: str, from_s: float, until_s: float) -> bool:
-        """Whether the node was killed or ended between then and then."""
+        """Return whether the node was killed or exited between `from_s` and `until_s`."""
         return any(
-            absence.node == node and absence.kind == "down" and from_s <= absence.from_s <= until_s
-            for absence in self.outages
+            outage.node == node and outage.kind == "down" and from_s <= outage.from_s <= until_s
+            for outage in self.outages
         )
 
     def outage_end_s(self, node: str, at_s: float) -> float | None:
-        """If what runs attempts on the node was not there then: until when; else None."""
+        """Return the end of the outage that the node process was in at `at_s`, or None if it was running."""
         found = [
-            absence.until_s
-            for absence in self.outages
-            if absence.node == node and absence.process != "log" and absence.from_s <= at_s < absence.until_s
+            outage.until_s
+            for outage in self.outages
+            if outage.node == node and outage.process != "log" and outage.from_s <= at_s < outage.until_s
         ]
         return max(found, default=None)
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(frozen=True, slots=True)
 class Violation:
-    """A promise that was not kept: which one, and what was seen."""
+    """Evidence that a guarantee does not hold."""
 
     guarantee: str
     message: str
     decided: bool = True
-    """False: the checker gave up; it is not known whether the promise was kept."""
+    """False if the checker gave up, so that the verdict is unknown."""
 
     def __str__(self) -> str:
         return f"{self.guarantee}: {self.message}"

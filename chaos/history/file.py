@@ -1,5 +1,8 @@
-"""A history on disk: one JSON line an event, `{"kind": ..., "value": ...}`, what there is once in a last line. What
-never ended is `Infinity`, as Python's json writes it."""
+"""Reading and writing history files.
+
+Each event is one JSON line, `{"kind": ..., "value": ...}`. The last line holds the remaining fields of the History.
+Infinite times are written as `Infinity`, as Python's json module does.
+"""
 
 from __future__ import annotations
 
@@ -26,13 +29,13 @@ EVENTS: Mapping[str, tuple[type, ...]] = {
     "notifications": (h.Notification,),
     "votes": (h.VoteSent,),
 }
-"""The fields of a History that are lists of events, and what is in them: each has a line, in this order."""
-ONCE = "History"
+"""The History fields that hold events, with their event types, in file order."""
+TRAILER = "History"
 _KINDS = {kind.__name__: (field, kind) for field, kinds in EVENTS.items() for kind in kinds}
 
 
 class InvalidHistory(Exception):
-    """The file is not a whole history of this version."""
+    """The file is not a complete history in this version's format."""
 
 
 def write_history(path: Path, history: h.History) -> None:
@@ -42,11 +45,11 @@ def write_history(path: Path, history: h.History) -> None:
 
 
 def read_history(path: Path) -> h.History:
-    """Raises OSError or InvalidHistory."""
+    """Read a history file. Raises OSError or InvalidHistory."""
     try:
         return _read(path)
     except (ValueError, KeyError, msgspec.ValidationError) as error:
-        raise InvalidHistory(f"{path} is no history: {type(error).__name__}: {error}") from error
+        raise InvalidHistory(f"{path} is not a valid history file: {type(error).__name__}: {error}") from error
 
 
 def _read(path: Path) -> h.History:
@@ -54,14 +57,14 @@ def _read(path: Path) -> h.History:
     with path.open(encoding="utf-8") as file:
         for text in file:
             line = json.loads(text)
-            if line["kind"] == ONCE:
-                return h.History(**{**lists, **_once(line["value"])})
+            if line["kind"] == TRAILER:
+                return h.History(**{**lists, **_trailer(line["value"])})
             field, kind = _KINDS[line["kind"]]
             lists[field].append(msgspec.convert(line["value"], kind))
-    raise InvalidHistory(f"{path} has no line of kind {ONCE}: it was cut off")
+    raise InvalidHistory(f"{path} is truncated: it has no line of kind {TRAILER}")
 
 
-def _once(values: Mapping[str, Any]) -> dict[str, Any]:
+def _trailer(values: Mapping[str, Any]) -> dict[str, Any]:
     hints = get_type_hints(h.History)
     return {name: msgspec.convert(value, hints[name]) for name, value in values.items() if name not in EVENTS}
 
@@ -70,5 +73,5 @@ def _lines(history: h.History) -> Iterator[tuple[str, object]]:
     for field in EVENTS:
         for value in getattr(history, field):
             yield type(value).__name__, value
-    nothing: dict[str, Sequence[object]] = {field.name: () for field in fields(history) if field.name in EVENTS}
-    yield ONCE, replace(history, **nothing)  # type: ignore[arg-type]  # each takes a sequence
+    empty: dict[str, Sequence[object]] = {field.name: () for field in fields(history) if field.name in EVENTS}
+    yield TRAILER, replace(history, **empty)  # type: ignore[arg-type]  # each takes a sequence

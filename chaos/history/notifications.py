@@ -1,4 +1,4 @@
-"""What a receiver of notifications does and understands, simulated or live."""
+"""Behaviour shared by the simulated and live notification receivers."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ MESSAGE_ID = "webhook-id"
 EVENT_PREFIX = "run."
 REFUSED = 0.3
 LOST = 0.2
-"""Parts of the first tries that a flaky receiver refuses, and that it takes without saying so."""
+"""Fractions of first tries that a flaky receiver rejects, and that it accepts without responding."""
 
 
 def may_fail(url: str, tries: int) -> bool:
-    """Only a first try goes wrong, of a receiver that is flaky: the back-offs after that are long."""
+    """Return whether the receiver may fail this try. Only first tries fail, because later backoffs are long."""
     return url.endswith("flaky") and tries == 1
 
 

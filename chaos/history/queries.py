@@ -1,25 +1,25 @@
-"""What several checkers ask of a history."""
+"""History queries that several checkers share."""
 
 from __future__ import annotations
 
 from chaos.history.events import Claimed, FinalState, History, Redriven, TargetCall
 from node.interface import Job, JobRequest, Run
 
-_NOTHING = FinalState(node="", applied_index=0, digest="", jobs={}, next_ms={}, runs={})
+_EMPTY = FinalState(node="", applied_index=0, digest="", jobs={}, next_ms={}, runs={})
 
 
 def latest_state(history: History) -> FinalState:
-    """As the most advanced replica has it; empty if there is none."""
-    return max(history.states, key=lambda state: state.applied_index, default=_NOTHING)
+    """Return the final state of the most advanced replica, or an empty state if there is none."""
+    return max(history.states, key=lambda state: state.applied_index, default=_EMPTY)
 
 
 def redriven_runs(history: History) -> set[str]:
-    """Ids of the runs that began anew when they were dead: what they were before is not known at the end."""
+    """Return the IDs of the redriven runs. Their final records do not show their state before the redrive."""
     return {entry.run_id for entry in history.truth if isinstance(entry, Redriven)}
 
 
 def runs_of(state: FinalState, job_id: str) -> list[Run]:
-    """Of a job, of every kind."""
+    """Return the job's runs of every kind."""
     return [run for run in state.runs.values() if run.job_id == job_id]
 
 
@@ -31,28 +31,30 @@ def requested_definitions(history: History, *, current: bool = False) -> dict[st
     sent = [one for one in history.operations if one.definition is not None and one.result != "fail"]
     sent.sort(key=lambda one: one.invoked_s)
     last = {one.subject: one for one in sent if one.result == "ok"}
-    drafts: dict[str, list[JobRequest]] = {}
+    definitions: dict[str, list[JobRequest]] = {}
     for one in sent:
         # An earlier try of a retried request may still take effect late.
         is_replaced = one.result == "ok" and one.tries == 1 and last[one.subject] is not one
         if one.subject and one.definition is not None and not (current and is_replaced):
-            drafts.setdefault(one.subject, []).append(one.definition)
-    return drafts
+            definitions.setdefault(one.subject, []).append(one.definition)
+    return definitions
 
 
-def requested_retries(draft: JobRequest) -> int:
+def requested_retries(definition: JobRequest) -> int:
     """Return `max_retries`, or its documented default."""
-    if draft.max_retries is not None:
-        return draft.max_retries
-    return 0 if draft.delivery == "at_most_once" else 3
+    if definition.max_retries is not None:
+        return definition.max_retries
+    return 0 if definition.delivery == "at_most_once" else 3
 
 
 def jobs_with_constant(history: History, *fields: str) -> list[Job]:
     """Return the jobs in which no client changed any of `fields`. Pausing and resuming change none."""
     changed = {
         job_id
-        for job_id, drafts in requested_definitions(history).items()
-        if any(getattr(draft, name) != getattr(drafts[0], name) for draft in drafts for name in fields)
+        for job_id, definitions in requested_definitions(history).items()
+        if any(
+            getattr(definition, name) != getattr(definitions[0], name) for definition in definitions for name in fields
+        )
     }
     return [job for job in latest_state(history).jobs.values() if job.job_id not in changed]
 
@@ -76,5 +78,5 @@ def first_deliveries(history: History) -> list[TargetCall]:
 
 
 def is_recorded(history: History, job: Job | JobRequest | None) -> bool:
-    """Whether calls of the job's target are recorded in `history.effects`."""
+    """Return whether calls of the job's target are recorded in `history.calls`."""
     return job is not None and type(job.target).__struct_config__.tag in history.recorded_targets

@@ -1,5 +1,7 @@
-"""When a job of the workload ticks, computed apart from the product: every minute between two instants is asked whether
-its wall clock matches, by zoneinfo. For the expressions that the workload uses and no others."""
+"""Reference implementation of schedules, independent of Horae's.
+
+It tests every minute in a range against the wall clock, and supports only the expressions that the workload uses.
+"""
 
 from __future__ import annotations
 
@@ -10,18 +12,18 @@ from zoneinfo import ZoneInfo
 
 MINUTE_MS = 60_000
 CHANGE_MINUTES_MAX = 24 * 60
-"""No zone moves its clocks by more."""
+"""Upper bound on a time zone's clock change."""
 _EVERY = re.compile(r"@every (\d+)s")
 _NICKNAMES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *"}
 
 
 def ticks_of(expressions: Sequence[str], tz: str, from_ms: int, until_ms: int) -> set[int]:
-    """The ticks from one instant to another, both included, in unix milliseconds."""
+    """Return the ticks in [`from_ms`, `until_ms`], in Unix milliseconds."""
     return {tick for expression in expressions for tick in _ticks(expression, ZoneInfo(tz), from_ms, until_ms)}
 
 
 def period_ms_of(expressions: Sequence[str]) -> int | None:
-    """The period of a job that has one and nothing else."""
+    """Return the interval of a schedule that is a single `@every` expression, otherwise None."""
     found = _EVERY.fullmatch(expressions[0]) if len(expressions) == 1 else None
     return None if found is None else int(found[1]) * 1000
 
@@ -39,7 +41,7 @@ def _ticks(expression: str, zone: ZoneInfo, from_ms: int, until_ms: int) -> Iter
         if wildcard:
             due = matches
         else:
-            due = (matches and not _was_shown_before(at_ms, zone)) or _follows_a_gap(fields, at_ms, zone)
+            due = (matches and not _is_repeated(at_ms, zone)) or _follows_a_gap(fields, at_ms, zone)
         if due:
             yield at_ms
 
@@ -52,13 +54,13 @@ def _naive(at_ms: int, zone: ZoneInfo) -> datetime:
     return _wall(at_ms, zone).replace(tzinfo=None, fold=0)
 
 
-def _was_shown_before(at_ms: int, zone: ZoneInfo) -> bool:
-    """The second pass of a repeated hour."""
+def _is_repeated(at_ms: int, zone: ZoneInfo) -> bool:
+    """Return whether the time is in the second pass of a repeated hour."""
     return _wall(at_ms, zone).fold == 1
 
 
 def _follows_a_gap(fields: Sequence[str], at_ms: int, zone: ZoneInfo) -> bool:
-    """The clocks have just gone forward, over a minute that matches."""
+    """Return whether the clocks have just jumped forward over a matching minute."""
     minute, shown = timedelta(minutes=1), _naive(at_ms, zone)
     missing = _naive(at_ms - MINUTE_MS, zone) + minute
     for _ in range(CHANGE_MINUTES_MAX):
@@ -71,7 +73,7 @@ def _follows_a_gap(fields: Sequence[str], at_ms: int, zone: ZoneInfo) -> bool:
 
 
 def _matches(fields: Sequence[str], wall: datetime) -> bool:
-    """All fields at once: the workload never restricts both the day of the month and that of the week."""
+    """Return whether all fields match. The workload never restricts both day of month and day of week."""
     values = (wall.minute, wall.hour, wall.day, wall.month, wall.isoweekday() % 7)
     return all(_has(field, value) for field, value in zip(fields, values, strict=True))
 

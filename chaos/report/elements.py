@@ -1,5 +1,4 @@
-"""HTML and SVG as trees: what is put into a tree is escaped when it is written, so no text of a history can become
-markup."""
+"""HTML and SVG element builders. Text is escaped on output, so a history cannot inject markup."""
 
 from __future__ import annotations
 
@@ -9,15 +8,17 @@ Child = Element | str | int | float | None
 
 
 def element(name: str, /, *children: Child, **attributes: object) -> Element:
-    """Attributes are spelled as in Python: a trailing underscore is dropped, others are hyphens; None leaves one
-    out."""
-    made = Element(name, {_attribute(key): str(value) for key, value in attributes.items() if value is not None})
+    """Create an element. In attribute names, a trailing underscore is dropped and others become hyphens.
+
+    An attribute or child that is None is omitted.
+    """
+    node = Element(name, {_attribute(key): str(value) for key, value in attributes.items() if value is not None})
     for child in children:
         if isinstance(child, Element):
-            made.append(child)
+            node.append(child)
         elif child is not None:
-            _append_text(made, str(child))
-    return made
+            _append_text(node, str(child))
+    return node
 
 
 def _attribute(key: str) -> str:
@@ -25,7 +26,7 @@ def _attribute(key: str) -> str:
 
 
 def _append_text(to: Element, text: str) -> None:
-    """Characters that HTML has no place for are shown as what they are not: missing."""
+    """Append text, replacing unprintable characters."""
     text = "".join(char if char.isprintable() or char in "\n\t" else "\N{REPLACEMENT CHARACTER}" for char in text)
     if len(to):
         to[-1].tail = (to[-1].tail or "") + text
@@ -47,5 +48,5 @@ def chip(text: str, kind: str) -> Element:
     return element("span", text, class_=f"chip {kind}")
 
 
-def page_of(root: Element) -> str:
+def to_html(root: Element) -> str:
     return "<!doctype html>\n" + tostring(root, encoding="unicode", method="html") + "\n"

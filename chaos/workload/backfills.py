@@ -1,4 +1,4 @@
-"""What clients do about ticks that are past: plan backfills, begin them, cancel them."""
+"""Backfill operations: dry run, start and cancel."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from chaos.workload.requests import Requests, as_json
 from node.interface import HttpTarget, JobRequest, OverlapPolicy
 
 CANCELLED_AT_ONCE = 0.3
-"""Fraction of the backfills that are cancelled right after their start: most are over before a later cancel."""
+"""Fraction of backfills that are cancelled immediately. Most would finish before a later cancellation."""
 POLICIES: tuple[OverlapPolicy | None, ...] = (None, None, "allow", "skip", "queue_all", "replace")
 TICKS_MAX, LASTING_TICKS_MAX = 8, 2
 MANY, MANY_TICKS = 0.15, 90
-"""Part of the backfills of instant jobs that make more runs than may be outstanding at once, and how many."""
+"""Fraction and size of the backfills of noop jobs that exceed the limit on outstanding runs."""
 SINCE_S = (1.5, 20.0)
-"""How long ago the range of a backfill ended; sometimes it is within what the job was there for."""
+"""Bounds on how long ago a backfill's range ended. Some ranges overlap the job's lifetime."""
 
 
 class Backfills:
-    """Of one client. `epoch_ms`: the right unix time when its clock was 0."""
+    """One client's backfill operations. `epoch_ms` is the Unix time at 0 s on the test clock."""
 
     def __init__(self, requests: Requests, known: Known, epoch_ms: int) -> None:
         self._requests = requests
@@ -28,7 +28,7 @@ class Backfills:
         self._epoch_ms = epoch_ms
 
     async def plan(self) -> None:
-        """A dry run: it says what would be run, and runs nothing."""
+        """Request a dry run."""
         asked = self._range()
         if asked is not None:
             job_id, from_ms, to_ms = asked.job_id, asked.from_ms, asked.to_ms
@@ -70,7 +70,7 @@ class Backfills:
         await self._requests.repeat("cancel_backfill", call, subject=backfill_id)
 
     def _range(self) -> BackfillRange | None:
-        """Of one of the jobs that it made: a few of its ticks, some seconds or minutes ago."""
+        """Choose a recent range of ticks of one of the client's jobs, or return None if it has no jobs."""
         known = [(draft, job_id) for draft, _, job_id in self._known.made if job_id in self._known.jobs]
         if not known:
             return None
@@ -81,7 +81,7 @@ class Backfills:
         return BackfillRange(job_id=job_id, from_ms=to_ms - self._ticks(draft) * period_ms, to_ms=to_ms)
 
     def _ticks(self, draft: JobRequest) -> int:
-        """What is soon done may be many."""
+        """Choose the number of ticks to backfill: the faster the target, the more."""
         if isinstance(draft.target, HttpTarget):
             return self._dice.randint(1, TICKS_MAX if draft.target.url.endswith("/quick") else LASTING_TICKS_MAX)
         many = draft.overlap_policy == "allow" and self._dice.random() < MANY

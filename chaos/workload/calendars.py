@@ -1,4 +1,4 @@
-"""What clients do about calendars: set their days, again and again, while jobs name them."""
+"""Calendar operations: repeatedly replace the calendars that jobs refer to."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from chaos.workload.requests import Requests
 from node.interface import CalendarRequest
 
 CALENDARS = ("closed-0", "closed-1")
-"""All clients set the same."""
+"""Calendar names, shared by all clients."""
 ZONES = ("UTC", "Atlantic/Cape_Verde")
-"""In one of them, a day ends half a minute after each of the epochs that are simulated."""
+"""Time zones. In one of them, midnight falls 30 s after the start of each simulation."""
 CLOSED = 0.5
-"""How likely a day is no day to run."""
+"""Probability that a day is excluded."""
 DAYS = range(-1, 3)
 
 
 class Calendars:
-    """Of one client. `epoch_ms`: the right unix time when its clock was 0."""
+    """One client's calendar operations. `epoch_ms` is the Unix time at 0 s on the test clock."""
 
     def __init__(self, requests: Requests, epoch_ms: int) -> None:
         self._requests = requests

@@ -1,4 +1,4 @@
-"""What a client knows of the cluster: what it was told, and has not taken away."""
+"""A client's record of the objects that it has created."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from typing import NamedTuple
 from node.interface import JobRequest
 
 MADE_KEPT = 20
-"""Of so many of its last jobs it still has the key."""
+"""Number of recent creates whose idempotency keys are kept."""
 
 
 class Made(NamedTuple):
-    """A job that it was told that it had made."""
+    """An acknowledged create."""
 
     definition: JobRequest
     key: str
@@ -22,12 +22,12 @@ class Made(NamedTuple):
 
 @dataclass(kw_only=True, slots=True)
 class Known:
-    """Ids, the oldest first."""
+    """The IDs that a client knows, oldest first."""
 
     jobs: list[str] = field(default_factory=list)
-    """That it has not deleted."""
+    """Jobs that it has not deleted."""
     runs: list[str] = field(default_factory=list)
-    """That it made."""
+    """Manual runs that it started."""
     backfills: list[str] = field(default_factory=list)
-    """That it began, and has not cancelled."""
+    """Backfills that it started and has not cancelled."""
     made: deque[Made] = field(default_factory=lambda: deque(maxlen=MADE_KEPT))

@@ -1,8 +1,7 @@
-"""Targets that answer 202 and complete the attempt later, through any node: what they do then, and what they are told.
-Each is a client of its own, since each knows of nothing but its attempt.
+"""Asynchronous targets, which respond with 202 and complete the attempt later through any node.
 
-Most complete it once. Others say that it failed, go silent for ever, come back when their time is over, contradict
-themselves, or were done before their 202 had left.
+Each attempt is a separate client. Most report success once. Others report failure, stay silent, report after the
+timeout, report twice, or report before the 202 is sent.
 """
 
 from __future__ import annotations
@@ -18,13 +17,13 @@ DONE, FAILED, SILENT, LATE, DOUBLED, EARLY = "done", "failed", "silent", "late",
 MANNERS = (DONE, DONE, DONE, FAILED, SILENT, LATE, DOUBLED, EARLY)
 WORKS_S = (0.05, 2.5)
 LATE_S = (0.5, 6.0)
-"""How long after the end of its attempt's time a late one comes back."""
+"""Bounds on the time by which a late completion misses the timeout."""
 BEATS_EVERY_S = 1.5
 OTHER: dict[CompletionOutcome, CompletionOutcome] = {"succeeded": "failed", "failed": "succeeded"}
 
 
 class CompletingTarget:
-    """One attempt that a target took over. It has been called; `finish_attempt` is what it does from then on."""
+    """The target's side of one asynchronous attempt."""
 
     def __init__(self, requests: Requests) -> None:
         self._requests = requests
@@ -32,10 +31,11 @@ class CompletingTarget:
 
     @property
     def operations(self) -> list[Operation]:
-        """What it asked and was told."""
+        """The requests that the target has sent."""
         return self._requests.operations
 
     async def finish_attempt(self, run_id: str, token: int, timeout_s: float, *, beats: bool) -> None:
+        """Work on the attempt and complete it, with a randomly chosen behaviour."""
         manner = self._dice.choice(MANNERS)
         works_s = 0.0 if manner == EARLY else self._dice.uniform(*WORKS_S)
         if manner == SILENT:
@@ -54,7 +54,7 @@ class CompletingTarget:
         return await self._requests.repeat("complete", call, subject=run_id, token=token, outcome=outcome)
 
     async def _work(self, run_id: str, token: int, seconds: float, *, beats: bool) -> None:
-        """If it beats it takes longer, and says in between that it is at it."""
+        """Simulate work. With heartbeats, work for one to three intervals and send a heartbeat after each."""
         if not beats:
             await asyncio.sleep(seconds)
             return

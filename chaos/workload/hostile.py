@@ -1,7 +1,7 @@
 """The hostile-tenant workload: one team abuses the API while a well-behaved team and an admin carry on.
 
-These attacks need only the Scheduler interface, so they run in the simulator too; live_attacks.py adds those that need
-real HTTP. check_isolation.py judges the result.
+These attacks also run in the simulator. `chaos.live.attacks` adds those that need real HTTP, and
+`chaos.checkers.isolation` checks the result.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ STALL, INTERIM = "stall", "interim"
 """Target scripts: one never responds; the other streams HTTP 102 responses (in the simulator it stalls too)."""
 STALL_TIMEOUT_S = 30.0
 FAULT_FREE_S = 15.0
-"""How long the complete attack runs before the first fault is injected."""
+"""Duration of the full attack before the first fault is injected."""
 FLOOD_S_MAX = 120.0
 WARM_UP_S = 4.0
-"""The nodes open their sessions and take their buckets before anything is timed."""
+"""Time for the nodes to open sessions and acquire buckets before anything is measured."""
 CONNECTIONS = 48
 INTERIM_JOBS = 16
 PROBE_EVERY_S = 0.5
@@ -45,8 +45,11 @@ EXPENSIVE_SCHEDULE = ["0 0 * * *", "@every 316223999s", "@every 316223997s"]
 
 
 class HostileWorkload:
-    """`connect(name)` opens a connection as HOSTILE_TEAM, BYSTANDER_TEAM or ADMIN. `slots` is the cluster's total;
-    `selectors` is the number of distinct `run_on` values. `more_attacks` are repeated by name until `stop`."""
+    """The clients of the hostile team, the well-behaved team and the admin.
+
+    `connect(name)` opens a connection as HOSTILE_TEAM, BYSTANDER_TEAM or ADMIN. `slots` is the cluster's total, and
+    `selectors` is the number of distinct `run_on` values. Each of `more_attacks` is repeated until `stop`.
+    """
 
     def __init__(
         self,
@@ -94,7 +97,7 @@ class HostileWorkload:
         await asyncio.sleep(FAULT_FREE_S)
 
     async def _flood_then_attack(self, flood: Iterator[JobRequest]) -> None:
-        """The other attacks use up the team's share of requests, which would throttle its own flood."""
+        """Flood first: the other attacks use up the team's request allowance, which would throttle the flood."""
         await asyncio.gather(*(self._send("flood", flood) for _ in range(CONNECTIONS)))
         self._flooded.set()
         await asyncio.gather(*(self._repeat(name, call) for name, call in self._more_attacks.items()))
@@ -141,7 +144,7 @@ class HostileWorkload:
             yield self._draft("distinct-run-on", number, "quick", run_at=at_once(), run_on={"host": f"h{number}"})
 
     def _malformed(self) -> Iterator[JobRequest]:
-        """Yield jobs that the server may refuse or accept, as long as they do no harm."""
+        """Yield jobs that the server may reject or accept, as long as they do no harm."""
         for number, url in enumerate(MALFORMED_URLS):
             notify = Notify(url=url, on=("late",), late_s=0.0)
             yield self._draft("malformed-notify", number, "quick", schedule="@every 5s", notify=notify)

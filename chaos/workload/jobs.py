@@ -1,5 +1,4 @@
-"""The jobs that clients ask for: what ticks often, what ticks once, what ticks by a wall clock near its oddities; and
-what no node may take."""
+"""Random job definitions: intervals, one-offs, cron schedules near clock changes, and invalid jobs."""
 
 from __future__ import annotations
 
@@ -15,20 +14,20 @@ from node.interface import HttpTarget, JobRequest, NoopTarget, Notify, TeamReque
 
 PERIODS_S = (1, 2, 3, 5)
 LATER = "later"
-"""The script of a target that answers 202 and completes the attempt itself."""
+"""Script of a target that responds with 202 and completes the attempt later."""
 SCRIPTS = ("quick", "quick", "slow", "hang", "failing", "deadly", LATER, LATER)
 ATTEMPT_S = 4.0
-"""The timeout of an attempt."""
+"""Attempt timeout."""
 BEATING = 0.4
-"""Part of the jobs whose targets complete attempts themselves that want to hear of them in between."""
+"""Fraction of asynchronous jobs that require heartbeats."""
 HEARTBEAT_S = 5.0
 BEATING_ATTEMPT_S = 8.0
-"""Their attempts may take longer, and there are two at most."""
+"""Attempt timeout of jobs with heartbeats. It is longer, so they get only two attempts."""
 CONTESTED_NAMES = 0.2
-"""Part of the jobs that get a name which others want too."""
+"""Fraction of jobs that use a name that other clients also use."""
 CONTESTED_NAMES_MAX = 3
 BELL, FLAKY = "http://sink.example/bell", "http://sink.example/flaky"
-"""Receivers of notifications: one takes them all, the other not always at the first try."""
+"""Notification receivers: one accepts everything, and the other fails some first tries."""
 NOTIFIES: tuple[Notify | None, ...] = (
     None,
     None,
@@ -40,40 +39,42 @@ NOTIFIES: tuple[Notify | None, ...] = (
     Notify(url=BELL, on=("dead", "failed"), threshold=2, silence_s=3.0),
 )
 RUN_ON: tuple[dict[str, str], ...] = (*({},) * 9, {"zone": "a"}, {"zone": "b"}, {"gpu": "yes"}, {"gpu": "yes"})
-"""Tags that some of the nodes have, and no other may run the job."""
+"""Node selectors. Only some nodes have these tags."""
 KEEP_RUNS = (None, None, None, 1, 4)
 KEEP_DAYS = (None, None, None, 0.0005, 0.001)
-"""How much of their history jobs keep: the days are 43 and 86 seconds."""
+"""Retention settings. The day fractions are 43 s and 86 s."""
 CALENDAR = 0.15
 ONCE = 0.1
-"""Parts of the jobs that tick by a wall clock, and once."""
+"""Fractions of jobs with a cron schedule and with a one-off time."""
 ONCE_IN_S = (-1.0, 15.0)
-"""How far a one-off is away when it is asked for: it may be a little late."""
+"""Bounds on a one-off's time, relative to its creation. It may be slightly in the past."""
 LIMITED = 0.15
-"""Part of the jobs that belong to the team with a quota."""
+"""Fraction of jobs that belong to the team with a quota."""
 LIMITED_TEAM = "limited"
 LIMITED_PERIODS_S = (3, 5)
 SPECIAL = 0.3
-"""Part of the jobs that have one of the rarer policies."""
+"""Fraction of jobs that use one of the rarer policies."""
 AT_MOST_ONCE = 0.3
 """Fraction of the ordinary jobs that must not be repeated after a node loss."""
 STEADY_S = 2
 QUOTAS = (1, 2, 3, None)
 BY_THE_WALL: tuple[tuple[str, str], ...] = (
     ("* * * * *", "UTC"),
-    ("*/2 * * * *", "Asia/Kathmandu"),  # a quarter of an hour off
+    ("*/2 * * * *", "Asia/Kathmandu"),  # a 45-minute offset
     ("30 2 * * *", "Europe/Berlin"),  # in the gap, and twice in the fold
-    ("0 2,3 * * *", "Europe/Berlin"),  # both sides of both
-    ("* 2 * * *", "Europe/Berlin"),  # none in the gap, every minute of both hours of the fold
+    ("0 2,3 * * *", "Europe/Berlin"),  # on both sides of the gap and the fold
+    ("* 2 * * *", "Europe/Berlin"),  # never in the gap; every minute of both hours of the fold
     ("*/5 * * * *", "Europe/London"),
     ("0 0 29 2 *", "UTC"),
     ("0 0 1 1 *", "UTC"),
     ("@daily", "UTC"),
     ("@monthly", "UTC"),
-    ("30 * * * *", "America/St_Johns"),  # half an hour off
+    ("30 * * * *", "America/St_Johns"),  # a 30-minute offset
 )
-"""Expression and zone: something happens to each within the first minute of one of the epochs that are simulated, where
-Europe's clocks change, a year begins, and a leap day does."""
+"""Cron expressions and time zones.
+
+Each has an edge case in the first minute of some simulation: a European clock change, a new year or a leap day.
+"""
 TOO_MUCH: tuple[Mapping[str, Any], ...] = (
     {"name": "n" * 10_000},
     {"labels": {f"label-{number}": "x" for number in range(1000)}},
@@ -86,11 +87,11 @@ TOO_MUCH: tuple[Mapping[str, Any], ...] = (
     {"schedule": "* * * * *", "tz": "Europe/Nowhere"},
     {"schedule": "0 0 30 2 *", "tz": "UTC"},
 )
-"""Changes after which a draft is beyond a limit."""
+"""Changes that each make a job definition invalid."""
 
 
 class Drafts:
-    """Of one client, whose name is part of its jobs' names. `epoch_ms`: unix time at 0 s of the experiment."""
+    """Generator of one client's job definitions. `epoch_ms` is the Unix time at 0 s on the test clock."""
 
     def __init__(self, client: str, rng: random.Random, epoch_ms: int) -> None:
         self._client = client
@@ -99,7 +100,7 @@ class Drafts:
         self._policies = Policies(client, rng, epoch_ms)
 
     def steady(self, serial: int) -> JobRequest:
-        """Quick, and always there: a run in which nothing happens proves nothing."""
+        """Return a fast, frequent job. It ensures constant activity, because an idle test proves nothing."""
         return JobRequest(
             name=f"{self._client}-{serial}",
             target=HttpTarget(url="http://sink.example/quick"),
@@ -149,7 +150,7 @@ class Drafts:
         return msgspec.structs.replace(draft, target=beating, timeout_s=BEATING_ATTEMPT_S, max_retries=1)
 
     def _limited(self, serial: int) -> JobRequest:
-        """Of a team that has a quota, and long runs: it is full now and then, and what it is behind with soon done."""
+        """Return a slow job for the team with a quota. It reaches the quota at times, but its backlog clears quickly."""
         return JobRequest(
             name=f"{self._client}-{serial}",
             team=LIMITED_TEAM,
@@ -161,21 +162,21 @@ class Drafts:
         )
 
     def bad(self, serial: int, now_s: float) -> JobRequest:
-        """Too much of something, and nothing else wrong with it."""
+        """Return a job that exceeds exactly one limit."""
         draft = self.good(serial, now_s)
         whenever = msgspec.structs.replace(draft, name=f"{self._client}-too-much-{serial}", schedule="@every 5s")
         once_less = msgspec.structs.replace(whenever, run_at=None, tz=None)
         return msgspec.structs.replace(once_less, **self._dice.choice(TOO_MUCH))
 
     def other(self, draft: JobRequest) -> JobRequest:
-        """The same but for a detail."""
+        """Return a copy that differs in one field."""
         return msgspec.structs.replace(draft, timeout_s=draft.timeout_s + 1.0)
 
     def quota(self) -> TeamRequest:
         return TeamRequest(max_concurrent=self._dice.choice(QUOTAS), weight=self._dice.choice([1, 5]))
 
     def changed(self, draft: JobRequest) -> JobRequest:
-        """A new definition with the same ticks."""
+        """Return an updated definition with the same ticks."""
         return msgspec.structs.replace(
             draft,
             priority=self._dice.choice([2, 5, 9]),
@@ -185,7 +186,7 @@ class Drafts:
         )
 
     def _name(self, serial: int) -> str:
-        """Its own, or one that other clients want too."""
+        """Return a unique name, or sometimes one that other clients also use."""
         if self._dice.random() < CONTESTED_NAMES:
             return f"contested-{self._dice.randrange(CONTESTED_NAMES_MAX)}"
         return f"{self._client}-{serial}"

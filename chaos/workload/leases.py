@@ -1,5 +1,8 @@
-"""The lease workload: whenever a node is cut off, it runs attempts that outlast its lease and holds unstarted claims of
-jobs that are about to change. The ordinary workload rarely produces either."""
+"""The lease workload, which covers two cases that the default workload rarely produces.
+
+Whenever a node is partitioned, it is running attempts that outlast its lease, and it holds unstarted claims of jobs
+that are about to change.
+"""
 
 from __future__ import annotations
 

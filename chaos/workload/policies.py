@@ -1,5 +1,4 @@
-"""The jobs of clients that something special becomes of: they end, catch up, keep days off, or are paused when they
-fail."""
+"""Job definitions with rarer policies: schedule limits, catch-up, calendars and auto-pause."""
 
 from __future__ import annotations
 
@@ -13,18 +12,18 @@ from node.interface import HttpTarget, JobRequest, NoopTarget, Target
 
 ATTEMPT_S = 4.0
 HOPELESS = "broken"
-"""The script of a target that always fails."""
+"""Script of a target that always fails."""
 LASTING, LASTING_S = "lasting", 7.0
-"""The script of a target that takes longer than a lease lasts, and its duration."""
+"""Script and duration of a target that outlasts a lease."""
 RUNS_MAX = (1, 2, 5)
 FAILURES_MAX = (1, 2, 3)
 STARTS_IN_S, ENDS_IN_S = (1.0, 10.0), (4.0, 25.0)
 MISSED_AFTER_S = 2.0
-"""The grace of jobs that catch up: an election is an outage to them."""
+"""Misfire grace period of catch-up jobs. It is short enough for an election to cause a misfire."""
 
 
 class Policies:
-    """Drafts of one client. `epoch_ms`: unix time at 0 s of the experiment."""
+    """Generator of one client's jobs with rarer policies. `epoch_ms` is the Unix time at 0 s on the test clock."""
 
     def __init__(self, client: str, rng: random.Random, epoch_ms: int) -> None:
         self._client = client
@@ -63,7 +62,7 @@ class Policies:
         }
 
     def _ends(self, now_s: float) -> dict[str, Any]:
-        """After so many runs, at a time, or after its only run; some jobs go when they are over."""
+        """Return a one-off, or a schedule with `max_runs` or an end time. Half of these jobs use auto-delete."""
         after = {"after_completion": self._dice.choice(["keep", "delete"])}
         which = self._dice.random()
         if which < 0.2:
@@ -95,7 +94,7 @@ class Policies:
         }
 
     def _is_hopeless(self, now_s: float) -> dict[str, Any]:
-        """Each of its runs dies, so it is paused after some; whoever resumes it has it paused again."""
+        """Return a job whose runs all die, so that it pauses itself, again after each resume."""
         return {
             "schedule": f"@every {self._dice.choice([1, 2])}s",
             "target": HttpTarget(url=f"http://sink.example/{HOPELESS}"),
@@ -104,7 +103,7 @@ class Policies:
         }
 
     def _outlasts_lease(self, now_s: float) -> dict[str, Any]:
-        """A node that is cut off must kill these attempts; shorter ones mostly end by themselves."""
+        """Return a job whose attempts a partitioned node must kill. Shorter attempts mostly finish by themselves."""
         target = HttpTarget(url=f"http://sink.example/{LASTING}")
         return {"schedule": "@every 3s", "target": target, "timeout_s": LASTING_S + 1.5, "max_retries": 0}
 

@@ -1,4 +1,4 @@
-"""What clients do about dead runs: try one anew, or all of a job."""
+"""Redrive operations: one dead run, or all dead runs of a job."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from node.interface import RunState
 
 
 class Redrives:
-    """Of one client."""
+    """One client's redrive operations."""
 
     def __init__(self, requests: Requests, known: Known) -> None:
         self._requests = requests

@@ -1,5 +1,4 @@
-"""How a client asks: one request at a time, repeated on another node, under the same key, when its fate is unknown; and
-what it was told, written down."""
+"""Sending client requests, with retries on other nodes, and recording them as operations."""
 
 from __future__ import annotations
 
@@ -31,18 +30,18 @@ from node.interface import (
 
 RETRIES_MAX = 4
 ANSWER_S = 8.0
-"""How long a client waits for an answer."""
+"""Timeout of one try."""
 AGAIN_S = 0.5
 TRY_AGAIN = (429, 503)
 NOT_FOUND = 404
 OTHER_ARGS = 0.5
-"""Part of what is run by hand that is given args of its own."""
+"""Fraction of manual runs and backfills that override the job's args."""
 READS = ("read", "read_run", "list")
 FOUND_NOTHING = Observation(applied_index=None, stale_s=0.0, jobs={})
 
 
 class NodeUnreachable(Exception):
-    """The connection was refused, or broke before the answer."""
+    """The connection was refused (`definite`), or was lost before the response."""
 
     def __init__(self, *, definite: bool) -> None:
         super().__init__("connection refused" if definite else "connection lost")
@@ -51,11 +50,11 @@ class NodeUnreachable(Exception):
 
 Call = Callable[[Scheduler], Awaitable[Any]]
 Reach = Callable[[str, Call], Awaitable[Any]]
-"""Call a node by its name; raises NodeUnreachable or a HoraeError."""
+"""Function that sends a call to the named node. Raises NodeUnreachable or HoraeError."""
 
 
 class Requests:
-    """Of one client."""
+    """One client's connection. It sends one request at a time and records the results."""
 
     def __init__(
         self, client: str, nodes: tuple[str, ...], reach: Reach, now: Callable[[], float], rng: random.Random
@@ -71,25 +70,28 @@ class Requests:
 
     @property
     def operations(self) -> list[Operation]:
-        """What was asked and told; also what was asked and is still waited for."""
+        """The finished operations, followed by the pending one, if any."""
         return [*self.finished, *([] if self._under_way is None else [self._under_way])]
 
     def number(self) -> int:
-        """Another one each time."""
+        """Return the next serial number."""
         self.serial += 1
         return self.serial
 
     def key(self) -> str:
-        """An idempotency key that nobody else uses."""
+        """Return a unique idempotency key."""
         return f"{self._client}-key-{self.number()}"
 
     def maybe_args(self) -> Any:
-        """Args that take the place of a job's; None: its own are to be used."""
+        """Return an args override, or None to use the job's args."""
         return {"asked": self.number()} if self.rng.random() < OTHER_ARGS else None
 
     async def repeat(self, kind: OperationKind, call: Call, **noted: Any) -> Any:
-        """What was answered in the end, or None. `noted`: fields of the operation. Of the whole: once a try's fate was
-        unknown, a later refusal says nothing about it."""
+        """Send a request, retrying on random nodes, and record it. Return the response, or None if it did not succeed.
+
+        `fields` are copied to the operation. Once a try is indeterminate, a later rejection does not make the operation
+        a definite failure.
+        """
         operation = Operation(
             kind=kind,
             node="",
@@ -104,7 +106,7 @@ class Requests:
         told: list[str] = []
         for tries in range(1, RETRIES_MAX + 1):
             node = self.rng.choice(self._nodes)
-            # Each try of a read is a read of its own; the others leave nothing behind.
+            # Only the last try of a read matters, because earlier tries have no effect.
             invoked_s = self.now() if kind in READS else operation.invoked_s
             operation = self._under_way = replace(operation, node=node, invoked_s=invoked_s, tries=tries)
             try:
@@ -130,7 +132,7 @@ class Requests:
         return None
 
     def _refused(self, operation: Operation, error: HoraeError, unknown: bool) -> None:
-        """That there is no such thing is the answer of a read. A local one does not say then how old it is."""
+        """Record a rejection. A 404 is a valid read result, except that a local read then reports no staleness."""
         if operation.kind in READS and error.status == NOT_FOUND:
             self._record(operation, result="ok", observed=None if operation.local else FOUND_NOTHING)
             return
@@ -142,7 +144,7 @@ class Requests:
 
 
 def as_json(args: Any) -> str | None:
-    """As targets are handed them."""
+    """Encode args as a target receives them."""
     return None if args is None else json.dumps(args, separators=(",", ":"))
 
 

@@ -1,5 +1,4 @@
-"""What clients do while everything fails: create, delete and run jobs through the Scheduler of any node, and write down
-what they were told. Knows nothing of the inside."""
+"""The default workload: clients that send a random mix of API requests to all nodes and record the results."""
 
 from __future__ import annotations
 
@@ -27,24 +26,24 @@ from node.interface import (
 )
 
 LIFTS_MAX = 5
-"""How often a client asks that a quota be lifted before it goes home."""
+"""Maximum number of requests to remove the quota before a client stops."""
 SINCE: tuple[ResumeFrom, ...] = ("now", "paused_at")
 REACTS = 0.3
 """Fraction of the requests that meet a failed node after which the client throttles and pauses."""
 MISUSED = 0.5
-"""Part of the keys that are used again, for something else."""
+"""Fraction of reused idempotency keys that are sent with a different request."""
 UNFINISHED = tuple(state for state in RunState if state not in FINAL_STATES)
 HOW: Mapping[bool, Consistency] = {True: "local", False: "linearizable"}
 OVERLAPS: tuple[OverlapPolicy | None, ...] = (None, None, None, "allow", "skip", "queue_one", "queue_all", "replace")
 LOCAL_READS = 0.3
 LISTS = 0.5
-"""Part of the reads of a client that only reads."""
+"""Fraction of a read-only client's requests that are lists."""
 RUNS_READ_MAX = 5
-"""So many of the last runs that it made does a client look at."""
+"""Number of its most recent manual runs that a client reads."""
 
 
 class Client:
-    """One client: one request at a time, repeated on another node, under the same key, when its fate is unknown."""
+    """A sequential client. `epoch_ms` is the Unix time at which `now()` was 0."""
 
     def __init__(
         self,
@@ -55,7 +54,6 @@ class Client:
         rng: random.Random,
         epoch_ms: int,
     ) -> None:
-        """`epoch_ms`: the right unix time when `now` was 0."""
         self._dice = rng
         self._drafts = Drafts(name, rng, epoch_ms)
         self.leaving = False
@@ -67,11 +65,11 @@ class Client:
 
     @property
     def operations(self) -> list[Operation]:
-        """What it asked and was told; also what it asked and still waits for."""
+        """The finished operations, followed by the pending one, if any."""
         return self._requests.operations
 
     async def create(self, draft: JobRequest | None = None) -> None:
-        """A job of any kind, or this one."""
+        """Create the given job, or a random one."""
         draft, key = draft or self.draft(), self._requests.key()
         made = await self._requests.repeat(
             "create",
@@ -84,7 +82,7 @@ class Client:
             self._known.made.append(Made(draft, key, made.job_id))
 
     async def use_a_key_again(self) -> None:
-        """For what it was used for, which must answer the same; or for something else, which must be refused."""
+        """Reuse a key with the same request, which must return the same job, or with another, which must fail."""
         if self._known.made:
             draft, key, job_id = self._dice.choice(self._known.made)
             misused = self._dice.random() < MISUSED
@@ -117,8 +115,10 @@ class Client:
         await self._requests.repeat("pause", call, subject=job_id)
 
     async def throttle_and_pause(self) -> None:
-        """React to a node failure like an operator: lower the team's quota and pause its job. The runs that the node
-        held then wait behind the quota while the pause takes effect."""
+        """React to a node failure like an operator: lower the team's quota and pause its job.
+
+        The runs that the node held then wait behind the quota while the pause takes effect.
+        """
         jobs = [one.job_id for one in self._known.made if one.definition.team == LIMITED_TEAM]
         if jobs:
             await self.set_quota(TeamRequest(max_concurrent=1))
@@ -131,7 +131,7 @@ class Client:
             await self._requests.repeat("resume", call, subject=job_id)
 
     async def update(self) -> None:
-        """Of one of its own jobs, something that does not move its ticks."""
+        """Update one of the client's jobs without moving its ticks."""
         known = [(draft, job_id) for draft, _, job_id in self._known.made if job_id in self._known.jobs]
         if known:
             draft, job_id = self._dice.choice(known)
@@ -151,7 +151,7 @@ class Client:
                 self._known.runs.append(run.run_id)
 
     async def cancel(self) -> None:
-        """A run of one of its jobs that is not over: one that is to come, waits, or is under way."""
+        """Cancel an unfinished run of one of the client's jobs."""
         if not self._known.jobs:
             return
         job_id = self._dice.choice(self._known.jobs)
@@ -177,7 +177,7 @@ class Client:
             await self._requests.repeat("read_run", lambda scheduler: scheduler.runs.get(run_id), subject=run_id)
 
     async def list_jobs(self) -> JobPage | None:
-        """None: no answer."""
+        """List the jobs, or return None if the request did not succeed."""
         local = self._dice.random() < LOCAL_READS
         how = HOW[local]
         page: JobPage | None = await self._requests.repeat(
@@ -186,7 +186,7 @@ class Client:
         return page
 
     async def work(self, every_s: float, jobs: int) -> None:
-        """Until it is to go home: first the calendars and the jobs, then a mix."""
+        """Create the calendars and `jobs` jobs, then send a random mix of requests until stopped."""
         for name in CALENDARS:
             await self._calendars.set(name)
         await self.create(self.steady_job())
@@ -209,14 +209,14 @@ class Client:
         await self._lift_quota()
 
     async def _lift_quota(self) -> None:
-        """What waits for it is to be done by the end."""
+        """Remove the quota, so that the runs waiting for it finish before the test ends."""
         for _ in range(LIFTS_MAX):
             await self.set_quota(TeamRequest())
             if self._requests.finished[-1].result == "ok":
                 return
 
     async def look(self, every_s: float) -> None:
-        """Until it is to go home: read what others make and delete."""
+        """Read the jobs that other clients create and delete, until stopped."""
         while not self.leaving:
             if self._dice.random() < LISTS:
                 page = await self.list_jobs()
@@ -227,7 +227,7 @@ class Client:
             await asyncio.sleep(self._dice.expovariate(1 / every_s))
 
     def stop(self) -> None:
-        """Ask nothing more; what is under way is waited for."""
+        """Stop sending requests after the current one."""
         self.leaving = True
 
     def draft(self) -> JobRequest:

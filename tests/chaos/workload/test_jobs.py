@@ -49,7 +49,7 @@ def test_good_drafts_are_taken() -> None:
 
 def test_the_rarer_policies_are_taken_too() -> None:
     drafts = Policies("c0", random.Random(3), EPOCHS_MS[0])
-    good = [drafts.draft(number, 5.0) for number in range(200)]
+    good = [drafts.definition(number, 5.0) for number in range(200)]
     assert all(map(taken, good))
     assert {"catch_up", "skip", "run_once"} <= {draft.misfire_policy for draft in good}
     for field in ("max_runs", "starts_at", "ends_at", "run_at", "pause_on_failure", "exclude_calendars"):

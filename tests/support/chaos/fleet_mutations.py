@@ -1,4 +1,4 @@
-"""Changes to what must not be of tags, completions, notifications and retention; test_mutations.py makes them."""
+"""History mutations for placement, completions, notifications and retention."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.chaos.mutating import Mutation, instead, pick, runs_of, with_
 
 
 def lose_a_notification(history: History, rng: random.Random) -> History:
-    """Every try of it: the run died, and nobody was told."""
+    """Remove every delivery of one dead run's notification."""
     runs = {run.run_id for run in runs_of(history, RunState.DEAD)}
     told = [one for one in history.notifications if one.event == "dead" and one.accepted and one.run_id in runs]
     asked = [one for one in told if _asks_for_each(history, one.job_id)]
@@ -47,7 +47,7 @@ def count_what_a_zombie_completed(history: History, rng: random.Random) -> Histo
 
 
 def forget_a_completion(history: History, rng: random.Random) -> History:
-    """The target was told that its word counts, and the attempt has another outcome."""
+    """Change the outcome of an attempt whose completion was acknowledged."""
     done = pick(rng, [one for one in history.operations if one.kind == "complete" and one.result == "ok"])
     run = history.states[0].runs[done.subject or ""]
     attempts = [msgspec.structs.replace(one, outcome=AttemptOutcome.TIMED_OUT, token=None) for one in run.attempts]

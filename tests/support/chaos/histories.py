@@ -1,4 +1,4 @@
-"""A small good history, and the parts that others are made of."""
+"""A small valid history, and builders for the events of others."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ def operation(kind: Any, subject: str) -> Operation:
 
 
 def create(**changes: Any) -> Operation:
-    """The request that created `job()`."""
+    """Return the operation that created `job()`."""
     values: dict[str, Any] = {"name": JOB, "team": "t", "schedule": "@every 2s", "target": NoopTarget()}
     return replace(operation("create", JOB), definition=JobRequest(**{**values, **changes}))
 

@@ -1,4 +1,4 @@
-"""What changes of a recorded history are made of."""
+"""Helpers for mutating a recorded history."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Mutation = Callable[[History, random.Random], History]
 
 
 class NothingToMutate(Exception):
-    """The history has nothing of the kind that the mutation changes."""
+    """The history contains nothing that the mutation applies to."""
 
 
 def pick(rng: random.Random, found: Sequence[One]) -> One:
@@ -35,14 +35,14 @@ def instead(sequence: Sequence[One], old: One, new: One) -> list[One]:
 
 
 def with_run(history: History, run: Run, **changes: Any) -> History:
-    """The run is otherwise on every node."""
+    """Change a run on every node."""
     changed = msgspec.structs.replace(run, **changes)
     states = [replace(state, runs={**state.runs, run.run_id: changed}) for state in history.states]
     return replace(history, states=states)
 
 
 def runs_of(history: History, *states: RunState) -> list[Run]:
-    """Of jobs that live, released before the healing."""
+    """Return the runs of live jobs that were released before healing and are in one of `states`."""
     jobs, healed_ms = history.states[0].jobs, history.wall_ms(history.healed_s)
     runs = history.states[0].runs.values()
     return [

@@ -1,4 +1,4 @@
-"""Changes to what must not be of backfills, redrives, args, calendars and ends; test_mutations.py makes them."""
+"""History mutations for backfills, redrives, args, calendars and schedule limits."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def drop_a_run_of_a_backfill(history: History, rng: random.Random) -> History:
 
 
 def lose_a_backfill(history: History, rng: random.Random) -> History:
-    """Of a live job: those of a deleted one may be forgotten."""
+    """Remove a backfill of a live job. Those of deleted jobs may be pruned."""
     live = {job.job_id for job in history.states[0].jobs.values() if job.deleted_ms is None}
     started = [one for one in history.operations if one.kind == "backfill" and one.result == "ok"]
     gone = pick(rng, [one for one in started if one.job_id in live]).subject
@@ -55,7 +55,7 @@ def give_up_what_was_to_be_made_good(history: History, rng: random.Random) -> Hi
 
 
 def exclude_every_day(history: History, rng: random.Random) -> History:
-    """A job that has run had always had a calendar that says so."""
+    """Give a job that has fired a calendar that always excluded every day."""
     job_id = pick(rng, [one.job_id for one in history.truth if isinstance(one, Fired) and one.runs_ms])
     job = msgspec.structs.replace(history.states[0].jobs[job_id], exclude_calendars=("always",))
     always = CalendarSet(index=0, at_s=0.0, name="always", version=1, tz="UTC", spans=[(1, 3_000_000)])
